@@ -1,5 +1,9 @@
 //! What the loop publishes for the API, the alerts and the check-ins, and how they wake it.
 
+mod known_daemons;
+
+pub use known_daemons::{Confirmations, KnownDaemons};
+
 use crate::act::outbox::Alert;
 use crate::act::test_alert::TestAlert;
 use crate::audit::incident_history::IncidentHistory;
@@ -9,35 +13,26 @@ use crate::metrics::Metrics;
 use crate::observe::observation::Observation;
 use api::holds::{DaemonCheckIn, DaemonCheckedIn, Holds};
 use api::name::one_line;
-use api::service::{
-    CheckIn, DaemonContact, IncidentNote, MAX_DAEMONS, MAX_NOTE_CHARS, MAX_NOTES, RepairPause,
-};
+use api::service::{CheckIn, DaemonContact, IncidentNote, MAX_NOTE_CHARS, MAX_NOTES, RepairPause};
 use api::witness::{DaemonState, HeldIncident};
 use jiff::Timestamp;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::sync::Notify;
 use triage::Cause;
-use triage::evidence::cluster_view::{DAEMON_SILENCE_MS, ServiceHealth};
+use triage::evidence::cluster_view::ServiceHealth;
 use triage::ledger::identity::Subject;
 use triage::verdict::Verdict;
 
 /// How long a note outlives its incident: the monitor may see the end a little later.
 const NOTE_LINGER_MS: u64 = 5_000;
-/// How long a daemon that no longer checks in is still named as not reached.
-const DAEMON_REMEMBERED: Duration = Duration::from_secs(86_400);
 
 /// The part of the holds that an order changes.
 #[derive(Debug, Clone, Copy)]
 pub enum HoldsPart {
     Pause,
     TakeOvers,
-}
-
-fn name_of(daemon: &CheckIn) -> String {
-    // A daemon that turns TLS on keeps its name, or the old one would be listed as not reached.
-    format!("{} ({})", daemon.host, daemon.listen.trim_start_matches("https://"))
 }
 
 /// The part of a check-in that follows from the plans: the confirmed incidents and the suspected ones.
@@ -117,10 +112,7 @@ pub struct PublishedStatus {
     pub policy: Option<crate::decide::policy::Policy>,
     /// The pid and address of each node that gave a report in the last round.
     pub processes: BTreeMap<String, (u32, String)>,
-    /// The other daemons by name, and until when each is remembered. They can be named while no node answers.
-    pub daemons: BTreeMap<String, Instant>,
-    /// The names of silent daemons whose nodes have all left the cluster. No order has to reach them.
-    pub retired: BTreeSet<String>,
+    pub daemons: KnownDaemons,
     /// Each node's answer to the last check-in; none if it gave none.
     pub answers: BTreeMap<String, Option<DaemonCheckedIn>>,
     /// The notes of the check-in, with the time at which each was last true.
@@ -235,32 +227,13 @@ impl PublishedStatus {
             .filter_map(|daemon| Some((daemon.id.clone(), observation.cluster.state_of(daemon)?.clone())))
             .collect();
         self.cluster_id.clone_from(&history.cluster_id);
-
-        let is_member =
-            |node: &String| observation.nodes.contains_key(node) && !history.non_members.contains(node);
-        for (daemon, age_ms) in observation.cluster.daemons() {
-            let guards = observation.cluster.state_of(daemon).map_or(&[][..], |state| &state.guards[..]);
-            if age_ms >= DAEMON_SILENCE_MS && !guards.is_empty() && !guards.iter().any(is_member) {
-                self.retired.insert(name_of(daemon));
-            } else {
-                self.retired.remove(&name_of(daemon));
-            }
-        }
-        self.retired.retain(|name| self.daemons.contains_key(name));
+        self.daemons.note_guards(observation, &history.non_members);
     }
 
     /// Keeps a node's answer to a check-in, and the daemons that it names.
     pub fn note_check_in(&mut self, node: &str, answer: Option<DaemonCheckedIn>) {
-        let now = Instant::now();
         let contacts = answer.iter().flat_map(|answer| &answer.checked_in.daemons);
-        for other in contacts.filter(|other| other.check_in.id != self.check_in.id) {
-            let until = now + DAEMON_REMEMBERED.saturating_sub(Duration::from_millis(other.age_ms));
-            if self.daemons.len() < MAX_DAEMONS || self.daemons.contains_key(&name_of(&other.check_in)) {
-                let known = self.daemons.entry(name_of(&other.check_in)).or_insert(until);
-                *known = until.max(*known);
-            }
-        }
-        self.daemons.retain(|_, until| *until > now);
+        self.daemons.note_contacts(contacts.filter(|other| other.check_in.id != self.check_in.id));
         self.answers.insert(node.to_owned(), answer);
     }
 
@@ -271,11 +244,10 @@ impl PublishedStatus {
         self.answers.keys().filter(move |node| !is_guarded(*node) && !self.non_members.contains(node))
     }
 
-    /// The other daemons, each with whether it has exactly the holds that `part` selects. Newer ones are no
-    /// confirmation: they may have overwritten ours.
-    pub fn other_daemons(&self, part: HoldsPart) -> BTreeMap<String, bool> {
-        let needed = self.daemons.keys().filter(|name| !self.retired.contains(*name));
-        let mut daemons: BTreeMap<_, _> = needed.map(|name| (name.clone(), false)).collect();
+    /// Which other daemons have exactly the holds that `part` selects. Newer ones are no confirmation: they may have
+    /// overwritten ours.
+    pub fn other_daemons(&self, part: HoldsPart) -> Confirmations {
+        let mut confirmed = BTreeSet::new();
         for answer in self.relaying(part) {
             let has_confirmed = |other: &&DaemonContact| match part {
                 HoldsPart::Pause => other.check_in.pause == self.holds.pause,
@@ -283,9 +255,15 @@ impl PublishedStatus {
                     answer.take_overs == self.holds.take_overs && answer.informed.contains(&other.check_in.id)
                 }
             };
-            for other in answer.checked_in.daemons.iter().filter(has_confirmed) {
-                daemons.entry(name_of(&other.check_in)).and_modify(|confirmed| *confirmed = true);
-            }
+            let others = answer.checked_in.daemons.iter().filter(has_confirmed);
+            confirmed.extend(others.map(|other| &other.check_in.id));
+        }
+
+        let own_guards = self.round_state.as_ref().map_or(&[][..], |(state, _)| &state.guards[..]);
+        let mut daemons = self.daemons.confirmations(&confirmed, &self.check_in, own_guards);
+        // A daemon that reaches no node hears of no other, so their silence says nothing.
+        if self.relaying(part).next().is_none() {
+            daemons.unreached.append(&mut daemons.excused);
         }
         daemons
     }

@@ -17,6 +17,8 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// How long a daemon may be silent before the next one of the profile is tried.
 const CHOICE_LIMIT: Duration = Duration::from_secs(2);
 const STILL_PAUSED: &str = "one pause has ended, but automatic repair stays paused";
+const PARTLY_IN_FORCE: &str =
+    "the exit code is 1, but the order stays in force at this daemon and at those it reached";
 
 /// What the recovery daemon does, and what it may do.
 #[derive(Debug, clap::Subcommand)]
@@ -40,8 +42,8 @@ pub enum RepairCommand {
     },
     /// Pause automatic repair on all daemons. They keep watching, and keep alerting operators.
     ///
-    /// Exit code 0: every daemon has the order. 1: it was refused, or a daemon has not confirmed it. 2: no response.
-    /// The same holds for `resume`, `ack` and `retry`.
+    /// Exit code 0: every daemon has the order. 1: it was refused, or a daemon has not confirmed it; then it is still
+    /// in force at the others. 2: no response. The same holds for `resume`, `ack` and `retry`.
     Pause {
         #[command(flatten)]
         daemon: DaemonArgs,
@@ -325,7 +327,13 @@ impl DaemonArgs {
         }
 
         let has_missed_a_daemon = answer["unreached"].as_array().is_some_and(|daemons| !daemons.is_empty());
-        if has_missed_a_daemon { EXIT_NOT_SO } else { 0 }
+        if !has_missed_a_daemon {
+            return 0;
+        }
+        if !self.json {
+            print::out(PARTLY_IN_FORCE);
+        }
+        EXIT_NOT_SO
     }
 
     pub async fn ask<T: for<'a> Deserialize<'a>>(

@@ -4,7 +4,7 @@
 //! Invariant: a take-over ends with its incident, whichever daemons are running by then.
 
 use super::records::{cause_record, fresh_budget};
-use super::retries::RETRY;
+use super::retries::requested_kind;
 use super::{Decision, Round, Tracker};
 use crate::audit::incident_history::{IncidentHistory, NODE_PAUSE, covers, parse_key};
 use crate::audit::record::{DAEMON, Phase, Record};
@@ -46,12 +46,13 @@ pub fn adopt(history: &IncidentHistory, relayed: &Holds, at: Timestamp) -> Vec<R
 pub(super) fn change(history: &IncidentHistory, at: Timestamp, take_over: TakeOver) -> Record {
     let TakeOver { kind, nodes, by, state, .. } = &take_over;
     let nodes = nodes.join(", ");
+    let is_retry = requested_kind(&take_over).is_some();
     let detail = match (state, kind == NODE_PAUSE) {
-        (TakeOverState::Withdrawn, _) if kind == RETRY => {
+        (TakeOverState::Withdrawn, _) if is_retry => {
             format!("{by} asks the daemon of {nodes} for another attempt")
         }
-        _ if kind == RETRY && by.is_empty() => format!("the daemon of {nodes} is trying again"),
-        _ if kind == RETRY => format!("the daemon of {nodes} does not try again: {by}"),
+        _ if is_retry && by.is_empty() => format!("the daemon of {nodes} is trying again"),
+        _ if is_retry => format!("the daemon of {nodes} does not try again: {by}"),
         (TakeOverState::Held, true) => format!("automatic repair of {nodes} is paused by {by}"),
         (TakeOverState::Withdrawn, true) => format!("{by} has resumed automatic repair of {nodes}"),
         (TakeOverState::Over, true) => format!("the pause of {nodes} has expired"),

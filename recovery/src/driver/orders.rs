@@ -101,10 +101,11 @@ impl Driver {
         };
         self.write_all(&records)?;
 
-        if let Some([node]) = plan.as_ref().map(|plan| &plan.nodes[..])
+        if let Some(plan) = &plan
+            && let [node] = &plan.nodes[..]
             && self.is_guarded_elsewhere(node)
         {
-            let record = retries::request(self.audit.history(), now, node, by);
+            let record = retries::request(self.audit.history(), now, plan.kind, node, by);
             receipt.request.clone_from(&record.take_over);
             self.write(record)?;
         }

@@ -8,7 +8,7 @@ use crate::decide::holds::overruled_by;
 use crate::decide::pauses::{PauseOrder, PauseReceipt};
 use crate::decide::retries::{self, Answer};
 use crate::driver::{Command, RetryReceipt};
-use crate::status::{HoldsPart, PublishedStatus};
+use crate::status::{Confirmations, HoldsPart, PublishedStatus};
 use api::ErrorCode;
 use api::holds::{Holds, TakeOver, TakeOverState};
 use api::name::{MAX_REASON_CHARS, one_line};
@@ -28,8 +28,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 struct Spread {
     /// Whether a node keeps it for the other daemons.
     relayed: bool,
-    reached: Vec<String>,
-    unreached: Vec<String>,
+    daemons: Confirmations,
     /// Whether waiting would change nothing.
     is_final: bool,
 }
@@ -37,24 +36,27 @@ struct Spread {
 impl Spread {
     fn of(published: &PublishedStatus, part: HoldsPart) -> Spread {
         let relayed = published.relaying(part).next().is_some();
-        let daemons = published.other_daemons(part);
-        let (reached, mut unreached): (Vec<_>, Vec<_>) =
-            daemons.keys().cloned().partition(|name| daemons[name]);
+        let mut daemons = published.other_daemons(part);
 
         // A daemon that has started during an outage has heard of no other.
-        if !relayed && daemons.is_empty() {
-            unreached.extend(published.unguarded_members().map(|node| format!("the host of {node}")));
+        if !relayed && daemons.unreached.is_empty() {
+            daemons.unreached.extend(published.unguarded_members().map(|node| format!("the host of {node}")));
         }
 
         let can_relay = published.answers.values().flatten().any(|it| !it.checked_in.daemons.is_empty());
-        let is_final = !can_relay || (relayed && unreached.is_empty());
-        Spread { relayed, reached, unreached, is_final }
+        let is_final = !can_relay || (relayed && daemons.unreached.is_empty());
+        Spread { relayed, daemons, is_final }
     }
 
     fn added_to(self, mut answer: Value) -> Value {
         answer["relayed"] = json!(self.relayed);
-        answer["reached"] = json!(self.reached);
-        answer["unreached"] = json!(self.unreached);
+        answer["reached"] = json!(self.daemons.reached);
+        answer["unreached"] = json!(self.daemons.unreached);
+
+        let excuse = |name| json!(format!("the daemon on {name} is silent, and no node depends on it"));
+        let mut notes = answer["notes"].as_array().cloned().unwrap_or_default();
+        notes.extend(self.daemons.excused.iter().map(excuse));
+        answer["notes"] = json!(notes);
         answer
     }
 }

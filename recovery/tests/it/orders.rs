@@ -1,13 +1,19 @@
 //! An order reaches the daemon that must act on it, and its daemon notices when another order overwrites it.
 
-use crate::sample::{dead, look, stopped, well};
+use crate::sample::{dead, found, look, stopped, well};
 use crate::simulated::Daemon;
+use api::holds::DaemonCheckedIn;
+use api::service::{CheckIn, DaemonContact};
+use api::witness::DaemonState;
 use jiff::{SignedDuration, Timestamp};
+use recovery::audit::incident_history::IncidentHistory;
 use recovery::decide::holds;
 use recovery::decide::pauses::{PauseOrder, PauseReceipt};
 use recovery::decide::retries::{self, Answer};
 use recovery::observe::observation::{NodeView, Observation};
-use triage::FaultKind;
+use recovery::status::{Confirmations, HoldsPart, PublishedStatus};
+use std::sync::Arc;
+use triage::{Cause, FaultKind};
 
 fn at(second: i64) -> Timestamp {
     Timestamp::from_second(second).unwrap()
@@ -105,9 +111,13 @@ fn of_two_operators_who_take_a_fault_over_at_once_one_is_overruled() {
 
 /// Asks `guard`, which sees `seen`, for another attempt through a daemon on another host.
 fn ask_from_afar(guard: &mut Daemon, seen: &Observation) -> Option<Answer> {
+    ask_about(FaultKind::ProcessCrash, guard, seen)
+}
+
+fn ask_about(kind: FaultKind, guard: &mut Daemon, seen: &Observation) -> Option<Answer> {
     let plans = guard.watch(1..300, seen).plans;
     let mut other = Daemon::repairing();
-    let record = retries::request(&other.history, at(300), "n2", "ada");
+    let record = retries::request(&other.history, at(300), kind, "n2", "ada");
     let request = record.take_over.clone().unwrap();
     other.write([record]);
     assert!(
@@ -149,4 +159,137 @@ fn a_retry_that_leads_to_no_attempt_says_why() {
         let answer = ask_from_afar(&mut guard, &with_n2(n2));
         assert!(matches!(&answer, Some(Answer::Blocked(why)) if why.contains(expected)), "{answer:?}");
     }
+}
+
+fn with_damaged_database() -> Observation {
+    let cause = *Cause::ALL.iter().find(|cause| cause.kind() == FaultKind::DatabaseCorruption).unwrap();
+    Observation { findings: vec![found(cause, &["n2"])], ..with_n2(well("n2")) }
+}
+
+#[test]
+fn a_retry_from_afar_ends_no_take_over() {
+    for (kind, expected) in
+        [(FaultKind::Deadlock, "no fault"), (FaultKind::DatabaseCorruption, "ann has taken")]
+    {
+        let mut guard = Daemon::repairing();
+        let mut elsewhere = Daemon::repairing();
+        let fault = (FaultKind::DatabaseCorruption, None, vec!["n2".to_owned()]);
+        elsewhere.write(holds::take_over(&elsewhere.history, at(0), "f", fault, "ann"));
+        meet(&mut guard, &mut elsewhere, at(0));
+
+        let answer = ask_about(kind, &mut guard, &with_damaged_database());
+        assert!(matches!(&answer, Some(Answer::Blocked(why)) if why.contains(expected)), "{answer:?}");
+
+        let plans = guard.watch(301..330, &with_damaged_database()).plans;
+        assert_eq!(plans[0].taken_over_by.as_deref(), Some("ann"));
+        assert!(guard.steps.is_empty(), "{:?}", guard.steps);
+    }
+}
+
+#[test]
+fn a_retry_from_afar_renews_the_attempts_of_its_own_fault_only() {
+    for (kind, is_meant) in [(FaultKind::NetworkPartition, true), (FaultKind::DatabaseCorruption, false)] {
+        let mut guard = Daemon { fails: Some("start"), ..Daemon::repairing() };
+        assert_eq!(ask_about(kind, &mut guard, &with_n2(dead())) == Some(Answer::Trying), is_meant);
+
+        let attempts = guard.steps.len();
+        guard.watch(300..304, &with_n2(dead()));
+        assert_eq!(guard.steps.len() > attempts, is_meant, "{kind}");
+    }
+}
+
+#[test]
+fn a_hand_back_from_afar_makes_the_guard_try_again() {
+    let mut guard = Daemon { fails: Some("start"), ..Daemon::repairing() };
+    let mut other = Daemon::repairing();
+    let fault = (FaultKind::ProcessCrash, None, vec!["n2".to_owned()]);
+    other.write(holds::take_over(&other.history, at(0), "f", fault, "ada"));
+    meet(&mut guard, &mut other, at(0));
+    let plans = guard.watch(1..300, &with_n2(dead())).plans;
+
+    other.write(holds::retry(&other.history, at(300), "f", "ada").unwrap());
+    let record = retries::request(&other.history, at(300), FaultKind::ProcessCrash, "n2", "ada");
+    let request = record.take_over.clone().unwrap();
+    other.write([record]);
+    meet(&mut guard, &mut other, at(300));
+    guard.write(retries::serve(&guard.history, at(300), &["n2".into()], &plans));
+
+    assert_eq!(retries::answer(&guard.history.holds(), &request), Some(Answer::Trying));
+}
+
+/// Another daemon as a node lists it, with the nodes that it says it guards.
+type Listed = (DaemonContact, Option<Vec<String>>);
+
+const RUNNING_MS: u64 = 100;
+const SILENT_MS: u64 = 60_000;
+
+fn listed(id: &str, host: &str, age_ms: u64, guards: Option<&[&str]>) -> Listed {
+    let check_in = CheckIn { id: id.into(), host: host.into(), listen: ":1".into(), ..CheckIn::default() };
+    let guards = guards.map(|nodes| nodes.iter().map(|node| (*node).to_owned()).collect());
+    (DaemonContact { check_in, age_ms }, guards)
+}
+
+/// Shows the guard of `n1` these daemons, of which only the one with the id `informed` has its take-overs.
+fn show(status: &mut PublishedStatus, daemons: &[Listed]) -> Confirmations {
+    let mut answer = DaemonCheckedIn { informed: vec!["informed".into()], ..DaemonCheckedIn::default() };
+    let mut seen = with_n2(well("n2"));
+    let node = &mut Arc::make_mut(&mut seen.cluster).nodes[0];
+    for (contact, guards) in daemons {
+        answer.checked_in.daemons.push(contact.clone());
+        node.service.as_mut().unwrap().daemons.push(contact.clone());
+        if let Some(guards) = guards.clone() {
+            let state = DaemonState { guards, ..DaemonState::default() };
+            node.witness.get_or_insert_default().daemons.insert(contact.check_in.id.clone(), state);
+        }
+    }
+
+    let own = DaemonState { guards: vec!["n1".into()], ..DaemonState::default() };
+    status.note_check_in("n1", Some(answer));
+    status.show_state(own, &IncidentHistory::default(), &seen);
+    status.other_daemons(HoldsPart::TakeOvers)
+}
+
+#[test]
+fn an_order_misses_a_silent_daemon_only_if_a_node_depends_on_it() {
+    for (other, is_missed) in [
+        (listed("other", "c", SILENT_MS, Some(&[])), false),
+        (listed("other", "c", SILENT_MS, Some(&["n1", "n2"])), false),
+        (listed("other", "c", SILENT_MS, Some(&["removed"])), false),
+        (listed("other", "c", SILENT_MS, Some(&["n2", "n3"])), true),
+        (listed("other", "c", SILENT_MS, None), true),
+        (listed("other", "c", RUNNING_MS, Some(&[])), true),
+        // Its successor has its address.
+        (listed("other", "b", RUNNING_MS, Some(&["n2"])), false),
+        (listed("other", "b", SILENT_MS, None), false),
+        // Two hosts have one name.
+        (listed("other", "b", RUNNING_MS, Some(&["n3"])), true),
+    ] {
+        let informed = listed("informed", "b", RUNNING_MS, Some(&["n2"]));
+        let daemons = show(&mut PublishedStatus::default(), &[informed, other.clone()]);
+
+        assert_eq!(daemons.reached, ["b (:1)"]);
+        assert_eq!(!daemons.unreached.is_empty(), is_missed, "{other:?}");
+    }
+}
+
+#[test]
+fn a_daemon_that_changes_its_address_stays_one_daemon() {
+    let mut status = PublishedStatus::default();
+    let before = [listed("informed", "old", SILENT_MS, None)];
+    show(&mut status, &before);
+    show(&mut status, &[listed("informed", "new", RUNNING_MS, None)]);
+
+    // A node may still list the earlier check-in.
+    let expected = Confirmations { reached: vec!["new (:1)".into()], ..Confirmations::default() };
+    assert_eq!(show(&mut status, &before), expected);
+}
+
+#[test]
+fn a_daemon_that_is_gone_stays_excused_after_the_nodes_restart_but_not_while_none_answers() {
+    let mut status = PublishedStatus::default();
+    show(&mut status, &[listed("other", "c", SILENT_MS, Some(&[]))]);
+    assert_eq!(show(&mut status, &[]).excused, ["c (:1)"]);
+
+    status.note_check_in("n1", None);
+    assert_eq!(status.other_daemons(HoldsPart::TakeOvers).unreached, ["c (:1)"]);
 }

@@ -103,9 +103,11 @@ async fn a_take_over_binds_every_daemon_until_it_is_handed_back() {
         daemon.wait_for("deadlock", "gate", "acknowledged").await;
         assert!(daemon.has_written("deadlock", "phase", "intent").is_err());
     }
+    let gone = newcomer.address.clone();
     drop(newcomer);
-    let (code, said) = scene.daemon.shell(&["retry", node]);
-    assert!(code == 1 && said.contains("NOT reached"), "the newcomer is gone: {said}");
+    // The exit code depends on how long the newcomer has been silent.
+    let (_, said) = scene.daemon.shell(&["retry", node]);
+    assert!(said.contains("handed back") && said.contains(&gone), "the newcomer is gone: {said}");
     // Only the other daemon is left to act.
     scene.daemon.process.signal(Signal::STOP);
     scene.has_another_process(stuck, pid).await;

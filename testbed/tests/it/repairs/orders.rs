@@ -58,7 +58,11 @@ async fn an_order_at_any_daemon_has_its_effect_or_fails() {
     scene.has_another_process(1, pid).await;
 
     other.process.kill9();
-    operator.run(&format!("holdfast repair pause {at_guard}")).await.exits(1).says(&["NOT reached"]);
+    operator
+        .run(&format!("holdfast repair pause {at_guard}"))
+        .await
+        .exits(1)
+        .says(&["NOT reached", "stays in force"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

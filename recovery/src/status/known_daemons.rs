@@ -1,0 +1,112 @@
+//! The other daemons that the nodes have named, and which of them an order must reach.
+//!
+//! A daemon that was removed looks like one that is cut off. It is missed only while a node depends on it: otherwise
+//! every order would fail until it is forgotten.
+
+use crate::observe::observation::Observation;
+use api::service::{CheckIn, DaemonContact, MAX_DAEMONS};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+use triage::evidence::cluster_view::DAEMON_SILENCE_MS;
+
+/// How long a daemon that no longer checks in is still named.
+const REMEMBERED: Duration = Duration::from_secs(86_400);
+const SILENCE: Duration = Duration::from_millis(DAEMON_SILENCE_MS);
+
+fn name_of(daemon: &CheckIn) -> String {
+    format!("{} ({})", daemon.host, daemon.listen.trim_start_matches("https://"))
+}
+
+#[derive(Debug)]
+struct KnownDaemon {
+    /// Its host and address at its last check-in.
+    name: String,
+    checked_in_at: Instant,
+    /// The members whose process it can start. None if it has never said, as in an earlier release.
+    guards: Option<Vec<String>>,
+}
+
+/// The other daemons by id. They can be named while no node answers.
+#[derive(Debug, Default)]
+pub struct KnownDaemons(BTreeMap<String, KnownDaemon>);
+
+/// The names of the other daemons, by how far an order has come.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Confirmations {
+    pub reached: Vec<String>,
+    pub unreached: Vec<String>,
+    /// Those that seem to be gone, and on which no node depends.
+    pub excused: Vec<String>,
+}
+
+impl KnownDaemons {
+    /// Takes in the contacts of one node's answer.
+    pub(super) fn note_contacts<'a>(&mut self, contacts: impl Iterator<Item = &'a DaemonContact>) {
+        let now = Instant::now();
+        for DaemonContact { check_in, age_ms } in contacts {
+            let Some(checked_in_at) = now.checked_sub(Duration::from_millis(*age_ms)) else { continue };
+            let first_sight = || KnownDaemon { name: name_of(check_in), checked_in_at, guards: None };
+            let known = self.0.entry(check_in.id.clone()).or_insert_with(first_sight);
+            if checked_in_at > known.checked_in_at {
+                known.name = name_of(check_in);
+                known.checked_in_at = checked_in_at;
+            }
+        }
+
+        self.0.retain(|_, known| known.checked_in_at.elapsed() < REMEMBERED);
+        while self.0.len() > MAX_DAEMONS {
+            let oldest = self.0.values().map(|known| known.checked_in_at).min();
+            self.0.retain(|_, known| Some(known.checked_in_at) != oldest);
+        }
+    }
+
+    /// Takes in which members each daemon guards.
+    pub(super) fn note_guards(&mut self, observation: &Observation, non_members: &[String]) {
+        for (daemon, _) in observation.cluster.daemons() {
+            if let Some(known) = self.0.get_mut(&daemon.id)
+                && let Some(state) = observation.cluster.state_of(daemon)
+            {
+                known.guards = Some(state.guards.clone());
+            }
+        }
+
+        for guards in self.0.values_mut().filter_map(|known| known.guards.as_mut()) {
+            guards.retain(|node| observation.nodes.contains_key(node) && !non_members.contains(node));
+        }
+    }
+
+    /// Sorts the daemons, of which those with the ids in `confirmed` have an order of the daemon `own`.
+    pub(super) fn confirmations(
+        &self,
+        confirmed: &BTreeSet<&String>,
+        own: &CheckIn,
+        own_guards: &[String],
+    ) -> Confirmations {
+        let mut sorted = Confirmations::default();
+        let mut guarded: BTreeSet<&String> = own_guards.iter().collect();
+        for known in confirmed.iter().filter_map(|id| self.0.get(*id)) {
+            sorted.reached.push(known.name.clone());
+            guarded.extend(known.guards.iter().flatten());
+        }
+
+        for (_, known) in self.0.iter().filter(|(id, _)| !confirmed.contains(id)) {
+            // A daemon whose folder was emptied comes back at the same address under a new id.
+            let is_replaced = known.name == name_of(own) || sorted.reached.contains(&known.name);
+            let is_gone = is_replaced || known.checked_in_at.elapsed() >= SILENCE;
+            let is_dispensable = match &known.guards {
+                Some(guards) => guards.iter().all(|node| guarded.contains(node)),
+                None => is_replaced,
+            };
+
+            if !is_gone || !is_dispensable {
+                sorted.unreached.push(known.name.clone());
+            } else if !is_replaced {
+                sorted.excused.push(known.name.clone());
+            }
+        }
+
+        sorted.reached.sort();
+        sorted.unreached.sort();
+        sorted
+    }
+}
