@@ -1,7 +1,7 @@
 //! The time by which this process issues tokens and lets them expire.
 //!
 //! A leader whose clock is far ahead would refuse every token, and so stop the whole cluster. One whose clock is behind
-//! would accept expired tokens. So a node goes by the time of most voters while it knows that.
+//! would accept expired tokens. So a node lets a majority of the voters correct its time.
 
 use std::sync::{PoisonError, RwLock};
 use std::time::{Duration, Instant};

@@ -3,7 +3,7 @@
 //! Invariant: nothing is deleted for its age on the word of one clock; see [`super::retention_clock`]. The limits by
 //! number need no clock, so they always apply.
 
-use super::retention_clock::{JumpWatch, Reading, time_of_majority};
+use super::retention_clock::{JumpWatch, Reading, corrected_time, time_of_majority};
 use super::{Checker, DutyCycle, Integrity};
 use api::history::HistoryState;
 use coordinator_core::machine::wall;
@@ -53,10 +53,9 @@ impl Integrity {
         matches!(self.inner.store.history().state, HistoryState::Filling | HistoryState::Migrating)
     }
 
-    /// None if the clocks of a majority of the voters can't be read.
-    fn read_clocks(&self) -> Option<Reading> {
+    /// The voters' clocks that can be read, and the number of voters.
+    fn voters_clocks(&self, own_ms: i64) -> (Vec<i64>, usize) {
         let node = &self.inner.node;
-        let own_ms = jiff::Timestamp::now().as_millisecond();
         let peers_ms = node.transport().map(|transport| transport.peer_clocks_ms()).unwrap_or_default();
 
         let mut voters = node.member_standings();
@@ -64,20 +63,27 @@ impl Integrity {
         let readings_ms = voters
             .iter()
             .filter_map(|voter| if voter.own { Some(own_ms) } else { peers_ms.get(&voter.raft_id).copied() });
+        (readings_ms.collect(), voters.len())
+    }
 
+    /// None if the clocks of a majority of the voters can't be read.
+    fn read_clocks(&self) -> Option<Reading> {
+        let (readings_ms, voters) = self.voters_clocks(jiff::Timestamp::now().as_millisecond());
         Some(Reading {
-            wall_ms: time_of_majority(readings_ms.collect(), voters.len())?,
+            wall_ms: time_of_majority(readings_ms, voters)?,
             uptime: self.inner.began.0.elapsed(),
-            is_sole: voters.len() == 1,
+            is_sole: voters == 1,
         })
     }
 
-    /// Lets tokens expire by the time of the majority. A sole node has only its own clock.
+    /// Lets tokens expire by the majority's time, if that contradicts this node's. A sole node has only its own clock.
     pub(super) fn share_time_of_majority(&self) {
-        if let Some(reading) = self.read_clocks()
-            && !reading.is_sole
+        let own_ms = jiff::Timestamp::now().as_millisecond();
+        let (readings_ms, voters) = self.voters_clocks(own_ms);
+        if voters > 1
+            && let Some(now_ms) = corrected_time(own_ms, readings_ms, voters)
         {
-            coordinator_config::access::token::clock::follow(wall(reading.wall_ms));
+            coordinator_config::access::token::clock::follow(wall(now_ms));
         }
     }
 

@@ -17,6 +17,15 @@ pub(super) fn time_of_majority(mut readings_ms: Vec<i64>, voters: usize) -> Opti
     readings_ms.get(voters / 2).copied()
 }
 
+/// `own_ms`, unless a majority of `voters` clocks are all later or all earlier; then the nearest time that they allow.
+/// None if too few could be read. For tokens a slow time is no safer than a fast one, since it lets expired ones in.
+pub(super) fn corrected_time(own_ms: i64, mut readings_ms: Vec<i64>, voters: usize) -> Option<i64> {
+    readings_ms.sort_unstable();
+    let latest_ms = *readings_ms.get(voters / 2)?;
+    let earliest_ms = time_of_majority(readings_ms, voters)?;
+    Some(own_ms.max(earliest_ms).min(latest_ms))
+}
+
 /// What the clocks say.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Reading {
@@ -103,6 +112,18 @@ mod tests {
         assert_eq!(time_of_majority(vec![900, 900, 10, 11], 4), Some(11));
         assert_eq!(time_of_majority(vec![900], 3), None);
         assert_eq!(time_of_majority(vec![900], 1), Some(900));
+    }
+
+    #[test]
+    fn only_a_majority_corrects_the_own_clock() {
+        assert_eq!(corrected_time(900, vec![900, 10, 11], 3), Some(11));
+        assert_eq!(corrected_time(-900, vec![-900, 10, 11], 3), Some(10));
+        assert_eq!(corrected_time(10, vec![10, -900], 3), Some(10), "one voter is down, and one is behind");
+        assert_eq!(corrected_time(10, vec![10, 900], 3), Some(10));
+        assert_eq!(corrected_time(10, vec![10, -900], 2), Some(10));
+        assert_eq!(corrected_time(10, vec![10, 11, -900, -900], 4), Some(10));
+        assert_eq!(corrected_time(900, vec![10, 11], 3), Some(11), "a learner");
+        assert_eq!(corrected_time(10, vec![10], 3), None);
     }
 
     #[test]
