@@ -9,6 +9,14 @@ const STEP: SignedDuration = SignedDuration::from_secs(5);
 const BELIEVED_LEAD: SignedDuration = SignedDuration::from_mins(5);
 /// Besides, clocks may drift apart by one part in this many.
 const DRIFT_ONE_IN: u32 = 1_000;
+/// A longer jump keeps enough measurements to tell an operator.
+const REPORTED_JUMP: SignedDuration = SignedDuration::from_hours(24);
+
+/// The whole days by which the nodes' time is ahead of the believed one, if that is worth reporting.
+pub(crate) fn days_of_jump(nodes_time: Timestamp, believed: Timestamp) -> Option<i64> {
+    let jump = nodes_time.duration_since(believed);
+    (jump > REPORTED_JUMP).then(|| jump.as_hours() / 24)
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct ClockWatch {
@@ -57,6 +65,12 @@ mod tests {
         assert_eq!(step(662, 61), Some(600));
         assert_eq!(step(663, 62), None);
         assert_eq!(step(64, 63), Some(-600));
+    }
+
+    #[test]
+    fn a_jump_of_more_than_a_day_is_reported() {
+        assert_eq!(days_of_jump(at(86_400), at(0)), None);
+        assert_eq!(days_of_jump(at(YEAR), at(0)), Some(365));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! IO: round after round. Asks, joins, remembers, shows; and follows who there is to ask.
 
-use crate::clock_watch::ClockWatch;
+use crate::clock_watch::{ClockWatch, days_of_jump};
 use crate::cluster_history::{self, ClusterHistory};
 use crate::config::MonitorConfig;
 use crate::discovery::sources::{NodesFile, NodesName, resolve};
@@ -14,6 +14,7 @@ use crate::self_check::{OwnProcess, OwnState, RoundTiming};
 use crate::shared::Shared;
 use api::condition::{Program, Stated};
 use jiff::{SignedDuration, Timestamp};
+use program::condition::Reason;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -158,7 +159,7 @@ pub(crate) async fn run(
         }
         let took = started.elapsed();
         let incidents = record_incidents(shared, &mut recorder, &round);
-        let cluster_at = round.view.time_of_most_nodes().and_then(|at| clocks.believed(at, began.elapsed()));
+        let cluster_at = time_for_retention(&mut clocks, &round.view, began.elapsed());
         shared.history.record(Record { cluster_at, ..past(&mut sampling, &round, took, late, incidents) });
         let (rounds, dropped_rounds) = pace.began(late, config.interval);
         let own = OwnState {
@@ -273,6 +274,27 @@ fn of_change(change: &Change, at: Timestamp) -> Event {
     let kind = if change.added { EventKind::NodeWatched } else { EventKind::NodeUnwatched };
     let (nodes, text) = (vec![change.address.clone()], change.to_string());
     Event { at, kind, severity: Severity::Info, nodes, text, fault: None }
+}
+
+/// The nodes' time by which measurements age. Raises a condition while a jump keeps that far behind their clocks.
+fn time_for_retention(clocks: &mut ClockWatch, view: &ClusterView, uptime: Duration) -> Option<Timestamp> {
+    let nodes_time = view.time_of_most_nodes()?;
+    let believed = clocks.believed(nodes_time, uptime)?;
+
+    let suspended = Reason::RetentionSuspended.about("measurements");
+    if let Some(days) = days_of_jump(nodes_time, believed) {
+        suspended.raise(
+            format!(
+                "measurements are kept beyond their retention, because the nodes' clocks have jumped {days} d ahead, or \
+                 the monitor's host was suspended for that long"
+            ),
+            "Check the date on the nodes' hosts, and correct it if it is wrong. If it is right, restart the monitor on its \
+             host, which deletes the measurements that are too old.",
+        );
+    } else {
+        suspended.clear();
+    }
+    Some(believed)
 }
 
 /// What a round leaves to history.
