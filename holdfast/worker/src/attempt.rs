@@ -226,7 +226,7 @@ async fn run_process(
 ) -> ProcessOutcome {
     let worker_id = worker.config.worker_id.as_str();
     tracing::info!(task_id = %task.task_id, worker_id, token = task.token, attempt = task.attempt, "starts");
-    let stop = Stop { cancel: stop.clone(), kill: worker.shutdown.kill.clone() };
+    let stop = Stop { cancel: stop.clone(), kill: worker.shutdown.kill.clone(), ..Stop::default() };
     let ran = process::run(spec, &worker.guard, &stop).await;
     if ran.stopped {
         tracing::info!(task_id = %task.task_id, worker_id, token = task.token, "stopped");

@@ -109,7 +109,7 @@ impl Collections {
 
 /// Runs the process until it is unused, then forgets it.
 async fn keep(all: Arc<Collections>, name: String, runner: Runner, collection: Arc<Collection>, spec: Spec) {
-    let stop = Stop { cancel: CancellationToken::new(), kill: all.kill.clone() };
+    let stop = Stop { kill: all.kill.clone(), ..Stop::default() };
     let running = async {
         let ran = process::run(&spec, &all.guard, &stop).await;
         collection.ended.cancel();

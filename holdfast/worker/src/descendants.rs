@@ -92,6 +92,11 @@ impl Descendants {
         self.known.is_empty()
     }
 
+    /// Whether any of them is in the task's group.
+    pub fn any_in_group(&self) -> bool {
+        self.roots.is_some_and(|roots| self.known.iter().any(|it| it.group == roots.group))
+    }
+
     /// Searches again. A process that was found once stays the task's, even if it has lost its parent since.
     pub async fn search(&mut self) {
         let Some(roots) = self.roots else { return };

@@ -1,8 +1,12 @@
 //! Processes that a runner has left behind, such as a server that the tests of other batches still use.
 //!
-//! A small shell joins their process group. It keeps the group's number from being reused, and it kills the group when
-//! its input ends, so the processes also end if the worker is killed.
+//! A runner that ends by itself leaves the rest of its process group. One that is stopped as overdue leaves its descendants
+//! outside that group, which its reaper holds.
+//!
+//! A small shell joins a group that is left. It keeps the number from being reused, and it kills the group when its
+//! input ends, so the processes also end if the worker is killed.
 
+use super::process::Process;
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use std::process::Stdio;
 use tokio::process::{Child, Command};
@@ -10,13 +14,25 @@ use tokio_util::task::AbortOnDropHandle;
 
 const KEEPER: &str = "trap '' HUP INT QUIT TERM; read -r _; kill -s KILL 0";
 
-/// The rest of a process group whose leader has ended. Dropping this kills it.
+/// What one runner has left. Dropping this kills it, except for what a fork of a shared collection has detached.
 #[derive(Debug)]
 pub struct Leftovers {
-    group: Pid,
-    _keeper: Child,
+    kept: Kept,
     /// Without a reader, a process that prints would get SIGPIPE.
     _readers: [AbortOnDropHandle<()>; 2],
+}
+
+#[derive(Debug)]
+enum Kept {
+    Group(KeptGroup),
+    Detached(Box<Process>),
+}
+
+/// The rest of a process group whose leader has ended.
+#[derive(Debug)]
+struct KeptGroup {
+    group: Pid,
+    _keeper: Child,
 }
 
 impl Leftovers {
@@ -32,11 +48,24 @@ impl Leftovers {
         if keeper.is_err() {
             let _ = kill_process_group(group, Signal::KILL);
         }
-        Some(Leftovers { group, _keeper: keeper.ok()?, _readers: readers })
+        Some(Leftovers { kept: Kept::Group(KeptGroup { group, _keeper: keeper.ok()? }), _readers: readers })
+    }
+
+    /// The descendants of a process whose group has ended.
+    pub(super) fn detached(process: Process, readers: [AbortOnDropHandle<()>; 2]) -> Leftovers {
+        Leftovers { kept: Kept::Detached(Box::new(process)), _readers: readers }
+    }
+
+    /// Kills all of them.
+    pub async fn end(self) {
+        match self.kept {
+            Kept::Group(group) => drop(group),
+            Kept::Detached(process) => process.kill_detached().await,
+        }
     }
 }
 
-impl Drop for Leftovers {
+impl Drop for KeptGroup {
     fn drop(&mut self) {
         let _ = kill_process_group(self.group, Signal::KILL);
     }

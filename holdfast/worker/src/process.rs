@@ -3,7 +3,8 @@
 //! The child leads its own process group, below a reaper of its own. If it is stopped (by the time limit, a
 //! cancellation or the worker's end), all of its descendants end with it. If it ends by itself, the rest of its group is
 //! killed, unless its [`Spec`] keeps that as `Leftovers`, and what it has detached from the group lives on. A process
-//! that holds the output pipe open can delay the result by [`PIPE_GRACE`] at most.
+//! that holds the output pipe open can delay the result by [`PIPE_GRACE`] at most. [`Stop::overdue`] is the one stop that
+//! can spare descendants.
 //!
 //! Invariant: nothing of a task runs before the guard knows its group. The child says that it is there and
 //! waits for a word before its program begins; a worker that is killed before it gave the word closes the
@@ -77,7 +78,8 @@ pub struct Spec {
     /// A file that may name a process of its group which cleans up and exits on SIGURG. That one gets most of the grace
     /// period first, while its servers still run.
     pub pid_file: Option<std::path::PathBuf>,
-    /// Whether the rest of its group lives on as [`ProcessOutcome::leftovers`].
+    /// Whether processes live on as [`ProcessOutcome::leftovers`]: the rest of its group if it ends by itself, and its
+    /// descendants outside the group after [`Stop::overdue`].
     pub keeps_leftovers: bool,
     /// Whether stopping it also ends its descendants outside its group. False if those are other tasks' processes.
     pub owns_descendants: bool,
@@ -88,6 +90,8 @@ pub struct Spec {
 pub struct Stop {
     /// SIGTERM, and SIGKILL after [`Spec::kill_grace`].
     pub cancel: CancellationToken,
+    /// The same, but with [`Spec::keeps_leftovers`] only for its group. Other batches may need a server that it has detached.
+    pub overdue: CancellationToken,
     pub kill: CancellationToken,
 }
 
@@ -136,6 +140,11 @@ pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
         () = process.exited() => None,
         () = stop.kill.cancelled() => { ran.stopped = true; Some(Signal::KILL) }
         () = stop.cancel.cancelled() => { ran.stopped = true; Some(Signal::TERM) }
+        () = stop.overdue.cancelled() => {
+            ran.stopped = true;
+            process.spares_detached = spec.keeps_leftovers;
+            Some(Signal::TERM)
+        }
         blocked = time_limit(spec, &begun) => {
             ran.timed_out = blocked.is_none();
             ran.not_started = blocked;
@@ -162,7 +171,17 @@ pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
         let _ = tokio::time::timeout(Duration::from_millis(200), both).await;
     }
 
+    let (out, err) = (stdout.kept.lock().keep(), stderr.kept.lock().keep());
+    ran.dropped_bytes = out.dropped_bytes + err.dropped_bytes;
+    (ran.stdout, ran.stderr) = (out.text, err.text);
     drop(watched);
+
+    // The child stays a zombie and its reaper stays too, so that those who were spared can be found later.
+    if process.spares_detached && process.has_exited && !process.descendants.is_empty() {
+        ran.leftovers = Some(Leftovers::detached(process, [stdout.reader, stderr.reader]));
+        return ran;
+    }
+
     match process.reap(if first_signal.is_some() { Verdict::Kill } else { Verdict::Keep }).await {
         Ok((status, cpu)) => {
             ran.exit_code = status.code().filter(|_| !ran.timed_out);
@@ -178,9 +197,6 @@ pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
         return not_started(spec, error).await;
     }
 
-    let (out, err) = (stdout.kept.lock().keep(), stderr.kept.lock().keep());
-    ran.dropped_bytes = out.dropped_bytes + err.dropped_bytes;
-    (ran.stdout, ran.stderr) = (out.text, err.text);
     if keeps_leftovers {
         ran.leftovers = Leftovers::adopt(process.group, [stdout.reader, stderr.reader]);
     }
@@ -344,10 +360,13 @@ fn hold(command: &mut Command) -> io::Result<UnixStream> {
 }
 
 /// A child that was forked. Its program may not have begun yet.
-struct Process {
+#[derive(Debug)]
+pub(super) struct Process {
     group: Pid,
     reaper: Reaper,
     descendants: Descendants,
+    /// Whether its descendants outside its group are neither signalled nor waited for.
+    spares_detached: bool,
     /// Cancelled once its program has begun.
     begun: CancellationToken,
     /// Why its program could not be started. That is known only after [`Process::reap`].
@@ -411,6 +430,7 @@ impl Process {
             group,
             reaper,
             descendants: Descendants::of(spec.owns_descendants.then_some(roots)),
+            spares_detached: false,
             begun,
             start_error,
             has_exited: false,
@@ -484,12 +504,18 @@ impl Process {
         }
     }
 
+    /// Kills the descendants that were spared, and those that they have started since.
+    pub(super) async fn kill_detached(mut self) {
+        self.spares_detached = false;
+        self.kill().await;
+    }
+
     /// Waits until the child and its descendants have ended. Those that are still there get `signal` again and again.
     async fn all_exited(&mut self, signal: Option<Signal>) {
         self.exited().await;
 
         let mut pause = FIRST_SEARCH_PAUSE;
-        while !self.descendants.is_empty() {
+        while self.awaits_descendants() {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_SEARCH_PAUSE);
             self.descendants.search().await;
@@ -499,9 +525,15 @@ impl Process {
         }
     }
 
+    fn awaits_descendants(&self) -> bool {
+        if self.spares_detached { self.descendants.any_in_group() } else { !self.descendants.is_empty() }
+    }
+
     async fn signal_all(&self, signal: Signal) {
         self.signal_group(signal);
-        self.descendants.signal_outside_group(signal).await;
+        if !self.spares_detached {
+            self.descendants.signal_outside_group(signal).await;
+        }
     }
 
     /// A group that has ended is no fault.

@@ -121,7 +121,9 @@ impl Remains {
         let Some(run) = self.0.lock().get(name).cloned() else { return };
         let paused: Vec<Arc<Paused>> = run.paused.lock().values().cloned().collect();
         join_all(paused.iter().map(|paused| paused.end())).await;
-        run.leftovers.lock().clear();
+
+        let leftovers = std::mem::take(&mut *run.leftovers.lock());
+        join_all(leftovers.into_iter().map(Leftovers::end)).await;
     }
 
     /// Whether some run has a runner here, or the report of one, or processes that its tests have left.

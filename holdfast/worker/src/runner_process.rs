@@ -43,7 +43,7 @@ pub struct RunnerProcess {
     batch: Arc<TestBatch>,
     slot: u64,
     running: AbortOnDropHandle<ProcessOutcome>,
-    stop: CancellationToken,
+    stop: Stop,
     printed_bytes: Arc<AtomicU64>,
     pipes: Option<(pipe::Receiver, pipe::Sender)>,
     /// When it was started, on the clock of files.
@@ -74,8 +74,8 @@ impl RunnerProcess {
         let pipes = id.map(|_| pipes(folder.path())).transpose()?;
         let started_at = project_files::now();
         let (guard, printed_bytes) = (Arc::clone(&worker.guard), Arc::clone(&spec.printed_bytes));
-        let stop = CancellationToken::new();
-        let stops = Stop { cancel: stop.clone(), kill: worker.shutdown.kill.clone() };
+        let stop = Stop { kill: worker.shutdown.kill.clone(), ..Stop::default() };
+        let stops = stop.clone();
         let running = tokio::spawn(async move { process::run(&spec, &guard, &stops).await });
         Ok(RunnerProcess {
             id,
@@ -147,8 +147,17 @@ impl RunnerProcess {
                 Some(format!("stopped after {silence_seconds} s of silence (--stuck-after-seconds)"))
             }
         };
-        self.stop.cancel();
-        let ran = (&mut self.running).await.ok()?;
+
+        let stop = if why_stopped.is_some() { &self.stop.overdue } else { &self.stop.cancel };
+        stop.cancel();
+        let mut ran = (&mut self.running).await.ok()?;
+
+        // The batch may have been cancelled during the grace period. Its client then never hears of what was spared.
+        if taken_back.is_cancelled()
+            && let Some(leftovers) = ran.leftovers.take()
+        {
+            leftovers.end().await;
+        }
         self.read(Some(ran), Some(why_stopped?), began).await
     }
 

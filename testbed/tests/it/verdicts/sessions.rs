@@ -183,6 +183,31 @@ def test_server():
 }
 
 #[test]
+fn a_daemon_outlives_a_stuck_runner_but_not_the_run() {
+    // As a group, the second test gets a new process after the first one's has been stopped.
+    let tests = r#"
+import os, time, pytest
+pytestmark = pytest.mark.xdist_group("server")
+def test_stuck():
+    if os.path.getsize("../daemon"): return
+    os.system("setsid env -i sh -c 'echo $$ > ../daemon; exec sleep 600' &")
+    time.sleep(600)
+def test_client(): os.system("grep -c sleep /proc/$(cat ../daemon)/cmdline > ../seen")
+"#;
+    let Some(project) = project("", tests) else { return };
+    for conftest in ["", "def pytest_sessionstart(): pass"] {
+        project.write("conftest.py", conftest);
+        project.write("../daemon", "");
+        project.write("../seen", "");
+
+        let (_, output) = project.run("holdfast test --stuck-after-seconds 5 pytest -q");
+        assert_has(&output, &["stopped after 5 s of silence"]);
+        assert_eq!(project.read("../seen"), "1\n", "{output}");
+        until(&project, "! grep -qs sleep /proc/$(cat ../daemon)/cmdline");
+    }
+}
+
+#[test]
 fn a_file_that_the_workers_lack_fails_only_its_own_tests() {
     // The files are there for the listing alone.
     let conftest = r#"
