@@ -101,8 +101,18 @@ fn condition_subject(safeguard: Safeguard, subject: &str) -> String {
 
 /// States when a credential expires, in Unix seconds. It is listed for the time `kept`, unless it is stated again.
 pub fn state_expiry(credential: &str, end_s: i64, remedy: &str, kept: Duration) {
+    list_expiry(credential, Answer::Yes, end_s, remedy, kept);
+}
+
+/// The same for a credential that was made to last two weeks or less. Its check says no from the start, which tells
+/// observers that its end is no surprise and needs no incident.
+pub fn state_planned_expiry(credential: &str, end_s: i64, remedy: &str, kept: Duration) {
+    list_expiry(credential, Answer::No, end_s, remedy, kept);
+}
+
+fn list_expiry(credential: &str, answer: Answer, end_s: i64, remedy: &str, kept: Duration) {
     let end = Timestamp::from_second(end_s).unwrap_or(Timestamp::MAX);
-    let check = Safeguard::Expiry.check(credential, Answer::Yes, "").remedy(remedy).at(end);
+    let check = Safeguard::Expiry.check(credential, answer, "").remedy(remedy).at(end);
     list().add_expiry(check, Instant::now(), kept);
 }
 

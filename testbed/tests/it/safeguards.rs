@@ -123,13 +123,13 @@ async fn expiring_tokens_of_programs_and_a_changed_secret_are_named() {
         "a worker's token (subject worker) expires",
         "Prometheus's token (subject viewer) expires",
         "the backup's token expires",
-        "a client's token (subject admin) expires",
+        "a client's short-lived token (subject admin) expires",
         "was stored and verified",
         "scrapes reach node-1",
         "node-1 would start with another `jwt_secret`",
     ];
     let said = operator.sees(EVIDENCE, &words).await.text;
-    assert!(!said.contains("a client's token (subject operator)"), "the backup's is named twice: {said}");
+    assert!(!said.contains("token (subject operator)"), "the backup's is named twice: {said}");
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use super::{Cause, Finding, Limits, Window};
 use crate::detectors::finding::StatedCondition;
 use crate::evidence::cluster_view::ClusterView;
 use crate::protection::{Site, deadlines, omissions};
-use api::condition::Area;
+use api::condition::{Area, Program};
 use api::protection::{Answer, Check, Safeguard};
 
 /// The most lines of evidence in a finding.
@@ -18,6 +18,9 @@ pub fn detect(now: &ClusterView, _: &Window, _: &Limits) -> Vec<Finding> {
     let mut expiring = deadlines::credentials(&site);
     // What has expired is refused, and that has its own causes.
     expiring.retain(|check| check.at > Some(now.at));
+    // A job that makes itself a short token every day would notify a person every day.
+    expiring.retain(|check| !is_planned(check, now));
+
     let checks = [
         (Cause::RestartAtRisk, omissions::lasting(&site, Safeguard::Restart)),
         (Cause::AlertingAtRisk, omissions::lasting(&site, Safeguard::Prometheus)),
@@ -25,6 +28,17 @@ pub fn detect(now: &ClusterView, _: &Window, _: &Limits) -> Vec<Finding> {
         (Cause::Expiring, expiring),
     ];
     checks.into_iter().filter_map(|(cause, checks)| finding(cause, checks, now)).collect()
+}
+
+/// Whether this credential was made to end soon. A node then answers no by itself, and leaves nothing to judge.
+fn is_planned(credential: &Check, now: &ClusterView) -> bool {
+    let of_nodes = now.statements().into_iter().filter(|statement| statement.program == Program::Node);
+    let mut stated = of_nodes.flat_map(|statement| &statement.checks);
+    stated.any(|check| {
+        check.safeguard == Safeguard::Expiry
+            && check.subject == credential.subject
+            && check.answer == Answer::No
+    })
 }
 
 fn finding(cause: Cause, mut checks: Vec<Check>, now: &ClusterView) -> Option<Finding> {
@@ -40,4 +54,37 @@ fn finding(cause: Cause, mut checks: Vec<Check>, now: &ClusterView) -> Option<Fi
     let nodes = checks.iter().map(|check| check.subject.clone()).filter(|name| now.is_voter(name)).collect();
     let evidence = checks.into_iter().take(MAX_LINES).map(|check| check.evidence).collect();
     Some(Finding { condition: Some(condition), ..Finding::first_seen(cause, nodes, evidence, now.at) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{Answers, protection, reports};
+    use crate::observer::Observer;
+    use crate::verdict::Verdict;
+
+    /// The answer on expiry and the number of incidents, after a node has stated for 90 s that a token has a day left.
+    fn outcome(stated_answer: Answer) -> (Answer, usize) {
+        let token = Safeguard::Expiry.check("a token", stated_answer, "").at(reports::after(86_400.0));
+        let mut observer = Observer::new(Limits::default(), 5.0);
+        let mut last = None;
+        for seconds in (5..=90).step_by(5).map(f64::from) {
+            let mut answers = Answers::healthy(3, 1, 7, seconds);
+            for (number, node) in (1..).zip(&mut answers.0) {
+                let stated = node.stated.insert(protection::stated(number, reports::epoch()));
+                stated.statements[0].checks.push(token.clone());
+            }
+            last = Some(observer.take(&answers.0, reports::after(seconds)));
+        }
+
+        let Verdict { protection, incidents, .. } = Verdict::of(&last.unwrap());
+        let expiry = protection.unwrap().questions.into_iter().find(|question| question.id == "expiry");
+        (expiry.unwrap().answer, incidents.len())
+    }
+
+    #[test]
+    fn a_token_that_was_made_short_is_a_no_without_an_incident() {
+        assert_eq!(outcome(Answer::No), (Answer::No, 0));
+        assert_eq!(outcome(Answer::Yes), (Answer::No, 1));
+    }
 }

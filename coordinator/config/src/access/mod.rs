@@ -46,7 +46,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tls::Tls;
 use token::{Credential, TokenError, Tokens};
-use tokens_in_use::TokensInUse;
+use tokens_in_use::{TokensInUse, is_short};
 
 /// How [`shared_rules`] describes a key that has a value.
 const IS_SET: &str = "set";
@@ -174,13 +174,24 @@ impl Access {
 
     /// States the expiry of the clients' tokens that end first, until the next round of checks.
     pub fn state_tokens_in_use(&self) {
-        let in_use = self.in_use.lock().by_expiry(Instant::now());
-        for credential in in_use.iter().filter(|it| !self.is_revoked(it)).take(MAX_STATED_TOKENS) {
+        let mut in_use = self.in_use.lock().by_expiry(Instant::now());
+        in_use.retain(|credential| !self.is_revoked(credential));
+
+        // Short tokens open no incident, so they must not take the places of those that do.
+        let first_short = in_use.iter().find(|credential| is_short(credential));
+        let long = in_use.iter().filter(|credential| !is_short(credential));
+        let kept = 3 * program::checks::INTERVAL;
+        for credential in first_short.into_iter().chain(long).take(MAX_STATED_TOKENS) {
             let if_unneeded = format!(
                 " If it is no longer needed, run `holdfast token revoke --id {}` on any machine, as an admin.",
                 program::shell_word(&credential.id)
             );
-            state_expiry(credential, "a client's", &if_unneeded, 3 * program::checks::INTERVAL);
+            if is_short(credential) {
+                let (name, end_s, remedy) = expiry_of(credential, "a client's short-lived", &if_unneeded);
+                program::checks::state_planned_expiry(&name, end_s, &remedy, kept);
+            } else {
+                state_expiry(credential, "a client's", &if_unneeded, kept);
+            }
         }
     }
 
@@ -223,6 +234,12 @@ impl Access {
 
 /// States for the time `kept` when a token expires. `more_advice` follows the advice to replace it.
 pub fn state_expiry(credential: &Credential, whose: &str, more_advice: &str, kept: Duration) {
+    let (name, end_s, remedy) = expiry_of(credential, whose, more_advice);
+    program::checks::state_expiry(&name, end_s, &remedy, kept);
+}
+
+/// A token's name in checks, its end in Unix seconds, and how to replace it.
+fn expiry_of(credential: &Credential, whose: &str, more_advice: &str) -> (String, i64, String) {
     let Caller { subject, role, worker_id } = &credential.caller;
     let subject = program::shell_word(subject);
     let worker =
@@ -233,7 +250,7 @@ pub fn state_expiry(credential: &Credential, whose: &str, more_advice: &str, kep
         "Replace it with one from `holdfast token --role {role} --subject {subject}{worker} --config NODE_CONFIG`, run on a node's host. If holdfast site issued it, apply the site instead.{more_advice}"
     );
     let end_s = i64::try_from(credential.expires_s).unwrap_or(i64::MAX);
-    program::checks::state_expiry(&name, end_s, &remedy, kept);
+    (name, end_s, remedy)
 }
 
 /// Describes the settings in which members can differ and still work together, for observers to compare.

@@ -33,7 +33,8 @@ struct Seen {
     renewals: u32,
 }
 
-fn is_short(token: &Credential) -> bool {
+/// Whether it was made to end within the time of notice.
+pub fn is_short(token: &Credential) -> bool {
     token.life_s() <= SHORT_LIFE_S
 }
 
