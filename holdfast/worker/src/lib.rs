@@ -30,6 +30,7 @@ mod descendants;
 mod done;
 pub mod first_process;
 pub mod guard;
+mod inherited_heap;
 pub mod lease_set;
 mod leftovers;
 mod metrics;

@@ -12,10 +12,12 @@
 //! its group can't reach a stranger. For the same reason, the reaper kills only its own children.
 //!
 //! Invariant: code that runs in the reaper makes system calls only. It allocates nothing and takes no lock, since another
-//! thread of the worker may have held that lock at the fork.
+//! thread of the worker may have held that lock at the fork. It reads nothing that the worker has allocated either,
+//! because it discards its copy of the heap.
 
 #![allow(unsafe_code)] // The standard library can't fork without starting a program.
 
+use super::inherited_heap;
 use libc::{c_int, pid_t};
 use rustix::fs::{Mode, OFlags, RawDir};
 use std::io;
@@ -109,6 +111,7 @@ fn fork_task(connection: c_int, adopts_orphans: bool) -> io::Result<()> {
             task => {
                 libc::prctl(libc::PR_SET_NAME, c"holdfast-reaper".as_ptr());
                 close_all_but(connection);
+                inherited_heap::discard();
                 serve(task);
                 libc::_exit(0)
             }
