@@ -10,16 +10,28 @@ use crate::evidence::cluster_view::{ClusterView, NodeView};
 use crate::evidence::difference::{Difference, difference};
 use crate::evidence::sentences::{demands_a_token, rejects_the_signature};
 
+/// How long after a member's restart the others may still be on their way to the same users.
+const USERS_ROLL_OUT_SECONDS: f64 = 90.0;
+
 /// One finding for the members that require no token, and one for those that differ otherwise.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
-    let confirmed = |cause, find: fn(&ClusterView) -> Option<Difference>| {
+    let confirmed = |cause, severity, find: fn(&ClusterView) -> Option<Difference>| {
         let (nodes, evidence) = find(now)?;
         let held = window.held(now, |then| find(then).is_some());
-        held.at_least(limits.confirmations, 0.0)
-            .then(|| Finding::new(cause, Severity::Critical, held, nodes, evidence))
+        held.at_least(limits.confirmations, 0.0).then(|| Finding::new(cause, severity, held, nodes, evidence))
     };
-    let open = confirmed(Cause::AuthenticationOff, open_members);
-    open.into_iter().chain(confirmed(Cause::AccessDiffers, other_settings)).collect()
+
+    let open = confirmed(Cause::AuthenticationOff, Severity::Critical, open_members);
+    let severity = if is_rolling_out_users(now) { Severity::Info } else { Severity::Critical };
+    open.into_iter().chain(confirmed(Cause::AccessDiffers, severity, other_settings)).collect()
+}
+
+/// Whether only the users differ, and a member has just restarted. Adding a user is routine, and takes a rolling restart.
+fn is_rolling_out_users(view: &ClusterView) -> bool {
+    let mut reports = members(view).filter_map(|node| node.report.as_ref());
+    let has_just_restarted = reports.any(|report| report.status.uptime_seconds < USERS_ROLL_OUT_SECONDS);
+
+    has_just_restarted && difference(all_settings(view).filter(|(_, key, _)| *key != "auth_users")).is_none()
 }
 
 /// The watched nodes that are members, by name. Nodes of two clusters need not agree, so there are none then.
@@ -70,6 +82,11 @@ fn settings(node: &NodeView) -> impl Iterator<Item = (&str, &str)> {
         .chain(secret.map(|secret| ("jwt_secret", secret)))
 }
 
+/// Rows of node, key and value.
+fn all_settings(view: &ClusterView) -> impl Iterator<Item = (&str, &str, &str)> {
+    members(view).flat_map(|node| settings(node).map(|(key, value)| (node.name(), key, value)))
+}
+
 fn other_settings(view: &ClusterView) -> Option<Difference> {
-    difference(members(view).flat_map(|node| settings(node).map(|(key, value)| (node.name(), key, value))))
+    difference(all_settings(view))
 }

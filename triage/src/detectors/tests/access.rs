@@ -50,3 +50,23 @@ fn an_earlier_release_a_proxy_and_an_expired_token_are_no_difference() {
     assert!(found(&closed, |a| a.0[0].outcome = Err(refusal("the token has expired"))).is_empty());
     assert!(found(&rules(false, None), |a| a.0[0].outcome = Err(refusal("Sign in"))).is_empty());
 }
+
+#[test]
+fn only_a_change_of_users_is_a_note_while_the_nodes_restart() {
+    for (key, uptime_seconds, severity) in [
+        ("auth_users", 20.0, Severity::Info),
+        ("auth_users", 100.0, Severity::Critical),
+        ("ca_path", 20.0, Severity::Critical),
+    ] {
+        let with =
+            |value: &str| AccessRules { requires_token: true, settings: [(key.into(), value.into())].into() };
+        let (_, findings) = Scene::new(3).rounds(2, |answers| {
+            answers.0.iter_mut().for_each(|answer| answer.access = Some(with("old")));
+            answers.0[2].access = Some(with("new"));
+            answers.report(3).status.uptime_seconds = uptime_seconds;
+        });
+
+        let finding = findings.iter().find(|finding| finding.cause == Cause::AccessDiffers).unwrap();
+        assert_eq!(finding.severity, severity, "{key} after {uptime_seconds} s");
+    }
+}
