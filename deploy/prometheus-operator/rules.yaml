@@ -1162,7 +1162,7 @@ spec:
             severity: warning
           annotations:
             summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} refuses connections.'
-            description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has refused {{ $value | printf "%.0f" }} connections beyond max_concurrent_connections within 10 minutes.'
+            description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has refused {{ $value | printf "%.0f" }} connections beyond its connection limit within 10 minutes.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastconnectionsrefused{{ end }}'
             dashboard_url: *node
             incident_url: *incident
