@@ -147,6 +147,21 @@ impl Receivers {
         ]
     }
 
+    /// The kinds of alerts that go to nobody, each with the key that would get them.
+    pub fn unheard(&self, has_alertmanager: bool) -> Vec<(&'static str, &'static str)> {
+        if self.webhook.is_some() || !has_alertmanager {
+            return Vec::new();
+        }
+
+        let kinds =
+            [("critical alerts", "people-urgent", &self.people_urgent), ("warnings", "people", &self.people)];
+        kinds
+            .into_iter()
+            .filter(|(.., receiver)| receiver.is_null())
+            .map(|(kind, key, _)| (kind, key))
+            .collect()
+    }
+
     pub fn check(&self) -> Result<(), Error> {
         let is_url =
             |text| reqwest::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));

@@ -88,7 +88,7 @@ impl Site {
                 return Some(configs::daemon_receiver(&self.urls(DAEMON_PORT), &access));
             }
             let (_, given) = self.receivers.of_alertmanager().into_iter().find(|(key, _)| *key == name)?;
-            Some(given.as_str().map_or_else(|| given.clone(), configs::webhook_receiver))
+            Some(given.as_str().map(str::trim).map_or_else(|| given.clone(), configs::webhook_receiver))
         });
         let mut files = vec![
             file("nodes-ca.pem", keys.nodes_ca.text()),

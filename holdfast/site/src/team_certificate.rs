@@ -35,7 +35,10 @@ impl TeamCertificate {
     pub fn read(folder: &Path, files: &CertificateFiles, name: &str, now_s: u64) -> Result<Self, Error> {
         let read = |path: &Path| {
             let path = folder.join(path);
-            program::input::read_text(&path).map_err(Error::file("read `monitor_certificate`'s file", path))
+            let bytes = program::input::read(&path)
+                .map_err(Error::file("read `monitor_certificate`'s file", path))?;
+            // A binary file fails below, with the advice to convert it.
+            Ok::<_, Error>(String::from_utf8_lossy(&bytes).into_owned())
         };
         let chain = read(&files.cert_path)?;
         let key = read(&files.key_path)?;
@@ -43,8 +46,8 @@ impl TeamCertificate {
 
         let validity = verify(&chain, &key, &authority, name, now_s).map_err(|why| {
             Error::Invalid(format!(
-                "`monitor_certificate` in site.json can't be used: {why}. Correct its files, or remove the key, and \
-                 the site issues a certificate itself"
+                "`monitor_certificate` in site.json can't be used: {why}. Correct that, or delete the entry \
+                 `monitor_certificate`, and the site issues a certificate itself"
             ))
         })?;
         Ok(TeamCertificate {
@@ -68,8 +71,9 @@ pub(crate) fn verify(
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| {
         format!("`key_path`: {}", program::pem::explain(key.as_bytes(), PemContent::PrivateKey))
     })?;
-    CertifiedKey::from_der(chain.clone(), key, &provider)
-        .map_err(|error| format!("the key does not go with the certificate ({error})"))?;
+    CertifiedKey::from_der(chain.clone(), key, &provider).map_err(
+        |_| "the key does not go with the first certificate in `cert_path`, which must be the server's own",
+    )?;
 
     // Every host and every colleague gets a copy of this file.
     if PrivateKeyDer::from_pem_slice(authority.as_bytes()).is_ok() {
@@ -87,9 +91,22 @@ pub(crate) fn verify(
         Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { .. })) => {
             Ok(Validity::Expired)
         }
-        Err(error) => {
-            Err(format!("a client that calls {name} and trusts `ca_path` would refuse it ({error})"))
+        Err(error) => Err(explain(&error, name)),
+    }
+}
+
+/// Why a client that calls the host `name` refuses the certificate.
+fn explain(error: &rustls::Error, name: &str) -> String {
+    match error {
+        rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
+            "`ca_path` has not signed it. Name its root authority there, and put any intermediate certificates into \
+             `cert_path`, after the server's"
+                .into()
         }
+        rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. }) => {
+            format!("it is not valid for {name}. Set `name` to a name that it has for the monitor's host")
+        }
+        other => format!("clients would refuse it ({other}). It must be a server's certificate, and no authority's"),
     }
 }
 

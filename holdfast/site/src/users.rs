@@ -53,7 +53,7 @@ impl Site {
         }
         if name == ADMIN {
             return Err(Error::Invalid(format!(
-                "every site has the user {ADMIN}. To change its password, use `holdfast site rotate` with `passwords`"
+                "every site has the user {ADMIN}, who can't be added or removed. To change its password, use `holdfast site rotate` with `passwords`"
             )));
         }
 

@@ -76,7 +76,8 @@ fn a_typing_error_is_found_without_a_host_by_check_apply_and_bundle() {
     // Neither a file that only the host has, nor a variable of the operator's shell, is a mistake.
     let of_host = json!({"prometheus": "http://p.invalid", "prometheus_token_file": "/etc/only-there.token"});
     set(folder.path(), "site.json", json!({"monitor_config": of_host}));
-    assert!(sh("HOLDFAST_PORT=none holdfast site check prod").unwrap().contains("are valid"));
+    let said = sh("HOLDFAST_PORT=none holdfast site check prod").unwrap();
+    assert!(said.contains("are valid") && said.contains("critical alerts reach nobody"), "{said}");
 
     set(
         folder.path(),

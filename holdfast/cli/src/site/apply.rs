@@ -279,7 +279,7 @@ impl Run {
                     print::say(&format!("warning: {host}: {error}\n    If it comes back, apply with `--remove {host}` again, which stops its services."));
                 }
                 Err(error @ HostError::Unreachable(_)) => faults.push(format!(
-                    "{host}: {error}\n    Check the name, and that `ssh {host}` asks no question. If the host is down, repeat this command with `--skip {host}`; only a rotation needs every host."
+                    "{host}: {error}\n    Check the name, and that `ssh {host}` asks no question. If the host is down, repeat this command with `--skip {host}`. A rotation needs every host, and a restore every node: bring it back for those, or replace it in site.json."
                 )),
                 Err(error) => faults.push(format!("{host}: {error}")),
             }

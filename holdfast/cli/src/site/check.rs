@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 pub const EXPIRED_CERTIFICATE: &str = "the certificate in `monitor_certificate` has expired. Replace its files and apply, \
-    or remove that key from site.json, and the site issues a certificate itself";
+    or delete that entry from site.json, and the site issues a certificate itself";
 
 #[derive(Debug, clap::Args)]
 pub struct CheckCommand {
@@ -78,6 +78,13 @@ pub fn check(folder: &Folder, site: &Site) -> Result<BTreeSet<String>, CliError>
 pub fn print_advice(folder: &Path, site: &Site) {
     if site.has_expired_monitor_certificate() {
         print::out(&format!("warning: {EXPIRED_CERTIFICATE}."));
+    }
+
+    for (kind, key) in site.receivers.unheard(site.description.prometheus) {
+        print::out(&format!(
+            "warning: {kind} reach nobody. Set `{key}` in {}.",
+            word(&folder.join("receivers.json"))
+        ));
     }
 
     if site.has_unlimited_monitor_authority() && site.state.rotation.is_none() {

@@ -189,7 +189,11 @@ impl BundleCommand {
         let written =
             created.and_then(|()| program::durable::replace(&out, site::json_text(&bundle).as_bytes()));
         written.map_err(site::Error::file("write", &out))?;
-        print::out(&format!("Wrote {}. On {}, run: sudo holdfast site install FILE", word(&out), self.host));
+        print::out(&format!(
+            "Wrote {}. Copy it to {}, and there run: sudo holdfast site install FILE",
+            word(&out),
+            self.host
+        ));
         Ok(0)
     }
 }

@@ -71,6 +71,7 @@ impl RestoreCommand {
             timeout_seconds: self.timeout_seconds,
             ..ApplyCommand::default()
         })?;
+        self.source.check()?;
         let (remains, hosts) = self.check_site(&mut run).await?;
 
         let backup = self.source.fetch(&run, &remains).await?;

@@ -70,7 +70,14 @@ impl UserChange {
     async fn add(&self, role: Role) -> Result<(), CliError> {
         let mut run = self.open()?;
         let password_hash = listener::passwords::hash(&secrets::read_password()?).map_err(CliError::Usage)?;
-        run.site.state.users.insert(self.name.clone(), User { role, password_hash });
+        let earlier = run.site.state.users.insert(self.name.clone(), User { role, password_hash });
+        if let Some(earlier) = earlier {
+            let name = print::name(&self.name);
+            print::out(&format!(
+                "{name} is already a user ({}), and gets this password and the role {role}.",
+                earlier.role
+            ));
+        }
         self.apply(&mut run).await?;
 
         let site = &run.site;

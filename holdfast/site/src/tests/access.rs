@@ -80,9 +80,9 @@ fn a_teams_certificate_is_checked_and_then_served_and_trusted() {
     let good = files("ours.pem", "ca.pem");
 
     for (files, name, cause) in [
-        (&good, "ops", "not valid for name"),
+        (&good, "ops", "not valid for ops"),
         (&files("other.key", "ca.pem"), "tests.corp.example", "does not go with"),
-        (&files("ours.pem", "other-ca.pem"), "tests.corp.example", "UnknownIssuer"),
+        (&files("ours.pem", "other-ca.pem"), "tests.corp.example", "has not signed it"),
         (&files("ours.pem", "ours.pem"), "tests.corp.example", "also holds a private key"),
     ] {
         let refusal = TeamCertificate::read(folder.path(), files, name, NOW_S).err().unwrap();

@@ -25,7 +25,7 @@ pub struct Source {
     /// Restore the data of the nodes that have survived. They must be running. This loses the least.
     #[arg(long)]
     pub survivor: bool,
-    /// Restore a nightly backup from the monitor's host: the cluster's newest, or the one with this file name.
+    /// Restore a nightly backup from the monitor's host: the cluster's newest, or with --nightly=NAME the one with that file name.
     #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true)]
     nightly: Option<Option<String>>,
     /// Restore this file from your machine.
@@ -52,6 +52,11 @@ pub struct Backup {
 }
 
 impl Source {
+    /// Fails at once for a file that is no backup.
+    pub fn check(&self) -> Result<(), CliError> {
+        self.backup.clone().map(Backup::read).transpose().map(drop)
+    }
+
     pub async fn fetch(&self, run: &Run, remains: &Remains) -> Result<Backup, CliError> {
         if let Some(path) = &self.backup {
             return Backup::read(path.clone());
