@@ -25,7 +25,7 @@ use crate::random::Random;
 use crate::world::World;
 use coordinator_core::command::Reply;
 use daemon::Daemon;
-use host::Host;
+use host::{Host, Process};
 use jiff::{SignedDuration, Timestamp};
 use omissions::Omission;
 use orders::Order;
@@ -36,6 +36,8 @@ pub const STEP_MS: u64 = 100;
 pub const STORMY_STEPS: u64 = 900;
 /// Steps within which every fault has to be repaired, or an operator alerted, once nothing new breaks.
 const ATTENDED_STEPS: u64 = 9_000;
+/// A node that an operator has stopped in maintenance is no incident for an hour.
+const PLANNED_STOP_STEPS: u64 = 3_600_000 / STEP_MS;
 
 /// Which faults a seed has. With all of them at once the cluster is seldom well enough for the later steps of a repair.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -152,8 +154,11 @@ impl World {
     /// Nothing new breaks. Every fault has to end repaired, or with an operator alerted; who then repairs the rest.
     pub fn be_attended(&mut self) {
         self.calm_down();
-        let from = self.now;
+        let mut from = self.now;
         while let Some(why) = self.unattended() {
+            if self.is_down_for_maintenance() {
+                from = self.now;
+            }
             assert!(
                 self.now < from + ATTENDED_STEPS,
                 "neither repaired nor an operator alerted {} s after the last fault: {why}: {}",
@@ -163,6 +168,16 @@ impl World {
             self.step();
         }
         self.site.by_hand = true;
+    }
+
+    /// Whether an operator has stopped half of the voters or more in maintenance, within the last hour.
+    fn is_down_for_maintenance(&self) -> bool {
+        let is_planned = |host: &&Host| matches!(host.process, Process::Stopped(since) if self.now < since + PLANNED_STOP_STEPS);
+        let stopped = self.site.hosts.iter().filter(is_planned).count();
+        let mut running = self.nodes.iter().filter_map(|node| node.running.as_ref());
+
+        2 * stopped >= self.truth.members.voters.len()
+            && running.any(|node| node.machine.maintenance().enabled)
     }
 
     /// A node that is unwell, and to which no operator was alerted.
