@@ -16,11 +16,16 @@ slow_parts=(
     "life slow::life::"
     "rest slow::"
 )
-all_parts=(quick interfaces "${slow_parts[@]%% *}")
+all_parts=(quick thorough interfaces "${slow_parts[@]%% *}")
+
+# The tests of the part `thorough`. The part `quick` runs all the others that are not slow.
+mapfile -t thorough_rust_tests < <(grep -v -e '^#' -e '^$' .config/thorough-tests.txt)
+thorough_browser_files=(actions.test.js buttons.test.js proxy.test.js)
 
 run_part() { # NAME
     case "$1" in
         quick) quick_part ;;
+        thorough) thorough_part ;;
         interfaces) interfaces_part ;;
         deployments | sites | upgrades | life) prepare_containers; slow_part "$1" ;;
         *) slow_part "$1" ;;
@@ -29,19 +34,44 @@ run_part() { # NAME
 
 # A short case of everything. Plain `./dev test` runs this part.
 quick_part() {
+    local browser_files test skips=(--skip slow::)
+    mapfile -t browser_files < <(cd web/tests && printf '%s\n' *.test.js | grep -vxF -f <(printf '%s\n' "${thorough_browser_files[@]}"))
+    for test in "${thorough_rust_tests[@]}"; do skips+=(--skip "$test"); done
+
     step format cargo fmt --all --check
 
     # The pages must show a calm cluster, and beside the other tests a slow machine has elections.
     start_beside check_files
-    step_in_browser "browser tests"
+    step_in_browser "browser tests" "${browser_files[@]}"
     finish_beside "file checks"
 
-    step tests rust_tests quick default --skip slow::
+    step tests rust_tests quick default "${skips[@]}"
 
-    start_beside step_on_hosts
+    start_beside step_on_site
     step_on_api "API document"
-    step_on_site
-    finish_beside "a fault on real hosts"
+    finish_beside "set-up mistakes"
+}
+
+# The longer cases of what the quick part tests. CI runs this part too.
+thorough_part() {
+    step_in_browser "thorough: browser" "${thorough_browser_files[@]}"
+    step "thorough: tests" rust_tests thorough default "${thorough_rust_tests[@]}" --skip slow::
+    step "thorough: list" every_listed_test_ran
+    step_on_hosts
+}
+
+# Fails if .config/thorough-tests.txt names a test that was renamed or deleted.
+every_listed_test_ran() {
+    local test status=0
+    # Only nextest writes a report.
+    [ -f "$reports/thorough.xml" ] || return 0
+    for test in "${thorough_rust_tests[@]}"; do
+        if ! grep -qF "name=\"$test\"" "$reports/thorough.xml"; then
+            say ".config/thorough-tests.txt names $test, but no such test ran. Correct or delete that line."
+            status=1
+        fi
+    done
+    return "$status"
 }
 
 # The slow steps that are not Rust tests.

@@ -15,9 +15,9 @@ kubernetes_manifests() {
     rm -rf "$rendered"
 }
 
-browser_tests() {
+browser_tests() { # [FILE...]
     local also_to_file=(--test-reporter-destination=stdout --test-reporter=spec --test-reporter-destination="$scratch/browser.log")
-    npm_packages web/tests && (cd web/tests && timeout --foreground -k 10 1500 npm test --silent -- "${also_to_file[@]}")
+    npm_packages web/tests && (cd web/tests && timeout --foreground -k 10 1500 npm test --silent -- "${also_to_file[@]}" "$@")
 }
 
 # The dashboards against Grafana's own types. Also installs what the test of their display needs.
@@ -25,7 +25,7 @@ dashboard_types() {
     npm_packages testbed/dashboard-schema && (cd testbed/dashboard-schema && npm test --silent)
 }
 
-step_in_browser() { # NAME
+step_in_browser() { # NAME [FILE...]
     local lacking='' name=$1
     command -v npm >/dev/null || lacking="npm and node are missing"
     [ -n "$lacking" ] || chromium_program || lacking="Chromium is missing (Debian package chromium)"
@@ -34,7 +34,7 @@ step_in_browser() { # NAME
     [ -n "$lacking" ] || { prometheus_server && alertmanager; } \
         || lacking="prometheus or alertmanager is missing (Debian packages prometheus, prometheus-alertmanager)"
     if [ -z "$lacking" ]; then
-        step "$name" browser_tests
+        step "$name" browser_tests "${@:2}"
     else
         skipped "$name" "$lacking"
     fi
@@ -80,11 +80,14 @@ rows_with() { grep -c "^$1 " "$table" || true; }
 step() { # NAME COMMAND...
     local name=$1 began=$SECONDS
     shift
-    printf '\n=== %s: %s\n' "$name" "$*"
+    # A command can name over a hundred tests, so only its beginning is shown.
+    local shown
+    shown=$(printf '%.200s' "$*")
+    printf '\n=== %s: %s\n' "$name" "$shown"
     if "$@"; then
         row passed "$name" "$((SECONDS - began)) s"
     else
-        row FAILED "$name" "$((SECONDS - began)) s: $*"
+        row FAILED "$name" "$((SECONDS - began)) s: $shown"
     fi
 }
 
