@@ -9,18 +9,19 @@ use crate::config::{Config, LoadedConfig, NodeConfig, is_this_host};
 /// Prints a line for each node and each fault. Returns whether there is no fault.
 pub async fn passes(loaded: &LoadedConfig) -> bool {
     let config = &loaded.config;
-    let actuators =
-        Actuators::new(&loaded.actuators, &config.recovery_dir, false).with_engines(loaded.engines.clone());
+    let saves_records = false;
+    let actuators = Actuators::new(&loaded.actuators, &config.recovery_dir, saves_records)
+        .with_engines(loaded.engines.clone());
 
     let mut is_valid = config.alerts.doubtful_labels().next().is_none();
     let mut skipped = 0;
     for node in &config.nodes {
-        let said = match actuators.find_start_method(&node.id).await {
+        let line = match actuators.find_start_method(&node.id).await {
             Ok(how) => Ok(format!("started by `{how}`")),
             Err(why) => reason_to_skip(node, why).inspect(|_| skipped += 1),
         };
-        is_valid &= said.is_ok();
-        println!("{}: {}", node.id, said.unwrap_or_else(|fault| fault));
+        is_valid &= line.is_ok();
+        println!("{}: {}", node.id, line.unwrap_or_else(|fault| fault));
     }
     if skipped == config.nodes.len() {
         println!("this daemon would start no node: run it on a node's host, or name an `actuator`");

@@ -2,6 +2,9 @@
 //!
 //! A repair call acts on the node that receives it. So, unlike [`client::Client`], this module never retries a call,
 //! tries another node, or follows a redirect to the leader.
+//!
+//! The *epoch* is the number of the daemon's repair lease. It grows with each new holder, so a node can refuse a call
+//! from a daemon that has lost the lease.
 
 use crate::decide::step::{Action, Step};
 use crate::error::RecoveryError;
@@ -28,6 +31,7 @@ const ANSWER_CHARS: usize = 400;
 pub struct AdminCalls {
     http: reqwest::Client,
     access: Access,
+    /// Whether the nodes are called over TLS.
     secure: bool,
 }
 
@@ -38,7 +42,7 @@ pub struct Authority {
     pub epoch: Option<u64>,
     /// The cluster that is meant.
     pub cluster_id: Option<String>,
-    /// Why it is done.
+    /// The reason for the step.
     pub why: String,
     /// Cancelled when an operator pauses repairs or takes the incident over after the step began.
     pub called_off: CancellationToken,
@@ -76,7 +80,7 @@ impl AdminCalls {
             Action::TransferLeadership => self.transfer_leadership(path, step, authority, cluster).await,
             Action::ReplaceMember => self.replace_member(path, step, authority, cluster).await,
             Action::FenceWrites | Action::SetAside => {
-                let order = stray_call(step, authority, cluster)
+                let order = separate_cluster_call(step, authority, cluster)
                     .ok_or_else(|| step_failed(step, "a cluster id is not known"))?;
                 // A node of a separate cluster knows only the epochs that it has been sent, so the real leader
                 // confirms the epoch first.
@@ -121,12 +125,12 @@ impl AdminCalls {
         // Fall back to a leader that gives no report, because it may still accept a small request.
         let leader = cluster.acting_leader().map(|(node, _)| node.name()).or(cluster.leader.as_deref());
         let leader = leader.ok_or_else(|| step_failed(step, "there is no leader"))?;
-        let name = program::percent_encode(leader);
+        let encoded_leader = program::percent_encode(leader);
         let term = cluster.report_of(leader).map_or(cluster.highest_term, |report| report.status.term);
 
-        let fenced_path = with_epoch(path, authority);
-        let separator = if fenced_path.contains('?') { '&' } else { '?' };
-        let full_path = format!("{fenced_path}{separator}leader={name}&term={term}");
+        let path_with_epoch = with_epoch(path, authority);
+        let separator = if path_with_epoch.contains('?') { '&' } else { '?' };
+        let full_path = format!("{path_with_epoch}{separator}leader={encoded_leader}&term={term}");
         self.post(address_of(leader, step, cluster)?, &full_path, &json!({"to": step.node}), step).await
     }
 
@@ -171,6 +175,7 @@ impl AdminCalls {
         Err(RecoveryError::CalledOff { step: step.to_string(), why })
     }
 
+    /// Sends a call, and converts the answer into the step's result.
     async fn post(
         &self,
         address: &str,
@@ -181,6 +186,7 @@ impl AdminCalls {
         self.send(address, path, body, step).await?.into_result(step)
     }
 
+    /// Sends a call once. Fails only if the node can't be connected to, or its error can't be parsed.
     async fn send(
         &self,
         address: &str,
@@ -192,20 +198,23 @@ impl AdminCalls {
         let limit = if step.action.ends_with_its_answer() { QUICK_LIMIT } else { ANSWER_LIMIT };
         let url = format!("{}://{address}{path}", scheme(self.secure));
         let sent = client::order::send(self.access.authorize(self.http.post(url)).json(body), limit).await;
-        let answer = match sent {
-            Ok(answer) => answer,
+        let response = match sent {
+            Ok(response) => response,
             Err(e) if e.is_connect() => return Err(failed(error_chain(&e.without_url()))),
             Err(e) => return Ok(Answer::Silent(error_chain(&e.without_url()))),
         };
 
-        let done = answer.status().is_success();
-        let names_operation = answer.headers().contains_key(api::STILL_RUNNING);
-        let text = String::from_utf8_lossy(&client::body::excerpt(answer).await).into_owned();
+        let is_success = response.status().is_success();
+        let is_still_running = response.headers().contains_key(api::STILL_RUNNING);
+        let text = String::from_utf8_lossy(&client::body::excerpt(response).await).into_owned();
         let excerpt = text.chars().take(ANSWER_CHARS).collect();
+        if is_success {
+            return Ok(Answer::Done(excerpt));
+        }
+
         match serde_json::from_str::<Problem>(&text) {
-            _ if done => Ok(Answer::Done(excerpt)),
-            // Later rounds show the progress of the work, and its outcome.
-            Ok(problem) if names_operation || released::still_running(&problem.detail).is_some() => {
+            // Earlier releases say only in the text that the work continues. Later rounds show its outcome.
+            Ok(problem) if is_still_running || released::still_running(&problem.detail).is_some() => {
                 Ok(Answer::Running(problem.detail))
             }
             Ok(problem) => Ok(Answer::Refused(problem.code, problem.detail)),
@@ -260,7 +269,7 @@ fn step_failed(step: &Step, why: &str) -> RecoveryError {
     RecoveryError::StepFailed { step: step.to_string(), why: why.to_owned() }
 }
 
-/// The address of a node. Fails the step if the node is unknown, or if a stranger answers at its address.
+/// The address of a node. Fails the step if the node is unknown, or if something else answers at its address.
 fn address_of<'a>(node: &str, step: &Step, cluster: &'a ClusterView) -> Result<&'a str, RecoveryError> {
     cluster
         .node(node)
@@ -316,7 +325,7 @@ fn admin_call(step: &Step, authority: &Authority) -> AdminCall {
 
 /// The request for a node that has founded a separate cluster by mistake. Its *home* is the cluster that it should be
 /// in. `None` if either cluster's id is unknown.
-fn stray_call(step: &Step, authority: &Authority, cluster: &ClusterView) -> Option<StrayCall> {
+fn separate_cluster_call(step: &Step, authority: &Authority, cluster: &ClusterView) -> Option<StrayCall> {
     let home = cluster.reporting().filter(|(_, report)| report.status.cluster_id == authority.cluster_id);
     Some(StrayCall {
         cluster_id: cluster.report_of(&step.node)?.status.cluster_id.clone()?,

@@ -1,4 +1,7 @@
 //! PURE. The text and the links of the messages that go to a webhook and to Alertmanager.
+//!
+//! An alert's *account* is the description of its incident for people: what happened, the impact and the next step. The
+//! *shipped rules* are the Prometheus rules in `alerts/`, whose labels and annotations these alerts imitate.
 
 use super::alertmanager::{AlertState, LabelledAlert, Notification};
 use super::outbox::{Alert, AlertChanges, HALTED_KIND};
@@ -65,7 +68,7 @@ pub struct Context<'a> {
 }
 
 impl Links {
-    fn incident(&self, alert: &Alert) -> Option<String> {
+    fn incident_url(&self, alert: &Alert) -> Option<String> {
         let page = alert.incident.as_ref().map(|id| format!("/{}", program::percent_encode(id)));
         let page = page.unwrap_or_default();
         Some(format!("{}/incidents{page}", self.cluster_view.as_ref()?.trim_end_matches('/')))
@@ -74,7 +77,7 @@ impl Links {
     /// The links of a message. A chat program opens only absolute URLs.
     fn details(&self, alert: &Alert) -> impl Iterator<Item = String> {
         let runbook = self.runbooks.as_ref().map(|_| self.runbook(&alert.kind, alert.cause()));
-        self.incident(alert).into_iter().chain(runbook)
+        self.incident_url(alert).into_iter().chain(runbook)
     }
 
     /// The section on an alert of this kind and cause.
@@ -89,6 +92,7 @@ impl Links {
 }
 
 impl Alert {
+    /// The cause that the alert's account names, which selects the runbook's section.
     fn cause(&self) -> Option<Cause> {
         Cause::parse(&self.account.as_ref()?.cause)
     }
@@ -133,7 +137,7 @@ impl Alert {
             .row(Label::Repair, ending.is_repaired.then(|| "Holdfast repaired it".to_owned()))
     }
 
-    /// The texts and links of the shipped rules.
+    /// The alert's texts and links, under the names that the shipped rules use.
     fn annotations(&self, context: &Context<'_>) -> BTreeMap<&'static str, String> {
         let links = context.links;
         let message = self.message(links);
@@ -147,7 +151,7 @@ impl Alert {
             ("description", Some(message.body(notification_text).join("\n"))),
             ("incident", self.incident.clone()),
             ("runbook_url", links.runbooks.as_ref().map(|_| links.runbook(&self.kind, self.cause()))),
-            ("incident_url", links.incident(self)),
+            ("incident_url", links.incident_url(self)),
             ("dashboard_url", links.grafana.as_ref().map(dashboard)),
         ];
         annotations.into_iter().filter_map(|(name, text)| Some((name, text?))).collect()
@@ -231,7 +235,7 @@ impl AlertChanges {
             alert
                 .last_message(&how_it_ended(alert), remark, links)
                 .row(Label::Now, verdict.map(|verdict| verdict.service.headline.clone()))
-                .row(Label::Details, links.incident(alert))
+                .row(Label::Details, links.incident_url(alert))
         };
         let missed = |alert: &Alert| {
             let since = alert.since().strftime("%Y-%m-%d %H:%M UTC");

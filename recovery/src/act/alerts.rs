@@ -33,7 +33,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// The first pause after a failure; doubled for each further one.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 /// The limit at which the doubling stops.
-const LAST_PAUSE: Duration = Duration::from_secs(60);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// Within this time after a receiver is back, every daemon has tried it again.
 const RETRIED_WITHIN: Duration = Duration::from_secs(75);
 /// After failing for this long, a daemon lets another daemon stand in. It then pauses at least this long between tries,
@@ -46,6 +46,7 @@ const MAX_FAILURES: u32 = 1_440;
 /// How often open alerts are sent to Alertmanager again. After five minutes without that, it would resolve them.
 const REPEAT: Duration = Duration::from_secs(60);
 
+/// The kind of a receiver. `labels` are the labels from the config, which every alert gets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum AlertChannel {
     Webhook,
@@ -64,16 +65,19 @@ impl AlertChannel {
     }
 }
 
+/// A webhook or an Alertmanager, with the state of the deliveries to it.
 struct Receiver {
     /// The name that people see, such as `webhook chat.example`.
     name: String,
-    way: AlertChannel,
+    channel: AlertChannel,
     links: Links,
     endpoint: Arc<Endpoint>,
+    /// The file in which the outbox is saved.
     file: PathBuf,
     outbox: Outbox,
     /// The outbox as the file has it.
     saved: Vec<u8>,
+    /// The daemons that share this webhook.
     senders: Senders,
     last_sent: Option<Instant>,
     failing: Option<Failing>,
@@ -105,15 +109,15 @@ pub fn start(
 
     let mut receivers = Vec::new();
     if let Some(url) = config.webhook().map_err(setup)? {
-        let way = match config.webhook_format {
+        let channel = match config.webhook_format {
             WebhookFormat::Holdfast => AlertChannel::Webhook,
             WebhookFormat::Alertmanager => AlertChannel::Pager { labels: config.labels.clone() },
         };
-        receivers.push(Receiver::new(way, config.links(), url, access, &folder).map_err(setup)?);
+        receivers.push(Receiver::new(channel, config.links(), url, access, &folder).map_err(setup)?);
     }
     for url in config.alertmanagers().map_err(setup)? {
-        let way = AlertChannel::Alertmanager { labels: config.labels.clone() };
-        let receiver = Receiver::new(way, config.links(), url, load(None)?, &folder);
+        let channel = AlertChannel::Alertmanager { labels: config.labels.clone() };
+        let receiver = Receiver::new(channel, config.links(), url, load(None)?, &folder);
         receivers.push(receiver.map_err(setup)?);
     }
     if !receivers.is_empty() {
@@ -121,12 +125,12 @@ pub fn start(
     }
 
     for receiver in receivers {
-        if receiver.way.is_webhook() {
+        if receiver.channel.is_webhook() {
             shared.published.write().webhook = Some(receiver.name.clone());
         }
         shared.test_alert.add_receiver(
             receiver.name.clone(),
-            receiver.way.clone(),
+            receiver.channel.clone(),
             receiver.endpoint.clone(),
             receiver.file.with_extension("drill"),
         );
@@ -139,7 +143,7 @@ pub fn start(
 
 impl Receiver {
     fn new(
-        way: AlertChannel,
+        channel: AlertChannel,
         links: Links,
         url: reqwest::Url,
         access: Access,
@@ -149,16 +153,16 @@ impl Receiver {
         let http = http.redirect(reqwest::redirect::Policy::none()).timeout(ANSWER_LIMIT).build();
         let host = url.host_str().unwrap_or_default();
         let host = url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
-        let kind = if way.is_webhook() { "webhook" } else { "alertmanager" };
+        let kind = if channel.is_webhook() { "webhook" } else { "alertmanager" };
         let file = folder.join(format!("{kind}-{}.json", host.replace(['/', ':', '[', ']'], "_")));
         let saved = std::fs::read(&file).unwrap_or_default();
 
         let name = format!("{kind} {host}");
         let http = http.map_err(|e| program::error_chain(&e.without_url()))?;
         Ok(Receiver {
-            endpoint: Arc::new(Endpoint::new(name.clone(), way.is_webhook(), url, http, access)),
+            endpoint: Arc::new(Endpoint::new(name.clone(), channel.is_webhook(), url, http, access)),
             name,
-            way,
+            channel,
             links,
             file,
             outbox: Outbox::read(&saved),
@@ -175,14 +179,15 @@ impl Receiver {
         let work = async {
             loop {
                 tick.tick().await;
-                self.tell_news(&shared, clock).await;
+                self.send_if_due(&shared, clock).await;
             }
         };
         end.run_until_cancelled(work).await;
     }
 
-    /// The message that is due; none before the first round, when the daemon does not know what is open.
-    fn news(&mut self, shared: &Shared, now_ms: u64) -> Option<AlertChanges> {
+    /// Updates the outbox and what the other daemons are told, and returns the message that is due. Returns `None`
+    /// before the first round, when the daemon does not know what is open.
+    fn collect_due_changes(&mut self, shared: &Shared, now_ms: u64) -> Option<AlertChanges> {
         let mut published = shared.published.write();
         let open = published.alerts.clone()?;
 
@@ -197,7 +202,7 @@ impl Receiver {
         let reaches_receiver = self.failing.is_none() && !self.endpoint.was_broken_within(RETRIED_WITHIN);
 
         // Alertmanager merges the alerts of several daemons, so they need not take turns.
-        if !self.way.is_webhook() {
+        if !self.channel.is_webhook() {
             let turn = |alert: &Alert| {
                 if !reaches_receiver && is_about_itself(alert) { Turn::Others } else { Turn::Own }
             };
@@ -208,8 +213,8 @@ impl Receiver {
             published.webhook = (!self.endpoint.was_broken_within(2 * TICK)).then(|| self.name.clone());
         }
         published.alerted = self.outbox.told();
-        self.senders.learn(&self.name, &published.other_states);
-        self.senders.own = published.state();
+        self.senders.update_others(&self.name, &published.other_states);
+        self.senders.own_state = published.state();
         self.senders.is_halted = published.halted.is_some();
         self.senders.own_id.clone_from(&published.check_in.id);
 
@@ -224,19 +229,20 @@ impl Receiver {
             }
         };
         let audience =
-            if matches!(self.way, AlertChannel::Webhook) { Audience::People } else { Audience::Pager };
+            if matches!(self.channel, AlertChannel::Webhook) { Audience::People } else { Audience::Pager };
         Some(self.outbox.take(&open, audience, turn, now_ms))
     }
 
-    async fn tell_news(&mut self, shared: &Shared, clock: Clock) {
-        let Some(news) = self.news(shared, clock.now_ms()) else { return };
-        let told = self.outbox.told();
-        let is_alertmanager = !self.way.is_webhook();
-        let repeats =
-            is_alertmanager && !told.is_empty() && self.last_sent.is_none_or(|at| at.elapsed() >= REPEAT);
-        if news.is_empty() && !repeats {
-            if self.failing.is_some() && !self.outbox.has_untold() {
-                self.note_nothing_waits(shared);
+    /// Sends the message that is due, unless the pause after a failure still lasts.
+    async fn send_if_due(&mut self, shared: &Shared, clock: Clock) {
+        let Some(news) = self.collect_due_changes(shared, clock.now_ms()) else { return };
+        let accepted = self.outbox.told();
+        let is_alertmanager = !self.channel.is_webhook();
+        let is_repeat_due =
+            is_alertmanager && !accepted.is_empty() && self.last_sent.is_none_or(|at| at.elapsed() >= REPEAT);
+        if news.is_empty() && !is_repeat_due {
+            if self.failing.is_some() && !self.outbox.has_undelivered() {
+                self.clear_failure(shared);
                 self.save();
             }
             return;
@@ -245,24 +251,24 @@ impl Receiver {
             return;
         }
 
-        let sent = self.send(&news, told, shared, clock).await;
+        let sent = self.send(&news, accepted, shared, clock).await;
         shared.metrics.alerted(if is_alertmanager { "alertmanager" } else { "webhook" }, sent.is_ok());
         match sent {
             Ok(()) => {
                 self.last_sent = Some(Instant::now());
                 self.outbox.delivered();
-                self.note_nothing_waits(shared);
+                self.clear_failure(shared);
             }
             Err(why) => self.note_failure(shared, why),
         }
         self.save();
     }
 
-    /// Sends the news in the receiver's format. `told` is what the receiver believes to be open.
+    /// Sends the news in the receiver's format. `still_open` is what the receiver believes to be open.
     async fn send(
         &self,
         news: &AlertChanges,
-        mut told: Vec<Alert>,
+        mut still_open: Vec<Alert>,
         shared: &Shared,
         clock: Clock,
     ) -> Result<(), String> {
@@ -274,29 +280,30 @@ impl Receiver {
             links: &self.links,
             now_ms: clock.now_ms(),
         };
-        told.retain(|alert| !news.ended.contains(alert) && !news.outdated.contains(alert));
+        still_open.retain(|alert| !news.ended.contains(alert) && !news.outdated.contains(alert));
 
-        match &self.way {
+        match &self.channel {
             AlertChannel::Webhook => {
                 self.endpoint.send(&news.webhook(verdict.as_ref(), &self.links, how_it_ended)).await
             }
             AlertChannel::Pager { labels } => {
-                for notification in news.notifications(&told, &context(labels), how_it_ended) {
+                for notification in news.notifications(&still_open, &context(labels), how_it_ended) {
                     self.endpoint.notify(&notification, self.links.cluster_view.as_deref()).await?;
                 }
                 Ok(())
             }
             AlertChannel::Alertmanager { labels } => {
-                self.endpoint.send_alerts(&news.alertmanager(&told, &context(labels))).await
+                self.endpoint.send_alerts(&news.alertmanager(&still_open, &context(labels))).await
             }
         }
     }
 
-    fn note_nothing_waits(&mut self, shared: &Shared) {
+    /// Records that nothing waits for delivery, so that the other daemons count on this one again.
+    fn clear_failure(&mut self, shared: &Shared) {
         self.failing = None;
         let mut published = shared.published.write();
         published.unreached.remove(&self.name);
-        if self.way.is_webhook() {
+        if self.channel.is_webhook() {
             published.webhook = Some(self.name.clone());
             published.alerted = self.outbox.told();
             shared.check_in_now.notify_waiters();
@@ -311,11 +318,11 @@ impl Receiver {
         let mut published = shared.published.write();
         published.unreached.insert(self.name.clone(), why);
 
-        let mut pause = (FIRST_PAUSE * 2u32.pow((count - 1).min(16))).min(LAST_PAUSE);
+        let mut pause = (FIRST_PAUSE * 2u32.pow((count - 1).min(16))).min(MAX_PAUSE);
         if self.outbox.is_standing_in() {
             published.webhook = None;
-            pause = LAST_PAUSE + STAGGER * self.senders.rank();
-        } else if self.way.is_webhook() && since.elapsed() >= HAND_OVER {
+            pause = MAX_PAUSE + STAGGER * self.senders.rank();
+        } else if self.channel.is_webhook() && since.elapsed() >= HAND_OVER {
             published.webhook = None;
             pause = pause.max(HAND_OVER);
         }

@@ -25,7 +25,7 @@ const MAX_BACKUPS: usize = 8;
 /// The most bytes that all backups may take together. The newest backup is kept even if it alone is larger.
 const MAX_BYTES: u64 = 16 * 1024 * 1024 * 1024;
 /// How long `coordinator backup` may print no progress. If a node stalls, the program gives up sooner by itself.
-const SILENCE: Duration = Duration::from_secs(900);
+const SILENCE_LIMIT: Duration = Duration::from_secs(900);
 
 /// How backups are taken.
 #[derive(Debug, Clone)]
@@ -89,9 +89,11 @@ impl Backups {
 
         // Each line on standard error counts as progress. The last one explains a failure.
         let mut lines = BufReader::new(child.stderr.take().ok_or("it has no standard error")?).lines();
-        let stalled = |_| format!("`coordinator backup` made no progress for {} s", SILENCE.as_secs());
+        let stalled = |_| format!("`coordinator backup` made no progress for {} s", SILENCE_LIMIT.as_secs());
         let mut last = String::new();
-        while let Ok(Some(line)) = tokio::time::timeout(SILENCE, lines.next_line()).await.map_err(stalled)? {
+        while let Ok(Some(line)) =
+            tokio::time::timeout(SILENCE_LIMIT, lines.next_line()).await.map_err(stalled)?
+        {
             if line.contains("unexpected argument '--state-only'") {
                 return Ok(None);
             } else if !line.trim().is_empty() {
@@ -99,7 +101,7 @@ impl Backups {
             }
         }
 
-        let ended = tokio::time::timeout(SILENCE, child.wait_with_output()).await;
+        let ended = tokio::time::timeout(SILENCE_LIMIT, child.wait_with_output()).await;
         let ended = ended.map_err(stalled)?.map_err(unrunnable)?;
         if !ended.status.success() {
             return Err(format!("`coordinator backup` ended with {}: {last}", ended.status));
@@ -112,6 +114,7 @@ fn finished_backups(folder: &Path) -> Series<'_> {
     Series { folder, time_in: |name| time_in(name.strip_suffix(".tar")?) }
 }
 
+/// The path of the next backup, named so that it sorts after all existing ones.
 fn next_path(folder: &Path, node: &str, now: Timestamp) -> PathBuf {
     let at =
         Timestamp::from_millisecond(finished_backups(folder).next_time(now.as_millisecond())).unwrap_or(now);
@@ -133,7 +136,7 @@ fn budget_bytes(volume_bytes: u64) -> u64 {
 }
 
 /// Removes the oldest backups beyond the bounds, never the newest, nor the newest with a history.
-fn prune(folder: &Path, most: usize, most_bytes: u64) {
+fn prune(folder: &Path, max_count: usize, max_bytes: u64) {
     // Delete all `.part` files. Backups are taken one at a time, so any such file is left from an interrupted backup.
     Series { folder, time_in: |name| time_in(name.strip_suffix(".part")?) }.keep_newest(0);
 
@@ -147,10 +150,10 @@ fn prune(folder: &Path, most: usize, most_bytes: u64) {
     }
 
     let mut bytes = 0;
-    for (age, path) in found.iter().rev().enumerate() {
+    for (newer_count, path) in found.iter().rev().enumerate() {
         bytes += std::fs::metadata(path).map_or(0, |found| found.len());
-        if age > 0
-            && (age >= most || bytes > most_bytes)
+        if newer_count > 0
+            && (newer_count >= max_count || bytes > max_bytes)
             && let Err(e) = std::fs::remove_file(path)
         {
             program::passing!(warn, path = %path.display(), error = %e, "can't remove an old backup");

@@ -19,7 +19,7 @@ pub struct Executor {
 }
 
 impl Executor {
-    /// The executor that the config gives.
+    /// Creates an executor that uses the token, CA and folders of the config.
     pub fn new(config: &Config, actuators: Actuators) -> Result<Self, RecoveryError> {
         let access =
             client::http::Access::from_flags(config.token_file.as_deref(), config.ca_path.as_deref())
@@ -44,20 +44,18 @@ impl Executor {
     pub async fn take(
         &self,
         step: &Step,
-        by: &Authority,
+        authority: &Authority,
         sources: &[String],
         cluster: &ClusterView,
     ) -> Result<String, RecoveryError> {
         let node = &step.node;
         match step.action {
             Action::StartProcess | Action::RestartProcess => {
-                let started = match step.action {
-                    Action::StartProcess => self.actuators.start(node).await?,
-                    _ => {
-                        self.actuators
-                            .restart(node, Preconditions::of(step).start, by.called_off.clone())
-                            .await?
-                    }
+                let started = if matches!(step.action, Action::StartProcess) {
+                    self.actuators.start(node).await?
+                } else {
+                    let required_proof = Preconditions::of(step).start;
+                    self.actuators.restart(node, required_proof, authority.called_off.clone()).await?
                 };
 
                 match started.pid {
@@ -69,7 +67,7 @@ impl Executor {
                 Ok(started.to_string())
             }
             Action::Backup => self.backups.take(step, sources).await,
-            _ => self.calls.carry_out(step, by, cluster).await,
+            _ => self.calls.carry_out(step, authority, cluster).await,
         }
     }
 }

@@ -39,6 +39,8 @@ impl Identity {
         }
         let mut groups = status.groups;
         groups.sort_unstable();
+
+        // Root regains its whole bounding set at each exec, so limit that set to what the process holds.
         let held_by_root = if status.euid == 0 { status.capprm } else { u64::MAX };
         Ok(Identity {
             uid: status.euid,
@@ -56,12 +58,16 @@ impl Identity {
         let mut gid = if gid == 0 { uid } else { gid };
         let mut groups = Vec::new();
         if let Some(account) = account(uid) {
+            // The fourth field is the primary group in `/etc/passwd`, and the list of members in `/etc/group`.
             gid = account.get(3).and_then(|gid| gid.parse().ok()).unwrap_or(gid);
-            let lists_it = |group: &Vec<String>| {
+            let has_user_as_member = |group: &Vec<String>| {
                 group.get(3).is_some_and(|members| members.split(',').any(|member| member == account[0]))
             };
             groups.extend(
-                table("/etc/group").into_iter().filter(lists_it).filter_map(|g| g[2].parse::<u32>().ok()),
+                table("/etc/group")
+                    .into_iter()
+                    .filter(has_user_as_member)
+                    .filter_map(|g| g[2].parse::<u32>().ok()),
             );
         }
         groups.sort_unstable();
@@ -88,20 +94,20 @@ impl Identity {
     /// Makes the command run with this identity. Only root can.
     #[allow(unsafe_code)] // The standard library has no stable call for groups and capabilities.
     pub fn assume(&self, command: &mut Command) {
-        let mut own = rustix::process::getgroups().unwrap_or_default();
-        own.sort_unstable_by_key(|gid| gid.as_raw());
+        let mut daemon_groups = rustix::process::getgroups().unwrap_or_default();
+        daemon_groups.sort_unstable_by_key(|gid| gid.as_raw());
         let groups: Vec<Gid> = self.groups.iter().map(|gid| Gid::from_raw(*gid)).collect();
         // Set the groups only if they differ, because a user namespace may forbid `setgroups` even if it changes
         // nothing.
-        let groups = (groups != own).then_some(groups);
+        let groups = (groups != daemon_groups).then_some(groups);
         let identity = self.clone();
 
         // SAFETY: between fork and exec, the closure makes system calls and allocates nothing.
-        unsafe { command.pre_exec(move || Ok(identity.become_it(groups.as_deref())?)) };
+        unsafe { command.pre_exec(move || Ok(identity.switch_thread(groups.as_deref())?)) };
     }
 
     /// Switches the calling thread to this identity. `groups` is `None` if the supplementary groups are already right.
-    fn become_it(&self, groups: Option<&[Gid]>) -> rustix::io::Result<()> {
+    fn switch_thread(&self, groups: Option<&[Gid]>) -> rustix::io::Result<()> {
         let each = |mask: u64| bits(mask).map(|bit| CapabilitySet::from_bits_retain(1 << bit));
         for capability in each(!self.bounding) {
             if thread::capability_is_in_bounding_set(capability) == Ok(true) {

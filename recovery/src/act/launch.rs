@@ -139,28 +139,36 @@ fn variables(spec: &ProcessSpec, of_another_user: bool) -> BTreeMap<String, Stri
 /// The identity that the node had or, if it was never seen running, that of its data's owner. `None` means that the
 /// process inherits this daemon's identity. Only root can start a process as another user.
 fn identity(spec: &ProcessSpec) -> Result<Option<Identity>, String> {
-    let own = geteuid().as_raw();
-    let identity = spec.identity.clone().map_or_else(|| owner_of_data(spec, own), Ok)?;
-    match (own, identity.uid) {
-        (0, 0) if spec.identity.is_none() => Ok(None),
-        (0, _) => Ok(Some(identity)),
-        (_, uid) if uid == own => Ok(None),
-        (_, uid) => Err(format!(
-            "it runs as user {uid}, and this daemon is user {own}: run the daemon as that user or as root"
-        )),
+    let daemon_uid = geteuid().as_raw();
+    let identity = spec.identity.clone().map_or_else(|| owner_of_data(spec, daemon_uid), Ok)?;
+    let uid = identity.uid;
+
+    if daemon_uid == 0 {
+        // A node that was never seen running, and whose data belongs to root, runs as this daemon does.
+        let inherits = uid == 0 && spec.identity.is_none();
+        return Ok(if inherits { None } else { Some(identity) });
     }
+    if uid == daemon_uid {
+        return Ok(None);
+    }
+    Err(format!(
+        "it runs as user {uid}, and this daemon is user {daemon_uid}: run the daemon as that user or as root"
+    ))
 }
 
-/// The user that the node's data belongs to. `own` is this daemon's user.
-fn owner_of_data(spec: &ProcessSpec, own: u32) -> Result<Identity, String> {
+/// The user that the node's data belongs to.
+fn owner_of_data(spec: &ProcessSpec, daemon_uid: u32) -> Result<Identity, String> {
     let folder = &spec.data_dir;
-    let top = std::fs::metadata(folder).map_err(|e| format!("can't look at {}: {e}", folder.display()))?;
+    let folder_metadata =
+        std::fs::metadata(folder).map_err(|e| format!("can't look at {}: {e}", folder.display()))?;
     // Use the owner of `identity.json` if the folder belongs to root, or if the file belongs to this non-root daemon. A
     // volume that is shared through a group has another owner, and only the files in it belong to the node's user.
     let file = std::fs::symlink_metadata(folder.join("identity.json")).ok();
-    let owner = file.filter(|file| top.uid() == 0 || (own != 0 && file.uid() == own)).unwrap_or(top);
+    let owner = file
+        .filter(|file| folder_metadata.uid() == 0 || (daemon_uid != 0 && file.uid() == daemon_uid))
+        .unwrap_or(folder_metadata);
 
-    let would_run_as_root = own == 0 && owner.uid() == 0;
+    let would_run_as_root = daemon_uid == 0 && owner.uid() == 0;
     match foreign_writer(folder, &spec.trusted) {
         Some(writer) if would_run_as_root => Err(format!(
             "it was never seen running, and {writer} can change {}: start it by hand once",

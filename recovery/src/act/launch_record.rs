@@ -1,4 +1,4 @@
-//! How a node was started, learned from the process that holds the lock of its data directory.
+//! How a node was started, read from the process that holds the lock of its data directory.
 //!
 //! The next start needs the program, arguments, working directory and environment variables. These may hold secrets, so
 //! they are kept in a file that only this daemon's user can read, and are never shown or logged. Variables and
@@ -24,7 +24,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Variables that systemd, a login or a shell set for that one process.
-const OF_ONE_START: [&str; 28] = [
+const SINGLE_START_VARIABLES: [&str; 28] = [
     "NOTIFY_SOCKET",
     "INVOCATION_ID",
     "JOURNAL_STREAM",
@@ -65,6 +65,7 @@ pub struct LaunchRecord {
     pub command: Vec<String>,
     pub cwd: PathBuf,
     pub env: BTreeMap<String, String>,
+    /// What manages the process.
     pub place: Place,
     /// User and group alone, which is all that earlier releases read and write.
     pub owner: Option<(u32, u32)>,
@@ -97,13 +98,18 @@ pub enum Place {
     /// No service manager: a shell, a script or this daemon has started the process.
     #[default]
     Nobody,
+    /// The systemd unit with this name.
     Unit(String),
     /// A manager that this daemon can't control, such as a container engine. The text explains it.
     Elsewhere(String),
 }
 
-/// Learns from the process `pid`, if it holds the lock of `data_dir`. `can_start` says whether a unit can start it again.
-pub fn learn(pid: i32, data_dir: &Path, can_start: impl Fn(&str) -> bool) -> Result<LaunchRecord, String> {
+/// Reads the record of the process `pid`, if it holds the lock of `data_dir`. `can_start` says whether a unit can start it again.
+pub fn inspect_lock_holder(
+    pid: i32,
+    data_dir: &Path,
+    can_start: impl Fn(&str) -> bool,
+) -> Result<LaunchRecord, String> {
     let lock = data_dir.join("LOCK");
     let held = std::fs::metadata(&lock).map_err(|e| format!("{}: {e}", lock.display()))?;
     if !has_open(pid, &held) {
@@ -136,7 +142,7 @@ pub fn read_process(pid: i32) -> Result<(LaunchRecord, BTreeMap<String, String>)
     let all: BTreeMap<String, String> =
         all.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?))).collect();
     let mut env = all.clone();
-    env.retain(|name, _| !OF_ONE_START.contains(&name.as_str()));
+    env.retain(|name, _| !SINGLE_START_VARIABLES.contains(&name.as_str()));
 
     let owner = Some((identity.uid, identity.gid));
     let identity = Some(identity);
@@ -150,12 +156,16 @@ pub fn read_process(pid: i32) -> Result<(LaunchRecord, BTreeMap<String, String>)
 fn command(arguments: Vec<String>, cwd: &Path, exe: Option<PathBuf>) -> Result<Vec<String>, String> {
     let mut arguments = arguments.into_iter();
     let exe = exe.map(|exe| PathBuf::from(exe.to_string_lossy().trim_end_matches(" (deleted)")));
-    let is_it = |called: &PathBuf| {
+    let names_the_program = |called: &PathBuf| {
         let names = [called.clone(), normal(called)];
         exe.as_ref()
             .is_some_and(|exe| !exe.is_file() || names.iter().any(|path| path.file_name() == exe.file_name()))
     };
-    let called = arguments.next().filter(|name| name.contains('/')).map(|name| cwd.join(name)).filter(is_it);
+    let called = arguments
+        .next()
+        .filter(|name| name.contains('/'))
+        .map(|name| cwd.join(name))
+        .filter(names_the_program);
     let program = called.into_iter().chain(exe.clone()).find(|path| path.is_file());
     let program = program.ok_or("its program is not there any more")?;
     let arguments = arguments.filter(|argument| argument != FORCE_SYNC);
@@ -184,19 +194,21 @@ fn cgroup(pid: &str) -> String {
 }
 
 /// PURE. Who runs a process. The arguments are the contents of `/proc/PID/cgroup` for that process, for this daemon
-/// (`own`) and for process 1 (`first`). Paths are taken relative to the group of process 1, because a systemd in a
+/// and for process 1. Paths are taken relative to the group of process 1, because a systemd in a
 /// container has its groups below the container's group.
-fn place(cgroup: &str, own: &str, first: &str) -> Place {
-    let root = systemd_path(first).strip_suffix("/init.scope").unwrap_or_default();
+fn place(cgroup: &str, daemon_cgroup: &str, init_cgroup: &str) -> Place {
+    let root = systemd_path(init_cgroup).strip_suffix("/init.scope").unwrap_or_default();
     let below_root = |cgroup| {
         let path = systemd_path(cgroup);
         path.strip_prefix(root).unwrap_or(path)
     };
     let path = below_root(cgroup);
-    let own = below_root(own);
+    let daemon_path = below_root(daemon_cgroup);
 
     // A process that this daemon started is in the daemon's control group, but the daemon's unit does not manage it.
-    if path == own || (own.ends_with(".service") && path.starts_with(&format!("{own}/"))) {
+    if path == daemon_path
+        || (daemon_path.ends_with(".service") && path.starts_with(&format!("{daemon_path}/")))
+    {
         return Place::Nobody;
     }
 
@@ -210,11 +222,11 @@ fn place(cgroup: &str, own: &str, first: &str) -> Place {
         return Place::Elsewhere("it runs in a container, which this version can't start".into());
     }
 
-    let of_user = parts.iter().any(|part| part.starts_with("user@"));
+    let is_under_user_manager = parts.iter().any(|part| part.starts_with("user@"));
     match parts.iter().rev().find(|part| part.ends_with(".service")) {
         // An application of a login session.
         Some(unit) if unit.starts_with("user@") => Place::Nobody,
-        Some(unit) if of_user => Place::Elsewhere(format!(
+        Some(unit) if is_under_user_manager => Place::Elsewhere(format!(
             "a user's own service manager runs it as {unit}; let the system's run it, or name an `actuator`"
         )),
         Some(unit) => Place::Unit((*unit).to_owned()),
@@ -228,17 +240,17 @@ fn file(recovery_dir: &Path, node: &str) -> PathBuf {
 }
 
 /// Saves a launch record in a file that only the daemon's user can read.
-pub fn remember(recovery_dir: &Path, node: &str, learned: &LaunchRecord) -> std::io::Result<()> {
+pub fn save(recovery_dir: &Path, node: &str, record: &LaunchRecord) -> std::io::Result<()> {
     let path = file(recovery_dir, node);
     paths::folder(path.parent().unwrap_or(recovery_dir))?;
-    paths::replace_json(&path, learned)
+    paths::replace_json(&path, record)
 }
 
 /// Reads the record that an earlier daemon saved. The error says why the record is not trusted.
 ///
 /// A user who can write the record must get from it only what that user could do anyway: a process with the user's own
 /// identity, or the start of a unit that `runs_as` that user.
-pub fn recall(
+pub fn load(
     recovery_dir: &Path,
     node: &str,
     trusted: &Writers,
@@ -250,16 +262,17 @@ pub fn recall(
     else {
         return Ok(None);
     };
-    let earlier_release = record.owner.map(|(uid, gid)| Identity::of_user(uid, gid));
-    record.identity = record.identity.or(earlier_release);
+    // Earlier releases saved only the user and group.
+    let owner_identity = record.owner.map(|(uid, gid)| Identity::of_user(uid, gid));
+    record.identity = record.identity.or(owner_identity);
 
     // Find the untrusted users and groups that could have written the record.
-    let own = rustix::process::geteuid();
+    let daemon_uid = rustix::process::geteuid();
     let mut foreign = match opened.metadata().map_err(|e| format!("{}: {e}", path.display()))? {
-        _ if own.is_root() => paths::writers(&path),
+        _ if daemon_uid.is_root() => paths::writers(&path),
         // Without root, only the file's owner and mode matter: a user who can write the folder still can't make a file
         // that belongs to the daemon's user.
-        found if found.uid() != own.as_raw() => Writers::from([Writer::User(found.uid())]),
+        found if found.uid() != daemon_uid.as_raw() => Writers::from([Writer::User(found.uid())]),
         found => (found.mode() & 0o002 != 0).then_some(Writer::Anyone).into_iter().collect(),
     };
     foreign.retain(|writer| !trusted.contains(writer) && *writer != Writer::User(0));
@@ -341,12 +354,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let env = BTreeMap::from([("HOLDFAST_TOKEN".to_owned(), "secret".to_owned())]);
         let place = Place::Unit("n1.service".into());
-        let learned = LaunchRecord { command: vec!["c".into()], env, place, ..LaunchRecord::default() };
-        remember(folder.path(), "n1", &learned).unwrap();
-        remember(folder.path(), "n1", &learned).unwrap();
-        assert!(
-            recall(folder.path(), "n1", &paths::writers(folder.path()), |_, _| false) == Ok(Some(learned))
-        );
+        let record = LaunchRecord { command: vec!["c".into()], env, place, ..LaunchRecord::default() };
+        save(folder.path(), "n1", &record).unwrap();
+        save(folder.path(), "n1", &record).unwrap();
+        assert!(load(folder.path(), "n1", &paths::writers(folder.path()), |_, _| false) == Ok(Some(record)));
         let mode = std::fs::metadata(file(folder.path(), "n1")).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }

@@ -27,8 +27,9 @@ const RELEASE_LIMIT: Duration = Duration::from_millis(500);
 /// After this many failed requests in a row, the lease counts as unavailable. Fewer failures may just be an election.
 const MAX_FAILURES: u32 = 3;
 
+/// A lease that the cluster has granted to this daemon.
 #[derive(Debug, Clone, Copy)]
-struct LockGrant {
+struct Grant {
     epoch: u64,
     until_ms: u64,
 }
@@ -36,8 +37,10 @@ struct LockGrant {
 /// PURE. The grant, and what became of the last requests. Times are milliseconds of one steady clock.
 #[derive(Debug, Default)]
 pub struct Requests {
-    grant: Option<LockGrant>,
-    taken: bool,
+    grant: Option<Grant>,
+    /// Whether the last request failed because another daemon holds the lease.
+    is_held_by_other: bool,
+    /// The number of failed requests in a row.
     failures: u32,
 }
 
@@ -45,20 +48,20 @@ impl Requests {
     /// Records a grant. Its TTL is counted from `asked_ms`, when the request was sent, so the daemon never
     /// overestimates how long it holds the lease.
     pub fn granted(&mut self, epoch: u64, asked_ms: u64) {
-        let grant = Some(LockGrant { epoch, until_ms: asked_ms + TTL.as_millis() as u64 });
+        let grant = Some(Grant { epoch, until_ms: asked_ms + TTL.as_millis() as u64 });
         *self = Requests { grant, ..Requests::default() };
     }
 
-    /// Records a failed request. `taken` means that another daemon holds the lease.
-    pub fn failed(&mut self, taken: bool) {
-        self.taken = taken;
+    /// Records a failed request. `is_held_by_other` means that another daemon holds the lease.
+    pub fn failed(&mut self, is_held_by_other: bool) {
+        self.is_held_by_other = is_held_by_other;
         self.failures = self.failures.saturating_add(1);
     }
 
     pub fn lease(&self, now_ms: u64) -> Lease {
         match self.grant.filter(|held| now_ms < held.until_ms) {
             Some(held) => Lease::Held(held.epoch),
-            None if self.taken => Lease::Taken,
+            None if self.is_held_by_other => Lease::Taken,
             None if self.failures >= MAX_FAILURES => Lease::Unavailable,
             None => Lease::Asked,
         }
@@ -69,8 +72,10 @@ impl Requests {
 #[derive(Debug)]
 pub struct LeaseKeeper {
     wanted: watch::Sender<bool>,
+    /// The leader to which requests go, if one is known.
     leader: Arc<Mutex<Option<String>>>,
-    held: Arc<Mutex<Requests>>,
+    requests: Arc<Mutex<Requests>>,
+    /// The moment from which the times in `requests` are counted.
     began: Instant,
     task: tokio::task::JoinHandle<()>,
 }
@@ -79,15 +84,16 @@ impl LeaseKeeper {
     /// A keeper that asks `client`'s cluster in the name of `holder`.
     pub fn start(client: Client, holder: String) -> Self {
         let (wanted, watching) = watch::channel(false);
-        let held = Arc::new(Mutex::new(Requests::default()));
+        let requests = Arc::new(Mutex::new(Requests::default()));
         let began = Instant::now();
 
         let client = client.with_deadline(REQUEST_LIMIT);
         let leader = Arc::new(Mutex::new(None::<String>));
-        let known = leader.clone();
-        let client = move || known.lock().as_ref().map_or_else(|| client.clone(), |leader| client.at(leader));
-        let task = tokio::spawn(keep(client, holder, watching, held.clone(), began));
-        LeaseKeeper { wanted, leader, held, began, task }
+        let known_leader = leader.clone();
+        let client_for_leader =
+            move || known_leader.lock().as_ref().map_or_else(|| client.clone(), |leader| client.at(leader));
+        let task = tokio::spawn(keep(client_for_leader, holder, watching, requests.clone(), began));
+        LeaseKeeper { wanted, leader, requests, began, task }
     }
 
     /// Sets whether the lease is wanted. Requests go to `leader` if one is known, because another node may hang, or
@@ -96,9 +102,14 @@ impl LeaseKeeper {
         let before = std::mem::replace(&mut *self.leader.lock(), leader.clone());
         // Reset the failures for a new leader: it may grant the lease although the previous leader did not.
         if leader.is_some() && leader != before {
-            self.held.lock().failures = 0;
+            self.requests.lock().failures = 0;
         }
-        self.wanted.send_if_modified(|present| std::mem::replace(present, wanted) != wanted);
+
+        self.wanted.send_if_modified(|current| {
+            let has_changed = *current != wanted;
+            *current = wanted;
+            has_changed
+        });
     }
 
     /// A function with which another task gives the lease back, until it is wanted again.
@@ -108,7 +119,7 @@ impl LeaseKeeper {
     }
 
     pub fn lease(&self) -> Lease {
-        self.held.lock().lease(self.began.elapsed().as_millis() as u64)
+        self.requests.lock().lease(self.began.elapsed().as_millis() as u64)
     }
 
     /// Releases the lease and stops.
@@ -123,14 +134,13 @@ async fn keep(
     client: impl Fn() -> Client,
     holder: String,
     mut wanted: watch::Receiver<bool>,
-    held: Arc<Mutex<Requests>>,
+    requests: Arc<Mutex<Requests>>,
     began: Instant,
 ) {
     loop {
         if !*wanted.borrow_and_update() {
-            if std::mem::take(&mut *held.lock()).grant.is_some()
-                && let Err(e) = ask(&client(), &holder, Duration::ZERO).await
-            {
+            let was_held = std::mem::take(&mut *requests.lock()).grant.is_some();
+            if was_held && let Err(e) = ask(&client(), &holder, Duration::ZERO).await {
                 tracing::debug!(error = %e, "releasing the recovery lease failed; it expires by itself");
             }
             if wanted.changed().await.is_err() {
@@ -142,19 +152,19 @@ async fn keep(
         let asked_ms = began.elapsed().as_millis() as u64;
         let pause = match ask(&client(), &holder, TTL).await {
             Ok(lease) => {
-                held.lock().granted(lease.epoch, asked_ms);
+                requests.lock().granted(lease.epoch, asked_ms);
                 TTL / 3
             }
             Err(e) => {
                 tracing::debug!(error = %e, "no recovery lease");
-                held.lock().failed(e.code() == Some(ErrorCode::LeaseHeld));
+                requests.lock().failed(e.code() == Some(ErrorCode::LeaseHeld));
                 RETRY
             }
         };
 
         // A closed channel means that the keeper has ended.
         if let Ok(Err(_)) = tokio::time::timeout(pause, wanted.changed()).await {
-            let is_held = std::mem::take(&mut *held.lock()).grant.is_some();
+            let is_held = std::mem::take(&mut *requests.lock()).grant.is_some();
             if is_held {
                 let _ = ask(&client(), &holder, Duration::ZERO).await;
             }

@@ -8,14 +8,15 @@
 //!
 //! A process actuator can't start its node in two cases:
 //!
-//! - The node is on another host. `is_on_other_host` checks that, and `was_on_this_host` recalls the last check.
+//! - The node is on another host. `is_on_other_host` checks that, and `was_on_this_host` reports the last check.
 //! - The node is on this host, but something else runs it, such as a container. `ProcessSpec::run_by_other` says so.
 //!
 //! A *launch record* describes how a node's process was started. The daemon reads it from the running process, and
 //! saves it in `recovery_dir`, from where the next daemon loads it.
 //!
 //! The daemon never changes a node's files. It only reads the node's lock, stop mark and holds. To test the disk of a
-//! node that has ended, it writes an unnamed temporary file there.
+//! node that has ended, it writes an unnamed temporary file there. (A *stop mark* is the file that a node leaves when it
+//! is stopped on purpose.)
 
 pub mod admin;
 pub mod alert_messages;
@@ -62,7 +63,7 @@ pub(crate) enum Readiness {
     Ready,
     /// This daemon is not responsible for restarting the node.
     NotResponsible,
-    /// Something else runs it on this host, as the text says.
+    /// Something else runs the node on this host. The text says what.
     NeedsActuator(String),
     /// Only an attempt would show whether systemd obeys this daemon's user.
     NeedsPrivilege,
@@ -78,7 +79,7 @@ pub struct Actuators {
     /// The nodes that an external engine runs.
     engines: Arc<BTreeMap<String, Engine>>,
     /// For each node, the pid of the last process that was inspected to learn how it was started.
-    known_pids: Arc<Mutex<BTreeMap<String, u32>>>,
+    inspected_pids: Arc<Mutex<BTreeMap<String, u32>>>,
     recovery_dir: PathBuf,
     /// Whether launch records are written to `recovery_dir`.
     saves_records: bool,
@@ -98,7 +99,7 @@ impl Actuators {
         Actuators {
             by_node: Arc::new(RwLock::new(by_node.collect())),
             engines: Arc::default(),
-            known_pids: Arc::default(),
+            inspected_pids: Arc::default(),
             recovery_dir: recovery_dir.to_owned(),
             saves_records,
         }
@@ -111,15 +112,15 @@ impl Actuators {
 
     /// Refreshes the node's launch record, unless the process with this pid has been inspected already.
     pub async fn inspect_new_process(&self, node: &str, pid: u32) {
-        let Some(actuator) = self.of(node) else { return };
-        if self.known_pids.lock().insert(node.to_owned(), pid) == Some(pid) {
+        let Some(actuator) = self.process_actuator(node) else { return };
+        if self.inspected_pids.lock().insert(node.to_owned(), pid) == Some(pid) {
             return;
         }
 
-        let all = self.clone();
+        let actuators = self.clone();
         let node = node.to_owned();
         // If this fails, the daemon tries again with the node's next process.
-        let _ = tokio::task::spawn_blocking(move || all.refresh_launch_record(&node, &actuator)).await;
+        let _ = tokio::task::spawn_blocking(move || actuators.refresh_launch_record(&node, &actuator)).await;
     }
 
     /// Reads the launch record from the node's running process. If it has changed, saves it and replaces the node's actuator.
@@ -131,7 +132,7 @@ impl Actuators {
         let Some(updated) = actuator.with_launch_record(&record) else { return };
 
         if self.saves_records
-            && let Err(error) = launch_record::remember(&self.recovery_dir, node, &record)
+            && let Err(error) = launch_record::save(&self.recovery_dir, node, &record)
         {
             program::passing!(warn, %error, "how {node} was started can't be kept: it is known until this daemon ends");
         }
@@ -149,14 +150,18 @@ impl Actuators {
         // The daemon only observes a node that has no actuator or is on another host.
         let only_observed =
             "it is looked at, and never started from here: a daemon on its host can, or name an `actuator`";
-        let actuator = self.of(node).filter(|actuator| !actuator.is_on_other_host()).ok_or(only_observed)?;
+        let actuator = self
+            .process_actuator(node)
+            .filter(|actuator| !actuator.is_on_other_host())
+            .ok_or(only_observed)?;
         if actuator.spec().inspects_process {
-            let all = self.clone();
+            let actuators = self.clone();
             let name = node.to_owned();
-            let _ = tokio::task::spawn_blocking(move || all.refresh_launch_record(&name, &actuator)).await;
+            let _ =
+                tokio::task::spawn_blocking(move || actuators.refresh_launch_record(&name, &actuator)).await;
         }
 
-        let spec = self.of(node).ok_or(only_observed)?.spec().clone();
+        let spec = self.process_actuator(node).ok_or(only_observed)?.spec().clone();
         describe_start(&spec)
     }
 
@@ -172,13 +177,13 @@ impl Actuators {
             };
         }
 
-        let Some(actuator) = self.of(node) else { return Readiness::NotResponsible };
+        let Some(actuator) = self.process_actuator(node) else { return Readiness::NotResponsible };
         let address = address.to_owned();
         let checked = tokio::task::spawn_blocking(move || actuator.readiness(pid, &address));
         checked.await.unwrap_or_else(|error| Readiness::Broken(error.to_string()))
     }
 
-    fn of(&self, node: &str) -> Option<Arc<ProcessActuator>> {
+    fn process_actuator(&self, node: &str) -> Option<Arc<ProcessActuator>> {
         self.by_node.read().get(node).cloned()
     }
 
@@ -195,7 +200,7 @@ impl Actuators {
         self.by_node.read().keys().cloned().collect()
     }
 
-    /// How the nodes are started that were last found on this host, outside any container.
+    /// The start settings of the nodes that were last found on this host, and that nothing else runs.
     pub(crate) fn local_specs(&self) -> Vec<ProcessSpec> {
         let by_node = self.by_node.read();
         let local = by_node
@@ -237,7 +242,7 @@ impl Actuators {
     /// Whether something can start the node.
     pub fn can_start(&self, node: &str) -> bool {
         self.engines.contains_key(node)
-            || self.of(node).is_some_and(|actuator| actuator.spec().is_startable())
+            || self.process_actuator(node).is_some_and(|actuator| actuator.spec().is_startable())
     }
 
     /// What the host knows of the node's process. `goodbye` is when the node told its peers that it was stopping. If
@@ -246,7 +251,7 @@ impl Actuators {
         if let Some(engine) = self.engines.get(node) {
             return engine.probe(goodbye).await;
         }
-        let Some(actuator) = self.of(node) else {
+        let Some(actuator) = self.process_actuator(node) else {
             return goodbye.map_or(ProcessState::NoActuator, process::announced_stop);
         };
         match tokio::task::spawn_blocking(move || actuator.probe_with(goodbye)).await {
@@ -286,19 +291,22 @@ impl Actuators {
 
     /// Why a stopped node of this host has failed to start since its stop.
     pub async fn start_refusal(&self, node: &str) -> Option<api::condition::Condition> {
-        let actuator = self.of(node).filter(|actuator| actuator.was_on_this_host())?;
+        let actuator = self.process_actuator(node).filter(|actuator| actuator.was_on_this_host())?;
         tokio::task::spawn_blocking(move || actuator.start_refusal()).await.ok()?
     }
 
     /// Watches the process of a node on this host that has just answered, so that its end can be explained.
     pub async fn watch(&self, node: &str, status: &api::cluster::Status) {
-        let Some(actuator) = self.of(node).filter(|actuator| actuator.was_on_this_host()) else { return };
+        let Some(actuator) = self.process_actuator(node).filter(|actuator| actuator.was_on_this_host())
+        else {
+            return;
+        };
         let pid = status.pid;
         let boot_nonce = status.boot_nonce.clone();
         let _ = tokio::task::spawn_blocking(move || actuator.watch(pid, &boot_nonce)).await;
     }
 
-    /// What its host or its engine knows of the end of a node that does not answer; none if this daemon has neither.
+    /// What the host or the engine knows about how a silent node has ended. `None` if this daemon can ask neither.
     pub async fn last_words(&self, node: &str, state: &ProcessState) -> Option<LastWords> {
         if let Some(engine) = self.engines.get(node) {
             let has_crashed = matches!(state, ProcessState::Dead { .. });
@@ -308,14 +316,14 @@ impl Actuators {
             return None;
         }
 
-        let actuator = self.of(node).filter(|actuator| actuator.was_on_this_host())?;
+        let actuator = self.process_actuator(node).filter(|actuator| actuator.was_on_this_host())?;
         let state = state.clone();
         tokio::task::spawn_blocking(move || actuator.last_words(&state)).await.ok()
     }
 
     /// The holds (pauses and take-overs of incidents) that a node on this host has stored on its disk.
     pub async fn stored_holds(&self, node: &str) -> Option<Holds> {
-        let actuator = self.of(node)?;
+        let actuator = self.process_actuator(node)?;
         tokio::task::spawn_blocking(move || actuator.stored_holds()).await.ok()?
     }
 
@@ -326,8 +334,9 @@ impl Actuators {
         work: impl FnOnce(&ProcessActuator) -> Result<StartOutcome, RecoveryError> + Send + 'static,
     ) -> Result<StartOutcome, RecoveryError> {
         let not_started = |why: String| RecoveryError::NotStarted { node: node.to_owned(), why };
-        let actuator =
-            self.of(node).ok_or_else(|| not_started("this daemon has no way to start it".into()))?;
+        let actuator = self
+            .process_actuator(node)
+            .ok_or_else(|| not_started("this daemon has no way to start it".into()))?;
         let work = otlp::context::carried(move || work(&actuator));
         tokio::task::spawn_blocking(work).await.map_err(|e| not_started(e.to_string()))?
     }

@@ -91,7 +91,7 @@ impl Alert {
 
     /// How closely `open` matches this alert, as (same id, likeness); `None` if it is another incident. Comparing ids
     /// is not enough, because a restarted daemon may have made a new id.
-    fn fit(&self, open: &Alert) -> Option<(bool, Option<Likeness>)> {
+    fn match_quality(&self, open: &Alert) -> Option<(bool, Option<Likeness>)> {
         let has_id = self.id == open.id || (self.incident.is_some() && self.incident == open.incident);
         let likeness = self.subject().zip(open.subject()).and_then(|(told, open)| told.likeness(open));
         (has_id || likeness >= Some(Likeness::Renamed)).then_some((has_id, likeness))
@@ -128,6 +128,7 @@ impl AlertChanges {
     }
 }
 
+/// One incident in the outbox.
 #[derive(Debug, Serialize, Deserialize)]
 struct Item {
     /// The incident as it last asked for an operator.
@@ -141,7 +142,7 @@ struct Item {
     explanations: u8,
     /// Since when the incident has been missing from the open ones.
     #[serde(skip)]
-    away_since_ms: Option<u64>,
+    ended_since_ms: Option<u64>,
     /// Since when `latest` has differed from `told` in a way that the receiver must hear of.
     #[serde(skip)]
     changed_since_ms: Option<u64>,
@@ -157,16 +158,16 @@ impl Item {
             told,
             is_stand_in: false,
             explanations: 0,
-            away_since_ms: None,
+            ended_since_ms: None,
             changed_since_ms: None,
             is_in_flight: false,
         }
     }
 
     /// Updates the item from its open incident, and notes whether the receiver must get the alert again.
-    fn follow(&mut self, open: &Alert, turn: Turn, audience: Audience, now_ms: u64) {
-        let asks = open.asks_since_ms.is_some() && turn != Turn::Others;
-        if asks {
+    fn update(&mut self, open: &Alert, turn: Turn, audience: Audience, now_ms: u64) {
+        let should_alert = open.asks_since_ms.is_some() && turn != Turn::Others;
+        if should_alert {
             self.latest = Alert { id: self.latest.id.clone(), ..open.clone() };
             self.is_stand_in = turn == Turn::StandIn;
         }
@@ -177,9 +178,9 @@ impl Item {
                 || (open.explains(told) && self.explanations < MAX_EXPLANATIONS)
                 || (audience == Audience::Mirror && has_other_labels)
         };
-        let has_changed = asks && self.told.as_ref().is_some_and(is_news);
+        let has_changed = should_alert && self.told.as_ref().is_some_and(is_news);
         self.changed_since_ms = has_changed.then(|| self.changed_since_ms.unwrap_or(now_ms));
-        self.away_since_ms = None;
+        self.ended_since_ms = None;
     }
 }
 
@@ -201,7 +202,7 @@ impl Outbox {
         })
     }
 
-    /// Takes in the open incidents, and returns the message that is due. `turn` says which daemon sends an alert.
+    /// Updates the outbox from the open incidents, and returns the message that is due. `turn` says which daemon sends an alert.
     pub fn take(
         &mut self,
         open: &[Alert],
@@ -209,55 +210,59 @@ impl Outbox {
         turn: impl Fn(&Alert) -> Turn,
         now_ms: u64,
     ) -> AlertChanges {
-        let partners = pair(&self.items, open, |item, open| item.latest.fit(open));
+        // For each open incident, find the index of the item that is about it, if there is one.
+        let partners = pair(&self.items, open, |item, open| item.latest.match_quality(open));
+
         for (at, mut item) in std::mem::take(&mut self.items).into_iter().enumerate() {
-            let is_ours = match partners.iter().position(|partner| *partner == Some(at)) {
+            let is_responsible = match partners.iter().position(|partner| *partner == Some(at)) {
                 Some(index) => {
                     let turn = turn(&open[index]);
-                    item.follow(&open[index], turn, audience, now_ms);
+                    item.update(&open[index], turn, audience, now_ms);
                     turn != Turn::Others || open[index].asks_since_ms.is_none()
                 }
                 None => {
-                    item.away_since_ms.get_or_insert(now_ms);
+                    item.ended_since_ms.get_or_insert(now_ms);
                     !item.is_stand_in
                 }
             };
 
             // Keep an item that this daemon is responsible for. Also keep an item that the receiver has accepted,
             // because the receiver must hear of its end.
-            if is_ours || item.told.is_some() {
+            if is_responsible || item.told.is_some() {
                 self.items.push(item);
             }
         }
 
+        // Add the incidents that have no item yet, once they have needed an operator for long enough.
         for (alert, _) in open.iter().zip(partners).filter(|(_, partner)| partner.is_none()) {
             let turn = turn(alert);
-            if has_held(alert.asks_since_ms, now_ms) && turn != Turn::Others {
+            if has_lasted(alert.asks_since_ms, now_ms) && turn != Turn::Others {
                 self.items
                     .push(Item { is_stand_in: turn == Turn::StandIn, ..Item::new(alert.clone(), None) });
             }
         }
 
         while self.items.len() > MAX_KEPT
-            && let Some(at) = self.items.iter().position(|item| item.away_since_ms.is_some())
+            && let Some(at) = self.items.iter().position(|item| item.ended_since_ms.is_some())
         {
             self.items.remove(at);
         }
 
         let max_alerts = if audience == Audience::Pager { 1 } else { MAX_ALERTS };
-        self.message(max_alerts, now_ms)
+        self.next_message(max_alerts, now_ms)
     }
 
-    fn message(&mut self, max_alerts: usize, now_ms: u64) -> AlertChanges {
+    /// Builds a message from the items that are due, and marks them as in flight.
+    fn next_message(&mut self, max_alerts: usize, now_ms: u64) -> AlertChanges {
         let mut news = AlertChanges::default();
         self.items.iter_mut().for_each(|item| item.is_in_flight = false);
-        let is_due = |item: &&mut Item| match item.away_since_ms {
-            Some(_) => has_held(item.away_since_ms, now_ms),
-            None => item.told.is_none() || has_held(item.changed_since_ms, now_ms),
+        let is_due = |item: &&mut Item| match item.ended_since_ms {
+            Some(_) => has_lasted(item.ended_since_ms, now_ms),
+            None => item.told.is_none() || has_lasted(item.changed_since_ms, now_ms),
         };
         for item in self.items.iter_mut().filter(is_due).take(max_alerts) {
             item.is_in_flight = true;
-            match (item.away_since_ms, item.told.clone()) {
+            match (item.ended_since_ms, item.told.clone()) {
                 (Some(_), Some(told)) => news.ended.push(told),
                 (Some(_), None) => news.missed.push(item.latest.clone()),
                 (None, told) => {
@@ -271,7 +276,7 @@ impl Outbox {
 
     /// Notes that the receiver has accepted the last message.
     pub fn delivered(&mut self) {
-        self.items.retain(|item| !item.is_in_flight || item.away_since_ms.is_none());
+        self.items.retain(|item| !item.is_in_flight || item.ended_since_ms.is_none());
         for item in self.items.iter_mut().filter(|item| item.is_in_flight) {
             if item.told.as_ref().is_some_and(|told| item.latest.explains(told)) {
                 item.explanations = item.explanations.saturating_add(1);
@@ -288,7 +293,7 @@ impl Outbox {
     }
 
     /// Whether the receiver has yet to hear of an incident.
-    pub fn has_untold(&self) -> bool {
+    pub fn has_undelivered(&self) -> bool {
         self.items.iter().any(|item| item.told.is_none())
     }
 
@@ -300,7 +305,7 @@ impl Outbox {
 }
 
 /// Whether `since_ms` is set and lies at least [`HOLD_MS`] in the past.
-fn has_held(since_ms: Option<u64>, now_ms: u64) -> bool {
+fn has_lasted(since_ms: Option<u64>, now_ms: u64) -> bool {
     since_ms.is_some_and(|at| now_ms.saturating_sub(at) >= HOLD_MS)
 }
 

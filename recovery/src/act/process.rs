@@ -116,18 +116,24 @@ impl ChildEnd {
     }
 }
 
+/// The place in which the thread that waits for a child process leaves its exit.
+type ChildEndSlot = Arc<Mutex<Option<ChildEnd>>>;
+
+/// Probes, starts and restarts the process of one node.
 #[derive(Debug)]
 pub struct ProcessActuator {
     spec: ProcessSpec,
+    /// The file whose lock keeps two daemons from starting the node at once.
     start_lock: PathBuf,
     recovery_dir: PathBuf,
     systemd: Systemd,
     /// When systemd was told to stop the node's unit, as last seen while the process was alive.
     stopping_since: Mutex<Option<Timestamp>>,
-    /// The slot into which the waiting thread puts the exit of the most recent child process.
-    last_end: Mutex<Arc<Mutex<Option<ChildEnd>>>>,
+    /// The slot of the most recent child process.
+    last_child_end: Mutex<ChildEndSlot>,
+    /// What the daemon has collected to explain the end of the node's process.
     inquiry: Arc<Mutex<last_words::Inquiry>>,
-    /// The last result of `is_elsewhere`, negated.
+    /// Whether the last call of `is_on_other_host` found the node on this host.
     was_on_this_host: AtomicBool,
 }
 
@@ -152,7 +158,7 @@ impl ProcessActuator {
             recovery_dir: recovery_dir.to_owned(),
             systemd: Systemd::default(),
             stopping_since: Mutex::default(),
-            last_end: Mutex::default(),
+            last_child_end: Mutex::default(),
             inquiry: Arc::default(),
             was_on_this_host: AtomicBool::new(false),
         }
@@ -210,6 +216,7 @@ impl ProcessActuator {
         file_system(existing_folder).is_ok_and(|found| found == known).then_some(what)
     }
 
+    /// When the node last started. Each start writes the `LOCK` file.
     fn started_at(&self) -> Option<Timestamp> {
         let lock = std::fs::metadata(self.spec.data_dir.join("LOCK")).and_then(|lock| lock.modified());
         lock.ok().and_then(|at| Timestamp::try_from(at).ok())
@@ -221,45 +228,19 @@ impl ProcessActuator {
             return ProcessState::NoActuator;
         }
 
-        let mut proof = Vec::new();
-        let lock = self.lock();
+        let lock = self.test_lock();
         // The mark is read after the lock is tested, because a node leaves its mark before it releases the lock.
         let mark = StopMark::read(&self.spec.data_dir);
-        match lock {
-            Lock::Held(pid) => {
-                let Ok(Some(mark)) = mark else {
-                    return match pid.filter(|pid| processes::pid_is_paused(*pid)) {
-                        Some(pid) => ProcessState::Paused { pid },
-                        None => ProcessState::Running { pid },
-                    };
-                };
-                let pid = pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default();
-                let proof = vec![format!("its process{pid} was asked to stop and is ending")];
-                return ProcessState::Stopped { at_ms: Some(unix_ms(mark.at)), proof };
-            }
+        let last_holder = match lock {
+            Lock::Held(pid) => return state_of_lock_holder(pid, mark.ok().flatten()),
             Lock::Unclear(why) => return ProcessState::Unclear { why },
-            Lock::Missing => {
-                let why = format!(
-                    "{} holds no data of a node: it was never started here, or its disk is not mounted; mount the disk, and start the node by hand once (if its data is gone for good, it rejoins once the others have a leader)",
-                    self.spec.data_dir.display()
-                );
-                return match (processes::find(&self.spec), self.lost_data()) {
-                    (Ok(Some(found)), _) => ProcessState::Running { pid: Some(found.pid) },
-                    (Ok(None), Some(what))
-                        if self.addresses().is_ok_and(|all| self.port_refuses(&all).is_ok()) =>
-                    {
-                        let folder = self.spec.data_dir.display();
-                        let what = format!("{folder} {what}, on the file system that held the node's data");
-                        ProcessState::Emptied { proof: vec![what, "no process of it is alive".into()] }
-                    }
-                    _ => ProcessState::Unclear { why },
-                };
-            }
-            Lock::Free(pid) => {
-                let last = pid.map(|pid| format!(" (last held by pid {pid})")).unwrap_or_default();
-                proof.push(format!("the lock of {} is free{last}", self.spec.data_dir.display()));
-            }
-        }
+            Lock::Missing => return self.state_without_data(),
+            Lock::Free(pid) => pid,
+        };
+
+        // The lock is free. Each further test either adds to the proof that the node is dead, or ends the probe.
+        let holder_note = last_holder.map(|pid| format!(" (last held by pid {pid})")).unwrap_or_default();
+        let mut proof = vec![format!("the lock of {} is free{holder_note}", self.spec.data_dir.display())];
 
         match processes::find(&self.spec) {
             Ok(None) => proof.push("no process of it is alive".into()),
@@ -294,12 +275,32 @@ impl ProcessActuator {
         ProcessState::Dead { proof }
     }
 
+    /// The state of a node whose data directory holds no data. It is unclear, unless the node's process is found, or the
+    /// data is known to be lost and nothing listens on the port.
+    fn state_without_data(&self) -> ProcessState {
+        let folder = self.spec.data_dir.display();
+        let is_port_closed = || self.addresses().is_ok_and(|all| self.port_refuses(&all).is_ok());
+        match (processes::find(&self.spec), self.lost_data()) {
+            (Ok(Some(found)), _) => ProcessState::Running { pid: Some(found.pid) },
+            (Ok(None), Some(what)) if is_port_closed() => {
+                let loss = format!("{folder} {what}, on the file system that held the node's data");
+                ProcessState::Emptied { proof: vec![loss, "no process of it is alive".into()] }
+            }
+            _ => {
+                let why = format!(
+                    "{folder} holds no data of a node: it was never started here, or its disk is not mounted; mount the disk, and start the node by hand once (if its data is gone for good, it rejoins once the others have a leader)"
+                );
+                ProcessState::Unclear { why }
+            }
+        }
+    }
+
     /// Like `probe`, but also recognizes a stop on purpose that left no mark, from the node's goodbye or from systemd.
     pub fn probe_with(&self, goodbye: Option<Timestamp>) -> ProcessState {
         let state = self.probe();
         use ProcessState::{Dead, Emptied, Paused, Running, Unclear};
-        let lives = matches!(state, Running { .. } | Paused { .. });
-        if !lives && !matches!(state, Dead { .. } | Emptied { .. } | Unclear { .. }) {
+        let is_alive = matches!(state, Running { .. } | Paused { .. });
+        if !is_alive && !matches!(state, Dead { .. } | Emptied { .. } | Unclear { .. }) {
             return state;
         }
 
@@ -310,7 +311,7 @@ impl ProcessActuator {
         // Ignore a goodbye from before the last boot: a node that was stopped for a reboot should run again.
         let booted_at = procfs::boot_time_secs().ok().and_then(|at| Timestamp::from_second(at as i64).ok());
         let since_boot = |at: &Timestamp| booted_at.is_none_or(|booted_at| booted_at <= *at);
-        if !lives && let Some(at) = goodbye.filter(since_boot).filter(since_start) {
+        if !is_alive && let Some(at) = goodbye.filter(since_boot).filter(since_start) {
             return announced_stop(at);
         }
 
@@ -318,7 +319,7 @@ impl ProcessActuator {
         let was_marked = self.spec.data_dir.join(stop_mark::FILE).exists();
         let stopped_at = self.systemd.stopped_at(unit, was_marked).filter(since_start);
         let mut stopping_since = self.stopping_since.lock();
-        if lives {
+        if is_alive {
             // Remember the stop request while the process lives. A stuck node neither writes its mark nor exits, so
             // systemd may kill it, and that must not look like a crash.
             *stopping_since = stopped_at;
@@ -374,18 +375,18 @@ impl ProcessActuator {
         if let Some(why) = &self.spec.run_by_other {
             return Err(self.not_started(format!("it can't be started again from here: {why}")));
         }
-        let Lock::Held(Some(pid)) = self.lock() else {
+        let Lock::Held(Some(pid)) = self.test_lock() else {
             let folder = self.spec.data_dir.display();
             return Err(self.would_not_start(format!("no process that this daemon can see holds {folder}")));
         };
 
         let node = &self.spec.node;
         let was_paused = processes::pid_is_paused(pid);
-        let way_is_clear = match self.starting_unit() {
+        let can_launch = match self.starting_unit() {
             Some(unit) => self.systemd.unloadable(unit).map_or(Ok(()), Err),
             None => self.open_log().map(drop).map_err(|e| e.to_string()),
         };
-        let checked = way_is_clear.and_then(|()| start_check::check(&self.spec, pid, proof));
+        let checked = can_launch.and_then(|()| start_check::check(&self.spec, pid, proof));
 
         // The checks take time, in which the process may have resumed or an operator may have stepped in.
         let has_resumed = was_paused && !processes::pid_is_paused(pid);
@@ -397,16 +398,16 @@ impl ProcessActuator {
 
         let report = stop::save_threads(pid, node, &self.recovery_dir.join("threads")).map_err(failed)?;
         program::passing!(warn, %node, pid, threads = %report.display(), "killing the stuck process");
-        let holds = || matches!(self.lock(), Lock::Held(Some(holder)) if holder == pid);
-        stop::kill(pid, holds).map_err(failed)?;
+        let still_holds_lock = || matches!(self.test_lock(), Lock::Held(Some(holder)) if holder == pid);
+        stop::kill(pid, still_holds_lock).map_err(failed)?;
 
-        let started = match (&self.spec.unit, self.lock()) {
+        let started = match (&self.spec.unit, self.test_lock()) {
             // Its unit, or another daemon, was faster.
             (_, Lock::Held(_)) => self.wait_for_lock(Instant::now(), |holder| holder != pid, || None)?,
             (Some(unit), _) if self.spec.by_unit => {
                 // Restart the unit rather than start it, because its other processes may keep it active.
                 self.systemd.restart(unit).map_err(failed)?;
-                self.wait_for_lock(Instant::now(), |holder| holder != pid, self.end_of(unit))?
+                self.wait_for_lock(Instant::now(), |holder| holder != pid, self.unit_end_check(unit))?
             }
             _ => self.spawn_and_wait()?,
         };
@@ -427,12 +428,13 @@ impl ProcessActuator {
         RecoveryError::StepFailed { step: format!("restart the process of {}", self.spec.node), why }
     }
 
+    /// Starts the node through its unit, in a new unit or as a child, and waits until it has locked its data directory.
     fn spawn_and_wait(&self) -> Result<StartOutcome, RecoveryError> {
         if let Some(why) = &self.spec.run_by_other {
             return Err(self.not_started(format!("it can't be started from here: {why}")));
         }
         self.inquiry.lock().forget_process();
-        let before = match self.lock() {
+        let last_holder = match self.test_lock() {
             Lock::Free(pid) => pid,
             _ => None,
         };
@@ -440,24 +442,28 @@ impl ProcessActuator {
         if let Some(unit) = self.starting_unit() {
             let began = Instant::now();
             self.systemd.start(unit).map_err(|why| self.start_failed(why))?;
-            return self.wait_for_lock(began, |holder| Some(holder) != before, self.end_of(unit));
+            return self.wait_for_lock(
+                began,
+                |holder| Some(holder) != last_holder,
+                self.unit_end_check(unit),
+            );
         }
 
         let launch =
             Launch::of(&self.spec).map_err(|why| self.start_failed(format!("can't be run: {why}")))?;
         let log = self.open_log()?;
         if launch_record::is_a_system_service() {
-            return self.run_in_own_unit(&launch, before);
+            return self.run_in_own_unit(&launch, last_holder);
         }
-        self.run_as_child(&launch, log, before)
+        self.run_as_child(&launch, log, last_holder)
     }
 
-    /// Starts the node as a child of this daemon. `before` is the pid that last held the data directory.
+    /// Starts the node as a child of this daemon. `last_holder` is the pid that last held the data directory.
     fn run_as_child(
         &self,
         launch: &Launch,
         log: File,
-        before: Option<i32>,
+        last_holder: Option<i32>,
     ) -> Result<StartOutcome, RecoveryError> {
         let errors = log.try_clone().map_err(|e| RecoveryError::file("can't use", &self.spec.log_file, e))?;
         let mut command = launch.command(Path::new(&launch.words[0]));
@@ -465,8 +471,8 @@ impl ProcessActuator {
 
         // Each child gets its own slot: the previous child's exit may still be on its way.
         let end = Arc::new(Mutex::new(None));
-        *self.last_end.lock() = end.clone();
-        let begun = Instant::now();
+        *self.last_child_end.lock() = end.clone();
+        let began = Instant::now();
         let child = command.spawn().map_err(|e| self.start_failed(format!("can't be run: {e}")))?;
         let pid = child.id();
 
@@ -484,32 +490,32 @@ impl ProcessActuator {
         })?;
 
         // Accept any new holder of the lock, because the command may be a script that starts the node as its child.
-        let is_new = |holder: i32| u32::try_from(holder) == Ok(pid) || Some(holder) != before;
-        self.wait_for_lock(begun, is_new, || end.lock().as_ref().map(|end| end.error.clone()))
+        let is_new = |holder: i32| u32::try_from(holder) == Ok(pid) || Some(holder) != last_holder;
+        self.wait_for_lock(began, is_new, || end.lock().as_ref().map(|end| end.error.clone()))
     }
 
-    /// Waits until a new process holds the lock and has written its pid into the file. `end` returns the reason once
+    /// Waits until a new process holds the lock and has written its pid into the file. `why_ended` returns the reason once
     /// the started process has ended, and the wait then fails.
     fn wait_for_lock(
         &self,
-        begun: Instant,
+        began: Instant,
         is_new: impl Fn(i32) -> bool,
-        end: impl Fn() -> Option<String>,
+        why_ended: impl Fn() -> Option<String>,
     ) -> Result<StartOutcome, RecoveryError> {
         loop {
-            let end = end();
+            let end_reason = why_ended();
             // A new holder counts as success even if the started process has ended: another daemon may have been
             // faster.
-            if let Lock::Held(Some(pid)) = self.lock()
+            if let Lock::Held(Some(pid)) = self.test_lock()
                 && is_new(pid)
             {
                 let pid = u32::try_from(pid).unwrap_or_default();
-                return Ok(StartOutcome { pid: Some(pid), took_ms: begun.elapsed().as_millis() as u64 });
+                return Ok(StartOutcome { pid: Some(pid), took_ms: began.elapsed().as_millis() as u64 });
             }
-            if let Some(why) = end {
+            if let Some(why) = end_reason {
                 return Err(RecoveryError::EndedAtStart { node: self.spec.node.clone(), why });
             }
-            if begun.elapsed() > LOCK_LIMIT {
+            if began.elapsed() > LOCK_LIMIT {
                 return Err(self.start_failed(format!(
                     "was run, but nothing locked {} within {} s",
                     self.spec.data_dir.display(),
@@ -521,7 +527,7 @@ impl ProcessActuator {
     }
 
     /// Returns a function that says why the unit has ended, if it has. It asks systemd at most once per `UNIT_POLL`.
-    fn end_of(&self, unit: &str) -> impl Fn() -> Option<String> {
+    fn unit_end_check(&self, unit: &str) -> impl Fn() -> Option<String> {
         let asked = Cell::new(Instant::now());
         let unit = unit.to_owned();
         move || {
@@ -534,8 +540,13 @@ impl ProcessActuator {
         }
     }
 
-    fn run_in_own_unit(&self, launch: &Launch, before: Option<i32>) -> Result<StartOutcome, RecoveryError> {
-        let begun = Instant::now();
+    /// Starts the node in a transient systemd unit. `last_holder` is the pid that last held the data directory.
+    fn run_in_own_unit(
+        &self,
+        launch: &Launch,
+        last_holder: Option<i32>,
+    ) -> Result<StartOutcome, RecoveryError> {
+        let began = Instant::now();
         // Pass the log file only if no untrusted user can change its path: systemd opens it as root, and follows
         // symlinks.
         let log_file = Some(&*self.spec.log_file);
@@ -543,16 +554,16 @@ impl ProcessActuator {
         let process = OwnUnit { node: &self.spec.node, launch, log_file };
         let secrets = launch.secrets();
         let unit = self.systemd.run(&process).map_err(|why| self.start_failed(secrets.hide(&why)))?;
-        let unit_ended = self.end_of(&unit);
+        let unit_ended = self.unit_end_check(&unit);
         let end = || {
             let ending = secrets.hide(&unit_ended()?);
             Some(launch::after_last_line(&ending, &self.spec.log_file, &secrets))
         };
-        self.wait_for_lock(begun, |holder| Some(holder) != before, end)
+        self.wait_for_lock(began, |holder| Some(holder) != last_holder, end)
     }
 
     /// Tests the lock that a live coordinator holds.
-    fn lock(&self) -> Lock {
+    fn test_lock(&self) -> Lock {
         let path = self.spec.data_dir.join("LOCK");
         let identity = self.spec.data_dir.join("identity.json");
         let mut file = match paths::open(&path, OFlags::RDONLY) {
@@ -588,7 +599,7 @@ impl ProcessActuator {
         client::names::lookup_blocking(&self.spec.address, LOOKUP_LIMIT)
     }
 
-    /// Only a refusal proves that nothing listens.
+    /// Succeeds if every address refuses connections. Only a refusal proves that nothing listens.
     fn port_refuses(&self, addresses: &[SocketAddr]) -> Result<(), String> {
         let address = &self.spec.address;
         for target in addresses {
@@ -641,6 +652,19 @@ impl ProcessActuator {
     fn start_failed(&self, why: String) -> RecoveryError {
         let command = self.spec.shown();
         RecoveryError::StartFailed { node: self.spec.node.clone(), command, why }
+    }
+}
+
+/// The state of a node whose process holds the lock. With a stop mark, the process is ending on purpose.
+fn state_of_lock_holder(pid: Option<i32>, mark: Option<StopMark>) -> ProcessState {
+    if let Some(mark) = mark {
+        let pid_note = pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default();
+        let proof = vec![format!("its process{pid_note} was asked to stop and is ending")];
+        return ProcessState::Stopped { at_ms: Some(unix_ms(mark.at)), proof };
+    }
+    match pid {
+        Some(pid) if processes::pid_is_paused(pid) => ProcessState::Paused { pid },
+        _ => ProcessState::Running { pid },
     }
 }
 

@@ -32,14 +32,14 @@ pub struct NodeProcess {
 
 /// The first live process that belongs to the node, if there is one.
 pub fn find(spec: &ProcessSpec) -> Result<Option<NodeProcess>, String> {
-    let own = std::process::id() as i32;
+    let daemon_pid = std::process::id() as i32;
     let data_dir = normal(&spec.data_dir);
     let config = spec.config.as_deref().map(normal);
-    let mut folders: BTreeMap<PathBuf, Option<PathBuf>> = BTreeMap::new();
+    let mut data_dirs_by_config: BTreeMap<PathBuf, Option<PathBuf>> = BTreeMap::new();
     for process in all_processes().map_err(|e| format!("/proc can't be read: {e}"))? {
         // A process that ended while it was looked at is not alive.
         let Ok(process) = process else { continue };
-        if process.pid == own || !is_alive(&process) {
+        if process.pid == daemon_pid || !is_alive(&process) {
             continue;
         }
         let Ok(command) = process.cmdline() else { continue };
@@ -47,7 +47,14 @@ pub fn find(spec: &ProcessSpec) -> Result<Option<NodeProcess>, String> {
         if command.is_empty() || command.iter().any(|word| word == "--check-config") {
             continue;
         }
-        if let Some(why) = belongs(&process, &command, spec, &data_dir, config.as_deref(), &mut folders) {
+        if let Some(why) = evidence_of_belonging(
+            &process,
+            &command,
+            spec,
+            &data_dir,
+            config.as_deref(),
+            &mut data_dirs_by_config,
+        ) {
             return Ok(Some(NodeProcess { pid: process.pid, why }));
         }
     }
@@ -78,14 +85,14 @@ fn is_alive(process: &Process) -> bool {
     process.stat().is_ok_and(|stat| !matches!(stat.state, 'Z' | 'X' | 'x') || stat.num_threads > 1)
 }
 
-/// Why the process counts as the node's, if it does. `folders` caches the data directory of each config file.
-fn belongs(
+/// Why the process counts as the node's, if it does. `data_dirs_by_config` caches the data directory of each config file.
+fn evidence_of_belonging(
     process: &Process,
     command: &[String],
     spec: &ProcessSpec,
     data_dir: &Path,
     config: Option<&Path>,
-    folders: &mut BTreeMap<PathBuf, Option<PathBuf>>,
+    data_dirs_by_config: &mut BTreeMap<PathBuf, Option<PathBuf>>,
 ) -> Option<String> {
     // Until more is known, a node's program has its usual name.
     let program = spec.command.first().map_or("coordinator", String::as_str);
@@ -102,7 +109,7 @@ fn belongs(
         }
     }
 
-    if same_program && same_arguments && is_in_its_place(process, spec) {
+    if same_program && same_arguments && has_cwd_and_variables(process, spec) {
         return Some("it runs the node's command".into());
     }
 
@@ -114,7 +121,7 @@ fn belongs(
         if Some(path.as_path()) == config {
             return Some(format!("it runs with {}", path.display()));
         }
-        let folder = folders.entry(path.clone()).or_insert_with(|| data_dir_of(&path, process));
+        let folder = data_dirs_by_config.entry(path.clone()).or_insert_with(|| data_dir_of(&path, process));
         if folder.as_deref() == Some(data_dir) {
             return Some(format!("{} names its data directory", path.display()));
         }
@@ -123,18 +130,19 @@ fn belongs(
 }
 
 /// The data directory in the process's `HOLDFAST_DATA_DIR`. Without a config file, `DATA_DIR` counts too.
-fn folder_in_environment(process: &Process, has_file: bool) -> Option<PathBuf> {
+fn folder_in_environment(process: &Process, has_config_file: bool) -> Option<PathBuf> {
     let environment = process.environ().ok()?;
-    let names = ["HOLDFAST_DATA_DIR", "DATA_DIR"];
-    let mut counting = names.iter().take(if has_file { 1 } else { 2 });
-    let folder =
-        counting.find_map(|name| environment.get(OsStr::new(name)).filter(|folder| !folder.is_empty()))?;
+    let names: &[&str] =
+        if has_config_file { &["HOLDFAST_DATA_DIR"] } else { &["HOLDFAST_DATA_DIR", "DATA_DIR"] };
+    let folder = names
+        .iter()
+        .find_map(|name| environment.get(OsStr::new(name)).filter(|folder| !folder.is_empty()))?;
     Some(process.cwd().map_or_else(|_| folder.into(), |cwd| cwd.join(folder)))
 }
 
 /// Whether the process has the node's working directory and environment variables. These tell apart two nodes that
 /// have the same command line.
-fn is_in_its_place(process: &Process, spec: &ProcessSpec) -> bool {
+fn has_cwd_and_variables(process: &Process, spec: &ProcessSpec) -> bool {
     let expected = spec.cwd.clone().or_else(|| std::env::current_dir().ok());
     if let (Ok(cwd), Some(expected)) = (process.cwd(), expected)
         && normal(&cwd) != normal(&expected)

@@ -73,21 +73,25 @@ impl<'a> Priority<'a> {
 #[derive(Debug, Default)]
 pub struct Senders {
     pub own_id: String,
-    pub own: DaemonState,
+    /// What this daemon tells the others about itself.
+    pub own_state: DaemonState,
     /// Whether this daemon has halted because it can't write its audit log. The other daemons then don't rely on it, so
     /// it goes last.
     pub is_halted: bool,
+    /// The other daemons that share the webhook, by id.
     others: BTreeMap<String, DaemonState>,
 }
 
 impl Senders {
     /// Updates the other daemons that share this webhook. A known daemon that stops naming the webhook stays on
     /// the list: it still has the webhook, but can't deliver to it.
-    pub fn learn(&mut self, webhook: &str, running: &BTreeMap<String, DaemonState>) {
-        let known: BTreeSet<String> =
-            std::mem::replace(&mut self.others, running.clone()).into_keys().collect();
-        self.others
-            .retain(|id, other| other.webhook.as_ref().map_or(known.contains(id), |name| name == webhook));
+    pub fn update_others(&mut self, webhook: &str, running: &BTreeMap<String, DaemonState>) {
+        let known: BTreeSet<String> = self.others.keys().cloned().collect();
+        self.others = running.clone();
+        self.others.retain(|id, other| match &other.webhook {
+            Some(name) => name == webhook,
+            None => known.contains(id),
+        });
     }
 
     /// How many daemons have a lower id.
@@ -95,16 +99,17 @@ impl Senders {
         self.others.keys().filter(|id| **id < self.own_id).count() as u32
     }
 
+    /// Whose turn it is to send the alert. A daemon always sends the alerts about itself.
     pub fn turn(&self, alert: &Alert) -> Turn {
         let Some(subject) = alert.subject() else { return Turn::Own };
-        let own = Priority::of(&self.own_id, &self.own, subject);
+        let own = Priority::of(&self.own_id, &self.own_state, subject);
 
         let mut turn = Turn::Own;
         for (id, other) in &self.others {
             let theirs = Priority::of(id, other, subject);
-            let asks = held(other, subject).any(|(held, _)| held.needs_operator);
+            let needs_operator = incidents_about(other, subject).any(|(held, _)| held.needs_operator);
             let knows_better = theirs.is_preferred && !own.is_preferred && has_confirmed(other, subject);
-            let would_send = theirs.has_sent || asks || knows_better;
+            let would_send = theirs.has_sent || needs_operator || knows_better;
 
             // Yield to a daemon that goes first, if it has sent the alert or can reach the webhook. Otherwise stand in for it.
             if would_send && (theirs > own || self.is_halted) {
@@ -119,7 +124,7 @@ impl Senders {
 }
 
 /// The daemon's confirmed and suspected incidents that are about `subject`.
-fn held<'a>(
+fn incidents_about<'a>(
     state: &'a DaemonState,
     subject: Subject<'a>,
 ) -> impl Iterator<Item = (&'a HeldIncident, Subject<'a>)> {
@@ -128,8 +133,10 @@ fn held<'a>(
     named.filter(move |(_, named)| named.is_about(subject))
 }
 
+/// Whether the daemon has sent an alert of the same kind about `subject`.
 fn has_sent(state: &DaemonState, subject: Subject<'_>) -> bool {
-    held(state, subject).any(|(held, named)| held.alerted && named.cause.kind() == subject.cause.kind())
+    incidents_about(state, subject)
+        .any(|(held, named)| held.alerted && named.cause.kind() == subject.cause.kind())
 }
 
 /// Whether the daemon has confirmed this incident, or its cause.
@@ -177,10 +184,10 @@ mod tests {
             let mut all: BTreeMap<_, _> = (1..=3).map(|n| (format!("d{n}"), state(n))).collect();
             let mut senders =
                 Senders { own_id: format!("d{own}"), is_halted: own == halted, ..Senders::default() };
-            senders.learn("chat", &all);
+            senders.update_others("chat", &all);
             all.values_mut().zip(1..).for_each(|(state, n)| change(n, state));
-            senders.own = all.remove(&senders.own_id).unwrap();
-            senders.learn(&senders.own.webhook.clone().unwrap_or("chat".into()), &all);
+            senders.own_state = all.remove(&senders.own_id).unwrap();
+            senders.update_others(&senders.own_state.webhook.clone().unwrap_or("chat".into()), &all);
             senders.turn(alert)
         })
     }
@@ -208,7 +215,7 @@ mod tests {
                 ..PublishedStatus::default()
             };
             let mut senders = Senders { own_id: "d1".into(), ..Senders::default() };
-            senders.learn("chat", &[("d2".into(), sender.state())].into());
+            senders.update_others("chat", &[("d2".into(), sender.state())].into());
             senders.turn(&on(&["n2"]))
         };
         assert_eq!(turn("n2", "n2"), Others);

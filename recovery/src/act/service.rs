@@ -62,24 +62,25 @@ impl Systemd {
         Systemd { program: program.to_owned() }
     }
 
-    fn look_at(&self, unit: &str) -> Option<Unit> {
+    fn show_unit(&self, unit: &str) -> Option<Unit> {
         let property = format!("--property={PROPERTIES}");
         // Without systemd, or without an answer, nothing is known about the unit.
-        let said =
-            answer(Command::new(&self.program).args(["show", &property, "--", unit]), ANSWER_LIMIT).ok()?;
-        Some(Unit::read(&String::from_utf8_lossy(&said.stdout)))
+        let output =
+            output_or_error(Command::new(&self.program).args(["show", &property, "--", unit]), ANSWER_LIMIT)
+                .ok()?;
+        Some(Unit::read(&String::from_utf8_lossy(&output.stdout)))
     }
 
     /// When systemd was told to stop the unit, if it was stopped on purpose. `was_marked` says whether the node has left
     /// a stop mark, in this boot or an earlier one.
     pub fn stopped_at(&self, unit: &str, was_marked: bool) -> Option<Timestamp> {
-        time_after_boot(self.look_at(unit)?.stopped_us(was_marked)?)
+        time_after_boot(self.show_unit(unit)?.stopped_us(was_marked)?)
     }
 
     /// How the unit's last main process failed, if it did. `known` is the last answer, which saves reading the journal
     /// again for the same process.
     pub fn failure(&self, unit: &str, known: Option<UnitExit>) -> Option<UnitExit> {
-        let found = self.look_at(unit)?;
+        let found = self.show_unit(unit)?;
         let mut exit = found.failure()?;
 
         // Reuse the error line that is known for this process. While there is none, read the journal on every call,
@@ -96,7 +97,7 @@ impl Systemd {
     /// of it, which excludes a process that was started from a shell under `ssh.service` or by a cron job. The unit
     /// must not be transient, because a transient unit disappears with its process.
     pub fn runs(&self, unit: &str, pid: i32) -> bool {
-        let Some(unit) = self.look_at(unit).filter(|unit| unit.main_pid > 0 && !unit.transient) else {
+        let Some(unit) = self.show_unit(unit).filter(|unit| unit.main_pid > 0 && !unit.transient) else {
             return false;
         };
         let parent =
@@ -106,18 +107,18 @@ impl Systemd {
 
     /// Whether the unit runs its processes as this user.
     pub fn runs_as(&self, unit: &str, identity: &Identity) -> bool {
-        self.look_at(unit).is_some_and(|unit| identity.is_user(&unit.user))
+        self.show_unit(unit).is_some_and(|unit| identity.is_user(&unit.user))
     }
 
     /// Why systemd would refuse to start the unit, if it says so.
     pub fn unloadable(&self, unit: &str) -> Option<String> {
-        let load = self.look_at(unit)?.load;
+        let load = self.show_unit(unit)?.load;
         (!matches!(&*load, "loaded" | "")).then(|| format!("systemd can't load {unit} ({load})"))
     }
 
     /// Evidence that nothing of the unit is running or about to run; none otherwise.
     pub fn ended(&self, unit: &str) -> Option<String> {
-        let found = self.look_at(unit)?;
+        let found = self.show_unit(unit)?;
         if found.job != 0 || !matches!(&*found.active, "inactive" | "failed") {
             return None;
         }
@@ -141,7 +142,7 @@ impl Systemd {
             &format!("_SYSTEMD_UNIT={unit}{suffix}"),
         ]);
 
-        let printed = answer(&mut command, ANSWER_LIMIT).ok()?.stdout;
+        let printed = output_or_error(&mut command, ANSWER_LIMIT).ok()?.stdout;
         let line = api::name::one_line(String::from_utf8_lossy(&printed).trim(), 300);
         (!line.is_empty()).then_some(line)
     }
@@ -161,7 +162,7 @@ impl Systemd {
         let ask = |verb: &str| {
             let mut command = Command::new(&self.program);
             command.args([verb, "--no-block", "--no-ask-password", "--", unit]);
-            said_yes(&mut command, &format!("systemctl {verb} {unit}"))
+            run_successfully(&mut command, &format!("systemctl {verb} {unit}"))
         };
         // Reset the failures first, or systemd refuses a unit that has failed too often. This daemon limits the attempts itself.
         let _ = ask("reset-failed");
@@ -211,7 +212,7 @@ impl Systemd {
 
         // systemd expands variables in a command line, and reads `$$` as a plain `$`.
         command.arg("--").args(launch.words.iter().map(|word| word.replace('$', "$$")));
-        let started = said_yes(&mut command, &format!("systemd-run {unit}"));
+        let started = run_successfully(&mut command, &format!("systemd-run {unit}"));
         let _ = std::fs::remove_file(&variables);
         started.map(|()| unit)
     }
@@ -244,15 +245,15 @@ fn write_variables(path: &Path, variables: &BTreeMap<String, String>) -> std::io
 }
 
 /// Runs the command. If it fails, the error has the first line of its standard error.
-fn said_yes(command: &mut Command, what: &str) -> Result<(), String> {
-    let said = answer(command, ANSWER_LIMIT).map_err(|why| format!("{what}: {why}"))?;
-    let errors = String::from_utf8_lossy(&said.stderr);
+fn run_successfully(command: &mut Command, what: &str) -> Result<(), String> {
+    let output = output_or_error(command, ANSWER_LIMIT).map_err(|why| format!("{what}: {why}"))?;
+    let errors = String::from_utf8_lossy(&output.stderr);
     let why = errors.lines().next().unwrap_or_default();
-    said.status.success().then_some(()).ok_or_else(|| format!("{what}: {why}"))
+    output.status.success().then_some(()).ok_or_else(|| format!("{what}: {why}"))
 }
 
 /// Runs the command and returns its output. Fails if the command can't be run, or does not end within `limit`.
-pub(super) fn answer(command: &mut Command, limit: Duration) -> Result<Output, String> {
+pub(super) fn output_or_error(command: &mut Command, limit: Duration) -> Result<Output, String> {
     let output = output_within(command, limit).map_err(|e| format!("can't be run: {e}"))?;
     output.ok_or_else(|| format!("no answer within {} s", limit.as_secs()))
 }
@@ -285,17 +286,25 @@ fn time_after_boot(at_us: i64) -> Option<Timestamp> {
 /// What systemd says of a unit. Times are microseconds after the boot, 0 for never.
 #[derive(Debug, Default)]
 struct Unit {
+    /// `LoadState`, such as `loaded` or `masked`.
     load: String,
     user: String,
+    /// `UnitFileState`, such as `enabled` or `disabled`.
     enabled: String,
+    /// `ActiveState`, such as `active`, `inactive` or `failed`.
     active: String,
+    /// The id of a pending start or stop; 0 if there is none.
     job: u64,
     result: String,
     transient: bool,
     main_pid: i32,
+    /// When the state last changed.
     changed_us: i64,
+    /// When the unit last became inactive or failed.
     inactive_us: i64,
+    /// When the unit last became active.
     active_us: i64,
+    /// When the last main process was started.
     begun_us: i64,
     /// The last main process, which may have ended.
     last_pid: i32,
@@ -392,18 +401,22 @@ mod tests {
             );
             Unit::read(&text).stopped_us(was_marked)
         };
-        let said = |load, active, result, at, up| marked(false, load, active, result, at, up);
-        assert_eq!(said("loaded", "inactive", "success", 7, 6), Some(7));
-        assert_eq!(said("loaded", "inactive", "success", 0, 0), None, "it has not run since the boot");
-        assert_eq!(said("loaded", "failed", "exit-code", 7, 6), None);
-        assert_eq!(said("loaded", "failed", "signal", 7, 6), None);
-        assert_eq!(said("loaded", "failed", "timeout", 7, 6), Some(7), "it was killed, since it did not end");
-        assert_eq!(said("loaded", "failed", "timeout", 7, 2), None, "it did not get up in time");
-        assert_eq!(said("masked", "failed", "signal", 7, 6), Some(7));
-        assert_eq!(said("not-found", "inactive", "success", 7, 6), None);
-        assert_eq!(said("masked", "inactive", "success", 0, 0), Some(0), "nobody may start it");
-        assert_eq!(said("loaded", "deactivating", "success", 0, 6), Some(9), "it has not ended yet");
-        assert_eq!(said("loaded", "deactivating", "signal", 0, 6), None, "what a crash left is ended");
+        let stop_time = |load, active, result, at, up| marked(false, load, active, result, at, up);
+        assert_eq!(stop_time("loaded", "inactive", "success", 7, 6), Some(7));
+        assert_eq!(stop_time("loaded", "inactive", "success", 0, 0), None, "it has not run since the boot");
+        assert_eq!(stop_time("loaded", "failed", "exit-code", 7, 6), None);
+        assert_eq!(stop_time("loaded", "failed", "signal", 7, 6), None);
+        assert_eq!(
+            stop_time("loaded", "failed", "timeout", 7, 6),
+            Some(7),
+            "it was killed, since it did not end"
+        );
+        assert_eq!(stop_time("loaded", "failed", "timeout", 7, 2), None, "it did not get up in time");
+        assert_eq!(stop_time("masked", "failed", "signal", 7, 6), Some(7));
+        assert_eq!(stop_time("not-found", "inactive", "success", 7, 6), None);
+        assert_eq!(stop_time("masked", "inactive", "success", 0, 0), Some(0), "nobody may start it");
+        assert_eq!(stop_time("loaded", "deactivating", "success", 0, 6), Some(9), "it has not ended yet");
+        assert_eq!(stop_time("loaded", "deactivating", "signal", 0, 6), None, "what a crash left is ended");
         assert_eq!(
             marked(true, "loaded", "inactive", "success", 0, 0),
             Some(0),
@@ -447,7 +460,7 @@ mod tests {
 
     #[test]
     fn a_service_manager_that_hangs_is_not_waited_for() {
-        let error = answer(Command::new("sleep").arg("1000"), Duration::ZERO).unwrap_err();
+        let error = output_or_error(Command::new("sleep").arg("1000"), Duration::ZERO).unwrap_err();
         assert!(error.starts_with("no answer within"), "{error}");
     }
 }

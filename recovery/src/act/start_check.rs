@@ -11,7 +11,7 @@ use super::identity::Identity;
 use super::launch::Launch;
 use super::launch_record;
 use super::processes::has_thread_in;
-use super::service::answer;
+use super::service::output_or_error;
 use crate::config::{ProcessSpec, normal};
 use crate::decide::preconditions::StartProof;
 use serde_json::Value;
@@ -26,20 +26,22 @@ const CHECK_LIMIT: Duration = Duration::from_secs(30);
 const CONNECT_LIMIT: Duration = Duration::from_millis(500);
 
 /// Checks that the node that runs as `pid` would start again; the error says why it would not.
+///
+/// The program and the config are always checked. `StartProof::Files` adds the cluster secret, the disk and the log.
 pub fn check(spec: &ProcessSpec, pid: i32, proof: StartProof) -> Result<(), String> {
-    let launch = if spec.by_unit { running(spec, pid)? } else { Launch::of(spec)? };
+    let launch = if spec.by_unit { launch_of_process(spec, pid)? } else { Launch::of(spec)? };
     check_program(&launch)?;
 
     // A wrapper script does not understand `--check-config`, so use the command line of the process that it started.
-    let inner = if launch.is_coordinator() { None } else { running(spec, pid).ok() };
-    let node = inner.as_ref().unwrap_or(&launch);
-    let config = if node.is_coordinator() { read_config(node)? } else { Value::Null };
-    check_same_node(&config, node, spec)?;
+    let inner = if launch.is_coordinator() { None } else { launch_of_process(spec, pid).ok() };
+    let node_launch = inner.as_ref().unwrap_or(&launch);
+    let config = if node_launch.is_coordinator() { read_config(node_launch)? } else { Value::Null };
+    check_same_node(&config, node_launch, spec)?;
     if proof != StartProof::Files {
         return Ok(());
     }
 
-    check_same_secret(&config, node, spec)?;
+    check_same_secret(&config, node_launch, spec)?;
     if has_thread_in(pid, 'D') {
         return Err("one of its threads is blocked in the kernel, probably on its disk".into());
     }
@@ -53,7 +55,8 @@ pub fn check(spec: &ProcessSpec, pid: i32, proof: StartProof) -> Result<(), Stri
 pub fn check_ahead(spec: &ProcessSpec, pid: i32) -> Result<(), String> {
     let launch = Launch::of(spec)?;
     check_program(&launch)?;
-    let is_as_running = running(spec, pid).is_ok_and(|running| running.words[1..] == launch.words[1..]);
+    let is_as_running =
+        launch_of_process(spec, pid).is_ok_and(|running| running.words[1..] == launch.words[1..]);
     if is_as_running || !launch.is_coordinator() {
         return Ok(());
     }
@@ -61,7 +64,7 @@ pub fn check_ahead(spec: &ProcessSpec, pid: i32) -> Result<(), String> {
 }
 
 /// How the running process was started, with all of its variables: a unit's credentials are among them.
-fn running(spec: &ProcessSpec, pid: i32) -> Result<Launch, String> {
+fn launch_of_process(spec: &ProcessSpec, pid: i32) -> Result<Launch, String> {
     let (record, env) = launch_record::read_process(pid)?;
     let identity = if rustix::process::geteuid().is_root() { record.identity } else { None };
     // The checks only read, so they run without the unit's limit on capabilities.
@@ -153,7 +156,7 @@ fn check_same_secret(config: &Value, launch: &Launch, spec: &ProcessSpec) -> Res
 
 /// Runs a check and returns its output, or its complaint.
 fn run(command: &mut std::process::Command, name: &str) -> Result<Vec<u8>, String> {
-    let output = answer(command, CHECK_LIMIT).map_err(|why| format!("`{name}`: {why}"))?;
+    let output = output_or_error(command, CHECK_LIMIT).map_err(|why| format!("`{name}`: {why}"))?;
     if output.status.success() {
         return Ok(output.stdout);
     }

@@ -21,26 +21,27 @@ const MAX_THREADS: usize = 512;
 /// How many thread reports are kept.
 const MAX_REPORTS: usize = 16;
 
-/// Kills the process `pid` and waits for its end. `holds` must confirm that the process still holds the lock on the
+/// Kills the process `pid` and waits for its end. `holds_lock` must confirm that the process still holds the lock on the
 /// node's data directory, or nothing is killed.
-pub fn kill(pid: i32, holds: impl Fn() -> bool) -> Result<(), String> {
+pub fn kill(pid: i32, holds_lock: impl Fn() -> bool) -> Result<(), String> {
     let raw = Pid::from_raw(pid).ok_or("its pid is not known")?;
     // From here on the handle refers to this process, even if its pid is reused.
     let process =
         pidfd_open(raw, PidfdFlags::empty()).map_err(|e| format!("pid {pid} can't be opened: {e}"))?;
-    if !holds() {
+    if !holds_lock() {
         return Err(format!("pid {pid} does not hold its data directory any more"));
     }
 
     pidfd_send_signal(&process, Signal::KILL).map_err(|e| format!("pid {pid} can't be killed: {e}"))?;
-    if has_ended(pid) {
+    if wait_for_end(pid) {
         Ok(())
     } else {
         Err(format!("pid {pid} does not end on SIGKILL: it waits for its disk, or for the system"))
     }
 }
 
-fn has_ended(pid: i32) -> bool {
+/// Waits up to `KILL_LIMIT` for the process to end, and returns whether it has.
+fn wait_for_end(pid: i32) -> bool {
     let began = Instant::now();
     while super::processes::pid_is_alive(pid) {
         if began.elapsed() > KILL_LIMIT {
@@ -63,13 +64,13 @@ pub fn save_threads(pid: i32, node: &str, folder: &Path) -> Result<PathBuf, Stri
     let threads = Process::new(pid).and_then(|process| process.tasks());
     for thread in threads.map_err(|e| format!("its threads can't be read: {e}"))?.flatten().take(MAX_THREADS)
     {
-        let of = |file: &str| {
+        let read = |file: &str| {
             std::fs::read_to_string(format!("/proc/{pid}/task/{}/{file}", thread.tid)).unwrap_or_default()
         };
         let state = thread.stat().map(|stat| stat.state).unwrap_or('?');
-        let name = of("comm");
-        let waits_in = of("wchan");
-        let call = of("syscall");
+        let name = read("comm");
+        let waits_in = read("wchan");
+        let call = read("syscall");
         let call = call.split_whitespace().next().unwrap_or("-");
         let _ = writeln!(
             text,
@@ -78,7 +79,7 @@ pub fn save_threads(pid: i32, node: &str, folder: &Path) -> Result<PathBuf, Stri
             name.trim()
         );
         // Only root can read the kernel stack.
-        for line in of("stack").lines().take(16) {
+        for line in read("stack").lines().take(16) {
             let _ = writeln!(text, "    {line}");
         }
     }

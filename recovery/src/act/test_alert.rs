@@ -51,11 +51,11 @@ impl TestAlert {
     pub(super) fn add_receiver(
         &self,
         name: String,
-        way: AlertChannel,
+        channel: AlertChannel,
         endpoint: Arc<Endpoint>,
         failure_file: PathBuf,
     ) {
-        let receiver = Receiver { name, way, endpoint, failure_file };
+        let receiver = Receiver { name, channel, endpoint, failure_file };
         receiver.publish_failure(&std::fs::read_to_string(&receiver.failure_file).unwrap_or_default());
         let mut state = self.0.lock();
         state.paths.insert(receiver.name.clone(), Answer::Unknown);
@@ -91,18 +91,18 @@ impl TestAlert {
     }
 
     /// Publishes the progress on a path, and returns whether the path is still undecided. The first yes or no is final.
-    fn note(&self, drill: &Drill, path: &str, answer: Answer, evidence: &str) -> bool {
-        let is_open = |answer: &Answer| !matches!(answer, Answer::Yes | Answer::No);
+    fn publish_answer(&self, drill: &Drill, path: &str, answer: Answer, evidence: &str) -> bool {
+        let is_undecided = |answer: &Answer| !matches!(answer, Answer::Yes | Answer::No);
         let mut state = self.0.lock();
-        if state.drill.as_ref() != Some(drill) || !state.paths.get(path).is_some_and(is_open) {
+        if state.drill.as_ref() != Some(drill) || !state.paths.get(path).is_some_and(is_undecided) {
             return false;
         }
         state.paths.insert(path.to_owned(), answer);
         program::checks::publish(Safeguard::TestAlert.check(drill.subject(path), answer, evidence), None);
-        is_open(&answer)
+        is_undecided(&answer)
     }
 
-    /// Takes in the labels of an alert that Alertmanager has sent to this daemon.
+    /// Handles an alert that Alertmanager has sent to this daemon. If it is the drill's, the path through Prometheus works.
     pub fn hear(&self, labels: &BTreeMap<String, String>) {
         let Some(drill) = self.drill().filter(|drill| labels.get("drill") == Some(&drill.id)) else { return };
         if self.0.lock().paths.get(PROMETHEUS) != Some(&Answer::NotSetUp) {
@@ -110,13 +110,13 @@ impl TestAlert {
         }
         let evidence =
             "it arrived, and came back to a daemon; whether Alertmanager notified people was not seen";
-        self.note(&drill, PROMETHEUS, Answer::Unknown, evidence);
+        self.publish_answer(&drill, PROMETHEUS, Answer::Unknown, evidence);
         let test = self.clone();
         tokio::spawn(async move {
             // Answer yes only after a wait: the alert must keep firing until people are notified. The extra polls let a
             // daemon that follows the alert in Alertmanager answer first.
             tokio::time::sleep(NOTIFY_WAIT + 5 * POLL_INTERVAL).await;
-            test.note(&drill, PROMETHEUS, Answer::Yes, evidence);
+            test.publish_answer(&drill, PROMETHEUS, Answer::Yes, evidence);
         });
     }
 }
@@ -167,7 +167,7 @@ fn labelled(drill: &Drill, severity: &str, labels: &BTreeMap<String, String>) ->
 #[derive(Clone)]
 struct Receiver {
     name: String,
-    way: AlertChannel,
+    channel: AlertChannel,
     endpoint: Arc<Endpoint>,
     /// Says why the last drill failed at this Alertmanager. It is empty or missing otherwise.
     failure_file: PathBuf,
@@ -189,7 +189,7 @@ impl Receiver {
 
     /// Publishes a drill's failure and saves it to a file; an empty `why` means success. A failure stays until another
     /// drill passes, because only a drill tests what Alertmanager does with an alert.
-    fn remember(&self, why: String) {
+    fn record_result(&self, why: String) {
         self.publish_failure(&why);
         let file = self.failure_file.clone();
         tokio::task::spawn_blocking(move || {
@@ -201,7 +201,8 @@ impl Receiver {
 
     /// Sends the test alert once, in the way of a real one.
     async fn send(self, test: TestAlert, drill: Drill) {
-        let (sent, if_accepted, before) = match &self.way {
+        // For a webhook, acceptance is all that can be seen. An Alertmanager must still be followed to its notification.
+        let (sent, if_accepted, before) = match &self.channel {
             AlertChannel::Webhook => (self.endpoint.send(&for_webhook(&drill)).await, Answer::Yes, None),
             AlertChannel::Pager { labels } => (self.page(&drill, labels).await, Answer::Yes, None),
             AlertChannel::Alertmanager { labels } => {
@@ -211,11 +212,11 @@ impl Receiver {
             }
         };
 
-        let is_open = match sent {
-            Ok(()) => test.note(&drill, &self.name, if_accepted, "it was accepted"),
-            Err(why) => test.note(&drill, &self.name, Answer::No, &why),
+        let is_undecided = match sent {
+            Ok(()) => test.publish_answer(&drill, &self.name, if_accepted, "it was accepted"),
+            Err(why) => test.publish_answer(&drill, &self.name, Answer::No, &why),
         };
-        if is_open {
+        if is_undecided {
             self.follow(test, drill, before).await;
         }
     }
@@ -250,11 +251,12 @@ impl Receiver {
 
     /// Follows the daemon's alert and Prometheus's in this Alertmanager, until both are decided or the drill ends.
     async fn follow(&self, test: TestAlert, drill: Drill, before: Option<Counters>) {
-        let mut open = vec![(VIA_DAEMON, self.name.as_str(), None), (PROMETHEUS, PROMETHEUS, None)];
+        // Each entry has the `via` label of an alert, the name of its path, and when the alert was first listed.
+        let mut undecided = vec![(VIA_DAEMON, self.name.as_str(), None), (PROMETHEUS, PROMETHEUS, None)];
         let empty = self.endpoint.empty_receivers().await.unwrap_or_default();
         let mut has_failed = false;
 
-        while !open.is_empty() && test.drill().as_ref() == Some(&drill) {
+        while !undecided.is_empty() && test.drill().as_ref() == Some(&drill) {
             tokio::time::sleep(POLL_INTERVAL).await;
             let listed =
                 self.endpoint.get(&format!("?filter=drill%3D%22{}%22", drill.id)).await.unwrap_or_default();
@@ -263,7 +265,7 @@ impl Receiver {
 
             // The reason for a failure, or an empty text once a path has passed and none has failed.
             let mut result = None;
-            open.retain_mut(|(via, path, seen_at)| {
+            undecided.retain_mut(|(via, path, seen_at)| {
                 let arrived = Vec::from_iter(alerts.iter().filter(|alert| alert["labels"]["via"] == *via));
                 if arrived.is_empty() {
                     return true;
@@ -277,10 +279,10 @@ impl Receiver {
                 } else if answer == Answer::Yes && !has_failed {
                     result = Some(String::new());
                 }
-                test.note(&drill, path, answer, &evidence)
+                test.publish_answer(&drill, path, answer, &evidence)
             });
             if let Some(why) = result {
-                self.remember(why);
+                self.record_result(why);
             }
         }
     }

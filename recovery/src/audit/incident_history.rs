@@ -41,7 +41,7 @@ pub struct AttemptHistory {
     pub last_failed_ms: Option<u64>,
     /// When starts and other steps were attempted, oldest first. `Action::Release` does not count.
     pub starts_ms: Vec<u64>,
-    /// The daemon gave up on it.
+    /// Whether the daemon has given up, because the budget is used up.
     pub gave_up: bool,
     /// Why the last attempt failed, until a repair succeeds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -88,15 +88,15 @@ pub struct OpenIncident {
     /// The steps that were announced for it, oldest first.
     #[serde(default)]
     pub taken: Vec<PastStep>,
-    /// A node of it was stopped on purpose, and has not been seen since.
+    /// Whether one of the nodes was stopped on purpose, and has not been seen since.
     #[serde(default)]
     pub was_stopped: bool,
     /// The last denial that was recorded for it, so that the same one is not written twice.
     pub said: Option<String>,
-    /// It needs an operator.
+    /// Why and since when the fault needs an operator; `None` if it needs none.
     #[serde(default)]
     pub asks: Option<OperatorRequest>,
-    /// An operator took it over.
+    /// Whether an operator has taken the fault over.
     pub acknowledged: bool,
     /// Why its node was not restarted: the start check failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -166,10 +166,13 @@ pub fn covers(take_over: &TakeOver, kind: FaultKind, nodes: &[String]) -> bool {
     use FaultKind::{Deadlock, NetworkPartition, ProcessCrash};
     let is_silence = |kind| matches!(kind, ProcessCrash | Deadlock | NetworkPartition);
     match FaultKind::parse(&take_over.kind) {
-        Some(taken) if taken == kind && !nodes.is_empty() => {
+        Some(covered_kind) if covered_kind == kind && !nodes.is_empty() => {
             nodes.iter().all(|node| take_over.nodes.contains(node))
         }
-        Some(taken) => take_over.nodes == nodes && (taken == kind || (is_silence(taken) && is_silence(kind))),
+        Some(covered_kind) => {
+            take_over.nodes == nodes
+                && (covered_kind == kind || (is_silence(covered_kind) && is_silence(kind)))
+        }
         None => false,
     }
 }
@@ -203,10 +206,10 @@ pub struct IncidentHistory {
     pub non_members: Vec<String>,
     /// The cluster that the daemon looks after; none before it has seen one.
     pub cluster_id: Option<String>,
-    /// The clusters that came before it.
+    /// The clusters that the present one has replaced, or was restored from.
     #[serde(default, skip_serializing_if = "Predecessors::is_empty")]
     pub predecessors: Predecessors,
-    /// The highest generation in the audit.
+    /// The highest round number in the audit log.
     pub generation: u64,
     /// When a step was last taken, Unix milliseconds.
     pub last_action_ms: u64,
@@ -293,6 +296,7 @@ impl IncidentHistory {
             }
             Phase::Brake => {
                 self.pause_version = record.pause_version.unwrap_or(record.at_ms());
+                // A second order during a pause does not change who began it. A record without an author clears the name.
                 if self.brake.is_none() || record.by.is_none() {
                     self.paused_by.clone_from(&record.by);
                 }
@@ -316,7 +320,7 @@ impl IncidentHistory {
                 self.cluster_id.clone_from(&record.cluster_id);
                 self.non_members.clone_from(&record.nodes);
             }
-            _ => self.take_fault(record),
+            _ => self.apply_fault(record),
         }
 
         if record.incident.is_some()
@@ -333,21 +337,21 @@ impl IncidentHistory {
         }
     }
 
-    fn take_fault(&mut self, record: &Record) {
+    fn apply_fault(&mut self, record: &Record) {
         let Some(kind) = record.kind else { return };
         let key = fault_key(kind, &record.nodes);
         let at_ms = record.at_ms();
         match record.phase {
-            Phase::Seen => self.take_seen(record, kind, at_ms),
-            Phase::Denied | Phase::NeedsPerson => self.take_denial(record, key, at_ms),
-            Phase::Intent => self.take_intent(record, key, at_ms),
-            Phase::Outcome => self.take_outcome(record, key, at_ms),
-            Phase::Cleared => self.take_cleared(record, &key, at_ms),
+            Phase::Seen => self.apply_seen(record, kind, at_ms),
+            Phase::Denied | Phase::NeedsPerson => self.apply_denial(record, key, at_ms),
+            Phase::Intent => self.apply_intent(record, key, at_ms),
+            Phase::Outcome => self.apply_outcome(record, key, at_ms),
+            Phase::Cleared => self.apply_cleared(record, &key, at_ms),
             _ => {}
         }
     }
 
-    fn take_seen(&mut self, record: &Record, kind: FaultKind, at_ms: u64) {
+    fn apply_seen(&mut self, record: &Record, kind: FaultKind, at_ms: u64) {
         let open = OpenIncident {
             incident: None,
             kind,
@@ -370,7 +374,7 @@ impl IncidentHistory {
         }
     }
 
-    fn take_denial(&mut self, record: &Record, key: String, at_ms: u64) {
+    fn apply_denial(&mut self, record: &Record, key: String, at_ms: u64) {
         if let Some(open) = self.open.get_mut(&record.id) {
             // Drop the acknowledgement when the cause becomes a replaced cluster. An operator who took over a split
             // brain has not thereby accepted the new cluster.
@@ -393,7 +397,7 @@ impl IncidentHistory {
         }
     }
 
-    fn take_cleared(&mut self, record: &Record, key: &str, at_ms: u64) {
+    fn apply_cleared(&mut self, record: &Record, key: &str, at_ms: u64) {
         self.open.remove(&record.id);
         let renews_budget = record.on == Some(true);
         if !renews_budget {
@@ -419,7 +423,7 @@ impl IncidentHistory {
         }
     }
 
-    fn take_intent(&mut self, record: &Record, key: String, at_ms: u64) {
+    fn apply_intent(&mut self, record: &Record, key: String, at_ms: u64) {
         if let Some(open) = self.open.get_mut(&record.id) {
             open.intent_ms = Some(at_ms);
             open.asks = None;
@@ -446,7 +450,7 @@ impl IncidentHistory {
         fault.starts_ms.drain(..surplus);
     }
 
-    fn take_outcome(&mut self, record: &Record, key: String, at_ms: u64) {
+    fn apply_outcome(&mut self, record: &Record, key: String, at_ms: u64) {
         if let Some(open) = self.open.get_mut(&record.id)
             && record.outcome != Some(Outcome::DryRun)
         {

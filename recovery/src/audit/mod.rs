@@ -43,8 +43,11 @@ const REPLACE: OFlags = OFlags::WRONLY.union(OFlags::TRUNC).union(OFlags::CREATE
 pub struct Audit {
     dir: PathBuf,
     file: Option<File>,
+    /// The length of the file.
     bytes: u64,
+    /// The length beyond which a new file is begun.
     max_bytes: u64,
+    /// The newest records, oldest first.
     tail: VecDeque<Record>,
     history: IncidentHistory,
 }
@@ -57,7 +60,7 @@ impl Audit {
         let past = read(&path)?;
 
         if let Some(torn) = &past.torn {
-            keep_aside(dir, torn, past.good_bytes, now)?;
+            save_torn_end(dir, torn, past.good_bytes, now)?;
         }
         let file = paths::open(&path, APPEND).map_err(|e| RecoveryError::file("can't open", &path, e))?;
         if past.torn.is_some() {
@@ -69,14 +72,15 @@ impl Audit {
         // Damage that an earlier record reports has paused repairs before, and must not do so again.
         let damage = past.damaged.map(|(line, hash)| (line, Some(format!("{hash:016x}"))));
         let damage = damage.filter(|(_, hash)| past.records.iter().all(|record| record.damage != *hash));
-        let mut audit = Audit::remember(dir, past, Some(file));
+        let mut audit = Audit::replay(dir, past, Some(file));
         audit.history.rewind_to(u64::try_from(now.as_millisecond()).unwrap_or(0));
-        audit.reserve();
+        audit.reserve_space();
 
         if let Some((line, damage)) = damage {
             let why = format!(
                 "audit line {line} can't be read, so attempts and brakes before it are not known; look, then `holdfast repair resume`"
             );
+            // Pause repairs. If they are paused already, only record the damage.
             let record = match audit.history.brake {
                 None => holds::pause(&audit.history, now, true, why, None),
                 Some(_) => Record::new(now, DAEMON, Phase::Config, audit.history.generation, why),
@@ -88,10 +92,11 @@ impl Audit {
 
     /// Reads the audit in `dir` without writing to it. New records stay in memory.
     pub fn look(dir: &Path) -> Result<Audit, RecoveryError> {
-        Ok(Audit::remember(dir, read(&path(dir))?, None))
+        Ok(Audit::replay(dir, read(&path(dir))?, None))
     }
 
-    fn remember(dir: &Path, past: AuditFile, file: Option<File>) -> Audit {
+    /// Builds the audit's state by applying the file's records in order.
+    fn replay(dir: &Path, past: AuditFile, file: Option<File>) -> Audit {
         let mut history = IncidentHistory::default();
         for record in &past.records {
             history.take(record);
@@ -118,7 +123,7 @@ impl Audit {
             if let Err(e) = file.write_all(&line).and_then(|()| file.sync_data()) {
                 // A partly written line is cut off, or the next record would be appended to it.
                 let _ = file.set_len(before);
-                self.reserve();
+                self.reserve_space();
                 return Err(RecoveryError::file("can't write", &path, e));
             }
             self.bytes += line.len() as u64;
@@ -134,13 +139,13 @@ impl Audit {
         if self.file.is_some() && self.bytes > self.max_bytes {
             self.rotate(at)?;
         }
-        self.reserve();
+        self.reserve_space();
         Ok(())
     }
 
     /// Allocates space for the next records, so that the daemon still works once the disk is full. Where that
     /// fails, a full disk fails the write itself.
-    fn reserve(&self) {
+    fn reserve_space(&self) {
         if let Some(file) = &self.file {
             let _ = rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, self.bytes, RESERVE_BYTES);
         }
@@ -206,9 +211,12 @@ fn path(dir: &Path) -> PathBuf {
     dir.join("audit.jsonl")
 }
 
+/// What was read from the audit file.
 struct AuditFile {
     records: Vec<Record>,
+    /// The length of the file without its torn end.
     good_bytes: u64,
+    /// The last line, if it is incomplete or unreadable.
     torn: Option<Vec<u8>>,
     /// The number of the last unreadable line, and a hash of all unreadable lines.
     damaged: Option<(usize, u64)>,
@@ -248,7 +256,7 @@ fn time_of_torn_end(name: &str) -> Option<i64> {
 }
 
 /// Saves the torn end to a separate file before it is truncated.
-fn keep_aside(dir: &Path, torn: &[u8], offset: u64, now: Timestamp) -> Result<(), RecoveryError> {
+fn save_torn_end(dir: &Path, torn: &[u8], offset: u64, now: Timestamp) -> Result<(), RecoveryError> {
     let torn_ends = paths::Series { folder: dir, time_in: time_of_torn_end };
     let path = dir.join(format!("audit.torn-{}-at-{offset}", torn_ends.next_time(now.as_microsecond())));
     program::passing!(warn, kept = %path.display(), bytes = torn.len(), "the audit's last line is torn; kept aside");

@@ -1,4 +1,6 @@
-//! PURE. One line of the audit.
+//! PURE. One line of the audit log.
+//!
+//! A *fault* is one kind of failure on one set of nodes. A *gate* is a check that can refuse a plan to repair it.
 
 use crate::audit::incident_history::IncidentHistory;
 use crate::decide::step::{Gate, Outcome, Step};
@@ -16,12 +18,13 @@ pub enum Phase {
     Seen,
     /// A plan was made and every gate let it through.
     Planned,
-    /// A gate denied it; written when the gate or its reason changes.
+    /// A gate denied the plan; written when the gate or its reason changes.
     Denied,
     /// A step is about to be taken. Durable before the step.
     Intent,
-    /// The step was taken; what was answered.
+    /// The step was taken, and `detail` has the answer.
     Taken,
+    /// How a step or a fault has ended.
     Outcome,
     /// An operator is needed; written when the reason changes.
     NeedsPerson,

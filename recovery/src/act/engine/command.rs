@@ -6,7 +6,7 @@
 //! Invariant: no argument or environment variable appears in evidence, even if the command prints it, because it may be
 //! a secret.
 
-use super::EngineReport;
+use super::{EngineReport, Order};
 use program::secrets::{Secrets, program_of};
 use std::process::{Output, Stdio};
 
@@ -25,26 +25,34 @@ pub struct Commands {
 }
 
 impl Commands {
-    pub(super) async fn look(&self) -> Result<EngineReport, String> {
-        let run = run(&self.probe).await?;
-        let said = String::from_utf8_lossy(&run.stdout);
+    /// Runs the `probe` command, and parses what it prints.
+    pub(super) async fn inspect(&self) -> Result<EngineReport, String> {
+        let output = run(&self.probe).await?;
+        let said = String::from_utf8_lossy(&output.stdout);
         let probe = format!("its `probe` command ({})", program_of(&self.probe));
         let why = format!("{probe} says {}", said.trim());
         match said.trim() {
             "active" => Ok(EngineReport::Running { pid: None }),
             "inactive" => Ok(EngineReport::Stopped { at: None, why }),
             "failed" => Ok(EngineReport::Exited { began: None, why }),
-            _ => Err(format!("{probe} says {}", quote(&self.probe, &format!("{said} {}", last_line(&run))))),
+            _ => Err(format!(
+                "{probe} says {}",
+                quote(&self.probe, &format!("{said} {}", last_error_line(&output)))
+            )),
         }
     }
 
-    pub(super) async fn order(&self, is_restart: bool) -> Result<Option<u32>, String> {
-        let command = if is_restart { &self.restart } else { &self.start };
-        let run = run(command).await?;
-        if run.status.success() {
+    /// Runs the `start` or `restart` command. The pid of the new process is never known.
+    pub(super) async fn order(&self, order: Order) -> Result<Option<u32>, String> {
+        let command = match order {
+            Order::Start => &self.start,
+            Order::Restart => &self.restart,
+        };
+        let output = run(command).await?;
+        if output.status.success() {
             Ok(None)
         } else {
-            Err(format!("{}: {}", run.status, quote(command, &last_line(&run))))
+            Err(format!("{}: {}", output.status, quote(command, &last_error_line(&output))))
         }
     }
 }
@@ -56,8 +64,8 @@ fn quote(command: &[String], printed: &str) -> String {
     api::name::one_line(&Secrets::of_command(command, variables).hide(printed), QUOTED_CHARS)
 }
 
-fn last_line(run: &Output) -> String {
-    String::from_utf8_lossy(&run.stderr).lines().last().unwrap_or_default().to_owned()
+fn last_error_line(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stderr).lines().last().unwrap_or_default().to_owned()
 }
 
 /// Runs a command. It is killed if the future is dropped, as happens when the caller times out.
@@ -82,14 +90,14 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_clear_word_counts() {
-        assert_eq!(says("echo active").look().await, Ok(EngineReport::Running { pid: None }));
-        assert!(matches!(says("echo failed; exit 3").look().await, Ok(EngineReport::Exited { .. })));
-        assert!(matches!(says("echo inactive; exit 3").look().await, Ok(EngineReport::Stopped { .. })));
-        let refused = says("LC_ALL=C cat /made-up-4711").look().await.unwrap_err();
+        assert_eq!(says("echo active").inspect().await, Ok(EngineReport::Running { pid: None }));
+        assert!(matches!(says("echo failed; exit 3").inspect().await, Ok(EngineReport::Exited { .. })));
+        assert!(matches!(says("echo inactive; exit 3").inspect().await, Ok(EngineReport::Stopped { .. })));
+        let refused = says("LC_ALL=C cat /made-up-4711").inspect().await.unwrap_err();
         assert!(refused.starts_with("its `probe` command (sh) says *** *** No such"), "{refused}");
-        assert!(says("echo activating").look().await.is_err());
-        assert_eq!(says("").order(false).await, Ok(None));
-        assert!(says("").order(true).await.is_err());
-        assert!(Commands { start: Vec::new(), ..says("") }.order(false).await.is_err());
+        assert!(says("echo activating").inspect().await.is_err());
+        assert_eq!(says("").order(Order::Start).await, Ok(None));
+        assert!(says("").order(Order::Restart).await.is_err());
+        assert!(Commands { start: Vec::new(), ..says("") }.order(Order::Start).await.is_err());
     }
 }

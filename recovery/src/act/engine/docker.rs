@@ -1,6 +1,6 @@
 //! A client of Docker's API, over its Unix socket. Podman serves the same API.
 
-use super::EngineReport;
+use super::{EngineReport, Order};
 use api::last_words::Exit;
 use jiff::Timestamp;
 use reqwest::{Method, StatusCode};
@@ -19,7 +19,7 @@ const MAX_LOG_BYTES: usize = 64 << 10;
 
 /// A failed health check counts as timed out if it took at least this long (`holdfast health` waits for 3 s). A check
 /// that fails sooner got an answer, or is set up wrongly.
-const UNANSWERED: jiff::SignedDuration = jiff::SignedDuration::from_secs(2);
+const CHECK_TIMED_OUT_AFTER: jiff::SignedDuration = jiff::SignedDuration::from_secs(2);
 
 /// A node in a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,9 +69,9 @@ struct HealthCheck {
 }
 
 impl Docker {
-    pub(super) async fn look(&self) -> Result<EngineReport, String> {
+    pub(super) async fn inspect(&self) -> Result<EngineReport, String> {
         let found: ContainerInspection = self.ask(Method::GET, "json").await?;
-        found.state.seen(&self.container)
+        found.state.to_report(&self.container)
     }
 
     /// How the container has ended.
@@ -93,15 +93,15 @@ impl Docker {
     /// Whether the container's own health checks time out. No proxy lies between them and the node.
     pub async fn is_silent_inside(&self) -> bool {
         let found =
-            tokio::time::timeout(super::LOOK_LIMIT, self.ask::<ContainerInspection>(Method::GET, "json"))
+            tokio::time::timeout(super::INSPECT_LIMIT, self.ask::<ContainerInspection>(Method::GET, "json"))
                 .await;
         matches!(found, Ok(Ok(found)) if found.state.checks_time_out())
     }
 
-    /// Asks the engine to start the container, or to restart it if `is_restart` is set, and returns the pid. Returns
+    /// Asks the engine to start or restart the container, and returns the pid. Returns
     /// `None` if something else, such as the restart policy, has just started the container.
-    pub(super) async fn order(&self, is_restart: bool) -> Result<Option<u32>, String> {
-        if is_restart {
+    pub(super) async fn order(&self, order: Order) -> Result<Option<u32>, String> {
+        if order == Order::Restart {
             // Unpause first, because a paused container can't be restarted. If it is not paused, the error is harmless.
             let _ = self.send(Method::POST, "unpause").await;
             self.send(Method::POST, &format!("restart?t={GRACE_SECONDS}")).await?;
@@ -109,14 +109,15 @@ impl Docker {
             return Ok(None);
         }
 
-        let now: ContainerInspection = self.ask(Method::GET, "json").await?;
-        if now.state.running {
-            Ok(Some(now.state.pid.unsigned_abs()))
+        let inspection: ContainerInspection = self.ask(Method::GET, "json").await?;
+        if inspection.state.running {
+            Ok(Some(inspection.state.pid.unsigned_abs()))
         } else {
-            Err(format!("it ended again: {}", now.state.end()))
+            Err(format!("it ended again: {}", inspection.state.describe_end()))
         }
     }
 
+    /// Sends a request about the container, and parses the JSON answer.
     async fn ask<T: DeserializeOwned>(&self, method: Method, path: &str) -> Result<T, String> {
         let response = self.send(method, path).await?;
         client::body::json(response).await.map_err(|e| format!("docker: {}", program::error_chain(&e)))
@@ -160,7 +161,8 @@ impl State {
         exit
     }
 
-    fn seen(&self, container: &str) -> Result<EngineReport, String> {
+    /// Translates Docker's state into a report. Fails for a container that was never started.
+    fn to_report(&self, container: &str) -> Result<EngineReport, String> {
         let time = |text: &str| text.parse::<Timestamp>().ok().filter(|at| at.as_second() > 0);
         let began = time(&self.started_at);
         if self.paused || self.status == "paused" {
@@ -169,7 +171,7 @@ impl State {
         if self.running && self.status != "restarting" {
             return Ok(EngineReport::Running { pid: Some(self.pid) });
         }
-        let why = format!("docker: {container} {}", self.end());
+        let why = format!("docker: {container} {}", self.describe_end());
         match (&*self.status, began) {
             ("removing" | "stopping", _) => Ok(EngineReport::Stopped { at: None, why }),
             (_, None) => Err(format!("docker: {container} was never started: start it once")),
@@ -184,14 +186,15 @@ impl State {
     /// Whether the container is unhealthy, and its last two health checks timed out.
     fn checks_time_out(&self) -> bool {
         let Ok(health) = Health::deserialize(&self.health) else { return false };
-        let timed_out =
-            |check: &HealthCheck| check.exit_code != 0 && check.end.duration_since(check.start) >= UNANSWERED;
+        let timed_out = |check: &HealthCheck| {
+            check.exit_code != 0 && check.end.duration_since(check.start) >= CHECK_TIMED_OUT_AFTER
+        };
         health.status == "unhealthy"
             && health.log.last_chunk::<2>().is_some_and(|last| last.iter().all(timed_out))
     }
 
     /// Describes how the container ended, in words that follow its name.
-    fn end(&self) -> String {
+    fn describe_end(&self) -> String {
         let memory = if self.oom_killed { ", by the OOM killer" } else { "" };
         let error = if self.error.is_empty() { String::new() } else { format!(": {}", self.error) };
         format!("is {} (exit code {}{memory}) since {}{error}", self.status, self.exit_code, self.finished_at)
@@ -210,7 +213,7 @@ mod tests {
         let mut whole = json!({"Status": "exited", "StartedAt": "2026-01-01T10:00:00.123456789Z",
             "FinishedAt": "2026-01-01T11:00:00+01:00", "Pid": 0, "ExitCode": 137});
         whole.as_object_mut().unwrap().extend(state.as_object().unwrap().clone());
-        serde_json::from_value::<State>(whole).unwrap().seen("n1")
+        serde_json::from_value::<State>(whole).unwrap().to_report("n1")
     }
 
     #[test]

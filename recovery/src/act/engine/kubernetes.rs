@@ -3,7 +3,7 @@
 //! Kubernetes restarts a crashed container by itself, with a back-off that grows to five minutes. The daemon deletes
 //! the pod to skip that back-off, or to end a process that is stuck.
 
-use super::EngineReport;
+use super::{EngineReport, Order};
 use api::last_words::Exit;
 use jiff::Timestamp;
 use reqwest::{Method, StatusCode};
@@ -100,10 +100,10 @@ impl Pod {
         format!("https://{host}:{}", variable("KUBERNETES_SERVICE_PORT", "443"))
     }
 
-    pub(super) async fn look(&self) -> Result<EngineReport, String> {
+    pub(super) async fn inspect(&self) -> Result<EngineReport, String> {
         match self.describe().await? {
-            Some(found) => Ok(found.seen(&self.name)),
-            None => Ok(EngineReport::Pending { why: self.is_missing() }),
+            Some(found) => Ok(found.to_report(&self.name)),
+            None => Ok(EngineReport::Pending { why: self.missing_pod_message() }),
         }
     }
 
@@ -115,12 +115,12 @@ impl Pod {
     /// Deletes the pod, so that its StatefulSet makes another with the same name and data. The request names the pod's
     /// uid, so it never deletes a successor.
     ///
-    /// Unless `is_restart` is set, the pod is deleted only if a container is waiting. Kubernetes starts a container
+    /// For a plain start, the pod is deleted only if a container is waiting. Kubernetes starts a container
     /// that has just ended without help.
-    pub(super) async fn order(&self, is_restart: bool) -> Result<Option<u32>, String> {
-        let found = self.describe().await?.ok_or_else(|| self.is_missing())?;
+    pub(super) async fn order(&self, order: Order) -> Result<Option<u32>, String> {
+        let found = self.describe().await?.ok_or_else(|| self.missing_pod_message())?;
         let waits = |container: &Container| container.state.waiting.is_some();
-        if !is_restart && !found.status.container_statuses.iter().any(waits) {
+        if order == Order::Start && !found.status.container_statuses.iter().any(waits) {
             return Ok(None);
         }
 
@@ -131,7 +131,7 @@ impl Pod {
         self.send(Method::DELETE, Some(body)).await.map(|_| None)
     }
 
-    fn is_missing(&self) -> String {
+    fn missing_pod_message(&self) -> String {
         format!("kubernetes has no pod {}: its StatefulSet makes one, unless it was scaled down", self.name)
     }
 
@@ -211,7 +211,8 @@ impl PodDescription {
         Some(exit)
     }
 
-    fn seen(&self, name: &str) -> EngineReport {
+    /// Translates the pod's state into a report. `name` is the pod's name.
+    fn to_report(&self, name: &str) -> EngineReport {
         // The timestamp is the end of the grace period. Only the pod's own machine can confirm that it is gone.
         if let Some(due) = self.metadata.deletion_timestamp {
             let why = if Timestamp::now().duration_since(due) < OVERDUE {
@@ -233,11 +234,14 @@ impl PodDescription {
 
         let ended = all.iter().find_map(|container| {
             let last = container.end()?;
-            let waits = container.state.waiting.as_ref();
-            let waits =
-                waits.map(|waits| format!("; {} {}", waits.reason, waits.message)).unwrap_or_default();
-            let why =
-                format!("kubernetes: {name} ended ({}, exit code {}){waits}", last.reason, last.exit_code);
+            let wait_reason = match &container.state.waiting {
+                Some(waiting) => format!("; {} {}", waiting.reason, waiting.message),
+                None => String::new(),
+            };
+            let why = format!(
+                "kubernetes: {name} ended ({}, exit code {}){wait_reason}",
+                last.reason, last.exit_code
+            );
             Some(EngineReport::Exited { began: last.started_at, why })
         });
         let waiting = all.iter().find_map(|container| container.state.waiting.as_ref());
@@ -269,7 +273,7 @@ mod tests {
 
     fn seen(status: serde_json::Value) -> EngineReport {
         let pod = json!({"metadata": {"uid": "u"}, "status": status});
-        serde_json::from_value::<PodDescription>(pod).unwrap().seen("coordinator-0")
+        serde_json::from_value::<PodDescription>(pod).unwrap().to_report("coordinator-0")
     }
 
     #[test]
@@ -289,7 +293,7 @@ mod tests {
         waits_for(one(pulls), "ImagePullBackOff");
         waits_for(json!({"phase": "Pending"}), "Pending");
         let deleted = json!({"metadata": {"uid": "u", "deletionTimestamp": "2026-01-01T10:00:00Z"}});
-        let deleted = serde_json::from_value::<PodDescription>(deleted).unwrap().seen("x");
+        let deleted = serde_json::from_value::<PodDescription>(deleted).unwrap().to_report("x");
         assert!(matches!(deleted, EngineReport::Pending { .. }), "another one follows");
     }
 
@@ -301,7 +305,7 @@ mod tests {
             let pod =
                 json!({"metadata": {"uid": "u", "deletionTimestamp": due}, "spec": {"nodeName": "m-2"}});
             assert!(
-                matches!(PodDescription::deserialize(pod).unwrap().seen("p"), EngineReport::Pending { why } if why.ends_with(said))
+                matches!(PodDescription::deserialize(pod).unwrap().to_report("p"), EngineReport::Pending { why } if why.ends_with(said))
             );
         }
     }

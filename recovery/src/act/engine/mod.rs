@@ -24,10 +24,10 @@ use program::shell_word;
 use std::time::{Duration, Instant};
 
 /// How long an engine may take to say how the process is.
-const LOOK_LIMIT: Duration = Duration::from_secs(5);
-/// How long it may take to say how the process ended. The restart waits for that.
+const INSPECT_LIMIT: Duration = Duration::from_secs(5);
+/// How long an engine may take to say how the process ended. The restart waits for that.
 const EXIT_LIMIT: Duration = Duration::from_secs(1);
-/// How long it may take to end a process and start it again.
+/// How long an engine may take to end a process and start it again.
 const ORDER_LIMIT: Duration = Duration::from_secs(30);
 
 /// The folder in which a pod finds its token, the API server's CA certificate and its namespace.
@@ -44,6 +44,15 @@ pub enum Engine {
     Kubernetes(Pod),
     /// Commands, for instance by ssh.
     Command(Commands),
+}
+
+/// What an engine is asked to do with a process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Order {
+    /// Start a process that has ended.
+    Start,
+    /// End a stuck process, and start it again.
+    Restart,
 }
 
 /// What an engine says of a process.
@@ -74,18 +83,18 @@ enum EngineReport {
 impl Engine {
     /// What became of the process. `goodbye` is when the node told its peers that it stops.
     pub async fn probe(&self, goodbye: Option<Timestamp>) -> ProcessState {
-        let looking = async {
+        let inspecting = async {
             match self {
-                Engine::Docker(docker) => docker.look().await,
-                Engine::Kubernetes(pod) => pod.look().await,
-                Engine::Command(commands) => commands.look().await,
+                Engine::Docker(docker) => docker.inspect().await,
+                Engine::Kubernetes(pod) => pod.inspect().await,
+                Engine::Command(commands) => commands.inspect().await,
             }
         };
-        match tokio::time::timeout(LOOK_LIMIT, looking).await {
-            Ok(Ok(seen)) => seen.judged(goodbye),
+        match tokio::time::timeout(INSPECT_LIMIT, inspecting).await {
+            Ok(Ok(report)) => report.into_state(goodbye),
             Ok(Err(why)) => ProcessState::Unclear { why },
             Err(_) => {
-                let why = format!("{self}: no answer within {} s", LOOK_LIMIT.as_secs());
+                let why = format!("{self}: no answer within {} s", INSPECT_LIMIT.as_secs());
                 ProcessState::Unclear { why }
             }
         }
@@ -109,9 +118,9 @@ impl Engine {
         match self.probe(None).await {
             ProcessState::Dead { .. } => {}
             ProcessState::Unclear { why } | ProcessState::Pending { why } => return Err(not_started(why)),
-            other => return Err(not_started(format!("it is {}", named(&other)))),
+            other => return Err(not_started(format!("it is {}", describe_state(&other)))),
         }
-        self.order(node, false).await
+        self.order(node, Order::Start).await
     }
 
     /// Ends the process, which is stuck, and starts it again.
@@ -119,7 +128,7 @@ impl Engine {
         let why = match self.probe(None).await {
             ProcessState::Stopped { .. } => "it was stopped on purpose".to_owned(),
             ProcessState::Unclear { why } | ProcessState::Pending { why } => why,
-            _ => return self.order(node, true).await,
+            _ => return self.order(node, Order::Restart).await,
         };
         Err(RecoveryError::NotStarted { node: node.to_owned(), why })
     }
@@ -129,8 +138,8 @@ impl Engine {
         match self {
             Engine::Docker(docker) => Some(format!("docker start {}", shell_word(&docker.container))),
             Engine::Kubernetes(pod) => {
-                let own = || std::fs::read_to_string(pod.account.join("namespace")).ok();
-                let namespace = pod.namespace.clone().or_else(own)?;
+                let daemon_namespace = || std::fs::read_to_string(pod.account.join("namespace")).ok();
+                let namespace = pod.namespace.clone().or_else(daemon_namespace)?;
                 Some(format!(
                     "kubectl -n {} delete pod {}",
                     shell_word(namespace.trim()),
@@ -141,19 +150,22 @@ impl Engine {
         }
     }
 
-    async fn order(&self, node: &str, is_restart: bool) -> Result<StartOutcome, RecoveryError> {
+    /// Gives the order to the engine, and waits up to `ORDER_LIMIT` for its answer.
+    async fn order(&self, node: &str, order: Order) -> Result<StartOutcome, RecoveryError> {
         let began = Instant::now();
         let ordering = async {
             match self {
-                Engine::Docker(docker) => docker.order(is_restart).await,
-                Engine::Kubernetes(pod) => pod.order(is_restart).await,
-                Engine::Command(commands) => commands.order(is_restart).await,
+                Engine::Docker(docker) => docker.order(order).await,
+                Engine::Kubernetes(pod) => pod.order(order).await,
+                Engine::Command(commands) => commands.order(order).await,
             }
         };
         let failed =
             |why| RecoveryError::StartFailed { node: node.to_owned(), command: self.to_string(), why };
         let late = |_| failed(format!("no answer within {} s; it may still happen", ORDER_LIMIT.as_secs()));
         let pid = tokio::time::timeout(ORDER_LIMIT, ordering).await.map_err(late)?.map_err(failed)?;
+
+        // Docker returns no pid if something else has just started the container. The other engines never return one.
         if matches!(self, Engine::Docker(_)) && pid.is_none() {
             return Err(RecoveryError::NotStarted { node: node.to_owned(), why: "it is running".into() });
         }
@@ -173,7 +185,8 @@ impl std::fmt::Display for Engine {
 }
 
 impl EngineReport {
-    fn judged(self, goodbye: Option<Timestamp>) -> ProcessState {
+    /// Converts the report into the process's state. `goodbye` is when the node told its peers that it was stopping.
+    fn into_state(self, goodbye: Option<Timestamp>) -> ProcessState {
         match self {
             EngineReport::Running { pid } => ProcessState::Running { pid },
             EngineReport::Paused { pid } => ProcessState::Paused { pid },
@@ -194,7 +207,7 @@ impl EngineReport {
     }
 }
 
-fn named(state: &ProcessState) -> &'static str {
+fn describe_state(state: &ProcessState) -> &'static str {
     match state {
         ProcessState::Paused { .. } => "paused",
         ProcessState::Stopped { .. } => "stopped on purpose",
@@ -219,7 +232,7 @@ mod tests {
     fn a_goodbye_of_this_very_process_is_a_stop() {
         let at = |second| Timestamp::from_second(second).unwrap();
         let ended =
-            |goodbye| EngineReport::Exited { began: Some(at(100)), why: "killed".into() }.judged(goodbye);
+            |goodbye| EngineReport::Exited { began: Some(at(100)), why: "killed".into() }.into_state(goodbye);
         assert!(matches!(ended(None), ProcessState::Dead { .. }));
         assert!(matches!(ended(Some(at(99))), ProcessState::Dead { .. }));
         assert!(matches!(ended(Some(at(101))), ProcessState::Stopped { at_ms: Some(101_000), .. }));

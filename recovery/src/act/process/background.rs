@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 /// A repeated check and its latest result. Only one run is under way at a time, so blocked threads don't pile up.
 #[derive(Debug)]
 pub(super) struct Background<T> {
+    /// Delivers the result of the run that is under way.
     running: Option<Receiver<T>>,
+    /// When the last result was collected, and that result.
     finished: Option<(Instant, T)>,
 }
 
@@ -44,6 +46,7 @@ impl<T: Send + 'static> Background<T> {
         self.finished.as_ref().map(|(_, result)| result)
     }
 
+    /// Waits up to `wait` for the run that is under way, and stores its result.
     fn collect(&mut self, wait: Duration) {
         let Some(running) = &self.running else { return };
         match running.recv_timeout(wait) {

@@ -31,7 +31,9 @@ const PIDFD_INFO_EXIT: u64 = 1 << 3;
 pub(super) struct ExitWatch {
     pub(super) pid: i32,
     process: Process,
+    /// A pidfd, through which the exit status can be read after the process is reaped.
     handle: Option<OwnedFd>,
+    /// Reads the error that the node records when it gives up.
     fatal_error: Option<fatal_error::Reader>,
     /// The file that gets its standard error, and that file's length when the process last answered. The file is not kept
     /// open, which would keep an operator from unmounting its disk.
@@ -69,10 +71,10 @@ impl ExitWatch {
         self.oom_kills_after = None;
     }
 
-    /// How the process has ended. `waited` is the exit that its parent saw. Older kernels tell only the parent.
-    pub(super) fn exit(&mut self, waited: Option<Exit>) -> Exit {
+    /// How the process has ended. `seen_by_parent` is needed because older kernels tell only the parent.
+    pub(super) fn exit(&mut self, seen_by_parent: Option<Exit>) -> Exit {
         let status = self.wait_status().map(ExitStatus::from_raw);
-        let mut exit = waited.or(status.map(exit_of)).unwrap_or_default();
+        let mut exit = seen_by_parent.or(status.map(exit_of)).unwrap_or_default();
 
         // The counter does not say whom the kernel killed, so an end by anything but SIGKILL rules this process out.
         self.oom_kills_after = self.oom_kills_after.or_else(|| oom_kills(&self.oom_counter));
@@ -113,6 +115,7 @@ impl ExitWatch {
     }
 }
 
+/// The file that gets the process's standard error, and its present length. `None` if that is no regular file.
 fn error_log(pid: i32) -> Option<(PathBuf, u64)> {
     let path = std::fs::read_link(format!("/proc/{pid}/fd/2")).ok()?;
     let found = path.metadata().ok().filter(std::fs::Metadata::is_file)?;

@@ -23,14 +23,16 @@ const DISK_MAX_AGE: Duration = Duration::from_secs(1);
 /// How long a round waits for the test write. A disk that refuses does so at once, and a slow disk must not delay a restart.
 const DISK_WAIT: Duration = Duration::from_millis(100);
 
-/// What the daemon keeps of one node from round to round.
+/// What the daemon keeps from round to round, in order to explain the end of one node's process.
 #[derive(Debug, Default)]
 pub(super) struct Inquiry {
-    /// The boot nonce of the process that last answered, and the watch on it.
+    /// The boot nonce (a random id of one start) of the process that last answered, and the watch on that process.
     watched: Option<(String, ExitWatch)>,
     /// The last exit that systemd reported, so that the journal is read once for each.
     unit_exit: Option<UnitExit>,
+    /// The test write to the disk, and the fault that it last found.
     disk: Background<Option<DiskFault>>,
+    /// The test of whether the node's program can start.
     program: ProgramTrial,
 }
 
@@ -55,14 +57,15 @@ impl ProcessActuator {
         }
 
         // A child that has ended before this process answered is no longer the node's last process.
-        self.last_end.lock().lock().take();
-        let watch = i32::try_from(reported_pid).ok().filter(|pid| self.is_process_of_node(*pid));
-        inquiry.watched = watch.and_then(ExitWatch::open).map(|watch| (boot_nonce.to_owned(), watch));
+        self.last_child_end.lock().lock().take();
+        let node_pid = i32::try_from(reported_pid).ok().filter(|pid| self.is_process_of_node(*pid));
+        inquiry.watched = node_pid.and_then(ExitWatch::open).map(|watch| (boot_nonce.to_owned(), watch));
     }
 
     /// Whether `pid` is the node's process on this host. A node in a container reports a pid that means another process here.
     fn is_process_of_node(&self, pid: i32) -> bool {
-        self.spec.run_by_other.is_none() && matches!(self.lock(), Lock::Held(Some(holder)) if holder == pid)
+        self.spec.run_by_other.is_none()
+            && matches!(self.test_lock(), Lock::Held(Some(holder)) if holder == pid)
     }
 
     /// What this host knows of a node that does not answer, and whose process is in this state.
@@ -88,7 +91,7 @@ impl ProcessActuator {
                 words.disk = self.disk_fault(&mut inquiry).filter(|disk| disk.state == DiskState::Failing);
             }
             // A process that runs without the lock may be a program that hangs at its start, so test the program.
-            ProcessState::Running { .. } if matches!(self.lock(), Lock::Free(_)) => {
+            ProcessState::Running { .. } if matches!(self.test_lock(), Lock::Free(_)) => {
                 words.program = self.broken_program(&mut inquiry);
             }
             _ => {}
@@ -111,27 +114,29 @@ impl ProcessActuator {
         Some(Reason::StartRefused.about("").describe(&message, &remedy))
     }
 
+    /// How the node's latest process has ended. The unit's account is preferred to the child's, and the watch adds details.
     fn last_exit(&self, inquiry: &mut Inquiry) -> Exit {
-        let of_unit = self.unit_exit(inquiry).map(|unit| (unit.pid, unit.exit));
-        let of_child = self.last_end.lock().lock().clone().map(|child| (child.pid, child.exit));
+        let unit_exit = self.unit_exit(inquiry).map(|unit| (unit.pid, unit.exit));
+        let child_exit = self.last_child_end.lock().lock().clone().map(|child| (child.pid, child.exit));
 
         // Use the watch only if it is on the node's latest process. It is on an earlier process if another process has
         // taken the lock since, or if the unit has started another process.
         let is_latest = |watch: &&mut ExitWatch| {
-            let was_last_holder = matches!(self.lock(), Lock::Free(Some(pid)) if pid == watch.pid);
-            was_last_holder && of_unit.as_ref().is_none_or(|(pid, _)| *pid == watch.pid)
+            let was_last_holder = matches!(self.test_lock(), Lock::Free(Some(pid)) if pid == watch.pid);
+            was_last_holder && unit_exit.as_ref().is_none_or(|(pid, _)| *pid == watch.pid)
         };
         let watch = inquiry.watched.as_mut().map(|(_, watch)| watch).filter(is_latest);
-        let waited = of_unit.or(of_child);
+        let seen_by_parent = unit_exit.or(child_exit);
         match watch {
             Some(watch) => {
-                let waited = waited.filter(|(pid, _)| *pid == watch.pid);
-                watch.exit(waited.map(|(_, exit)| exit))
+                let seen_by_parent = seen_by_parent.filter(|(pid, _)| *pid == watch.pid);
+                watch.exit(seen_by_parent.map(|(_, exit)| exit))
             }
-            None => waited.map(|(_, exit)| exit).unwrap_or_default(),
+            None => seen_by_parent.map(|(_, exit)| exit).unwrap_or_default(),
         }
     }
 
+    /// Asks systemd how the unit's last process failed, and caches the answer in `inquiry`.
     fn unit_exit(&self, inquiry: &mut Inquiry) -> Option<UnitExit> {
         let unit = self.starting_unit()?;
         inquiry.unit_exit = self.systemd.failure(unit, inquiry.unit_exit.take());

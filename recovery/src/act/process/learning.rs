@@ -1,5 +1,7 @@
-//! Learns how to start a node where the config does not say it, from the running process or from the launch record
-//! that an earlier daemon saved.
+//! Finds out how to start a node where the config does not say it.
+//!
+//! The source is a *launch record*: the command, variables and user of the node's process. The daemon reads it from the
+//! running process, or loads the one that an earlier daemon saved.
 
 use super::{Lock, ProcessActuator};
 use crate::act::launch_record::{self, LaunchRecord, Place};
@@ -9,38 +11,22 @@ use parking_lot::Mutex;
 impl ProcessActuator {
     /// Reads how the node's running process was started. Returns `None` if no process runs.
     pub fn read_launch_record(&self) -> Option<LaunchRecord> {
-        let Lock::Held(pid) = self.lock() else { return None };
+        let Lock::Held(pid) = self.test_lock() else { return None };
         let spec = &self.spec;
-        let folder = &spec.data_dir;
 
         let unseen =
             "its process can't be seen from here: it runs in a container, or belongs to another user";
-        let learned = pid.ok_or_else(|| unseen.to_owned()).and_then(|pid| {
-            let mut learned = launch_record::learn(pid, folder, |unit| self.systemd.runs(unit, pid))?;
-            // Do not learn to start the node as root if an untrusted user can write to the data directory: that user
-            // could make any process of root look like the node. Fail if the daemon would repeat the process's
-            // command itself. Otherwise keep the record, but without its user.
-            let is_root = learned.identity.as_ref().is_some_and(|identity| identity.uid == 0);
-            let writer = if is_root { launch::foreign_writer(folder, &spec.trusted) } else { None };
-            match writer {
-                Some(writer) if spec.follows_a_process() && learned.place == Place::Nobody => {
-                    return Err(format!(
-                        "its process runs as root, and {writer} can change {}: start it as the owner of its data",
-                        folder.display()
-                    ));
-                }
-                Some(_) => (learned.identity, learned.owner) = (None, None),
-                None => {}
-            }
-            Ok(learned)
-        });
+        let inspected = match pid {
+            Some(pid) => self.inspect_process(pid),
+            None => Err(unseen.to_owned()),
+        };
 
-        match learned {
-            // The config says how to start the node, so only the user is learned.
+        match inspected {
+            // The config says how to start the node, so only the user is kept.
             Ok(LaunchRecord { identity, .. }) if !spec.inspects_process => {
                 Some(LaunchRecord { identity, ..Default::default() })
             }
-            Ok(learned) => Some(learned),
+            Ok(record) => Some(record),
             // Ignore the error if the config says how to start the node, or if the process has ended in the meantime.
             // Any other error means that something else runs the node.
             Err(_) if !spec.inspects_process || pid.is_some_and(|pid| !processes::pid_is_alive(pid)) => None,
@@ -48,12 +34,39 @@ impl ProcessActuator {
         }
     }
 
+    /// Reads the launch record of the process `pid`.
+    ///
+    /// The record never starts the node as root if an untrusted user can write to the data directory, because that user
+    /// could make any process of root look like the node.
+    fn inspect_process(&self, pid: i32) -> Result<LaunchRecord, String> {
+        let spec = &self.spec;
+        let folder = &spec.data_dir;
+        let mut record =
+            launch_record::inspect_lock_holder(pid, folder, |unit| self.systemd.runs(unit, pid))?;
+
+        let is_root = record.identity.as_ref().is_some_and(|identity| identity.uid == 0);
+        if is_root && let Some(writer) = launch::foreign_writer(folder, &spec.trusted) {
+            let daemon_repeats_command = spec.follows_a_process() && record.place == Place::Nobody;
+            if daemon_repeats_command {
+                return Err(format!(
+                    "its process runs as root, and {writer} can change {}: start it as the owner of its data",
+                    folder.display()
+                ));
+            }
+
+            // A unit or the config supplies the command, so the record is still of use without its user.
+            record.identity = None;
+            record.owner = None;
+        }
+        Ok(record)
+    }
+
     /// An actuator that uses the launch record of an earlier daemon. Returns `None` if it would equal this actuator.
     pub fn with_saved_record(&self) -> Option<ProcessActuator> {
         let node = &self.spec.node;
         let runs_as = |unit: &str, user: &_| self.systemd.runs_as(unit, user);
-        match launch_record::recall(&self.recovery_dir, node, &self.spec.trusted, runs_as) {
-            Ok(learned) => self.with_launch_record(&learned?),
+        match launch_record::load(&self.recovery_dir, node, &self.spec.trusted, runs_as) {
+            Ok(saved) => self.with_launch_record(&saved?),
             Err(why) => {
                 program::passing!(warn, "how {node} was started is not believed: {why}");
                 if self.spec.follows_a_process() {
@@ -65,26 +78,26 @@ impl ProcessActuator {
         }
     }
 
-    /// An actuator that starts the node as `learned` describes. Returns `None` if it would equal this actuator.
+    /// An actuator that starts the node as `record` describes. Returns `None` if it would equal this actuator.
     ///
     /// The config's settings take precedence. But if the record shows that something else runs the node, the new
     /// actuator starts no second process.
-    pub fn with_launch_record(&self, learned: &LaunchRecord) -> Option<ProcessActuator> {
+    pub fn with_launch_record(&self, record: &LaunchRecord) -> Option<ProcessActuator> {
         let mut spec = self.spec.clone();
-        spec.identity.clone_from(&learned.identity);
+        spec.identity.clone_from(&record.identity);
         if spec.inspects_process {
-            (spec.unit, spec.run_by_other) = match &learned.place {
+            (spec.unit, spec.run_by_other) = match &record.place {
                 Place::Nobody => (None, None),
                 Place::Unit(unit) => (Some(unit.clone()), None),
                 Place::Elsewhere(why) => (None, Some(why.clone())),
             };
             spec.by_unit = spec.unit.is_some();
-            spec.file_system = learned.file_system;
+            spec.file_system = record.file_system;
         }
         if spec.follows_a_process() {
-            spec.command = learned.command.clone();
-            spec.env = learned.env.clone();
-            spec.cwd = Some(learned.cwd.clone());
+            spec.command = record.command.clone();
+            spec.env = record.env.clone();
+            spec.cwd = Some(record.cwd.clone());
         }
 
         (spec != self.spec).then(|| ProcessActuator {
@@ -93,7 +106,7 @@ impl ProcessActuator {
             recovery_dir: self.recovery_dir.clone(),
             systemd: self.systemd.clone(),
             stopping_since: Mutex::new(*self.stopping_since.lock()),
-            last_end: Mutex::new(self.last_end.lock().clone()),
+            last_child_end: Mutex::new(self.last_child_end.lock().clone()),
             inquiry: self.inquiry.clone(),
             was_on_this_host: self.was_on_this_host().into(),
         })

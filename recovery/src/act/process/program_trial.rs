@@ -52,7 +52,7 @@ impl FileVersion {
 #[derive(Debug, Default)]
 pub(super) struct ProgramTrial {
     /// The version of the file (`None` if it is missing), and when the daemon first saw that version.
-    seen: Option<(Option<FileVersion>, Instant)>,
+    sighting: Option<(Option<FileVersion>, Instant)>,
     /// The error of that version, if it has one.
     outcome: Background<Option<String>>,
 }
@@ -67,27 +67,31 @@ impl ProgramTrial {
         let candidates = launch.program_paths();
         let path = candidates.iter().find(|path| path.exists()).or(candidates.first())?.clone();
         let version = FileVersion::of(&path);
-        if self.seen.is_some_and(|(seen, _)| seen != version) {
+        if self.sighting.is_some_and(|(seen, _)| seen != version) {
             *self = ProgramTrial::default();
         }
-        let (_, seen_since) = *self.seen.get_or_insert((version, Instant::now()));
+        let (_, seen_since) = *self.sighting.get_or_insert((version, Instant::now()));
 
-        let changed_at = version.map(|version| version.changed_at);
-        let changed_at = changed_at.filter(|at| last_start.is_some_and(|last_start| *at > last_start));
-        let settle = match (version, changed_at) {
-            (None, _) => SETTLE_MISSING,
-            (Some(_), Some(_)) => SETTLE_CHANGED,
-            (Some(_), None) => SETTLE_UNCHANGED,
+        // Wait until the file has stayed the same for a while, so that an upgrade can finish.
+        let changed_since_start_at = version
+            .map(|version| version.changed_at)
+            .filter(|at| last_start.is_some_and(|last_start| *at > last_start));
+        let settle = if version.is_none() {
+            SETTLE_MISSING
+        } else if changed_since_start_at.is_some() {
+            SETTLE_CHANGED
+        } else {
+            SETTLE_UNCHANGED
         };
-        let has_passed = self.outcome.latest() == Some(&None);
-        if seen_since.elapsed() < settle || has_passed {
+        let is_known_to_work = self.outcome.latest() == Some(&None);
+        if seen_since.elapsed() < settle || is_known_to_work {
             return None;
         }
 
         let shown = path.to_string_lossy().into_owned();
         let error =
             self.outcome.refresh(RETRY, Duration::ZERO, move || try_program(&launch, path, ANSWER_LIMIT));
-        Some(BrokenProgram::new(&shown, changed_at, error?.as_ref()?))
+        Some(BrokenProgram::new(&shown, changed_since_start_at, error?.as_ref()?))
     }
 }
 
@@ -225,7 +229,7 @@ mod tests {
         let failure = |trial: &mut ProgramTrial| trial.failure(launch_of(&path), Some(Timestamp::UNIX_EPOCH));
         assert_eq!(failure(&mut trial), None);
 
-        trial.seen = Some((FileVersion::of(&path), Instant::now() - SETTLE_CHANGED));
+        trial.sighting = Some((FileVersion::of(&path), Instant::now() - SETTLE_CHANGED));
         trial.outcome.refresh(RETRY, Duration::MAX, || Some("the file is empty".into()));
         assert!(failure(&mut trial).unwrap().changed_at.is_some());
 

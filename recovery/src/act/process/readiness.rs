@@ -24,9 +24,10 @@ impl ProcessActuator {
         }
     }
 
+    /// Checks that the node's process holds the configured data directory, and that its unit or command would start it.
     fn check_ahead(&self, reported_pid: u32) -> Result<(), String> {
         let folder = self.spec.data_dir.display();
-        let pid = match self.lock() {
+        let pid = match self.test_lock() {
             Lock::Held(Some(pid)) if u32::try_from(pid) == Ok(reported_pid) => pid,
             Lock::Held(None) => return Err(format!("no process that the daemon can see holds {folder}")),
             Lock::Unclear(why) => return Err(why),
@@ -39,9 +40,9 @@ impl ProcessActuator {
 
         match &self.spec.unit {
             Some(unit) if self.spec.by_unit => {
-                let idle =
+                let not_running =
                     || self.systemd.ended(unit).map(|_| format!("it does not run under its `unit`, {unit}"));
-                self.systemd.unloadable(unit).or_else(idle).map_or(Ok(()), Err)
+                self.systemd.unloadable(unit).or_else(not_running).map_or(Ok(()), Err)
             }
             _ => start_check::check_ahead(&self.spec, pid),
         }
