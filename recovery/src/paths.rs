@@ -43,20 +43,22 @@ struct Walk {
     resolved: PathBuf,
     writers: Writers,
     /// The links that root does not own, with their owners.
-    links: Vec<(PathBuf, u32)>,
+    user_links: Vec<(PathBuf, u32)>,
     /// The last entry that exists.
-    last: Option<Metadata>,
+    last_entry: Option<Metadata>,
     /// How many links have been followed.
-    followed: usize,
+    links_followed: usize,
 }
 
 impl Walk {
+    /// Walks the whole path, from the root folder.
     fn along(path: &Path) -> Walk {
         let mut walk = Walk::default();
         walk.follow(&std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));
         walk
     }
 
+    /// Walks on from `resolved` along `path`, and notes who can write each entry. It calls itself for a link's target.
     fn follow(&mut self, path: &Path) {
         for part in path.components() {
             match part {
@@ -75,12 +77,12 @@ impl Walk {
                 let mode = if found.is_dir() && mode & 0o1000 != 0 { 0 } else { mode };
                 self.writers.extend((mode & 0o020 != 0).then_some(Writer::Group(found.gid())));
                 self.writers.extend((mode & 0o002 != 0).then_some(Writer::Anyone));
-                self.last = Some(found);
+                self.last_entry = Some(found);
             } else if let Ok(target) = std::fs::read_link(&self.resolved)
-                && self.followed < MAX_LINKS
+                && self.links_followed < MAX_LINKS
             {
-                self.links.extend((uid != 0).then(|| (self.resolved.clone(), uid)));
-                self.followed += 1;
+                self.user_links.extend((uid != 0).then(|| (self.resolved.clone(), uid)));
+                self.links_followed += 1;
                 self.resolved.pop();
                 self.follow(&target);
             }
@@ -98,18 +100,21 @@ pub fn writers(path: &Path) -> Writers {
 /// - Returns `None` if the path can be used as it is: this process is not root, or only root can change the path.
 /// - Fails if the path has a user's link to something of another owner, or ends in a hard link to a file of root.
 /// - Otherwise returns the path with its links resolved.
-fn guarded(path: &Path) -> Result<Option<PathBuf>> {
+fn resolve_safely(path: &Path) -> Result<Option<PathBuf>> {
     if !rustix::process::geteuid().is_root() {
         return Ok(None);
     }
-    let Walk { resolved, writers, links, last, .. } = Walk::along(path);
-    let owner = last.as_ref().map_or(0, Metadata::uid);
-    let why = match links.iter().find(|(_, uid)| *uid != owner) {
-        _ if writers.is_empty() => return Ok(None),
+    let Walk { resolved, writers, user_links, last_entry, .. } = Walk::along(path);
+    if writers.is_empty() {
+        return Ok(None);
+    }
+
+    let owner = last_entry.as_ref().map_or(0, Metadata::uid);
+    let why = match user_links.iter().find(|(_, uid)| *uid != owner) {
         Some((link, uid)) => {
             format!("{} is a link of user {uid} to something of user {owner}", link.display())
         }
-        None if last.is_some_and(|last| last.is_file() && last.nlink() > 1 && owner == 0) => {
+        None if last_entry.is_some_and(|entry| entry.is_file() && entry.nlink() > 1 && owner == 0) => {
             format!("{} is a hard link to a file of root in another user's folder", resolved.display())
         }
         None => return Ok(Some(resolved)),
@@ -121,7 +126,7 @@ fn guarded(path: &Path) -> Result<Option<PathBuf>> {
 pub fn open(path: &Path, flags: OFlags) -> Result<File> {
     let flags = flags | OFlags::CLOEXEC;
     let mode = if flags.contains(OFlags::CREATE) { Mode::RUSR | Mode::WUSR } else { Mode::empty() };
-    let Some(path) = guarded(path)? else { return Ok(rustix::fs::open(path, flags, mode)?.into()) };
+    let Some(path) = resolve_safely(path)? else { return Ok(rustix::fs::open(path, flags, mode)?.into()) };
     // A link that appeared since the check is refused, and a named pipe does not block the daemon.
     let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK;
     let opened = match rustix::fs::openat2(CWD, &path, flags, mode, ResolveFlags::NO_SYMLINKS) {
@@ -151,7 +156,7 @@ pub fn replace_json(path: &Path, document: &impl serde::Serialize) -> Result<()>
 
 /// Creates a folder, and closes it to other users.
 pub fn folder(path: &Path) -> Result<()> {
-    program::private::folder(guarded(path)?.as_deref().unwrap_or(path))
+    program::private::folder(resolve_safely(path)?.as_deref().unwrap_or(path))
 }
 
 /// The default folder for the logs of the processes that the daemon starts.
@@ -172,6 +177,7 @@ pub struct Series<'a> {
 }
 
 impl Series<'_> {
+    /// The files, each with the time in its name.
     pub fn oldest_first(&self) -> Vec<(i64, PathBuf)> {
         let entries = std::fs::read_dir(self.folder).into_iter().flatten().flatten();
         let dated =
@@ -186,6 +192,7 @@ impl Series<'_> {
         self.oldest_first().last().map_or(now, |(newest, _)| now.max(newest.saturating_add(1)))
     }
 
+    /// Deletes all files but the newest `keep`.
     pub fn keep_newest(&self, keep: usize) {
         for (_, path) in self.oldest_first().iter().rev().skip(keep) {
             if let Err(error) = std::fs::remove_file(path) {

@@ -43,15 +43,17 @@ pub fn report(ledger: &mut Ledger, round: &Round<'_>, decision: &mut Decision) -
         stored: decision.records.iter().filter_map(|record| repaired(record, history)).collect(),
         host_facts: host_facts(observation),
     };
-    let findings = [findings_of(observation, history).0, observation.notices.clone()].concat();
+    let (planned_findings, _proofs) = findings_of(observation, history);
+    let findings = [planned_findings, observation.notices.clone()].concat();
     let incidents = ledger.take(&observation.cluster, &findings, &accounts).incidents;
     assign_incidents(ledger, round, &accounts.claims, decision);
 
-    let asks = |verdict: &Verdict| verdict.service.state != ServiceState::Unknown && verdict.needs_operator();
+    let asks_for_operator =
+        |verdict: &Verdict| verdict.service.state != ServiceState::Unknown && verdict.needs_operator();
     let verdict = observation
         .monitor
         .clone()
-        .filter(asks)
+        .filter(asks_for_operator)
         .unwrap_or_else(|| Verdict::new(&observation.cluster, &incidents));
 
     let open = ledger.open().filter(|(id, finding)| !is_taken_over(id, finding, history));
@@ -90,6 +92,7 @@ fn assign_incidents(ledger: &Ledger, round: &Round<'_>, claims: &[Claim], decisi
     }
 }
 
+/// The cause and the nodes by which the ledger matches a plan to an incident.
 fn subject(plan: &PlanView) -> Subject<'_> {
     Subject::of_kind(plan.kind, plan.cause, &plan.nodes)
 }
@@ -107,6 +110,7 @@ fn why_given_up<'a>(plan: &'a PlanView, history: &'a IncidentHistory) -> Option<
     Some(&earlier.explanation)
 }
 
+/// What a plan tells the ledger about its incident.
 fn claim(plan: &PlanView, history: &IncidentHistory) -> Claim {
     let state = if why_given_up(plan, history).is_some() {
         RepairState::GivenUp
@@ -143,9 +147,9 @@ fn is_taken_over(id: &String, finding: &Finding, history: &IncidentHistory) -> b
         open.kind == finding.kind
             || (finding.cause == triage::Cause::DiskFailing && open.kind == triage::FaultKind::ProcessCrash)
     };
-    let is_own = |open: &&OpenIncident| open.incident.as_ref() == Some(id) && has_its_kind(open);
-    let mut own = history.open.values().filter(is_own).peekable();
-    own.peek().is_some() && own.all(|open| open.acknowledged)
+    let is_its_fault = |open: &&OpenIncident| open.incident.as_ref() == Some(id) && has_its_kind(open);
+    let mut faults = history.open.values().filter(is_its_fault).peekable();
+    faults.peek().is_some() && faults.all(|open| open.acknowledged)
 }
 
 /// The alert for an open incident. `shown` is that incident if this round shows it. An incident that is open only
@@ -162,23 +166,25 @@ fn alert(
 
     // If a program has reported a condition, ignore the plans: they know only that the program is silent.
     let plans = if finding.condition.is_some() { &[] } else { plans };
-    let own =
+    let its_plans =
         || plans.iter().filter(|plan| plan.incident == *id && subject(plan).is_about(finding.subject()));
 
-    // Of several plans, the alert speaks for the one that an operator most needs to hear of.
+    // Of several plans, the alert speaks for the one that an operator most needs to hear of. In this order, it
+    // prefers a plan that was given up, that warns against a restart, and that is about a node on this host.
     let is_local = |node: &String| observation.nodes.get(node).is_some_and(|view| view.startable);
-    let plan = own().rev().max_by_key(|plan| {
+    let plan = its_plans().rev().max_by_key(|plan| {
         (why_given_up(plan, history).is_some(), plan.must_not_restart, plan.nodes.iter().any(is_local))
     });
 
     // The alert asks for no operator if the policy does not escalate this kind of fault, or if all of its plans wait by
     // an operator's own order. That operator already knows why nothing happens.
-    let is_ordered = |plan: &PlanView| {
+    let waits_by_order = |plan: &PlanView| {
         why_given_up(plan, history).is_none()
             && (plan.acknowledged
                 || matches!(plan.gate, Some(Gate::Stopped | Gate::Maintenance | Gate::DryRun)))
     };
-    let is_muted = !round.policy.rule(finding.kind).escalate || (plan.is_some() && own().all(is_ordered));
+    let is_muted =
+        !round.policy.rule(finding.kind).escalate || (plan.is_some() && its_plans().all(waits_by_order));
     let asking = shown.filter(|incident| incident.needs_operator && !is_muted);
 
     // Prefer the plan's evidence, except for a refused token. Plans are made without the informational findings that
@@ -187,7 +193,7 @@ fn alert(
         Some(plan) if !matches!(finding.detail, triage::Detail::Refused { .. }) => &plan.evidence,
         _ => &finding.evidence,
     };
-    let first_plan_ms = own().map(|plan| round.now_ms().saturating_sub(plan.age_ms));
+    let plan_start_times_ms = its_plans().map(|plan| round.now_ms().saturating_sub(plan.age_ms));
 
     Alert {
         id: plan.map_or_else(|| id_without_plan(finding), |plan| plan.id.clone()),
@@ -197,10 +203,10 @@ fn alert(
         is_explained: finding.detail.explains_cause(),
         title: finding.title(),
         nodes: finding.nodes.clone(),
-        why: asking.map(|incident| why(incident, plan, round)).unwrap_or_default(),
+        why: asking.map(|incident| reason_and_advice(incident, plan, round)).unwrap_or_default(),
         evidence: evidence.clone(),
         severity: finding.severity,
-        since_ms: first_plan_ms.fold(finding.since.as_millisecond().unsigned_abs(), u64::min),
+        since_ms: plan_start_times_ms.fold(finding.since.as_millisecond().unsigned_abs(), u64::min),
         asks_since_ms: asking.map(|incident| observation.at_ms.saturating_sub(incident.waited_ms)),
         account: shown.map(|incident| account(incident, round)),
     }
@@ -213,40 +219,42 @@ fn id_without_plan(finding: &Finding) -> String {
 }
 
 /// The monitor's view of the same incident.
-fn of_monitor<'a>(incident: &Incident, round: &Round<'a>) -> Option<&'a IncidentSummary> {
+fn monitor_summary<'a>(incident: &Incident, round: &Round<'a>) -> Option<&'a IncidentSummary> {
     let finding = &incident.finding;
-    let mut seen = round.observation.monitor.iter().flat_map(|verdict| &verdict.incidents);
-    seen.find(|seen| {
-        seen.id == incident.id && seen.cause == finding.cause.as_str() && seen.nodes == finding.nodes
+    let mut summaries = round.observation.monitor.iter().flat_map(|verdict| &verdict.incidents);
+    summaries.find(|summary| {
+        summary.id == incident.id && summary.cause == finding.cause.as_str() && summary.nodes == finding.nodes
     })
 }
 
 /// What people are told of an incident: the daemon's own account, completed by what only the monitor knows.
 fn account(incident: &Incident, round: &Round<'_>) -> Account {
-    let mut own = incident.account.clone();
-    let Some(of_monitor) = of_monitor(incident, round).and_then(|seen| seen.account.as_ref()) else {
-        return own;
+    let mut account = incident.account.clone();
+    let Some(monitor_account) = monitor_summary(incident, round).and_then(|summary| summary.account.as_ref())
+    else {
+        return account;
     };
 
+    // This daemon has not found an adopted incident itself, so the monitor knows more about it.
     let is_adopted = incident.finding.daemon_instruction.is_some();
     if is_adopted {
-        return of_monitor.clone();
+        return monitor_account.clone();
     }
 
     // The monitor may have watched for longer than this daemon has run.
-    if own.changes.is_empty() {
-        own.changes.clone_from(&of_monitor.changes);
-        own.sees_changes |= of_monitor.sees_changes;
+    if account.changes.is_empty() {
+        account.changes.clone_from(&monitor_account.changes);
+        account.sees_changes |= monitor_account.sees_changes;
     }
-    own
+    account
 }
 
 /// Why an incident is not repaired, and what to do. A plan's advice covers only the plan's own nodes. If the incident
 /// has other nodes, its own instruction replaces that advice, unless the plan warns against a restart.
-fn why(incident: &Incident, plan: Option<&PlanView>, round: &Round<'_>) -> String {
+fn reason_and_advice(incident: &Incident, plan: Option<&PlanView>, round: &Round<'_>) -> String {
     let finding = &incident.finding;
-    let of_monitor = of_monitor(incident, round);
-    let instruction = of_monitor.map_or(&incident.instruction, |seen| &seen.instruction);
+    let from_monitor = monitor_summary(incident, round);
+    let instruction = from_monitor.map_or(&incident.instruction, |summary| &summary.instruction);
 
     let Some((plan, why)) = plan.and_then(|plan| Some((plan, why_given_up(plan, round.history)?))) else {
         return instruction.trim_end_matches('.').to_owned();
@@ -261,7 +269,7 @@ fn why(incident: &Incident, plan: Option<&PlanView>, round: &Round<'_>) -> Strin
     }
 
     let mut for_all_nodes = Explanation::new(&why.reason).advise(instruction);
-    let instruction_warns = of_monitor.map_or(&incident.facts, |seen| &seen.facts).watchdog.is_some();
+    let instruction_warns = from_monitor.map_or(&incident.facts, |summary| &summary.facts).watchdog.is_some();
     if !instruction_warns {
         for_all_nodes.watchdog.clone_from(&why.watchdog);
     }

@@ -11,6 +11,7 @@ use crate::status::Shared;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// How often the watch looks whether a round has ended.
 const TICK: Duration = Duration::from_secs(1);
 /// How long a round may take, apart from its checks of processes.
 const ROUND_LIMIT: Duration = Duration::from_secs(15);
@@ -49,6 +50,8 @@ pub async fn watch(shared: Arc<Shared>, clock: Clock, interval: Duration, releas
         published.service = Default::default();
         published.other_states.clear();
         shared.metrics.show_halted(true);
-        release_lease.iter().for_each(|release| release());
+        if let Some(release) = &release_lease {
+            release();
+        }
     }
 }

@@ -1,6 +1,8 @@
 //! What the loop publishes for the API, the alerts and the check-ins, and the signals with which they wake the loop.
 //!
 //! A `HeldIncident` is an incident as a daemon shares it in a check-in. It has nothing to do with an operator's holds.
+//!
+//! A daemon *guards* the nodes whose process it can start. Methods that begin with `show_` write to the published status.
 
 mod known_daemons;
 
@@ -47,7 +49,7 @@ pub fn incidents_to_share(plans: &[PlanView], history: &IncidentHistory) -> Daem
     let lasting = plans.iter().filter(|plan| !plan.is_over);
     let (confirmed, suspected): (Vec<_>, _) = lasting.partition(|plan| history.open.contains_key(&plan.id));
 
-    let held = |plan: &PlanView| {
+    let in_full = |plan: &PlanView| {
         let instruction =
             if plan.needs_operator && plan.instruction.is_empty() { &plan.why } else { &plan.instruction };
         Some(HeldIncident {
@@ -60,14 +62,14 @@ pub fn incidents_to_share(plans: &[PlanView], history: &IncidentHistory) -> Daem
             alerted: false,
         })
     };
-    let named = |plan: &PlanView| {
+    let name_only = |plan: &PlanView| {
         let id = plan.incident.clone();
         let cause = plan.cause?.as_str().to_owned();
         Some(HeldIncident { id, cause, nodes: plan.nodes.clone(), ..HeldIncident::default() })
     };
 
-    let incidents = confirmed.into_iter().filter_map(held).take(MAX_NOTES).collect();
-    let suspected = suspected.into_iter().filter_map(named).take(MAX_NOTES).collect();
+    let incidents = confirmed.into_iter().filter_map(in_full).take(MAX_NOTES).collect();
+    let suspected = suspected.into_iter().filter_map(name_only).take(MAX_NOTES).collect();
     DaemonState { incidents, suspected, ..DaemonState::default() }
 }
 
@@ -95,13 +97,13 @@ fn deeper_cause(plan: &PlanView, alert: &Alert) -> Option<Cause> {
 pub struct PublishedStatus {
     /// The newest records, oldest first.
     pub records: VecDeque<Record>,
-    /// What would be done now.
+    /// The plans of the last round.
     pub plans: Vec<PlanView>,
     /// Why automatic repair is paused.
     pub brake: Option<String>,
     /// Why the daemon is unable to repair anything, whether or not repairs are paused.
     pub halted: Option<String>,
-    /// Whether the loop has stopped, so that all the rest is old.
+    /// Whether the loop has stopped, so that the other fields are out of date.
     pub is_stalled: bool,
     /// The conditions of this daemon and of the nodes on its host.
     pub conditions: crate::observe::conditions::HostConditions,
@@ -120,7 +122,7 @@ pub struct PublishedStatus {
     pub unwatched: BTreeSet<String>,
     /// No node answers, and the daemon can't say why.
     pub blind: bool,
-    /// What operators may have to hear of; none before the first round.
+    /// The open alerts. `None` before the first round.
     pub alerts: Option<Vec<Alert>>,
     /// The headline and the next step that are sent with the alerts.
     pub verdict: Option<Verdict>,
@@ -136,15 +138,16 @@ pub struct PublishedStatus {
     pub service: ServiceHealth,
     /// Who this daemon is, as it tells the nodes.
     pub check_in: CheckIn,
-    /// The pause and the take-overs that are in its audit.
+    /// The pause and the take-overs that are in this daemon's audit.
     pub holds: Holds,
-    /// Whether it knows the cluster to be in maintenance.
+    /// Whether this daemon knows the cluster to be in maintenance.
     pub maintenance: bool,
     pub dry_run: bool,
     /// The policy in force.
     pub policy: Option<crate::decide::policy::Policy>,
     /// The pid and address of each node that gave a report in the last round.
     pub processes: BTreeMap<String, (u32, String)>,
+    /// The other daemons that have checked in at the nodes.
     pub daemons: KnownDaemons,
     /// Each node's answer to the last check-in; none if it gave none.
     pub answers: BTreeMap<String, Option<CheckInAnswer>>,
@@ -154,9 +157,10 @@ pub struct PublishedStatus {
     pub facts: DaemonFacts,
     /// What has changed on this host.
     pub changes: program::changes::RecentChanges,
-    /// The cluster that it looks after.
+    /// The id of the cluster that this daemon looks after.
     pub cluster_id: Option<String>,
-    /// What the last round left for its check-ins, and when; [`PublishedStatus::state`] completes it.
+    /// The state for the check-ins as of the last round, and when it was published. [`PublishedStatus::state`]
+    /// completes it.
     pub round_state: Option<(DaemonState, Instant)>,
     /// What the other running daemons have said, by their ids.
     pub other_states: BTreeMap<String, DaemonState>,
@@ -195,18 +199,20 @@ impl PublishedStatus {
         check_in
     }
 
-    /// What the monitor and the other daemons get to know of this one.
+    /// The state that this daemon shares with the monitor and the other daemons: that of the last round, completed with
+    /// the start commands and the alerts.
     pub fn state(&self) -> DaemonState {
-        let Some((mut state, at)) = self.round_state.clone() else { return DaemonState::default() };
-        state.moved_leadership_ms = state.moved_leadership_ms.map(|ms| ms + at.elapsed().as_millis() as u64);
+        let Some((mut state, published_at)) = self.round_state.clone() else { return DaemonState::default() };
+        state.moved_leadership_ms =
+            state.moved_leadership_ms.map(|age_ms| age_ms + published_at.elapsed().as_millis() as u64);
 
         // Put the start command into the instruction's text too. Older nodes do not relay `facts`, and older observers
         // do not read them.
-        for held in state.incidents.iter_mut().filter(|held| held.cause == Cause::Crashed.as_str()) {
-            if let [node] = &held.nodes[..]
+        for shared in state.incidents.iter_mut().filter(|shared| shared.cause == Cause::Crashed.as_str()) {
+            if let [node] = &shared.nodes[..]
                 && let Some(command) = self.facts.start_commands.get(node)
             {
-                held.instruction = HeldIncident::start_instruction(node, command);
+                shared.instruction = HeldIncident::start_instruction(node, command);
             }
         }
 
@@ -230,26 +236,26 @@ impl PublishedStatus {
         let has_plan_here = |node: &String| {
             state.guards.contains(node) && self.repairs.iter().any(|(repair, _)| repair.nodes.contains(node))
         };
-        let hidden =
+        let under_repair =
             self.alerted.iter().filter(|sent| matches!(&sent.nodes[..], [node] if has_plan_here(node)));
         // These entries get no id, because a later incident could inherit it.
-        let hidden = hidden.filter_map(|sent| {
+        let under_repair = under_repair.filter_map(|sent| {
             Some(HeldIncident {
                 cause: sent.cause?.as_str().to_owned(),
                 nodes: sent.nodes.clone(),
                 ..HeldIncident::default()
             })
         });
-        state.suspected = asking.chain(state.suspected).chain(hidden).take(MAX_NOTES).collect();
+        state.suspected = asking.chain(state.suspected).chain(under_repair).take(MAX_NOTES).collect();
 
-        for held in state.incidents.iter_mut().chain(&mut state.suspected) {
-            let Some(subject) = Subject::parse(&held.cause, &held.nodes) else { continue };
-            let mut told = self.alerted.iter().filter_map(Alert::subject);
-            held.alerted = told
-                .any(|told| told.cause.kind() == subject.cause.kind() && told.likeness(subject).is_some());
+        for shared in state.incidents.iter_mut().chain(&mut state.suspected) {
+            let Some(subject) = Subject::parse(&shared.cause, &shared.nodes) else { continue };
+            let mut sent_subjects = self.alerted.iter().filter_map(Alert::subject);
+            shared.alerted = sent_subjects
+                .any(|sent| sent.cause.kind() == subject.cause.kind() && sent.likeness(subject).is_some());
             // Match by id as well. If an incident's cause has changed, the daemon that sent its alert must still be the
             // one that updates the alert.
-            held.alerted |= self.alerted.iter().any(|told| told.incident.as_ref() == Some(&held.id));
+            shared.alerted |= self.alerted.iter().any(|sent| sent.incident.as_ref() == Some(&shared.id));
         }
 
         // A halted daemon announces no webhook. It opens no incident, so the other daemons must not wait for its
@@ -300,10 +306,12 @@ impl PublishedStatus {
     /// round.
     pub fn show_state(&mut self, state: DaemonState, history: &IncidentHistory, observation: &Observation) {
         let DaemonState { incidents, suspected, .. } = incidents_to_share(&self.plans, history);
-        let moved_leadership_ms =
-            history.moved_leadership_ms.map(|at_ms| observation.at_ms.saturating_sub(at_ms));
-        self.round_state =
-            Some((DaemonState { incidents, suspected, moved_leadership_ms, ..state }, Instant::now()));
+        // The history has the time of the move, but the check-in carries its age.
+        let move_age_ms = history.moved_leadership_ms.map(|at_ms| observation.at_ms.saturating_sub(at_ms));
+        self.round_state = Some((
+            DaemonState { incidents, suspected, moved_leadership_ms: move_age_ms, ..state },
+            Instant::now(),
+        ));
 
         let others =
             observation.cluster.live_daemons().into_iter().filter(|daemon| daemon.id != self.check_in.id);
@@ -362,6 +370,7 @@ impl PublishedStatus {
         self.answers.values().flatten().filter(move |answer| answer.holds().includes(&own))
     }
 
+    /// The command with which an operator makes this daemon try the plan again, if the plan allows that.
     fn retry_command(&self, plan: &PlanView) -> Option<HostCommand> {
         // Use plain HTTP, and loopback in place of a wildcard address. The command runs on this host, where it needs no
         // TLS, and the certificate may not cover the loopback address.
@@ -397,7 +406,8 @@ impl PublishedStatus {
         self.processes = processes.collect();
     }
 
-    /// Publishes the plans of a round.
+    /// Publishes the plans of a round. The repairs of earlier rounds stay listed for `REPAIR_LINGER_MS`, unless a new
+    /// repair is about the same nodes.
     pub fn show_plans(&mut self, plans: &[PlanView], now_ms: u64) {
         let mut repairs = Vec::from_iter(plans.iter().filter_map(|plan| Some((self.repair(plan)?, now_ms))));
         self.repairs.retain(|(old, at_ms)| {
@@ -410,6 +420,7 @@ impl PublishedStatus {
         self.plans = plans.to_vec();
     }
 
+    /// What the check-ins tell other programs about a plan.
     fn repair(&self, plan: &PlanView) -> Option<Repair> {
         // Leave out a plan that only waits for the node's history to be complete. Listing it would make the node's next
         // fault look as if it were already being repaired.
@@ -466,7 +477,7 @@ impl Shared {
         }
     }
 
-    /// What was last written about a fault.
+    /// How the incident of this alert has ended, according to its last audit record.
     pub fn how_it_ended(&self, alert: &Alert) -> Ending {
         let published = self.published.read();
         let last = published.records.iter().rev().find(|record| record.id == alert.id);

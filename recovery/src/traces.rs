@@ -3,6 +3,8 @@
 //! Every span carries the incident's id, so that a collector can decide to keep a span without seeing the rest of its
 //! trace. The root span is exported only when the incident ends, which may take days. Short child spans make the trace
 //! visible before that.
+//!
+//! A *plan id* is the `id` of an audit record. It differs from the incident's id, on which all observers agree.
 
 use crate::audit::incident_history::IncidentHistory;
 use crate::audit::record::{DAEMON, Phase, Record};
@@ -17,6 +19,7 @@ const INCIDENT_ID: &str = "holdfast.incident.id";
 #[derive(Default)]
 pub(crate) struct RepairTraces(BTreeMap<String, RepairTrace>);
 
+/// The trace of one plan. Dropping it ends the root span.
 struct RepairTrace {
     root: Span,
     /// The incident's id. The id may change if another observer opened the same incident at the same time, so the root
@@ -73,8 +76,8 @@ impl RepairTraces {
     /// Adds a written record to its trace, and ends the traces of incidents that are no longer open.
     pub(crate) fn take(&mut self, record: &Record, history: &IncidentHistory) {
         let event = match record.phase {
-            Phase::Seen => self.child(&record.id, "recovery.detected"),
-            Phase::NeedsPerson => self.child(&record.id, "recovery.needs_operator"),
+            Phase::Seen => self.child_span(&record.id, "recovery.detected"),
+            Phase::NeedsPerson => self.child_span(&record.id, "recovery.needs_operator"),
             _ => None,
         };
         // Dropping the span ends it.
@@ -90,7 +93,8 @@ impl RepairTraces {
         self.0.retain(|id, _| history.open.contains_key(id));
     }
 
-    fn child(&self, id: &str, name: &'static str) -> Option<Span> {
+    /// Begins a span below the root span of the plan `id`.
+    fn child_span(&self, id: &str, name: &'static str) -> Option<Span> {
         let RepairTrace { root, incident } = self.0.get(id)?;
         let span = Export::installed().tracer().span(name, SpanKind::Internal, root.context().into())?;
         Some(span.with(INCIDENT_ID, incident.clone()))
@@ -104,7 +108,7 @@ impl RepairTraces {
             Action::Backup => "recovery.backup",
             _ => "recovery.repair_call",
         };
-        let span = self.child(id, name)?;
+        let span = self.child_span(id, name)?;
         Some(
             span.with("holdfast.node.id", step.node.clone())
                 .with("holdfast.repair.step", step.action.as_str()),

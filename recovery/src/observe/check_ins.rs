@@ -18,14 +18,14 @@ use std::time::Duration;
 use tokio::io::{Interest, unix::AsyncFd};
 use tokio::task::JoinHandle;
 
-/// Between two check-ins at a node.
+/// The time between two check-ins at a node.
 const CHECK_IN_EVERY: Duration = Duration::from_secs(1);
 /// The largest answer to a check-in.
 const MAX_ANSWER_BYTES: usize = 256 * 1024;
 
-/// Runs one check-in task for each node, and starts and stops tasks as members come and go. With `wakes`, a sign of
-/// trouble in an answer makes the loop observe sooner.
-pub fn start(relay: &Relay, shared: &Arc<Shared>, wakes: bool) {
+/// Runs one check-in task for each node, and starts and stops tasks as members come and go. With `wakes_on_trouble`, a
+/// sign of trouble in an answer makes the daemon observe sooner.
+pub fn start(relay: &Relay, shared: &Arc<Shared>, wakes_on_trouble: bool) {
     let mut relay = relay.clone();
     let shared = shared.clone();
     tokio::spawn(async move {
@@ -38,7 +38,8 @@ pub fn start(relay: &Relay, shared: &Arc<Shared>, wakes: bool) {
 
             for node in nodes {
                 let begin = |node: &String| {
-                    let checking_in = check_in_at(node.clone(), relay.clone(), shared.clone(), wakes);
+                    let checking_in =
+                        check_in_at(node.clone(), relay.clone(), shared.clone(), wakes_on_trouble);
                     let sending =
                         super::conditions::send_statements_to(node.clone(), relay.clone(), shared.clone());
                     tokio::spawn(async {
@@ -55,11 +56,12 @@ pub fn start(relay: &Relay, shared: &Arc<Shared>, wakes: bool) {
     });
 }
 
-async fn check_in_at(node: String, relay: Relay, shared: Arc<Shared>, wakes: bool) {
+/// Checks in at one node for ever, publishes each answer, and wakes the daemon's loop if an answer calls for that.
+async fn check_in_at(node: String, relay: Relay, shared: Arc<Shared>, wakes_on_trouble: bool) {
     let mut ticks = tokio::time::interval(CHECK_IN_EVERY);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut before = None;
-    let mut holds_before = None;
+    let mut previous_identity = None;
+    let mut previous_holds = None;
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
@@ -70,11 +72,12 @@ async fn check_in_at(node: String, relay: Relay, shared: Arc<Shared>, wakes: boo
 
         // A restart, another cluster, a new term, reported trouble and silence are all reasons for suspicion.
         let mut published = shared.published.write();
-        let reply = answer.as_ref();
-        let now = reply.map(|reply| (reply.boot_nonce.clone(), reply.cluster_id.clone(), reply.term));
-        let has_changed = std::mem::replace(&mut before, now.clone()) != now;
-        let is_troubled = reply.is_none_or(|reply| reply.trouble.is_some());
-        let is_suspicious = has_changed || (is_troubled && !published.non_members.contains(&node));
+        let identity =
+            answer.as_ref().map(|answer| (answer.boot_nonce.clone(), answer.cluster_id.clone(), answer.term));
+        let has_identity_changed = identity != previous_identity;
+        previous_identity = identity;
+        let is_troubled = answer.as_ref().is_none_or(|answer| answer.trouble.is_some());
+        let is_suspicious = has_identity_changed || (is_troubled && !published.non_members.contains(&node));
 
         // A hold or a change of maintenance that the daemon does not know yet wakes the loop at once, because the
         // daemon must learn of it before the nodes stop answering. The same answer wakes the loop only once.
@@ -82,12 +85,12 @@ async fn check_in_at(node: String, relay: Relay, shared: Arc<Shared>, wakes: boo
         let is_news = holds.as_ref().is_some_and(|(holds, maintenance)| {
             !published.holds.includes(holds) || *maintenance != published.maintenance
         });
-        let have_holds_changed = holds != holds_before;
-        holds_before = holds;
+        let have_holds_changed = holds != previous_holds;
+        previous_holds = holds;
 
         if have_holds_changed && is_news {
             shared.wake.notify_one();
-        } else if wakes && is_suspicious {
+        } else if wakes_on_trouble && is_suspicious {
             shared.suspicion.notify_one();
         }
         published.note_check_in(&node, answer);

@@ -8,25 +8,27 @@ use jiff::SignedDuration;
 /// Clocks that differ by less than this count as equal, because the difference may be only the delay of an answer.
 const TOLERANCE: SignedDuration = SignedDuration::from_secs(5);
 
+/// What the daemon remembers about its skew from round to round.
 #[derive(Debug, Default)]
 pub struct ClockSkew {
-    /// What a majority of the nodes last agreed on.
+    /// The skew that a majority of the nodes last agreed on.
     pub agreed: Option<SignedDuration>,
     /// Whether a pause is in force. The skew then stays as it is, so that the daemon's steady clock times the pause.
     pub is_pinned: bool,
 }
 
 impl ClockSkew {
-    /// Returns the skew to use, given the `skews` of the nodes that answered and the total number of `nodes`.
+    /// Updates the agreed skew from the `skews` of the nodes that answered, and returns the skew to use.
     /// Until a majority has agreed, the slowest clock counts.
-    pub fn learn(&mut self, mut skews: Vec<SignedDuration>, nodes: usize) -> SignedDuration {
+    pub fn update(&mut self, mut skews: Vec<SignedDuration>, node_count: usize) -> SignedDuration {
         skews.iter_mut().filter(|skew| skew.abs() < TOLERANCE).for_each(|skew| *skew = SignedDuration::ZERO);
         skews.sort();
 
         // The skews are sorted, so a majority agrees if its first and last skew are close.
         if !self.is_pinned || self.agreed.is_none() {
-            let majority = skews.windows(nodes / 2 + 1).find(|close| close[nodes / 2] - close[0] < TOLERANCE);
-            self.agreed = majority.map(|close| close[0]).or(self.agreed);
+            let majority = node_count / 2 + 1;
+            let agreeing = skews.windows(majority).find(|group| group[majority - 1] - group[0] < TOLERANCE);
+            self.agreed = agreeing.map(|group| group[0]).or(self.agreed);
         }
         self.agreed.unwrap_or_else(|| skews.into_iter().fold(SignedDuration::ZERO, Ord::min))
     }
@@ -49,7 +51,7 @@ mod tests {
         ] {
             skew.is_pinned = is_pinned;
             let skews = seconds.iter().copied().map(SignedDuration::from_secs).collect();
-            assert_eq!(skew.learn(skews, 3).as_secs(), expected, "{seconds:?}");
+            assert_eq!(skew.update(skews, 3).as_secs(), expected, "{seconds:?}");
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::observe::observation::Observation;
 use std::collections::BTreeSet;
 use triage::Cause;
 
+/// How the cluster that answers relates to the *known* cluster, whose id is in the audit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Comparison {
     /// The known cluster, or no node reports one.
@@ -35,9 +36,10 @@ pub fn compare(observation: &Observation, history: &IncidentHistory) -> Comparis
         // separate fault. And a cluster that lists fewer than half of the nodes may have been founded by accident, by
         // one node while the others were down.
         let why = format!("looks after cluster {found}");
-        let is_plausible = observation
-            .reports()
-            .any(|(_, r)| 2 * (r.status.voters.len() + r.status.learners.len()) >= observation.nodes.len());
+        let is_plausible = observation.reports().any(|(_, report)| {
+            let member_count = report.status.voters.len() + report.status.learners.len();
+            2 * member_count >= observation.nodes.len()
+        });
         return if ids.len() == 1 && is_plausible {
             Comparison::Adopt { id: found, why }
         } else {
@@ -55,6 +57,8 @@ pub fn compare(observation: &Observation, history: &IncidentHistory) -> Comparis
         let unrecorded = origin(observation, known).filter(|origin| !history.predecessors.contains(origin));
         return unrecorded.map_or(Comparison::Known, |origin| adopt_restored(known, origin));
     }
+
+    // Another cluster answers. Adopt it if it was restored from a backup of the known one.
     let restored = observation.reports().find_map(|(_, report)| {
         report.status.cluster_id.as_ref().zip(history.predecessors.origin_of(known, &report.status))
     });
@@ -65,8 +69,8 @@ pub fn compare(observation: &Observation, history: &IncidentHistory) -> Comparis
     // The cluster is neither the known one nor restored from it, so only an operator can accept it.
     let tasks: u64 =
         observation.reports().map(|(_, report)| report.status.tasks.values().sum()).max().unwrap_or(0);
-    let holds = if tasks == 0 { "is empty".to_owned() } else { format!("holds {tasks} tasks") };
-    let mut evidence = vec![format!("cluster replaced: {known} is gone, {found} {holds}")];
+    let contents = if tasks == 0 { "is empty".to_owned() } else { format!("holds {tasks} tasks") };
+    let mut evidence = vec![format!("cluster replaced: {known} is gone, {found} {contents}")];
     evidence.extend(reported().map(|(node, id)| format!("{node} reports cluster {id}")));
     let proof = Proof::Replaced { known: known.clone(), found: found.clone() };
     let incident = Incident::remembered(
@@ -76,6 +80,7 @@ pub fn compare(observation: &Observation, history: &IncidentHistory) -> Comparis
         proof,
     );
 
+    // An operator accepts the new cluster by acknowledging this incident.
     let is_accepted = history.open.values().any(|open| {
         open.acknowledged
             && open.cause.is_none_or(|cause| cause == Cause::ClusterReplaced)

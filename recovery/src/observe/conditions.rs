@@ -16,11 +16,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-/// Shared between the rounds, which read the nodes' conditions, and the check-ins, which pass all of them on.
+/// The statements of this host's programs. The rounds update them, and the check-in tasks send them to the nodes.
 #[derive(Debug, Clone, Default)]
 pub struct HostConditions {
     daemon_id: Arc<OnceLock<String>>,
-    of_nodes: Arc<Mutex<BTreeMap<String, Statement>>>,
+    node_statements: Arc<Mutex<BTreeMap<String, Statement>>>,
 }
 
 impl HostConditions {
@@ -54,19 +54,19 @@ impl HostConditions {
             _ => None,
         };
 
-        let mut all = self.of_nodes.lock();
-        all.remove(node);
+        let mut node_statements = self.node_statements.lock();
+        node_statements.remove(node);
         if let Some(conditions) = conditions {
             let mut statement = Statement::new(Program::Node, node.to_owned(), conditions);
             statement.bound();
-            all.insert(node.to_owned(), statement);
+            node_statements.insert(node.to_owned(), statement);
         }
     }
 
     /// One statement for each program of this host that has conditions or checks.
     pub fn statements(&self) -> Vec<Statement> {
         let own = self.daemon_id.get().and_then(|id| condition::statement(Program::Daemon, id));
-        self.of_nodes.lock().values().cloned().chain(own).collect()
+        self.node_statements.lock().values().cloned().chain(own).collect()
     }
 }
 
@@ -81,18 +81,22 @@ pub(super) async fn send_statements_to(node: String, relay: Relay, shared: Arc<S
             let published = shared.published.read();
             // A dry run or a stalled daemon sends nothing, because other programs must not rely on it.
             let is_silent = published.dry_run || published.is_stalled;
-            let answers = published.answers.get(&node).is_some_and(Option::is_some);
-            (answers && !is_silent).then(|| published.conditions.clone())
+            let node_answers = published.answers.get(&node).is_some_and(Option::is_some);
+            if !node_answers || is_silent {
+                continue;
+            }
+            published.conditions.clone()
         };
-        let current = conditions.map(|conditions| conditions.statements());
-        let Some(current) = current.filter(|current| *current != sent || sent_at.elapsed() > LIFETIME / 4)
-        else {
+        let current = conditions.statements();
+        let is_due = current != sent || sent_at.elapsed() > LIFETIME / 4;
+        if !is_due {
             continue;
-        };
+        }
 
         // A program that no longer has a statement gets an empty one, which withdraws its conditions.
         sent.retain(|old| current.iter().all(|new| (new.program, &new.name) != (old.program, &old.name)));
-        for ended in std::mem::replace(&mut sent, current) {
+        let ended_statements = std::mem::replace(&mut sent, current);
+        for ended in ended_statements {
             relay.send_statement(&node, &Statement::new(ended.program, ended.name, Vec::new())).await;
         }
 

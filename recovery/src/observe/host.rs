@@ -10,24 +10,34 @@ use std::time::Duration;
 
 /// How long a round waits for an inspection. An inspection may block: in a DNS lookup, or in reading `/proc` of a
 /// process that is itself blocked in the kernel.
-const LOOK_LIMIT: Duration = Duration::from_secs(1);
+const INSPECTION_LIMIT: Duration = Duration::from_secs(1);
 
-/// By node, the inspected pid and the result so far. Each process has one inspection at a time, so that blocked reads
-/// don't pile up.
+/// Inspects the processes on this host. Each process has one inspection at a time, so that blocked reads don't pile up.
 #[derive(Debug, Default)]
-pub struct Hosts(BTreeMap<String, (i32, tokio::sync::watch::Receiver<HostView>)>);
+pub struct Hosts {
+    /// The latest inspection of each node's process, by node id.
+    inspections: BTreeMap<String, Inspection>,
+}
+
+/// One inspection of a process, which may still be running.
+#[derive(Debug)]
+struct Inspection {
+    pid: i32,
+    /// What the inspection has found so far. The channel closes when the inspection ends.
+    view: tokio::sync::watch::Receiver<HostView>,
+}
 
 impl Hosts {
     /// What is known so far of the node's process, which the daemon asks at `address`.
-    pub async fn look(&mut self, node: &str, pid: i32, address: &str) -> HostView {
+    pub async fn inspect(&mut self, node: &str, pid: i32, address: &str) -> HostView {
         // Inspect a pid that is new. Inspect a known pid again only if its last inspection ended without a route.
-        let is_due = self.0.get(node).is_none_or(|(known, view)| {
-            let has_ended = view.has_changed().is_err();
-            *known != pid || (has_ended && view.borrow().route == Route::Unknown)
+        let is_due = self.inspections.get(node).is_none_or(|last| {
+            let has_ended = last.view.has_changed().is_err();
+            last.pid != pid || (has_ended && last.view.borrow().route == Route::Unknown)
         });
         if is_due {
             let (found, view) = tokio::sync::watch::channel(HostView::default());
-            self.0.insert(node.to_owned(), (pid, view));
+            self.inspections.insert(node.to_owned(), Inspection { pid, view });
             let address = address.to_owned();
             let inspecting = tokio::task::spawn_blocking(move || {
                 let watchdog = watchdog(pid);
@@ -35,9 +45,9 @@ impl Hosts {
                 let route = route(pid, &address).unwrap_or_default();
                 found.send_modify(|view| view.route = route);
             });
-            let _ = tokio::time::timeout(LOOK_LIMIT, inspecting).await;
+            let _ = tokio::time::timeout(INSPECTION_LIMIT, inspecting).await;
         }
-        *self.0[node].1.borrow()
+        *self.inspections[node].view.borrow()
     }
 }
 
@@ -54,9 +64,10 @@ fn watchdog(pid: i32) -> Option<Duration> {
 fn route(pid: i32, address: &str) -> Option<Route> {
     let process = Process::new(pid).ok()?;
     let socket = |target| if let FDTarget::Socket(inode) = target { Some(inode) } else { None };
-    let own: BTreeSet<u64> = process.fd().ok()?.flatten().filter_map(|fd| socket(fd.target)).collect();
+    let own_inodes: BTreeSet<u64> = process.fd().ok()?.flatten().filter_map(|fd| socket(fd.target)).collect();
     let sockets = [procfs::net::tcp(), procfs::net::tcp6()].into_iter().flatten().flatten();
-    let listening = sockets.filter(|entry| entry.state == TcpState::Listen && own.contains(&entry.inode));
+    let listening =
+        sockets.filter(|entry| entry.state == TcpState::Listen && own_inodes.contains(&entry.inode));
     let bound: Vec<SocketAddr> = listening.map(|entry| entry.local_address).collect();
     if bound.is_empty() {
         return None;
@@ -80,8 +91,8 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let (mut hosts, address) = (Hosts::default(), listener.local_addr().unwrap().to_string());
         for (address, expected) in [("no port", Route::Unknown), (&address, Route::Direct)] {
-            hosts.look("n1", std::process::id() as i32, address).await;
-            let mut view = hosts.0["n1"].1.clone();
+            hosts.inspect("n1", std::process::id() as i32, address).await;
+            let mut view = hosts.inspections["n1"].view.clone();
             while view.changed().await.is_ok() {}
             assert_eq!(view.borrow().route, expected);
         }

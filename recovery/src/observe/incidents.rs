@@ -16,11 +16,12 @@ use triage::ledger::diagnose_on_host;
 use triage::observer::Detector;
 use triage::{Cause, FaultKind, Finding, ScrapeFailure, Severity};
 
-/// How far back the detectors see.
+/// How far back the detectors look.
 const WINDOW_SECONDS: f64 = 60.0;
 /// The most lines of evidence that one incident keeps.
 const MAX_EVIDENCE: usize = 32;
 
+/// The host's proof for each finding, by the finding's `fault_key`.
 type Proofs = BTreeMap<String, Proof>;
 
 /// What the host proves about a node that seems to have crashed. Most other failures carry [`Proof::Finding`].
@@ -28,18 +29,18 @@ type Proofs = BTreeMap<String, Proof>;
 pub enum Proof {
     /// The host proves that the process is gone.
     Dead,
-    /// It does not run, and its data is gone.
+    /// The process does not run, and its data is gone.
     Emptied,
-    /// It was stopped on purpose, at this time (Unix milliseconds) if it is known.
+    /// The process was stopped on purpose, at this time (Unix milliseconds) if it is known.
     Stopped { at_ms: Option<u64> },
-    /// It looks dead, but the process lives: starting, or stuck.
+    /// The node looks dead, but its process is alive: it is starting, or stuck.
     Alive {
         /// Its pid, if it is known.
         pid: Option<i32>,
     },
-    /// Its service manager is about to run it.
+    /// The service manager is about to start the process. The text is what the service manager says.
     Pending(String),
-    /// The host can't tell.
+    /// The host can't tell whether the process runs. The text says why.
     Unclear(String),
     /// The daemon has no actuator for the node, so it can neither inspect nor start the process.
     NoActuator,
@@ -92,7 +93,7 @@ pub(super) fn note_shutdown(detector: &mut Detector, process: &ProcessState) {
     }
 }
 
-/// Splits the findings into those that get a plan, and those that only the ledger takes.
+/// Splits the findings into two lists: those that get a plan, and the *notices*, which only go into the ledger.
 ///
 /// A daemon can judge neither the clients' path nor whether any daemon runs, so it drops those findings.
 pub fn sort_out(mut findings: Vec<Finding>) -> (Vec<Finding>, Vec<Finding>) {
@@ -122,12 +123,14 @@ pub fn sort_out(mut findings: Vec<Finding>) -> (Vec<Finding>, Vec<Finding>) {
     })
 }
 
-/// The findings of an observation with what the hosts show, and the hosts' proofs by finding.
+/// The findings of an observation, corrected by what the host shows of each silent node, and the host's proofs.
+/// Findings that are only about removed nodes are left out.
 pub(crate) fn findings_of(observation: &Observation, history: &IncidentHistory) -> (Vec<Finding>, Proofs) {
     let mut findings = Vec::new();
     let mut proofs = BTreeMap::new();
     for (id, view) in &observation.nodes {
-        if let Some((mut finding, proof)) = on_host(id, view, observation) {
+        if let Some((mut finding, proof)) = explain_silence(id, view, observation) {
+            // A dead process whose last start has failed is in a crash loop.
             if proof == Proof::Dead
                 && let Some(error) = history.fault(&fault_key(finding.kind, &finding.nodes)).start_error()
             {
@@ -139,7 +142,7 @@ pub(crate) fn findings_of(observation: &Observation, history: &IncidentHistory) 
         }
     }
 
-    // The detectors' crashes are left out, because `on_host` has judged those with what the host knows.
+    // The detectors' crashes are left out, because `explain_silence` has judged those with what the host knows.
     findings.extend(
         observation.findings.iter().filter(|finding| finding.kind != FaultKind::ProcessCrash).cloned(),
     );
@@ -181,8 +184,8 @@ pub fn incidents_of(observation: &Observation, history: &IncidentHistory) -> Vec
                 .remove(&fault_key(incident.finding.kind, &incident.finding.nodes))
                 .unwrap_or(Proof::Finding);
             let Finding { kind, cause, nodes, mut evidence, .. } = incident.finding;
-            let mut known = BTreeSet::new();
-            evidence.retain(|line| known.insert(line.clone()));
+            let mut distinct_lines = BTreeSet::new();
+            evidence.retain(|line| distinct_lines.insert(line.clone()));
             evidence.extend(incident.symptoms.iter().map(|symptom| format!("as a result: {symptom}")));
             evidence.truncate(MAX_EVIDENCE);
 
@@ -190,13 +193,14 @@ pub fn incidents_of(observation: &Observation, history: &IncidentHistory) -> Vec
             // If a network incident names several nodes, and the only node that it spares is on this host, then this
             // host may be the one that is cut off.
             let mut spared = observation.nodes.iter().filter(|(id, _)| !nodes.contains(id));
-            if let (Some((own, view)), None) = (spared.next(), spared.next())
+            if let (Some((spared_node, view)), None) = (spared.next(), spared.next())
                 && cause.place() == Place::Network
                 && view.startable
                 && nodes.len() > 1
             {
-                instruction
-                    .push_str(&format!(" If they are fine, check the host of {own}, which reports this."));
+                instruction.push_str(&format!(
+                    " If they are fine, check the host of {spared_node}, which reports this."
+                ));
             }
             Incident { kind, cause, nodes, evidence, instruction, proof }
         });
@@ -206,13 +210,13 @@ pub fn incidents_of(observation: &Observation, history: &IncidentHistory) -> Vec
 }
 
 /// Why a node is silent, as far as its host can tell.
-fn on_host(id: &str, view: &NodeView, observation: &Observation) -> Option<(Finding, Proof)> {
+fn explain_silence(id: &str, view: &NodeView, observation: &Observation) -> Option<(Finding, Proof)> {
     let failure = view.report.as_ref().err()?;
-    let named = observation
+    let crash_finding = observation
         .findings
         .iter()
         .find(|finding| finding.kind == FaultKind::ProcessCrash && finding.names(id));
-    let looks_dead = *failure == ScrapeFailure::Refused || named.is_some();
+    let looks_dead = *failure == ScrapeFailure::Refused || crash_finding.is_some();
 
     let (cause, proof, mut evidence) = match &view.process {
         ProcessState::Dead { proof } => (Cause::Crashed, Proof::Dead, proof.clone()),
@@ -246,14 +250,17 @@ fn on_host(id: &str, view: &NodeView, observation: &Observation) -> Option<(Find
         ProcessState::Unclear { why } if looks_dead => {
             (Cause::Crashed, Proof::Unclear(why.clone()), vec![why.clone()])
         }
-        ProcessState::NoActuator if named.is_some() => (Cause::Crashed, Proof::NoActuator, Vec::new()),
+        ProcessState::NoActuator if crash_finding.is_some() => {
+            (Cause::Crashed, Proof::NoActuator, Vec::new())
+        }
         _ => return None,
     };
 
     evidence.push(format!("asked for its report: {failure}"));
-    evidence.extend(named.into_iter().flat_map(|finding| finding.evidence.clone()));
+    evidence.extend(crash_finding.into_iter().flat_map(|finding| finding.evidence.clone()));
     let finding = Finding::first_seen(cause, vec![id.to_owned()], evidence, observation.cluster.at);
-    Some((Finding { severity: named.map_or(finding.severity, |named| named.severity), ..finding }, proof))
+    let severity = crash_finding.map_or(finding.severity, |crash| crash.severity);
+    Some((Finding { severity, ..finding }, proof))
 }
 
 /// The evidence that a node's API hangs although its peers still hear the node.

@@ -10,15 +10,18 @@ use tokio::sync::watch;
 use triage::evidence::roster::{self, Change, Roster, Target};
 use triage::{ClusterView, NodeReport, ScrapeFailure};
 
+/// The most bytes that are read of the saved list.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Where each node is asked now, by its id.
 pub type Directory = watch::Receiver<BTreeMap<String, Target>>;
 
+/// The nodes that the daemon asks for reports.
 #[derive(Debug)]
 pub struct Members {
+    /// The current list of nodes and their addresses.
     roster: Roster,
-    /// What `file` holds.
+    /// The list as it was last read from `file` or written to it.
     saved: Roster,
     file: PathBuf,
     /// The addresses in the config, by node id.
@@ -27,10 +30,10 @@ pub struct Members {
 }
 
 impl Members {
-    /// The nodes of the config, and the members that an earlier daemon knew.
-    pub fn recall(config: &Config) -> Self {
+    /// Loads the members that an earlier daemon has saved, and adds the nodes of the config.
+    pub fn load(config: &Config) -> Self {
         let file = config.recovery_dir.join(roster::FILE);
-        let mut roster = read(&file, config).unwrap_or_default();
+        let mut roster = read_saved_roster(&file, config).unwrap_or_default();
         let configured: BTreeMap<_, _> =
             config.nodes.iter().map(|node| (node.id.clone(), node.address())).collect();
         roster.set_seeds(config.nodes.iter().map(|node| node.address()).collect());
@@ -55,7 +58,7 @@ impl Members {
     /// Follows the members that have moved; see [`Roster::settle`].
     pub(super) fn settle(&mut self, answers: &mut Vec<NodeReport>) {
         let changes = self.roster.settle(answers);
-        self.announce(&changes);
+        self.publish(&changes);
     }
 
     /// Each node's report or failure, by node id. If another node answers at a voter's address, that voter gets the
@@ -72,22 +75,24 @@ impl Members {
             .iter()
             .rev()
             .filter_map(|node| Some((node.node_id.clone()?, Ok(node.report.clone()?))));
+        // In the map, a later entry replaces an earlier one with the same id.
         displaced.chain(silent).chain(reported).collect()
     }
 
     /// Updates the list from a round. Returns true if the list has a member that the round did not ask.
     pub fn learn(&mut self, view: &ClusterView, cluster_id: &str) -> bool {
         let changes = self.roster.learn(view, cluster_id, |_| false);
-        self.announce(&changes);
+        self.publish(&changes);
         self.roster.reaches_beyond(view)
     }
 
-    fn announce(&self, changes: &[Change]) {
+    /// Logs the changes, and passes the current addresses on to the check-in tasks.
+    fn publish(&self, changes: &[Change]) {
         changes.iter().for_each(|change| tracing::info!("{change}"));
         self.directory.send_replace(self.roster.by_node());
     }
 
-    /// Writes the list if it has changed.
+    /// Writes the list if it has changed. A failed write raises the condition `CannotSave`, and a success clears it.
     pub fn save(&mut self) {
         let written =
             if self.saved == self.roster { Ok(()) } else { paths::replace_json(&self.file, &self.roster) };
@@ -123,7 +128,7 @@ impl Members {
 ///
 /// The daemon sends its token to the addresses in this file. If it has a token, it therefore ignores the file unless
 /// everyone who can write the file is the daemon's own user, or can write the token file too.
-fn read(file: &Path, config: &Config) -> Option<Roster> {
+fn read_saved_roster(file: &Path, config: &Config) -> Option<Roster> {
     let mut trusted = config.token_file.as_deref().map(paths::writers).unwrap_or_default();
     trusted.insert(Writer::User(rustix::process::geteuid().as_raw()));
     let access = client::http::Access::from_flags(config.token_file.as_deref(), None).ok()?;

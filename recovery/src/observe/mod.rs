@@ -1,5 +1,8 @@
 //! IO. A fresh observation of the cluster: nothing in it is remembered from an earlier one, except what
 //! the detectors need to say for how long something has lasted.
+//!
+//! A node is *silent* if it gave no report. Its *last words* are what its host knows about how its process ended.
+//! An *engine* is an external program that runs a node, such as Docker.
 
 pub mod changes;
 pub mod check_ins;
@@ -38,18 +41,18 @@ const MIN_ANSWER: Duration = Duration::from_secs(1);
 /// step of the wall clock neither shortens a cooldown nor makes evidence fresh.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
-    began: Timestamp,
-    since: Instant,
+    started_at: Timestamp,
+    started_instant: Instant,
 }
 
 impl Clock {
     /// A clock that starts now.
     pub fn start() -> Self {
-        Clock { began: Timestamp::now(), since: Instant::now() }
+        Clock { started_at: Timestamp::now(), started_instant: Instant::now() }
     }
 
     pub fn now(&self) -> Timestamp {
-        self.began.checked_add(self.since.elapsed()).unwrap_or(self.began)
+        self.started_at.checked_add(self.started_instant.elapsed()).unwrap_or(self.started_at)
     }
 
     /// The current time in Unix milliseconds.
@@ -58,7 +61,7 @@ impl Clock {
     }
 }
 
-/// Looks at the nodes.
+/// Collects the nodes' reports, inspects the processes of silent nodes, and runs the detectors.
 #[derive(Debug)]
 pub struct Observer {
     scraper: Scraper,
@@ -69,23 +72,25 @@ pub struct Observer {
     pub conditions: conditions::HostConditions,
     pub(crate) clock_skew: clock_skew::ClockSkew,
     pub monitor: Option<Monitor>,
+    /// Whether the nodes are asked over TLS.
     secure: bool,
+    /// How long a node may take to answer, unless some node is already known to be silent.
     answer_limit: Duration,
 }
 
 impl Observer {
     /// An observer of the cluster that the configured nodes belong to.
     pub fn new(config: &Config, actuators: Actuators, interval: Duration) -> Result<Self, RecoveryError> {
-        let setup = |what, why: String| RecoveryError::Setup { what, why };
+        let setup_error = |what, why: String| RecoveryError::Setup { what, why };
         let access =
             client::http::Access::from_flags(config.token_file.as_deref(), config.ca_path.as_deref())
-                .map_err(|e| setup("access to the nodes", e.to_string()))?;
+                .map_err(|e| setup_error("access to the nodes", e.to_string()))?;
         let answer_limit = interval.clamp(MIN_ANSWER, MAX_ANSWER);
         let scraper = Scraper::with_access(Vec::new(), MIN_ANSWER, access, config.enable_tls)
-            .map_err(|e| setup("scraper", e.to_string()))?;
+            .map_err(|e| setup_error("scraper", e.to_string()))?;
         Ok(Observer {
             scraper,
-            members: members::Members::recall(config),
+            members: members::Members::load(config),
             detector: incidents::detector(config.limits.clone()),
             actuators,
             hosts: host::Hosts::default(),
@@ -98,13 +103,13 @@ impl Observer {
     }
 
     /// Observes the cluster once: every node's report, the process of each node that gave no report, and the findings.
-    /// `own` holds this daemon's own facts. `known_silent` says that some node is already known not to answer, which
+    /// `own_facts` holds this daemon's own facts. `known_silent` says that some node is already known not to answer, which
     /// shortens the wait for answers.
-    pub async fn look(&mut self, clock: &Clock, own: HeardDaemon, known_silent: bool) -> Observation {
+    pub async fn look(&mut self, clock: &Clock, own_facts: HeardDaemon, known_silent: bool) -> Observation {
         self.scraper.wait_for(if known_silent { MIN_ANSWER } else { self.answer_limit });
         self.scraper.watch(self.members.targets());
         let ask_monitor = async { self.monitor.as_ref()?.ask().await };
-        let (mut reports, answer) = tokio::join!(self.scraper.round(), ask_monitor);
+        let (mut reports, monitor_answer) = tokio::join!(self.scraper.round(), ask_monitor);
         self.members.settle(&mut reports);
 
         let input = Input {
@@ -112,16 +117,15 @@ impl Observer {
             reports,
             secure: self.secure,
             own_statements: self.conditions.statements(),
-            daemons: vec![own],
+            daemons: vec![own_facts],
             ..Input::default()
         };
         let (mut view, findings) = self.detector.see(&input);
         let (findings, notices) = incidents::sort_out(findings);
 
         let times = input.reports.iter().filter_map(|answer| Some(answer.outcome.as_ref().ok()?.now));
-        let clock_skew = self
-            .clock_skew
-            .learn(times.map(|time| time.duration_since(clock.now())).collect(), input.reports.len());
+        let skews = times.map(|time| time.duration_since(clock.now())).collect();
+        let clock_skew = self.clock_skew.update(skews, input.reports.len());
 
         let mut nodes = BTreeMap::new();
         let mut hosts = BTreeMap::new();
@@ -136,11 +140,11 @@ impl Observer {
             nodes.insert(id, node);
         }
 
-        let monitor = answer
+        let monitor = monitor_answer
             .and_then(|answer| answer.verdict_on(&view.cluster_ids, &self.scraper.nodes()).ok())
             .map(|verdict| released::verdict(verdict, &view.statements(), view.at));
         let at_ms = clock.now_ms();
-        let look = Observation {
+        let observation = Observation {
             at_ms,
             nodes,
             hosts,
@@ -151,31 +155,32 @@ impl Observer {
             cluster: view.into(),
             monitor,
         };
-        triage::evidence::recording::record(|| recorded_look::RecordedLook::new(input, &look));
-        look
+        triage::evidence::recording::record(|| recorded_look::RecordedLook::new(input, &observation));
+        observation
     }
 
-    /// Adds to a node's answer what this host, or the node's container engine, knows about its process.
+    /// Adds to a node's answer what this host, or the node's container engine, knows about its process. `in_view` is
+    /// the same node in this round's cluster view.
     async fn inspect(
         &mut self,
         id: &str,
         answer: Result<Report, ScrapeFailure>,
-        seen: Option<&triage::NodeView>,
+        in_view: Option<&triage::NodeView>,
     ) -> (NodeView, Option<HostView>) {
         // A pid from a container engine may belong to an unrelated process here, so it is not looked up in `/proc`.
         let is_local = !self.actuators.has_engine(id);
-        let goodbye = seen.and_then(|node| node.stopped_at);
+        let announced_stop_at = in_view.and_then(|node| node.stopped_at);
 
-        let process = match (&answer, seen) {
+        let process = match (&answer, in_view) {
             (Ok(report), _) => {
                 self.actuators.inspect_new_process(id, report.status.pid).await;
                 ProcessState::NotAsked
             }
             // The node has moved to another host, so the files on this host say nothing about its process.
             (_, Some(node)) if is_local && self.members.has_moved_away(id, &node.address).await => {
-                goodbye.map_or(ProcessState::NoActuator, crate::act::process::announced_stop)
+                announced_stop_at.map_or(ProcessState::NoActuator, crate::act::process::announced_stop)
             }
-            (Err(failure), _) => match self.actuators.probe(id, goodbye).await {
+            (Err(failure), _) => match self.actuators.probe(id, announced_stop_at).await {
                 ProcessState::Running { pid: Some(pid) }
                     if is_local
                         && matches!(failure, ScrapeFailure::TimedOut { .. })
@@ -188,13 +193,14 @@ impl Observer {
         };
         incidents::note_shutdown(&mut self.detector, &process);
 
+        // If the process exists and does not answer, find out whether the daemon's requests reach it at all.
         let is_refused = matches!(answer, Err(ScrapeFailure::Refused));
-        let host = match (&process, seen) {
+        let host = match (&process, in_view) {
             _ if is_refused => None,
             (ProcessState::Running { pid: Some(pid) } | ProcessState::Paused { pid }, Some(node))
                 if is_local =>
             {
-                Some(self.hosts.look(id, *pid, &node.address).await)
+                Some(self.hosts.inspect(id, *pid, &node.address).await)
             }
             (ProcessState::Running { .. }, Some(node))
                 if node.is_heard && self.actuators.is_silent_inside(id).await =>

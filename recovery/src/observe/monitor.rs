@@ -40,13 +40,13 @@ impl Monitor {
     /// None if the config names no monitor.
     pub fn new(config: &Config) -> Result<Option<Monitor>, RecoveryError> {
         let Some(url) = &config.monitor_url else { return Ok(None) };
-        let setup = |why: String| RecoveryError::Setup { what: "client of the monitor", why };
+        let setup_error = |why: String| RecoveryError::Setup { what: "client of the monitor", why };
         let ca = config.monitor_ca_path.as_deref().or(config.ca_path.as_deref());
-        let access =
-            Access::load(config.monitor_token_file.as_deref(), None, ca).map_err(|e| setup(e.to_string()))?;
-        let http = access.builder(url.starts_with("https://")).map_err(|e| setup(e.to_string()))?;
+        let access = Access::load(config.monitor_token_file.as_deref(), None, ca)
+            .map_err(|e| setup_error(e.to_string()))?;
+        let http = access.builder(url.starts_with("https://")).map_err(|e| setup_error(e.to_string()))?;
         let http = http.no_proxy().redirect(reqwest::redirect::Policy::none()).read_timeout(STREAM_SILENCE);
-        let http = http.build().map_err(|e| setup(e.to_string()))?;
+        let http = http.build().map_err(|e| setup_error(e.to_string()))?;
         Ok(Some(Monitor { http, access, url: url.trim_end_matches('/').to_owned() }))
     }
 
@@ -55,7 +55,7 @@ impl Monitor {
     }
 
     /// Checks that the monitor gives a verdict on this cluster. It waits longer for the answer than `ask` does.
-    pub(crate) async fn try_out(&self, cluster_id: Option<String>) -> Result<(), MonitorFault> {
+    pub(crate) async fn check_usable(&self, cluster_id: Option<String>) -> Result<(), MonitorFault> {
         let fault =
             |why: String| MonitorFault { is_refusal: program::certificate_fault(&why).is_some(), why };
         let sent = self.get("/api/incidents").timeout(CHECK_LIMIT).send().await;
@@ -78,6 +78,7 @@ impl Monitor {
         answer.verdict_on(&[id], &[]).map(drop).map_err(|why| fault(format!("that monitor {why}")))
     }
 
+    /// Fetches the monitor's verdict. Returns `None` if no readable answer arrives in time.
     pub async fn ask(&self) -> Option<MonitorAnswer> {
         client::body::json(self.get("/api/incidents").timeout(ANSWER_LIMIT).send().await.ok()?).await.ok()
     }

@@ -15,9 +15,9 @@ pub enum ProcessState {
         /// Its pid, if it could be read.
         pid: Option<i32>,
     },
-    /// It exists but gets no processor time: it was paused (SIGSTOP).
+    /// The process exists but gets no processor time: it was paused (SIGSTOP).
     Paused { pid: i32 },
-    /// It is ready to run, and gets almost no CPU.
+    /// The process is ready to run, but gets almost no CPU.
     Starved { pid: i32 },
     /// Proven dead: its lock is free, its port refuses, and no process of it is alive.
     Dead {
@@ -42,7 +42,7 @@ pub enum ProcessState {
     Unclear { why: String },
     /// Not inspected: the node has no actuator here.
     NoActuator,
-    /// No need to look: its API answered.
+    /// Not inspected, because the node's API answered.
     NotAsked,
 }
 
@@ -70,10 +70,10 @@ pub struct HostView {
 /// One node in one observation.
 #[derive(Debug, Clone)]
 pub struct NodeView {
-    /// Its report, or why there is none.
+    /// The node's report, or why there is none.
     pub report: Result<Box<Report>, ScrapeFailure>,
     pub process: ProcessState,
-    /// Whether an actuator could start it.
+    /// Whether one of this daemon's actuators could start the node.
     pub startable: bool,
 }
 
@@ -115,11 +115,11 @@ pub fn not_ready(report: &Report) -> Option<String> {
 /// What the daemon saw of the cluster in one round.
 #[derive(Debug, Clone)]
 pub struct Observation {
-    /// When it was complete, Unix milliseconds on the daemon's steady clock.
+    /// When the observation was complete, in Unix milliseconds on the daemon's steady clock.
     pub at_ms: u64,
     /// Every member and every configured node, by id.
     pub nodes: BTreeMap<String, NodeView>,
-    /// The silent nodes whose process is on this host.
+    /// What this host shows of each silent node whose process is here, by node id.
     pub hosts: BTreeMap<String, HostView>,
     /// The nodes' time minus this daemon's; zero if they are close.
     pub clock_skew: jiff::SignedDuration,
@@ -171,7 +171,7 @@ impl Observation {
 
     /// Whether a detector reports this kind of fault for the node.
     pub fn shows(&self, kind: FaultKind, node: &str) -> bool {
-        self.findings.iter().any(|s| s.kind == kind && s.nodes.iter().any(|named| named == node))
+        self.findings.iter().any(|finding| finding.kind == kind && finding.names(node))
     }
 
     /// The highest commit index of the cluster.
@@ -181,10 +181,10 @@ impl Observation {
 
     /// The commit index of each cluster that a node names. After a restore, old nodes may still be running.
     pub fn commit_indexes(&self) -> BTreeMap<String, u64> {
-        let of = |report: &Report| {
+        let cluster_and_index = |report: &Report| {
             Some((report.status.cluster_id.clone()?, self.cluster.commit_index_for(report)))
         };
-        self.reports().filter_map(|(_, report)| of(report)).collect()
+        self.reports().filter_map(|(_, report)| cluster_and_index(report)).collect()
     }
 
     /// Whether the cluster is in maintenance, according to the node that has applied the most entries. A node
@@ -206,16 +206,9 @@ impl Observation {
         !self.nodes.is_empty()
             && self.reports().next().is_none()
             && self.nodes.values().any(|view| {
-                use ProcessState::{Dead, Emptied, Paused, Pending, Running, Starved, Stopped};
-                !matches!(
+                matches!(
                     view.process,
-                    Dead { .. }
-                        | Emptied { .. }
-                        | Stopped { .. }
-                        | Pending { .. }
-                        | Running { .. }
-                        | Paused { .. }
-                        | Starved { .. }
+                    ProcessState::Unclear { .. } | ProcessState::NoActuator | ProcessState::NotAsked
                 )
             })
     }
@@ -253,6 +246,7 @@ impl Observation {
         self.cluster.quorum.copies.len() <= self.voters().len() / 2
     }
 
+    /// The ids of the nodes for which [`NodeView::is_healthy`] holds.
     pub fn healthy(&self) -> Vec<String> {
         self.nodes.iter().filter(|(_, view)| view.is_healthy()).map(|(id, _)| id.clone()).collect()
     }

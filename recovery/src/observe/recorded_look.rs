@@ -10,9 +10,10 @@ use triage::evidence::released;
 use triage::observer::{Detector, Input};
 use triage::verdict::Verdict;
 
-/// One line of a daemon's recording.
+/// One line of a daemon's recording. Apart from `input`, the fields are copied from the [`Observation`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RecordedLook {
+    /// What the detectors were given, which includes the nodes' reports.
     input: Input,
     at_ms: u64,
     nodes: BTreeMap<String, RecordedNode>,
@@ -32,19 +33,19 @@ struct RecordedNode {
 }
 
 impl RecordedLook {
-    pub(super) fn new(input: Input, look: &Observation) -> Self {
-        let nodes = look.nodes.iter().map(|(id, node)| {
+    pub(super) fn new(input: Input, observation: &Observation) -> Self {
+        let nodes = observation.nodes.iter().map(|(id, node)| {
             let failure = node.report.as_ref().err().cloned();
             (id.clone(), RecordedNode { failure, process: node.process.clone(), startable: node.startable })
         });
         RecordedLook {
             input,
-            at_ms: look.at_ms,
+            at_ms: observation.at_ms,
             nodes: nodes.collect(),
-            hosts: look.hosts.clone(),
-            last_words: look.cluster.own_last_words.clone(),
-            clock_skew: look.clock_skew,
-            monitor: look.monitor.clone(),
+            hosts: observation.hosts.clone(),
+            last_words: observation.cluster.own_last_words.clone(),
+            clock_skew: observation.clock_skew,
+            monitor: observation.monitor.clone(),
         }
     }
 

@@ -18,19 +18,21 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 pub struct Relay {
     http: reqwest::Client,
     access: Access,
+    /// Whether the nodes are asked over TLS.
     secure: bool,
+    /// The current address of each node.
     pub nodes: Directory,
 }
 
 impl Relay {
     pub fn new(config: &Config, nodes: Directory) -> Result<Relay, RecoveryError> {
-        let setup = |why: String| RecoveryError::Setup { what: "check-ins", why };
+        let setup_error = |why: String| RecoveryError::Setup { what: "check-ins", why };
         let access = Access::from_flags(config.token_file.as_deref(), config.ca_path.as_deref())
-            .map_err(|e| setup(e.to_string()))?;
-        let http = access.builder(config.enable_tls).map_err(|e| setup(e.to_string()))?;
+            .map_err(|e| setup_error(e.to_string()))?;
+        let http = access.builder(config.enable_tls).map_err(|e| setup_error(e.to_string()))?;
         let http = http.no_proxy().redirect(reqwest::redirect::Policy::none()).timeout(ANSWER_LIMIT);
         Ok(Relay {
-            http: http.build().map_err(|e| setup(e.to_string()))?,
+            http: http.build().map_err(|e| setup_error(e.to_string()))?,
             access,
             secure: config.enable_tls,
             nodes,
@@ -51,10 +53,10 @@ impl Relay {
         let url = self.url_of(node).await?;
         let request = self.http.post(format!("{url}/api/admin/check_in")).json(check_in);
         let answer = self.access.authorize(request).send().await.ok()?;
-        let is_known = answer.status().is_success();
+        let is_accepted = answer.status().is_success();
         // Read the body even of a refusal, so that the connection can be reused.
         let checked_in = read(answer).await;
-        if is_known {
+        if is_accepted {
             return checked_in;
         }
         let request = self.access.authorize(self.http.get(format!("{url}/api/health")));

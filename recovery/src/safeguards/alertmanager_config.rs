@@ -12,20 +12,24 @@ pub(crate) const FOR_DAEMONS: &str = "recovery";
 /// `config` is from `/api/v2/status`, where Alertmanager prints it in one fixed layout.
 pub(crate) fn empty_receivers(config: &str) -> Vec<String> {
     let section = config.lines().skip_while(|line| *line != "receivers:").skip(1);
-    let mut empty = Vec::new();
+    let mut empty: Vec<&str> = Vec::new();
     // `current` is the receiver that is being read, for as long as it has shown no integration.
     let mut current = None;
     for line in section.take_while(|line| line.starts_with(['-', ' ']) || line.is_empty()) {
         if let Some(name) = line.strip_prefix("- name: ") {
-            empty.extend(current.replace(name));
+            // The previous receiver ends here.
+            empty.extend(current);
+            current = Some(name);
         } else if line.ends_with("_configs:") {
             current = None;
         }
     }
+    empty.extend(current);
+
     let routed =
         config.lines().filter_map(|line| line.trim_start_matches(['-', ' ']).strip_prefix("receiver: "));
     let routed = std::collections::BTreeSet::from_iter(routed);
-    let used = empty.into_iter().chain(current).filter(|name| routed.contains(name));
+    let used = empty.into_iter().filter(|name| routed.contains(name));
     used.map(|name| name.trim_matches(['"', '\'']).to_owned()).collect()
 }
 

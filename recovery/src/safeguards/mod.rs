@@ -66,14 +66,14 @@ pub(crate) fn start(
 
     let who = who();
     let mut own_files = own_files::OwnFiles::new(path, loaded);
-    let authorities = [loaded.config.ca_path.clone(), loaded.config.monitor_ca_path.clone()];
+    let ca_files = [loaded.config.ca_path.clone(), loaded.config.monitor_ca_path.clone()];
     checks::repeat(move || {
         let is_cut_off = shared.published.read().may_be_cut_off();
         publish_call_checks(&who, is_cut_off);
         reboot::publish(&who);
         let policy = shared.published.read().policy.clone();
         files::publish(&who, own_files.drift(policy.as_ref()));
-        authorities.iter().flatten().filter_map(|file| Authority::last_in(file)).for_each(|it| it.publish());
+        ca_files.iter().flatten().filter_map(|file| Authority::last_in(file)).for_each(|it| it.publish());
         backup_timer::publish();
     });
 }
@@ -95,25 +95,26 @@ fn publish_call_checks(who: &str, is_cut_off: bool) {
     checks::publish(SCRAPES.check(who, None, now), Reason::MonitoringBroken);
 }
 
+/// Keeps checking that the daemon can use its monitor, and publishes each result.
 async fn watch_monitor(mut monitor: Monitor, config: Config, shared: Arc<Shared>) {
     let who = who();
     let began = Instant::now();
     let mut has_answered = false;
     let ca = config.monitor_ca_path.as_deref().or(config.ca_path.as_deref());
-    let mut trusted = ca.and_then(files::fingerprint_of_file);
+    let mut ca_fingerprint = ca.and_then(files::fingerprint_of_file);
     loop {
         // If the CA file has changed, create a new client. An open connection would keep working even if the new CA had
         // not signed the monitor's certificate.
         let on_disk = ca.and_then(files::fingerprint_of_file);
-        if std::mem::replace(&mut trusted, on_disk) != on_disk
-            && let Ok(Some(fresh)) = Monitor::new(&config)
-        {
+        let has_ca_changed = on_disk != ca_fingerprint;
+        ca_fingerprint = on_disk;
+        if has_ca_changed && let Ok(Some(fresh)) = Monitor::new(&config) {
             monitor = fresh;
         }
 
         let cluster_id = shared.published.read().cluster_id.clone();
         let check = |answer, evidence: String| Safeguard::Monitor.check(&who, answer, evidence);
-        match monitor.try_out(cluster_id).await {
+        match monitor.check_usable(cluster_id).await {
             Ok(()) => {
                 has_answered = true;
                 checks::publish(check(Answer::Yes, format!("{who} reaches the monitor")), None);

@@ -38,6 +38,7 @@ struct Delivery {
     settings: u64,
 }
 
+/// Why a delivery or a probe failed.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Failure {
     why: String,
@@ -45,9 +46,11 @@ struct Failure {
     is_refusal: bool,
 }
 
+/// How the last delivery and the last probe ended. A *probe* tests the receiver without alerting anybody.
 #[derive(Default)]
-struct Seen {
+struct LastResults {
     delivery: Option<Delivery>,
+    /// `None` before the first probe, and after one that failed while this host may have been cut off.
     probe: Option<Result<(), String>>,
     /// Since when the deliveries of this process have failed.
     failing_since: Option<Instant>,
@@ -62,7 +65,7 @@ pub(crate) struct Endpoint {
     url: Url,
     http: reqwest::Client,
     access: Access,
-    seen: Mutex<Seen>,
+    results: Mutex<LastResults>,
 }
 
 impl Endpoint {
@@ -73,7 +76,7 @@ impl Endpoint {
         http: reqwest::Client,
         access: Access,
     ) -> Self {
-        Endpoint { name, is_webhook, url, http, access, seen: Mutex::default() }
+        Endpoint { name, is_webhook, url, http, access, results: Mutex::default() }
     }
 
     /// Delivers a message, and remembers how that ended.
@@ -81,11 +84,13 @@ impl Endpoint {
         let settings = self.settings();
         let sent = self.post(body).await;
 
-        let mut seen = self.seen.lock();
-        seen.delivery = Some(Delivery { at: Timestamp::now(), failure: sent.clone().err(), settings });
-        seen.failing_since = sent.is_err().then(|| seen.failing_since.unwrap_or_else(Instant::now));
+        let mut results = self.results.lock();
+        results.delivery = Some(Delivery { at: Timestamp::now(), failure: sent.clone().err(), settings });
         if sent.is_ok() {
-            seen.probe = Some(Ok(()));
+            results.failing_since = None;
+            results.probe = Some(Ok(()));
+        } else {
+            results.failing_since.get_or_insert_with(Instant::now);
         }
         sent.map_err(|failure| failure.why)
     }
@@ -101,12 +106,12 @@ impl Endpoint {
 
     /// Delivers alerts to Alertmanager, dated by its own clock.
     pub(crate) async fn send_alerts(&self, alerts: &[LabelledAlert]) -> Result<(), String> {
-        let their_now = self.time_of_day().await;
+        let their_now = self.read_alertmanager_clock().await;
         self.send(&alertmanager::api_body(alerts, their_now)).await
     }
 
     /// The time on Alertmanager's clock, from the header `Date`. It is asked each time, because that clock can be set too.
-    async fn time_of_day(&self) -> Option<Timestamp> {
+    async fn read_alertmanager_clock(&self) -> Option<Timestamp> {
         let request = self.http.get(self.url.join("status").ok()?).timeout(CLOCK_LIMIT);
         let answer = request.send().await.ok()?;
         if !answer.status().is_success() {
@@ -120,9 +125,10 @@ impl Endpoint {
 
     /// Whether the receiver has needed an operator within this time.
     pub(crate) fn was_broken_within(&self, time: Duration) -> bool {
-        self.seen.lock().broken_at.is_some_and(|at| at.elapsed() < time)
+        self.results.lock().broken_at.is_some_and(|at| at.elapsed() < time)
     }
 
+    /// The fingerprint of the address and token that are in use.
     fn settings(&self) -> u64 {
         fingerprint((self.url.as_str(), self.access.token()))
     }
@@ -132,7 +138,8 @@ impl Endpoint {
     }
 
     fn unanswered(&self, error: reqwest::Error) -> Failure {
-        self.failure(program::error_chain(&error.without_url()), false)
+        let is_refusal = false;
+        self.failure(program::error_chain(&error.without_url()), is_refusal)
     }
 
     async fn post(&self, body: &serde_json::Value) -> Result<(), Failure> {
@@ -142,10 +149,10 @@ impl Endpoint {
         if status.is_success() {
             return Ok(());
         }
-        let may_pass = status.is_server_error()
+        let is_temporary = status.is_server_error()
             || [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status);
         let said = client::body::refusal_without(&self.access.secrets_sent_to(&self.url), answer).await;
-        Err(self.failure(format!("the answer was {said}"), !may_pass))
+        Err(self.failure(format!("the answer was {said}"), !is_temporary))
     }
 
     /// Reads an address that is relative to Alertmanager's `/api/v2/alerts`.
@@ -188,7 +195,7 @@ impl Endpoint {
         let mut saved: Option<Delivery> =
             std::fs::read(&file).ok().and_then(|json| serde_json::from_slice(&json).ok());
         if let Some(earlier) = saved.clone() {
-            self.seen.lock().delivery.get_or_insert(earlier);
+            self.results.lock().delivery.get_or_insert(earlier);
         }
 
         let publishing = async {
@@ -210,6 +217,7 @@ impl Endpoint {
         tokio::join!(publishing, self.keep_probing(&shared));
     }
 
+    /// Probes the receiver for ever, and more often while it fails.
     async fn keep_probing(&self, shared: &Shared) {
         let mut pause = checks::INTERVAL;
         let began = Instant::now();
@@ -232,9 +240,9 @@ impl Endpoint {
             // A probe of Alertmanager is a real delivery, so its success clears an earlier failure. It does not while a
             // message is still being retried, because Alertmanager may keep refusing that message.
             let clears_failure = probe.is_ok() && !self.is_webhook && !self.is_retried(shared);
-            let mut seen = self.seen.lock();
-            seen.delivery.take_if(|last| clears_failure && last.failure.is_some());
-            seen.probe = (!is_excused).then_some(probe);
+            let mut results = self.results.lock();
+            results.delivery.take_if(|last| clears_failure && last.failure.is_some());
+            results.probe = (!is_excused).then_some(probe);
         }
     }
 
@@ -248,48 +256,57 @@ impl Endpoint {
         let settings = self.settings();
         let is_retried = self.is_retried(shared);
 
-        let mut seen = self.seen.lock();
-        let (check, reason) = self.judge(&seen, settings, is_retried);
+        let mut results = self.results.lock();
+        let (check, reason) = self.judge(&results, settings, is_retried);
         if reason.is_some_and(Reason::needs_operator) {
-            seen.broken_at = Some(Instant::now());
+            results.broken_at = Some(Instant::now());
         }
 
-        let is_early = is_retried && seen.failing_since.is_some_and(|at| at.elapsed() < FIRST_RETRIES);
+        let is_early = is_retried && results.failing_since.is_some_and(|at| at.elapsed() < FIRST_RETRIES);
         checks::publish(check, if is_early { None } else { reason });
-        seen.delivery.clone()
+        results.delivery.clone()
     }
 
     /// The receiver's check, and the condition to raise if the check fails. `settings` is the fingerprint of the
     /// current address and token.
-    fn judge(&self, seen: &Seen, settings: u64, is_retried: bool) -> (Check, Option<Reason>) {
+    fn judge(&self, results: &LastResults, settings: u64, is_retried: bool) -> (Check, Option<Reason>) {
         let name = &self.name;
         let who = super::who();
         let check = |answer, evidence: String| Safeguard::Receivers.check(name, answer, evidence);
-        let no = |evidence, reason| (check(Answer::No, evidence).remedy(REMEDY), Some(reason));
+        let failed = |evidence, reason| (check(Answer::No, evidence).remedy(REMEDY), Some(reason));
         let unusable = |why: &str| format!("operators can't be alerted through the {name} by {who}: {why}");
 
-        let failure = seen.delivery.as_ref().and_then(|last| last.failure.as_ref());
-        let current = seen.delivery.as_ref().filter(|last| last.settings == settings);
-        match (failure, &seen.probe, current) {
-            // Alerts don't get through: a message is still being retried, or the receiver has rejected the settings
-            // that are still in use.
-            (Some(failure), ..) if is_retried || (failure.is_refusal && current.is_some()) => {
-                no(unusable(&failure.why), Reason::AlertsUndelivered)
-            }
-            (_, Some(Err(why)), _) => no(unusable(why), Reason::MonitoringBroken),
-            (Some(Failure { why, .. }), ..) => no(
+        let failure = results.delivery.as_ref().and_then(|last| last.failure.as_ref());
+        let with_current_settings = results.delivery.as_ref().filter(|last| last.settings == settings);
+
+        // Alerts don't get through: a message is still being retried, or the receiver has rejected the settings that are
+        // still in use.
+        if let Some(failure) = failure
+            && (is_retried || (failure.is_refusal && with_current_settings.is_some()))
+        {
+            return failed(unusable(&failure.why), Reason::AlertsUndelivered);
+        }
+        if let Some(Err(why)) = &results.probe {
+            return failed(unusable(why), Reason::MonitoringBroken);
+        }
+        if let Some(Failure { why, .. }) = failure {
+            return failed(
                 format!("the last alert from {who} did not reach the {name}: {why}"),
                 Reason::DeliveryFailed,
-            ),
-            (_, None, _) => (check(Answer::Unknown, format!("{who} has yet to reach the {name}")), None),
-            (.., Some(last)) => {
-                (check(Answer::Yes, format!("the {name} took the last alert")).at(last.at), None)
-            }
-            _ if self.is_webhook => {
-                let untried = check(Answer::Unknown, format!("no alert has been sent to the {name} yet"));
-                (untried.remedy("Run `holdfast drill page`."), None)
-            }
-            _ => (check(Answer::Yes, format!("the {name} takes alerts")), None),
+            );
         }
+
+        // Nothing has failed. A probe is proof enough for Alertmanager, but a webhook needs a real delivery.
+        let without_failure = if results.probe.is_none() {
+            check(Answer::Unknown, format!("{who} has yet to reach the {name}"))
+        } else if let Some(last) = with_current_settings {
+            check(Answer::Yes, format!("the {name} took the last alert")).at(last.at)
+        } else if self.is_webhook {
+            let untried = check(Answer::Unknown, format!("no alert has been sent to the {name} yet"));
+            untried.remedy("Run `holdfast drill page`.")
+        } else {
+            check(Answer::Yes, format!("the {name} takes alerts"))
+        };
+        (without_failure, None)
     }
 }

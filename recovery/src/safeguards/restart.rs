@@ -14,29 +14,37 @@ const TICK: Duration = Duration::from_secs(1);
 /// How often the check is repeated while both stay the same.
 const REPEAT: Duration = Duration::from_secs(20);
 
+/// What the result of a check depends on. The check is repeated at once when any of it changes.
+#[derive(PartialEq)]
+struct CheckInputs {
+    pid: u32,
+    address: String,
+    policy: Policy,
+}
+
 /// Keeps the check of one configured node current.
 pub(super) async fn watch(node: String, actuators: Actuators, shared: Arc<Shared>) {
-    let mut checked = None;
+    let mut last_checked = None;
     let mut due = Instant::now();
     loop {
         tokio::time::sleep(TICK).await;
-        let Some(subject) = running(&node, &shared) else {
+        let Some(inputs) = inputs_if_running(&node, &shared) else {
             // Don't check a silent node. It has its own incident, and the check would test the lock on the data
             // directory just when the node's start needs that lock.
             checks::withdraw(Safeguard::Restart, &node);
-            checked = None;
+            last_checked = None;
             continue;
         };
-        if checked.as_ref() == Some(&subject) && Instant::now() < due {
+        if last_checked.as_ref() == Some(&inputs) && Instant::now() < due {
             continue;
         }
 
-        let ((pid, address), policy) = &subject;
+        let CheckInputs { pid, address, policy } = &inputs;
         let readiness = actuators.readiness(&node, *pid, address).await;
         if matches!(readiness, Readiness::Broken(_)) {
             // The check may have failed only because the node has just ended. Wait, and drop the result if so.
             tokio::time::sleep(3 * TICK).await;
-            if running(&node, &shared).as_ref() != Some(&subject) {
+            if inputs_if_running(&node, &shared).as_ref() != Some(&inputs) {
                 continue;
             }
         }
@@ -45,13 +53,13 @@ pub(super) async fn watch(node: String, actuators: Actuators, shared: Arc<Shared
             Some(check) => checks::publish(check, Reason::CannotStartNode),
             None => checks::withdraw(Safeguard::Restart, &node),
         }
-        checked = Some(subject);
+        last_checked = Some(inputs);
         due = Instant::now() + REPEAT;
     }
 }
 
 /// The pid and address of a member that answers, and the policy in force.
-fn running(node: &str, shared: &Shared) -> Option<((u32, String), Policy)> {
+fn inputs_if_running(node: &str, shared: &Shared) -> Option<CheckInputs> {
     let published = shared.published.read();
     let answers = published.answers.get(node)?.is_some();
     let is_member = published.non_members.iter().all(|other| other != node);
@@ -59,9 +67,12 @@ fn running(node: &str, shared: &Shared) -> Option<((u32, String), Policy)> {
         return None;
     }
 
-    published.processes.get(node).cloned().zip(published.policy.clone())
+    let (pid, address) = published.processes.get(node)?.clone();
+    Some(CheckInputs { pid, address, policy: published.policy.clone()? })
 }
 
+/// The check's result, which names the first thing that would prevent a restart. Returns `None` if this daemon is not
+/// responsible for the node.
 fn judge(node: &str, readiness: Readiness, policy: &Policy) -> Option<Check> {
     let check = |answer, evidence: String| Safeguard::Restart.check(node, answer, evidence);
     let unable = |answer, why| check(answer, format!("its recovery daemon could not restart {node}: {why}"));

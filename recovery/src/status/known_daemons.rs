@@ -14,8 +14,10 @@ use triage::evidence::cluster_view::DAEMON_SILENCE_MS;
 
 /// How long a daemon is remembered after its last check-in.
 const REMEMBERED: Duration = Duration::from_secs(86_400);
+/// A daemon that has not checked in for this long counts as silent.
 const SILENCE: Duration = Duration::from_millis(DAEMON_SILENCE_MS);
 
+/// A daemon's name for operators: its host and its address.
 fn name_of(daemon: &CheckIn) -> String {
     format!("{} ({})", daemon.host, daemon.listen.trim_start_matches("https://"))
 }
@@ -81,24 +83,24 @@ impl KnownDaemons {
 
     /// Groups the other daemons by whether an order has reached them.
     ///
-    /// `own` is this daemon, which received the order, and `own_guards` are the nodes that it guards. `confirmed` has
+    /// `this_daemon` has received the order, and `own_guards` are the nodes that it guards. `confirmed` has
     /// the ids of the daemons that have confirmed the order.
     pub(super) fn confirmations(
         &self,
         confirmed: &BTreeSet<&String>,
-        own: &CheckIn,
+        this_daemon: &CheckIn,
         own_guards: &[String],
     ) -> Confirmations {
-        let mut sorted = Confirmations::default();
+        let mut groups = Confirmations::default();
         let mut guarded: BTreeSet<&String> = own_guards.iter().collect();
         for known in confirmed.iter().filter_map(|id| self.0.get(*id)) {
-            sorted.reached.push(known.name.clone());
+            groups.reached.push(known.name.clone());
             guarded.extend(known.guards.iter().flatten());
         }
 
         for (_, known) in self.0.iter().filter(|(id, _)| !confirmed.contains(id)) {
             // A daemon whose folder was emptied comes back at the same address under a new id.
-            let is_replaced = known.name == name_of(own) || sorted.reached.contains(&known.name);
+            let is_replaced = known.name == name_of(this_daemon) || groups.reached.contains(&known.name);
             let is_gone = is_replaced || known.checked_in_at.elapsed() >= SILENCE;
             let is_dispensable = match &known.guards {
                 Some(guards) => guards.iter().all(|node| guarded.contains(node)),
@@ -108,14 +110,14 @@ impl KnownDaemons {
             // The order must reach a daemon that still checks in, or that may be the only guard of a node. Any other
             // daemon is excused. A replaced one is not listed at all, because its successor has the same name.
             if !is_gone || !is_dispensable {
-                sorted.unreached.push(known.name.clone());
+                groups.unreached.push(known.name.clone());
             } else if !is_replaced {
-                sorted.excused.push(known.name.clone());
+                groups.excused.push(known.name.clone());
             }
         }
 
-        sorted.reached.sort();
-        sorted.unreached.sort();
-        sorted
+        groups.reached.sort();
+        groups.unreached.sort();
+        groups
     }
 }
