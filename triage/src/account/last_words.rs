@@ -9,25 +9,29 @@ use api::last_words::{BrokenProgram, DiskFault, DiskState, LastWords};
 use program::headline::{fill, in_words};
 
 /// Words the incident from its nodes' last words. A reason is given only if it holds for every node of the incident.
-pub(super) fn wording(finding: &Finding, words: &[LastWords], view: &ClusterView) -> Wording {
-    let of_node = |node: &String| words.iter().find(|words| words.node == *node);
-    let Some(words) = finding.nodes.iter().map(of_node).collect::<Option<Vec<_>>>() else {
+pub(super) fn wording(finding: &Finding, all_words: &[LastWords], view: &ClusterView) -> Wording {
+    let of_node = |node: &String| all_words.iter().find(|words| words.node == *node);
+    let Some(per_node) = finding.nodes.iter().map(of_node).collect::<Option<Vec<_>>>() else {
         return Wording::default();
     };
 
-    let disks: Option<Vec<_>> = words.iter().map(|words| words.failed_disk()).collect();
-    let programs: Option<Vec<_>> = words.iter().map(|words| words.program.as_ref()).collect();
-    let is_out_of_memory = words.iter().all(|words| words.exit.out_of_memory);
+    // Each of these two is `None` unless every node has that fault.
+    let disks: Option<Vec<_>> = per_node.iter().map(|words| words.failed_disk()).collect();
+    let programs: Option<Vec<_>> = per_node.iter().map(|words| words.program.as_ref()).collect();
+    let is_out_of_memory = per_node.iter().all(|words| words.exit.out_of_memory);
 
     match (finding.cause, disks.as_deref(), programs.as_deref()) {
         (Cause::DiskFailing | Cause::CrashLoop | Cause::Crashed, Some(disks @ [_, ..]), _) => {
-            of_disks(&finding.nodes, disks)
+            failed_disks_wording(&finding.nodes, disks)
         }
         (Cause::CannotStart | Cause::CrashLoop | Cause::Crashed, _, Some(programs @ [_, ..])) => {
-            of_programs(finding, programs, view)
+            broken_programs_wording(finding, programs, view)
         }
         (Cause::Crashed, ..) if is_out_of_memory => Wording {
-            title: Some(about(&finding.nodes, "NODE [was|were] killed, because [it|they] ran out of memory")),
+            title: Some(fill_in_nodes(
+                &finding.nodes,
+                "NODE [was|were] killed, because [it|they] ran out of memory",
+            )),
             ..Wording::default()
         },
         _ => Wording::default(),
@@ -35,11 +39,11 @@ pub(super) fn wording(finding: &Finding, words: &[LastWords], view: &ClusterView
 }
 
 /// Puts the nodes' names into a template, and chooses its singular or plural words.
-fn about(nodes: &[String], template: &str) -> String {
+fn fill_in_nodes(nodes: &[String], template: &str) -> String {
     fill(template, "NODE", nodes, "a node")
 }
 
-fn of_disks(nodes: &[String], disks: &[&DiskFault]) -> Wording {
+fn failed_disks_wording(nodes: &[String], disks: &[&DiskFault]) -> Wording {
     let title = if disks.iter().all(|disk| disk.state == DiskState::ReadOnly) {
         "NODE [has|have] stopped, because [its disk is|their disks are] read-only"
     } else {
@@ -53,25 +57,25 @@ fn of_disks(nodes: &[String], disks: &[&DiskFault]) -> Wording {
         next_step = next_step.then(&format!("Do the same for {}.", in_words(&nodes[1..])));
     }
     // Repairs may be paused, or the node may have been stopped on purpose, so nothing is promised.
-    let next_step =
-        next_step.then(&about(nodes, "Then start [the node|the nodes], unless Holdfast already has."));
+    let next_step = next_step
+        .then(&fill_in_nodes(nodes, "Then start [the node|the nodes], unless Holdfast already has."));
 
     Wording {
-        title: Some(about(nodes, title)),
+        title: Some(fill_in_nodes(nodes, title)),
         no_repair: Some("a restart would fail in the same way".to_owned()),
         next_step: Some(next_step),
         ..Wording::default()
     }
 }
 
-fn of_programs(finding: &Finding, programs: &[&BrokenProgram], view: &ClusterView) -> Wording {
+fn broken_programs_wording(finding: &Finding, programs: &[&BrokenProgram], view: &ClusterView) -> Wording {
     let nodes = &finding.nodes;
     let title = if programs.iter().all(|program| program.changed_at.is_some()) {
         "NODE can't start, because [its|their] program was replaced by one that does not run"
     } else {
         "NODE can't start, because [its|their] program does not run"
     };
-    let wording = Wording { title: Some(about(nodes, title)), ..Wording::default() };
+    let wording = Wording { title: Some(fill_in_nodes(nodes, title)), ..Wording::default() };
 
     // For a crash loop, change only the title. The daemon has given up, and supplies its own step for trying again.
     if finding.cause == Cause::CrashLoop {
@@ -79,12 +83,12 @@ fn of_programs(finding: &Finding, programs: &[&BrokenProgram], view: &ClusterVie
     }
     let install = format!(
         "{} as {}, or put the previous version back.",
-        about(nodes, "On the [host|hosts] of NODE, install a working program"),
+        fill_in_nodes(nodes, "On the [host|hosts] of NODE, install a working program"),
         programs[0].path
     );
     let next_step = match super::start::nodes(nodes, view) {
         Some(start) => start.after(&install),
-        None => NextStep::by_hand(install).then(&about(nodes, "Then start [the node|the nodes].")),
+        None => NextStep::by_hand(install).then(&fill_in_nodes(nodes, "Then start [the node|the nodes].")),
     };
     Wording {
         no_repair: Some("a start would fail in the same way".to_owned()),

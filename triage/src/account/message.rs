@@ -10,7 +10,8 @@
 //! Details   https://ops.example:8090/incidents/…
 //! ```
 //!
-//! A message holds other people's text. Each surface escapes that for itself, with [`Message::lines`].
+//! A message holds other people's text. Each output, such as a chat or a terminal, escapes that text in its own way,
+//! with [`Message::lines`].
 
 use super::words::time_of_day;
 use super::{Account, RepairProgress};
@@ -33,7 +34,7 @@ pub struct Message {
     pub rows: Vec<Row>,
 }
 
-/// How the incident stands that a message is about.
+/// The state of the incident that a message is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
     Open(Severity),

@@ -1,4 +1,6 @@
 //! The wording of causes whose particulars are in the view: which worker, which link, which date.
+//!
+//! A [`Wording`] replaces parts of the default text, which the table of causes in `diagnosis::cause` has for each cause.
 
 use super::words::capitalized;
 use super::{NextStep, Situation, Wording};
@@ -23,7 +25,7 @@ pub(super) fn wording(situation: &Situation<'_>) -> Option<Wording> {
     }
 }
 
-fn titled(title: String) -> Wording {
+fn with_title(title: String) -> Wording {
     Wording { title: Some(title), ..Wording::default() }
 }
 
@@ -33,7 +35,7 @@ fn held_workers(view: &ClusterView) -> Option<Wording> {
 
     Some(Wording {
         no_repair: Some("the fault is on the worker's host. Holdfast keeps tasks away from it".into()),
-        ..titled(fill(title, "NAMES", &ids, ""))
+        ..with_title(fill(title, "NAMES", &ids, ""))
     })
 }
 
@@ -44,12 +46,13 @@ fn bad_workers(view: &ClusterView) -> Option<Wording> {
     }
 
     let title = "[Worker|Workers] NAMES [fails|fail] tasks that the other workers pass";
-    Some(titled(fill(title, "NAMES", &ids, "")))
+    Some(with_title(fill(title, "NAMES", &ids, "")))
 }
 
 /// Words a partition as one broken link, if the finding names two nodes and all their links to other nodes work.
 fn single_link(finding: &Finding, view: &ClusterView) -> Option<Wording> {
     let [one, other] = &finding.nodes[..] else { return None };
+    // These links have exactly one end among the two nodes.
     let mut with_third_nodes =
         view.links.iter().filter(|link| finding.names(&link.from) != finding.names(&link.to)).peekable();
     if with_third_nodes.peek().is_none() || !with_third_nodes.all(|link| link.hearing == Hearing::Hears) {
@@ -60,7 +63,7 @@ fn single_link(finding: &Finding, view: &ClusterView) -> Option<Wording> {
         next_step: Some(NextStep::by_hand(format!(
             "Repair the network between {one} and {other}. Restart nothing: the nodes catch up by themselves."
         ))),
-        ..titled(format!("The network link between {one} and {other} is broken"))
+        ..with_title(format!("The network link between {one} and {other} is broken"))
     })
 }
 
@@ -77,7 +80,7 @@ fn path_from_monitor(situation: &Situation<'_>) -> Option<Wording> {
             "Check the firewall and the network between the monitor's host and {nodes}. Other clients may be \
              blocked in the same way."
         ))),
-        ..titled(format!("The monitor can't reach {nodes}, though the other nodes can"))
+        ..with_title(format!("The monitor can't reach {nodes}, though the other nodes can"))
     })
 }
 
@@ -102,5 +105,5 @@ fn stalled_disk(finding: &Finding, view: &ClusterView) -> Option<Wording> {
 fn first_expiry(finding: &Finding) -> Option<Wording> {
     let (first, others) = finding.evidence.split_first()?;
     let more = if others.is_empty() { "" } else { ", and others within two weeks" };
-    Some(titled(capitalized(first, &[]) + more))
+    Some(with_title(capitalized(first, &[]) + more))
 }

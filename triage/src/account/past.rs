@@ -19,7 +19,7 @@ pub(super) fn wording(finding: &Finding, view: &ClusterView) -> Option<Wording> 
         },
         Cause::WorkerKeepsCrashing => crashing_workers(view),
         Cause::CapacityLost => Wording {
-            title: lost_capacity(view),
+            title: lost_capacity_title(view),
             impact: Some("Tasks are accepted, but wait longer for a worker.".into()),
             no_repair: Some("Holdfast does not start workers".into()),
             next_step: Some(
@@ -39,7 +39,7 @@ pub(super) fn wording(finding: &Finding, view: &ClusterView) -> Option<Wording> 
             ..Wording::default()
         },
         Cause::RunStarved => Wording {
-            title: starved_runs(view),
+            title: starved_runs_title(view),
             impact: Some("Other tasks are running as usual.".into()),
             next_step: Some(
                 NextStep::using("list the runs with", holdfast("runs list"), "")
@@ -59,9 +59,9 @@ fn crashing_workers(view: &ClusterView) -> Wording {
 
     // The view has only the number of workers in each state, not their ids. So say "every worker" if at least that many
     // workers crash.
-    let working =
+    let worker_count =
         view.workers(&[WorkerState::Active, WorkerState::Busy, WorkerState::Lost, WorkerState::Held]);
-    let impact = if working > 0 && ids.len() as u64 >= working {
+    let impact = if worker_count > 0 && ids.len() as u64 >= worker_count {
         "Every worker is affected, so tasks may never finish: each crash makes the worker's tasks start again."
     } else {
         "Each crash interrupts the worker's tasks, which then have to run again."
@@ -84,7 +84,7 @@ fn crashing_workers(view: &ClusterView) -> Wording {
     }
 }
 
-fn lost_capacity(view: &ClusterView) -> Option<String> {
+fn lost_capacity_title(view: &ClusterView) -> Option<String> {
     let lost = view.lost_capacity()?;
     if lost.lost_workers > lost.worker_ids.len() as u64 {
         return Some(format!("{} workers were lost, and the queue has grown", lost.lost_workers));
@@ -97,7 +97,7 @@ fn lost_capacity(view: &ClusterView) -> Option<String> {
     ))
 }
 
-fn starved_runs(view: &ClusterView) -> Option<String> {
+fn starved_runs_title(view: &ClusterView) -> Option<String> {
     let numbers = Vec::from_iter(view.starved_runs().iter().map(|run| run.run.to_string()));
     if numbers.is_empty() {
         return None;

@@ -103,13 +103,13 @@ fn severity_of(cause: Cause, view: &ClusterView) -> Severity {
     }
 }
 
-fn of_cause(cause: Cause) -> String {
+fn cause_section(cause: Cause) -> String {
     let (finding, view) = example(cause);
     let message = Message::of(&account_of(&finding, &view, &[]), finding.severity).in_cluster(Some("prod"));
     format!("### `{}`\n\n{}\n\n```text\n{message}\n```\n", cause.as_str(), cause.meaning())
 }
 
-fn of_condition(reason: Reason) -> String {
+fn condition_row(reason: Reason) -> String {
     let view = packaged_site();
     let condition = StatedCondition {
         reason: reason.as_str().to_owned(),
@@ -192,8 +192,9 @@ fn usual_step(reason: Reason) -> &'static str {
 }
 
 pub(super) fn page() -> String {
-    let causes = Cause::ALL.iter().filter(|cause| **cause != Cause::Condition).map(|cause| of_cause(*cause));
-    let conditions = String::from_iter(Reason::ALL.iter().map(|reason| of_condition(*reason)));
+    let causes =
+        Cause::ALL.iter().filter(|cause| **cause != Cause::Condition).map(|cause| cause_section(*cause));
+    let conditions = String::from_iter(Reason::ALL.iter().map(|reason| condition_row(*reason)));
 
     let mut sections = vec![INTRODUCTION.to_owned(), "## Causes\n".to_owned()];
     sections.extend(causes);

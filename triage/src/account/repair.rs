@@ -6,14 +6,15 @@ use crate::diagnosis::cause::{Cause, Property};
 use api::repair::Blocker;
 use program::headline::in_words;
 
-/// `no_repair` is the reason that the finding's detail gives, if any.
+/// Says what automatic repair does about the incident. `no_repair` is the reason why no repair can help, if the
+/// incident's wording gives one.
 pub(super) fn of(situation: &Situation<'_>, no_repair: Option<String>) -> Repair {
     let Situation { finding, needs_operator, .. } = *situation;
     let report = situation.best_repair_report();
 
     if !needs_operator {
         return match report {
-            Some(report) => without_operator(report),
+            Some(report) => while_daemon_handles_it(report),
             None if finding.severity == Severity::Info => match no_repair {
                 Some(reason) => not_tried(&reason),
                 None => repair(RepairProgress::NotNeeded, "None is needed"),
@@ -23,7 +24,7 @@ pub(super) fn of(situation: &Situation<'_>, no_repair: Option<String>) -> Repair
     }
 
     // If a daemon has tried and failed, say so, even if the cause is one that usually has no repair.
-    if let Some(failed) = report.and_then(|report| failure(report, finding.cause)) {
+    if let Some(failed) = report.and_then(|report| failed_repair(report, finding.cause)) {
         return failed;
     }
     if let Some(reason) = no_repair {
@@ -35,7 +36,7 @@ pub(super) fn of(situation: &Situation<'_>, no_repair: Option<String>) -> Repair
 
     match report {
         Some(report) => blocked(report, finding.kind),
-        None => unheard_of(situation),
+        None => without_daemon_report(situation),
     }
 }
 
@@ -51,8 +52,8 @@ fn paused(reason: &str) -> Repair {
     Repair { state: RepairProgress::Paused, ..not_tried(reason) }
 }
 
-/// A daemon has the incident, and does not ask for an operator.
-fn without_operator(report: &api::repair::Repair) -> Repair {
+/// Describes a repair whose daemon does not ask for an operator.
+fn while_daemon_handles_it(report: &api::repair::Repair) -> Repair {
     let reason = &report.explanation.reason;
     match report.blocker {
         None => repair(RepairProgress::UnderWay, format!("Under way: {reason}")),
@@ -72,8 +73,8 @@ fn without_operator(report: &api::repair::Repair) -> Repair {
     }
 }
 
-/// The daemon has taken steps, and the incident remains.
-fn failure(report: &api::repair::Repair, cause: Cause) -> Option<Repair> {
+/// Describes a repair whose daemon has taken steps without ending the incident. Returns `None` for any other repair.
+fn failed_repair(report: &api::repair::Repair, cause: Cause) -> Option<Repair> {
     let explanation = &report.explanation;
     let text = match (report.blocker?, &explanation.last_error) {
         (Blocker::Contained, _) => "Holdfast can't fix this cause".to_owned(),
@@ -94,7 +95,7 @@ fn failure(report: &api::repair::Repair, cause: Cause) -> Option<Repair> {
     Some(repair(RepairProgress::Failed, text))
 }
 
-/// A daemon knows the incident, and may take no step.
+/// Describes a repair whose daemon knows the incident, but may take no step.
 fn blocked(report: &api::repair::Repair, kind: FaultKind) -> Repair {
     let reason = &report.explanation.reason;
     match report.blocker {
@@ -118,7 +119,7 @@ fn can_only_be_contained(cause: Cause) -> bool {
 }
 
 /// Explains why nothing is repaired when the cause has repair steps, but no daemon reports on the incident.
-fn unheard_of(situation: &Situation<'_>) -> Repair {
+fn without_daemon_report(situation: &Situation<'_>) -> Repair {
     let view = situation.view;
     if let Some(why) = &view.repair_pause {
         return paused(&format!("automatic repair is paused: {why}"));

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 #[non_exhaustive]
 pub struct Present {
     /// The nodes that take part in the cluster, each with the free bytes on its disk.
-    working: BTreeMap<String, u64>,
+    free_bytes_by_node: BTreeMap<String, u64>,
     node_count: usize,
     accepts_tasks: bool,
 }
@@ -25,7 +25,7 @@ impl Present {
         let free_bytes =
             working.map(|(node, report)| (node.name().to_owned(), report.resources.disk_free_bytes));
         Present {
-            working: free_bytes.collect(),
+            free_bytes_by_node: free_bytes.collect(),
             node_count: view.nodes.len(),
             accepts_tasks: view.service.state.accepts_tasks(),
         }
@@ -35,15 +35,16 @@ impl Present {
     /// that it no longer sees the incident.
     pub fn resolution(&self, cause: Cause, nodes: &[String]) -> Option<String> {
         if nodes.is_empty() {
-            return if self.accepts_tasks { of_cluster(cause).map(str::to_owned) } else { None };
+            return if self.accepts_tasks { sentence_for_cluster(cause).map(str::to_owned) } else { None };
         }
 
         // Nothing is said unless every node of the incident takes part in the cluster again.
-        let free_bytes: Option<Vec<u64>> = nodes.iter().map(|node| self.working.get(node).copied()).collect();
+        let free_bytes: Option<Vec<u64>> =
+            nodes.iter().map(|node| self.free_bytes_by_node.get(node).copied()).collect();
         let least_free = bytes(free_bytes?.into_iter().min()?);
 
         // The template chooses its verbs by the number of nodes, however they are named afterwards.
-        let sentence = fill(of_nodes(cause)?, "NODE", nodes, "");
+        let sentence = fill(template_for_nodes(cause)?, "NODE", nodes, "");
         let sentence = if nodes.len() > 2 && nodes.len() == self.node_count {
             sentence.replace(&in_words(nodes), &format!("all {} nodes", nodes.len()))
         } else {
@@ -58,7 +59,7 @@ impl Present {
     }
 }
 
-fn of_nodes(cause: Cause) -> Option<&'static str> {
+fn template_for_nodes(cause: Cause) -> Option<&'static str> {
     Some(match cause {
         CannotStart | CrashLoop | Crashed | Stopped => "NODE [is|are] running again",
         KeepsCrashing => "NODE [has|have] run for several minutes without a crash",
@@ -81,7 +82,7 @@ fn of_nodes(cause: Cause) -> Option<&'static str> {
     })
 }
 
-fn of_cluster(cause: Cause) -> Option<&'static str> {
+fn sentence_for_cluster(cause: Cause) -> Option<&'static str> {
     Some(match cause {
         NoLeader | RepeatedElections | SlowNetwork => "the cluster has a leader again, and accepts tasks",
         Unknown | Unreachable | TaskLimit => "the cluster accepts tasks again",

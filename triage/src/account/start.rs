@@ -16,7 +16,7 @@ const DAEMON_UNIT: &str = "holdfast-recovery";
 pub(crate) fn nodes(names: &[String], view: &ClusterView) -> Option<NextStep> {
     let commands: Option<Vec<Command>> = names.iter().map(|name| command(name, view)).collect();
     if let Some(commands) = commands {
-        return on_each(commands);
+        return step_for_commands(commands);
     }
 
     let template = match installation(names.first()?, view)? {
@@ -61,7 +61,7 @@ pub(crate) fn daemons(finding: &Finding, view: &ClusterView) -> Option<NextStep>
     let step = match installation(hosts.first()?, view)? {
         Installation::Systemd { unit } if unit.starts_with(NODE_UNIT_PREFIX) => {
             let restart = |host: &String| Command::on(host, format!("sudo systemctl restart {DAEMON_UNIT}"));
-            on_each(hosts.iter().map(restart).collect())?
+            step_for_commands(hosts.iter().map(restart).collect())?
         }
         Installation::Process if view.nodes.iter().all(has_loopback_address) => NextStep::by_hand(
             "Start the recovery daemon again on the same machine and with the same \
@@ -79,8 +79,9 @@ pub(crate) fn daemons(finding: &Finding, view: &ClusterView) -> Option<NextStep>
 }
 
 /// One step that runs each command on its host. Only the first command is offered for copying.
-fn on_each(commands: Vec<Command>) -> Option<NextStep> {
+fn step_for_commands(commands: Vec<Command>) -> Option<NextStep> {
     let first = commands.first()?.clone();
+    // If the command is the same on every host, name it only once.
     if commands.len() > 1 && commands.iter().all(|command| command.line == first.line) {
         let hosts = Vec::from_iter(commands.iter().map(|command| command.machine().to_owned()));
         return Some(NextStep {

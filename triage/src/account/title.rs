@@ -1,4 +1,6 @@
-//! The sentence that says what happened, for the causes of which the evidence tells more than the table.
+//! An incident's title: the sentence that says what happened.
+//!
+//! Each cause has a default title, [`Cause::headline`]. For the causes here, the evidence allows a more exact one.
 
 use super::words::{capitalized, duration, time_of_day};
 use crate::detectors::clock_offset;
@@ -14,9 +16,9 @@ pub(super) fn of(finding: &Finding, view: &ClusterView, changes: &[Change]) -> S
     let specific = match finding.cause {
         Cause::Condition => of_condition(finding),
         // Name the reason only for a single node. Several nodes share one incident, but each may have its own reason.
-        Cause::CannotStart if finding.nodes.len() == 1 => of_blocked_start(finding),
-        Cause::ClockOffset => Some(of_clock(finding, view)),
-        Cause::TwoClusters => of_restore(view, changes),
+        Cause::CannotStart if finding.nodes.len() == 1 => blocked_start_title(finding),
+        Cause::ClockOffset => Some(clock_title(finding, view)),
+        Cause::TwoClusters => restore_title(view, changes),
         Cause::Unreachable if finding.nodes.is_empty() => Some("No node can be reached from here".to_owned()),
         _ => None,
     };
@@ -28,14 +30,14 @@ pub(crate) fn of_condition(finding: &Finding) -> Option<String> {
     let reason = finding.condition_reason()?;
     let stated = finding.condition.as_ref();
 
-    // Of a condition that was adopted from the monitor, only the reason and the nodes are known.
+    // If the observer took the finding over from the monitor, it knows only the reason and the nodes.
     let programs = stated.map_or_else(|| finding.nodes.clone(), StatedCondition::programs);
 
     // The reason of a worker's condition has a prefix, so that it joins no other program's incident.
     let without_prefix = reason.strip_prefix("worker_").unwrap_or_default();
     let title = match Reason::parse(reason).or_else(|| Reason::parse(without_prefix)) {
         Some(reason @ (Reason::MonitoringBroken | Reason::AlertsUndelivered)) => stated
-            .and_then(|stated| of_monitoring(stated, &programs))
+            .and_then(|stated| monitoring_title(stated, &programs))
             .unwrap_or_else(|| reason.headline(&programs)),
         Some(reason) => reason.headline(&programs),
         None => fill("PROGRAM [reports|report] an error", "PROGRAM", &programs, "a program"),
@@ -46,7 +48,7 @@ pub(crate) fn of_condition(finding: &Finding) -> Option<String> {
 }
 
 /// Names the part of the monitoring that fails, if all programs mean the same one.
-fn of_monitoring(condition: &StatedCondition, programs: &[String]) -> Option<String> {
+fn monitoring_title(condition: &StatedCondition, programs: &[String]) -> Option<String> {
     let failing: Option<Vec<_>> =
         condition.subjects.iter().map(|subject| program::checks::safeguard_of(subject)).collect();
     let failing = failing?;
@@ -68,12 +70,12 @@ fn of_monitoring(condition: &StatedCondition, programs: &[String]) -> Option<Str
     }
 }
 
-fn of_blocked_start(finding: &Finding) -> Option<String> {
+fn blocked_start_title(finding: &Finding) -> Option<String> {
     let reason = Reason::parse(&finding.condition.as_ref()?.reason)?;
     Some(reason.headline(&finding.nodes))
 }
 
-fn of_clock(finding: &Finding, view: &ClusterView) -> String {
+fn clock_title(finding: &Finding, view: &ClusterView) -> String {
     if view.are_all_certificates_postdated() {
         return "A clock is wrong: the nodes' certificates are dated in the future".to_owned();
     }
@@ -93,7 +95,7 @@ fn of_clock(finding: &Finding, view: &ClusterView) -> String {
 
 /// The title for two clusters, if one was restored from a backup of the other. A restored node reports the id of the
 /// cluster that the backup came from.
-fn of_restore(view: &ClusterView, changes: &[Change]) -> Option<String> {
+fn restore_title(view: &ClusterView, changes: &[Change]) -> Option<String> {
     let is_still_running = |origin: &String| view.cluster_ids.contains(origin);
     let restored = view
         .reporting()

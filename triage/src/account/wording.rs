@@ -1,9 +1,9 @@
-//! The parts of an account that a finding's [`Detail`] can word better than the table of causes.
+//! The parts of an account that a finding's [`Detail`] can word better than the default text of its cause.
 
 use super::{NextStep, Situation};
 use crate::detectors::detail::Detail;
 
-/// Each part that is `None` is worded from the cause alone.
+/// Replacements for parts of an account. Each part that is `None` is worded from the cause alone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Wording {
@@ -11,7 +11,8 @@ pub struct Wording {
     pub title: Option<String>,
     /// Whole sentences, for a cause whose effect the state of the service does not show.
     pub impact: Option<String>,
-    /// Completes "Not tried, because", such as "a restart would fail in the same way".
+    /// Why no automatic repair can help. It completes "Not tried, because", as in "a restart would fail in the same
+    /// way".
     pub no_repair: Option<String>,
     pub next_step: Option<NextStep>,
 }

@@ -11,7 +11,7 @@ use jiff::{SignedDuration, Timestamp};
 use std::sync::Arc;
 
 /// How long a change is remembered.
-const KEPT: SignedDuration = SignedDuration::from_hours(24);
+const REMEMBERED_FOR: SignedDuration = SignedDuration::from_hours(24);
 /// The most changes that are remembered.
 const MAX_KNOWN: usize = 512;
 /// The most reporters that are remembered for one change.
@@ -21,7 +21,7 @@ pub const SAME_WITHIN: SignedDuration = SignedDuration::from_secs(15);
 /// A reporter's own date is kept if it is this close to the observer's, so that all observers show the same time.
 const CLOCKS_AGREE_WITHIN: SignedDuration = SignedDuration::from_secs(3);
 
-/// What one program has reported.
+/// The changes that one program has reported.
 #[derive(Debug, Clone, Copy)]
 pub struct Heard<'a> {
     /// The program's name or id.
@@ -31,8 +31,9 @@ pub struct Heard<'a> {
     pub changes: &'a [ReportedChange],
 }
 
+/// One change, and the programs that have reported it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Known {
+struct KnownChange {
     change: Change,
     /// Each program that has reported the change, with the date by that program's clock. The first program's report
     /// determines `change.at`.
@@ -41,7 +42,7 @@ struct Known {
 
 /// The known changes. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct KnownChanges(Arc<Vec<Known>>);
+pub struct KnownChanges(Arc<Vec<KnownChange>>);
 
 impl KnownChanges {
     /// The changes, the oldest first.
@@ -49,7 +50,7 @@ impl KnownChanges {
         self.0.iter().map(|known| &known.change)
     }
 
-    /// Takes in what the nodes and the recovery daemons have reported in a round.
+    /// Adds the changes that the nodes and the recovery daemons have reported in a round.
     pub fn take(&mut self, view: &ClusterView) {
         for node in &view.nodes {
             self.hear(Heard { from: node.name(), age_ms: 0, changes: &node.facts.changes }, view.at);
@@ -62,17 +63,17 @@ impl KnownChanges {
         }
     }
 
-    /// Takes in what a program reported, in a round at `at`.
+    /// Adds the changes that one program has reported in the round at the time `at`, and forgets old changes.
     pub fn hear(&mut self, heard: Heard<'_>, at: Timestamp) {
         for reported in heard.changes.iter().take(MAX_CHANGES) {
             let age_ms = i64::try_from(reported.age_ms.saturating_add(heard.age_ms)).unwrap_or(i64::MAX);
             let age = SignedDuration::from_millis(age_ms);
-            if age < KEPT {
-                self.learn(heard.from, reported.change.bounded(), at.checked_sub(age).unwrap_or(at));
+            if age < REMEMBERED_FOR {
+                self.add_change(heard.from, reported.change.bounded(), at.checked_sub(age).unwrap_or(at));
             }
         }
 
-        let is_recent = |known: &Known| at.duration_since(known.change.at) < KEPT;
+        let is_recent = |known: &KnownChange| at.duration_since(known.change.at) < REMEMBERED_FOR;
         if self.0.len() > MAX_KNOWN || !self.0.iter().all(is_recent) {
             let all = Arc::make_mut(&mut self.0);
             all.retain(is_recent);
@@ -81,12 +82,12 @@ impl KnownChanges {
     }
 
     /// Adds a change, unless it is known. `happened_at` is by the observer's clock, and `change.at` by the reporter's.
-    fn learn(&mut self, from: &str, mut change: Change, happened_at: Timestamp) {
+    fn add_change(&mut self, from: &str, mut change: Change, happened_at: Timestamp) {
         let origin = (from.to_owned(), change.at);
         let distance = |at: Timestamp| at.duration_since(happened_at).abs();
 
         let is_repeated =
-            |known: &Known| known.change.says_the_same_as(&change) && known.origins.contains(&origin);
+            |known: &KnownChange| known.change.says_the_same_as(&change) && known.origins.contains(&origin);
         if let Some(index) = self.0.iter().position(is_repeated) {
             // Keep the date, unless the first reporter now implies a clearly different one. That happens when the
             // observer's own clock has been set.
@@ -100,7 +101,7 @@ impl KnownChanges {
         }
 
         // Two programs may report one change, but what one program reports under two dates has happened twice.
-        let is_known_from_another = |known: &Known| {
+        let is_known_from_another = |known: &KnownChange| {
             known.change.says_the_same_as(&change)
                 && distance(known.change.at) <= SAME_WITHIN
                 && known.origins.iter().all(|(reporter, _)| reporter != from)
@@ -116,6 +117,6 @@ impl KnownChanges {
             change.at = happened_at;
         }
         let index = self.0.partition_point(|known| known.change.at <= change.at);
-        Arc::make_mut(&mut self.0).insert(index, Known { change, origins: vec![origin] });
+        Arc::make_mut(&mut self.0).insert(index, KnownChange { change, origins: vec![origin] });
     }
 }

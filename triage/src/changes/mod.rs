@@ -57,18 +57,18 @@ pub fn before(view: &ClusterView, finding: &Finding) -> Vec<Change> {
     let is_timely = |change: &&Change| {
         let needs_stop =
             matches!(change.kind, ChangeKind::Program | ChangeKind::Reboot | ChangeKind::Restore);
-        let latest = if needs_stop && finding.names(&change.place) { WHILE_DOWN } else { DATED_LATE };
-        (-LOOK_BACK..=latest).contains(&change.at.duration_since(finding.since))
+        let allowed_delay = if needs_stop && finding.names(&change.place) { WHILE_DOWN } else { DATED_LATE };
+        (-LOOK_BACK..=allowed_delay).contains(&change.at.duration_since(finding.since))
     };
-    closest(view.changes.iter().filter(is_timely).cloned().collect(), finding)
+    keep_closest(view.changes.iter().filter(is_timely).cloned().collect(), finding)
 }
 
-/// The changes that an incident has listed so far, with those that it lists now.
-pub fn merge(earlier: &[Change], now: &[Change], finding: &Finding) -> Vec<Change> {
-    let mut all = now.to_vec();
-    all.extend(earlier.iter().filter(|old| !now.iter().any(|new| is_same(old, new))).cloned());
+/// Joins the changes that an incident has listed in earlier rounds with those that it lists in this round.
+pub fn merge(earlier: &[Change], current: &[Change], finding: &Finding) -> Vec<Change> {
+    let mut all = current.to_vec();
+    all.extend(earlier.iter().filter(|old| !current.iter().any(|new| is_same(old, new))).cloned());
     all.sort_by_key(|change| change.at);
-    closest(all, finding)
+    keep_closest(all, finding)
 }
 
 /// Whether two records are of the same change. They may come from two observers, or from before and after a restart.
@@ -77,16 +77,16 @@ pub fn is_same(one: &Change, other: &Change) -> bool {
 }
 
 /// Keeps at most [`MAX_LISTED`] changes, and prefers those at the finding's own place. `changes` must be oldest first.
-fn closest(changes: Vec<Change>, finding: &Finding) -> Vec<Change> {
-    let (mut own, mut others): (Vec<_>, Vec<_>) =
+fn keep_closest(changes: Vec<Change>, finding: &Finding) -> Vec<Change> {
+    let (mut at_own_place, mut others): (Vec<_>, Vec<_>) =
         changes.into_iter().partition(|change| Nearness::of(change, finding) == Nearness::OwnPlace);
 
     // Some room is kept for the others: relabelled workers must not hide a revoked token.
     let room_for_others = others.len().min(MAX_LISTED / 4);
-    change::thin_out(&mut own, MAX_LISTED - room_for_others, |change| change.kind);
-    change::thin_out(&mut others, MAX_LISTED - own.len(), |change| change.kind);
+    change::thin_out(&mut at_own_place, MAX_LISTED - room_for_others, |change| change.kind);
+    change::thin_out(&mut others, MAX_LISTED - at_own_place.len(), |change| change.kind);
 
-    own.append(&mut others);
-    own.sort_by_key(|change| (Nearness::of(change, finding), Reverse(change.at)));
-    own
+    at_own_place.append(&mut others);
+    at_own_place.sort_by_key(|change| (Nearness::of(change, finding), Reverse(change.at)));
+    at_own_place
 }

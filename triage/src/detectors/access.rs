@@ -23,7 +23,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
 
     let open = confirmed(Cause::AuthenticationOff, Severity::Critical, open_members);
     let severity = if is_rolling_out_users(now) { Severity::Info } else { Severity::Critical };
-    open.into_iter().chain(confirmed(Cause::AccessDiffers, severity, other_settings)).collect()
+    open.into_iter().chain(confirmed(Cause::AccessDiffers, severity, differing_settings)).collect()
 }
 
 /// Whether only the users differ, and a member has just restarted. Adding a user is routine, and takes a rolling restart.
@@ -47,16 +47,19 @@ fn members(view: &ClusterView) -> impl Iterator<Item = &NodeView> {
     members.into_iter()
 }
 
-fn refusal(node: &NodeView) -> Option<TokenRefusal> {
+fn token_refusal(node: &NodeView) -> Option<TokenRefusal> {
     match node.failure {
         Some(ScrapeFailure::HttpStatus { token, .. }) => token,
         _ => None,
     }
 }
 
+/// Whether the node requires a token. It does if it says so, or if it has refused this observer's token.
 fn requires_token(node: &NodeView) -> Option<bool> {
-    let refuses = refusal(node).is_some();
-    node.access.as_ref().map(|rules| rules.requires_token).or(refuses.then_some(true))
+    match &node.access {
+        Some(rules) => Some(rules.requires_token),
+        None => token_refusal(node).map(|_| true),
+    }
 }
 
 /// The members that require no token, if other members do require one.
@@ -77,7 +80,9 @@ fn settings(node: &NodeView) -> impl Iterator<Item = (&str, &str)> {
         Some(rules) => rules.requires_token.then_some("the one that signed this program's token"),
         // A node that rejects our token's signature has another JWT secret. Count that only if its peers hear the node:
         // if they don't, the cluster secret differs, which has its own cause.
-        None => (node.is_heard && refusal(node) == Some(TokenRefusal::Signature)).then_some("another one"),
+        None => {
+            (node.is_heard && token_refusal(node) == Some(TokenRefusal::Signature)).then_some("another one")
+        }
     };
     let described = node.access.iter().flat_map(|rules| &rules.settings);
     described
@@ -90,6 +95,6 @@ fn all_settings(view: &ClusterView) -> impl Iterator<Item = (&str, &str, &str)> 
     members(view).flat_map(|node| settings(node).map(|(key, value)| (node.name(), key, value)))
 }
 
-fn other_settings(view: &ClusterView) -> Option<Difference> {
+fn differing_settings(view: &ClusterView) -> Option<Difference> {
     difference(all_settings(view))
 }

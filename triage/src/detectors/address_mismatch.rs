@@ -29,14 +29,14 @@ fn mismatches(view: &ClusterView) -> BTreeMap<&str, String> {
     };
 
     for node in &view.nodes {
-        if let Some(who) = met_here(view, node) {
+        if let Some(who) = stranger_seen_by_observer(view, node) {
             found.insert(node.name(), evidence(node.name(), &node.address, &who));
         }
     }
 
     for (node, report) in view.reporting().filter(|(node, _)| node.takes_part()) {
         for peer in report.status.peers.iter().filter(|peer| !peer.reachable) {
-            if let Some(who) = met_by_peer(view, node, peer) {
+            if let Some(who) = stranger_seen_by_node(view, node, peer) {
                 found.insert(peer.node_id.as_str(), evidence(&peer.node_id, &peer.address, who));
             }
         }
@@ -45,7 +45,11 @@ fn mismatches(view: &ClusterView) -> BTreeMap<&str, String> {
 }
 
 /// The name of the node that answers at the address that `from` has for `peer`, if that node is not `peer`.
-fn met_by_peer<'a>(view: &'a ClusterView, from: &'a NodeView, peer: &PeerStatus) -> Option<&'a str> {
+fn stranger_seen_by_node<'a>(
+    view: &'a ClusterView,
+    from: &'a NodeView,
+    peer: &PeerStatus,
+) -> Option<&'a str> {
     let who = match from.facts.link_faults.get(&peer.node_id) {
         Some(LinkFault::OtherNode { node }) => node.as_str(),
         _ => view.node_at(&peer.address).filter(|node| node.report.is_some())?.name(),
@@ -54,7 +58,7 @@ fn met_by_peer<'a>(view: &'a ClusterView, from: &'a NodeView, peer: &PeerStatus)
 }
 
 /// What answers this observer instead of the node.
-fn met_here(view: &ClusterView, node: &NodeView) -> Option<String> {
+fn stranger_seen_by_observer(view: &ClusterView, node: &NodeView) -> Option<String> {
     match node.failure.as_ref()? {
         ScrapeFailure::Stranger { who } => Some(who.clone()),
         // The certificate is for another node's host. Assume that this other node has moved here only if it gives no report

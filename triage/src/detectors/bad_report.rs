@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let mut findings = Vec::new();
     for node in &now.nodes {
-        let is_bad = |s: &ClusterView| {
-            s.node_at(&node.address).is_some_and(|n| n.failure.as_ref().is_some_and(is_no_report))
+        let is_bad = |view: &ClusterView| {
+            view.node_at(&node.address).is_some_and(|then| then.failure.as_ref().is_some_and(is_no_report))
         };
         let held = window.held(now, is_bad);
         if let Some(failure) = &node.failure
@@ -32,7 +32,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     }
 
     for (node_id, addresses) in listed_twice(now) {
-        let held = window.held(now, |s| listed_twice(s).iter().any(|(id, _)| *id == node_id));
+        let held = window.held(now, |view| listed_twice(view).iter().any(|(id, _)| *id == node_id));
         if held.at_least(limits.confirmations, 0.0) {
             let evidence =
                 vec![format!("{} lead to one process, {node_id}: list it once", addresses.join(" and "))];
@@ -41,7 +41,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     }
 
     findings.extend(now.nodes.iter().filter_map(|node| answers_in_turn(&node.address, now, window, limits)));
-    findings.extend(other_release(now, window, limits));
+    findings.extend(newer_release(now, window, limits));
     findings.extend(now.nodes.iter().filter_map(|node| without_metrics(node, now, window, limits)));
     findings
 }
@@ -58,25 +58,26 @@ fn node_id_at<'a>(view: &'a ClusterView, address: &str) -> Option<&'a str> {
 
 /// Finds several nodes behind one address: the id of the node that answers there keeps changing.
 fn answers_in_turn(address: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
-    let present = node_id_at(now, address)?;
+    let current_id = node_id_at(now, address)?;
 
     // A replaced node changes its id only once. The check is costly, so it runs only if the id changed at
     // all.
     let rounds = || window.back_from(now);
-    if rounds().all(|s| node_id_at(s, address).is_none_or(|id| id == present)) {
+    if rounds().all(|view| node_id_at(view, address).is_none_or(|id| id == current_id)) {
         return None;
     }
 
-    let mut ids: Vec<String> = rounds().filter_map(|s| node_id_at(s, address)).map(str::to_owned).collect();
-    ids.insert(0, present.to_owned());
+    let mut ids: Vec<String> =
+        rounds().filter_map(|view| node_id_at(view, address)).map(str::to_owned).collect();
+    ids.insert(0, current_id.to_owned());
     ids.dedup();
-    let oldest = rounds().rfind(|s| node_id_at(s, address).is_some())?;
+    let oldest = rounds().rfind(|view| node_id_at(view, address).is_some())?;
     // Require at least three changes of the id, because a mix-up of addresses and its correction already make two.
     if (ids.len() as u32) <= limits.confirmations.max(3) {
         return None;
     }
 
-    let held = window.held(now, |s| s.round >= oldest.round);
+    let held = window.held(now, |view| view.round >= oldest.round);
     let changes = ids.len() - 1;
     ids.sort();
     ids.dedup();
@@ -98,24 +99,26 @@ fn release(version: &str) -> Option<(u64, u64)> {
 }
 
 /// Finds nodes whose version is newer than the observer's, or can't be parsed. The observer can read all older versions.
-fn other_release(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
-    let others = |s: &ClusterView| -> Vec<(String, String)> {
-        s.reporting()
-            .filter(|(_, r)| {
-                release(&r.status.version).is_none_or(|theirs| Some(theirs) > release(api::VERSION))
+fn newer_release(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
+    let newer_nodes = |view: &ClusterView| -> Vec<(String, String)> {
+        view.reporting()
+            .filter(|(_, report)| {
+                release(&report.status.version).is_none_or(|theirs| Some(theirs) > release(api::VERSION))
             })
-            .map(|(n, r)| (n.name().to_owned(), crate::evidence::report::shorten(&r.status.version, 40)))
+            .map(|(node, report)| {
+                (node.name().to_owned(), crate::evidence::report::shorten(&report.status.version, 40))
+            })
             .collect()
     };
-    let held = window.held(now, |s| !others(s).is_empty());
+    let held = window.held(now, |view| !newer_nodes(view).is_empty());
     held.at_least(limits.confirmations, 0.0).then(|| {
-        let others = others(now);
-        let evidence = others
+        let versions = newer_nodes(now);
+        let evidence = versions
             .iter()
             .take(8)
             .map(|(name, version)| format!("{name} runs version {version}, this monitor {}", api::VERSION));
         let evidence = evidence.collect();
-        let nodes = others.into_iter().map(|(name, _)| name).collect();
+        let nodes = versions.into_iter().map(|(name, _)| name).collect();
         Finding::new(Cause::BadReport, Severity::Info, held, nodes, evidence)
     })
 }
@@ -123,7 +126,7 @@ fn other_release(now: &ClusterView, window: &Window, limits: &Limits) -> Option<
 /// Node ids that one and the same process gave at more than one address.
 fn listed_twice(view: &ClusterView) -> Vec<(String, Vec<String>)> {
     let mut processes: BTreeMap<(&str, &str), Vec<String>> = BTreeMap::new();
-    for (node, report) in view.reporting().filter(|(_, r)| !r.status.boot_nonce.is_empty()) {
+    for (node, report) in view.reporting().filter(|(_, report)| !report.status.boot_nonce.is_empty()) {
         let process = (report.status.node_id.as_str(), report.status.boot_nonce.as_str());
         processes.entry(process).or_default().push(node.address.clone());
     }
@@ -131,10 +134,11 @@ fn listed_twice(view: &ClusterView) -> Vec<(String, Vec<String>)> {
     twice.map(|((node_id, _), addresses)| (node_id.to_owned(), addresses)).collect()
 }
 
+/// Finds a node whose metrics can't be read.
 fn without_metrics(node: &NodeView, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let evidence = vec![node.facts.metrics_fault.clone()?];
-    let held =
-        window.held(now, |s| s.node_at(&node.address).is_some_and(|n| n.facts.metrics_fault.is_some()));
+    let held = window
+        .held(now, |view| view.node_at(&node.address).is_some_and(|then| then.facts.metrics_fault.is_some()));
     held.at_least(limits.confirmations, 0.0)
         .then(|| Finding::new(Cause::NoMetrics, Severity::Info, held, vec![node.name().to_owned()], evidence))
 }

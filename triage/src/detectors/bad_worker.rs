@@ -1,6 +1,8 @@
 //! Bad worker: a worker fails, or does not finish, the kind of task that its peers pass.
 //!
 //! The leader makes the comparison. A suspicion is only information, because the tasks may yet turn out to be at fault.
+//!
+//! A worker that "is held" has been taken out of service. The variable `held` is unrelated: it is the finding's streak.
 
 use super::{Cause, Finding, Limits, Window};
 use crate::detectors::finding::Severity;

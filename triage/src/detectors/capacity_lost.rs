@@ -23,7 +23,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     let evidence = vec![
         format!(
             "{} stopped responding, which leaves {} of {} slots",
-            workers(lost),
+            name_workers(lost),
             lost.slots_left,
             lost.slots_before
         ),
@@ -38,7 +38,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
 }
 
 /// "worker a", "workers a and b", or "30 workers, among them a, b and c,".
-fn workers(lost: &LostCapacity) -> String {
+fn name_workers(lost: &LostCapacity) -> String {
     let names = program::headline::in_words(&lost.worker_ids);
     match lost.lost_workers {
         1 => format!("worker {names}"),

@@ -10,15 +10,15 @@ use crate::evidence::cluster_view::{ClusterView, Hearing, NodeView};
 
 /// One finding for all such nodes: their certificates are usually issued together.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
-    let held = window.held(now, |s| s.nodes.iter().any(|node| fault(s, node).is_some()));
+    let held = window.held(now, |view| view.nodes.iter().any(|node| fault(view, node).is_some()));
     if !held.at_least(limits.confirmations, 0.0) {
         return Vec::new();
     }
 
-    let named = |node: &NodeView| {
+    let name_and_evidence = |node: &NodeView| {
         Some((node.name().to_owned(), format!("the certificate of {} {}", node.name(), fault(now, node)?)))
     };
-    let (nodes, evidence) = now.nodes.iter().filter_map(named).unzip();
+    let (nodes, evidence) = now.nodes.iter().filter_map(name_and_evidence).unzip();
     if is_own_file_outdated(now) {
         return vec![Finding::new(Cause::AuthorityOutdated, Severity::Warning, held, nodes, evidence)];
     }
@@ -38,20 +38,23 @@ fn is_own_file_outdated(view: &ClusterView) -> bool {
 
 /// What is wrong with the node's certificate, according to the probe, the request for its report, or a peer. A peer
 /// whose own clock makes it reject certificates does not count.
-fn fault(at: &ClusterView, node: &NodeView) -> Option<String> {
-    let probed = node.probe.as_ref().and_then(|probe| probe.failure.as_ref());
+fn fault(view: &ClusterView, node: &NodeView) -> Option<String> {
+    if node.probe_phase() == Some(api::probe::Phase::Handshake) {
+        let probe_failure = node.probe.as_ref()?.failure.as_ref()?;
+        return Some(probe_failure.detail.clone());
+    }
+
     match &node.failure {
-        _ if node.probe_phase() == Some(api::probe::Phase::Handshake) => {
-            probed.map(|found| found.detail.clone())
-        }
         Some(ScrapeFailure::Certificate { fault, .. } | ScrapeFailure::ForeignAuthority { fault }) => {
             Some(fault.clone())
         }
         Some(_) => None,
+        // The node reports, but a peer that has lost its link to the node may have refused the certificate.
         None => node.report.as_ref()?.status.peers.iter().filter(|peer| !peer.reachable).find_map(|peer| {
-            let link = at.link(&peer.node_id, node.name()).filter(|link| link.hearing == Hearing::Silent)?;
+            let link =
+                view.link(&peer.node_id, node.name()).filter(|link| link.hearing == Hearing::Silent)?;
             let Some(api::report::LinkFault::Certificate { fault }) = &link.fault else { return None };
-            if at.is_locked_out_by_clock(&peer.node_id) {
+            if view.is_locked_out_by_clock(&peer.node_id) {
                 return None;
             }
             Some(fault.clone())

@@ -22,7 +22,7 @@ type Pair<'a> = ((&'a str, &'a str), i64);
 /// The offset of each pair of nodes. If both nodes have measured it, the larger measurement counts.
 fn pairs<'a>(view: &'a ClusterView) -> Vec<Pair<'a>> {
     let mut found: BTreeMap<(&str, &str), i64> = BTreeMap::new();
-    let mut note = |name: &'a str, other: &'a str, offset_ms: i64| {
+    let mut record_offset = |name: &'a str, other: &'a str, offset_ms: i64| {
         // The names are put in order, so that the measurements of both nodes share an entry.
         let (pair, offset_ms) =
             if name < other { ((name, other), offset_ms) } else { ((other, name), -offset_ms) };
@@ -44,14 +44,18 @@ fn pairs<'a>(view: &'a ClusterView) -> Vec<Pair<'a>> {
                 continue;
             }
 
-            note(node.name(), &peer.node_id, offset_ms);
+            record_offset(node.name(), &peer.node_id, offset_ms);
         }
 
         // A node whose clock makes it reject its peers' certificates has no link to measure on. Compare the times in the
         // reports instead.
         if view.is_locked_out_by_clock(node.name()) {
             for (peer, of_peer) in view.reporting().filter(|(peer, _)| peer.name() != node.name()) {
-                note(node.name(), peer.name(), of_peer.now.as_millisecond() - report.now.as_millisecond());
+                record_offset(
+                    node.name(),
+                    peer.name(),
+                    of_peer.now.as_millisecond() - report.now.as_millisecond(),
+                );
             }
         }
     }
@@ -59,7 +63,7 @@ fn pairs<'a>(view: &'a ClusterView) -> Vec<Pair<'a>> {
 }
 
 /// The pairs of nodes whose clocks differ by more than `limit_ms`.
-fn beyond(view: &ClusterView, limit_ms: u64) -> Vec<Pair<'_>> {
+fn pairs_beyond(view: &ClusterView, limit_ms: u64) -> Vec<Pair<'_>> {
     let mut found = pairs(view);
     found.retain(|(_, offset_ms)| offset_ms.unsigned_abs() > limit_ms);
     found
@@ -67,6 +71,7 @@ fn beyond(view: &ClusterView, limit_ms: u64) -> Vec<Pair<'_>> {
 
 /// One finding for all clocks that are off.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
+    // If no node's certificate is valid yet, either the observer's clock or the issuer's is wrong.
     let postdated = window.held(now, ClusterView::are_all_certificates_postdated);
     if postdated.at_least(limits.confirmations, 0.0) {
         let time = now.at.strftime("%Y-%m-%d %H:%M UTC");
@@ -84,24 +89,25 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
         now,
         limits.confirmations,
         0.0,
-        |s| !beyond(s, limits.clock_offset_ms).is_empty(),
-        |s| !beyond(s, limits.clock_offset_low_ms).is_empty(),
+        |view| !pairs_beyond(view, limits.clock_offset_ms).is_empty(),
+        |view| !pairs_beyond(view, limits.clock_offset_low_ms).is_empty(),
     );
     let Some(held) = held else { return Vec::new() };
 
-    let off = beyond(now, limits.clock_offset_low_ms);
-    let evidence = off.iter().take(MAX_LINES).map(|pair| describe(pair, limits)).collect();
+    let differing = pairs_beyond(now, limits.clock_offset_low_ms);
+    let evidence = differing.iter().take(MAX_LINES).map(|pair| describe(pair, limits)).collect();
 
     // Take the blamed nodes from the newest round of the streak whose answer still fits the present pairs. The present
     // round alone may blame nobody, because a link that has broken since hides one of the pairs.
-    let is_in_every_pair = |name: &String| off.iter().all(|((a, b), _)| a == name || b == name);
+    let is_in_every_pair = |name: &String| differing.iter().all(|((a, b), _)| a == name || b == name);
     let nodes = window
         .recent(now, held.seconds)
-        .map(|then| blamed(then, &beyond(then, limits.clock_offset_low_ms), limits))
+        .map(|then| nodes_to_blame(then, &pairs_beyond(then, limits.clock_offset_low_ms), limits))
         .find(|nodes| !nodes.is_empty() && nodes.iter().all(is_in_every_pair));
     vec![Finding::new(Cause::ClockOffset, Severity::Warning, held, nodes.unwrap_or_default(), evidence)]
 }
 
+/// The line of evidence for one pair.
 fn describe(((a, b), offset_ms): &Pair<'_>, limits: &Limits) -> String {
     let direction = if *offset_ms > 0 { "ahead of" } else { "behind" };
     format!(
@@ -124,19 +130,20 @@ pub(crate) fn widest_ms(view: &ClusterView) -> Option<u64> {
     pairs(view).into_iter().map(|(_, offset_ms)| offset_ms.unsigned_abs()).max()
 }
 
-/// The node that is in every pair that is off, if there are at least two such pairs or its clock has jumped.
-fn blamed(now: &ClusterView, off: &[Pair<'_>], limits: &Limits) -> Vec<String> {
+/// The node that is in every pair of `differing` clocks, if there are at least two such pairs or its clock has jumped.
+fn nodes_to_blame(now: &ClusterView, differing: &[Pair<'_>], limits: &Limits) -> Vec<String> {
     // A single pair does not show which of its two clocks is wrong, but a jump of the same size does.
-    if let [((a, b), offset_ms)] = *off {
+    if let [((a, b), offset_ms)] = *differing {
         let has_jumped = |(name, by_ms): &(&str, i64)| {
             let step_ms = now.clock_steps.get(*name).copied().unwrap_or(0);
             step_ms.abs_diff(*by_ms) < limits.clock_offset_low_ms.min(by_ms.unsigned_abs() / 2)
         };
+        // Either `b` has jumped by the offset, or `a` has jumped as far in the other direction.
         let jumped = [(b, offset_ms), (a, offset_ms.saturating_neg())].into_iter().filter(has_jumped);
         return jumped.map(|(name, _)| name.to_owned()).collect();
     }
 
-    let is_in_every_pair = |name: &str| off.iter().all(|((a, b), _)| *a == name || *b == name);
+    let is_in_every_pair = |name: &str| differing.iter().all(|((a, b), _)| *a == name || *b == name);
     let suspects: Vec<&str> =
         now.nodes.iter().map(|n| n.name()).filter(|name| is_in_every_pair(name)).collect();
     match suspects[..] {

@@ -3,7 +3,7 @@
 //! Nodes whose data directories vanished do what nodes do at their first start: they found a cluster, and it
 //! is healthy. Only the memory of an observer tells that from a new installation
 //! ([`crate::evidence::cluster_view::Memory`]). The finding stays until the known cluster is back, a restored backup of it
-//! answers, or an operator accepts the new one. Its kind is that of two clusters seen at once.
+//! answers, or an operator accepts the new one. Its kind is `SplitBrain`, as for two clusters at once.
 
 use super::{Cause, Finding, Limits, Window};
 use crate::detectors::finding::Severity;
@@ -16,7 +16,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
 
 fn replaced(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let lost = now.lost_cluster.as_ref()?;
-    let held = window.held(now, |s| s.lost_cluster.as_ref() == Some(lost));
+    let held = window.held(now, |view| view.lost_cluster.as_ref() == Some(lost));
     // Another cluster's id proves the loss at once. A node that names no cluster may name one in a moment.
     if now.cluster_ids.is_empty() && !held.at_least(limits.confirmations, 0.0) {
         return None;
@@ -24,7 +24,7 @@ fn replaced(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Findi
 
     let found = match &now.cluster_ids[..] {
         [] => "its nodes hold no data".to_owned(),
-        ids => ids.iter().map(|id| holds(now, id)).collect::<Vec<_>>().join(", "),
+        ids => ids.iter().map(|id| describe_contents(now, id)).collect::<Vec<_>>().join(", "),
     };
     let mut evidence = vec![format!("cluster replaced: {lost} is gone, {found}")];
     let silent: Vec<&str> =
@@ -37,10 +37,10 @@ fn replaced(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Findi
     Some(Finding::new(Cause::ClusterReplaced, Severity::Critical, held, nodes, evidence))
 }
 
-/// What the cluster that answers now holds.
-fn holds(now: &ClusterView, id: &str) -> String {
-    let of_it = now.reporting().filter(|(_, report)| report.status.cluster_id.as_deref() == Some(id));
-    match of_it.map(|(_, report)| report.status.tasks.values().sum::<u64>()).max() {
+/// Says how many tasks the cluster `id` holds.
+fn describe_contents(now: &ClusterView, id: &str) -> String {
+    let members = now.reporting().filter(|(_, report)| report.status.cluster_id.as_deref() == Some(id));
+    match members.map(|(_, report)| report.status.tasks.values().sum::<u64>()).max() {
         Some(0) | None => format!("{id} is empty"),
         Some(tasks) => format!("{id} holds {tasks} tasks"),
     }

@@ -14,10 +14,16 @@ pub fn detect(now: &ClusterView, _: &Window, _: &Limits) -> Vec<Finding> {
     let mut findings = Vec::new();
     for statement in now.statements() {
         // Skip `SecretDiffers`: it is evidence about a link, and does not say which end is at fault.
-        let own = statement.conditions.iter().filter(|it| it.reason != Reason::SecretDiffers.as_str());
-        for condition in own {
-            let quoted = (statement.program == Program::Worker).then(|| quoted(condition));
-            findings.push(finding(now, statement, quoted.as_ref().unwrap_or(condition)));
+        let reportable = statement
+            .conditions
+            .iter()
+            .filter(|condition| condition.reason != Reason::SecretDiffers.as_str());
+        for condition in reportable {
+            if statement.program == Program::Worker {
+                findings.push(finding(now, statement, &as_untrusted(condition)));
+            } else {
+                findings.push(finding(now, statement, condition));
+            }
         }
     }
     findings
@@ -27,7 +33,7 @@ pub fn detect(now: &ClusterView, _: &Window, _: &Limits) -> Vec<Finding> {
 ///
 /// The worker's remedy is quoted, not given as an instruction. The reason gets a prefix, so that it joins no other
 /// program's incident. The observer's own list of reasons, not the worker, decides whether an operator is alerted.
-fn quoted(condition: &Condition) -> Condition {
+fn as_untrusted(condition: &Condition) -> Condition {
     let known = Reason::ALL.iter().find(|reason| reason.as_str() == condition.reason);
     Condition {
         reason: format!("worker_{}", known.map_or("other", |reason| reason.as_str())),
@@ -45,6 +51,7 @@ fn finding(now: &ClusterView, statement: &Statement, condition: &Condition) -> F
     let mut evidence = vec![format!("{who}: {} (since {since})", condition.message)];
     let mut nodes = Vec::from_iter((statement.program == Program::Node).then(|| statement.name.clone()));
 
+    // The remedy's text, and the programs that it is for. That list is empty if the text already names them.
     let remedy = match cause {
         Cause::Cloned => {
             nodes = vec![condition.subject.clone()];
@@ -80,6 +87,7 @@ fn finding(now: &ClusterView, statement: &Statement, condition: &Condition) -> F
     }
 }
 
+/// The cause of a condition's finding. It is `Cause::Condition`, except for a few conditions of nodes.
 fn cause(now: &ClusterView, statement: &Statement, condition: &Condition) -> Cause {
     let is = |reason: Reason| condition.reason == reason.as_str();
     // `NotJoined` counts as a blocked start only if no cluster exists although every node reports. If a node is missing,

@@ -7,7 +7,7 @@
 use super::measures::{CATCH_UP_SECONDS, details, lacks_descriptors};
 use super::{Cause, Finding, Limits, Window};
 use crate::detectors::finding::Severity;
-use crate::evidence::cluster_view::ClusterView;
+use crate::evidence::cluster_view::{ClusterView, NodeView};
 use crate::evidence::storage;
 use api::cluster::Report;
 
@@ -17,15 +17,12 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
         .filter(|(_, report)| storage::is_damaged(&report.db))
         .filter_map(|(node, report)| {
             let name = node.name();
-            let held = window.held(now, |s| s.report_of(name).is_some_and(|r| !r.db.healthy));
+            let held = window.held(now, |view| view.report_of(name).is_some_and(|report| !report.db.healthy));
             held.at_least(limits.confirmations, 0.0).then(|| {
                 let rebuilding = is_rebuilding(report);
-                let was_blocked =
-                    window.recent(now, CATCH_UP_SECONDS).filter_map(|s| s.node(name)).any(|then| {
-                        then.report
-                            .as_ref()
-                            .is_some_and(|report| !then.persists() || lacks_descriptors(report, limits))
-                    });
+                let mut recent_rounds =
+                    window.recent(now, CATCH_UP_SECONDS).filter_map(|view| view.node(name));
+                let was_blocked = recent_rounds.any(|then| is_kept_from_writing(then, limits));
                 let severity = if rebuilding || was_blocked { Severity::Info } else { Severity::Warning };
                 let mut evidence = vec![format!("{name} says its database is damaged")];
                 if rebuilding {
@@ -38,7 +35,12 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
         .collect()
 }
 
+/// Whether the node reports that it can't write to its disk, or lacks file descriptors.
+fn is_kept_from_writing(node: &NodeView, limits: &Limits) -> bool {
+    node.report.as_ref().is_some_and(|report| !node.persists() || lacks_descriptors(report, limits))
+}
+
 fn is_rebuilding(report: &Report) -> bool {
-    report.operations.operations.iter().any(|o| o.kind == "rebuild_db")
+    report.operations.operations.iter().any(|operation| operation.kind == "rebuild_db")
         || report.db.details.get("rebuilding").and_then(serde_json::Value::as_bool) == Some(true)
 }

@@ -14,23 +14,29 @@ use api::history::HistoryState;
 /// At most one finding for each node.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let undamaged = now.reporting().filter(|(_, report)| !storage::is_damaged(&report.db));
-    let of_node =
-        |name| incomplete(name, now, window, limits).or_else(|| unhealthy(name, now, window, limits));
+    let of_node = |name| {
+        incomplete_history(name, now, window, limits)
+            .or_else(|| unhealthy_database(name, now, window, limits))
+    };
     undamaged.filter_map(|(node, _)| of_node(node.name())).collect()
 }
 
-fn incomplete(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
+/// Finds a node that lacks history, and can't complete it without an operator.
+fn incomplete_history(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let history = now.history_of(name).filter(storage::needs_operator)?;
     let cause = if history.state == HistoryState::Lost { Cause::HistoryLost } else { Cause::HistoryBlocked };
-    let reported = |view: &ClusterView| view.report_of(name).map(|report| storage::history(report).state);
-    let state = reported(now);
-    let held = window.held(now, |view| reported(view) == state);
+    let history_state =
+        |view: &ClusterView| view.report_of(name).map(|report| storage::history(report).state);
+    let state = history_state(now);
+    let held = window.held(now, |view| history_state(view) == state);
     let evidence = vec![storage::describe(name, &history)];
     held.at_least(limits.confirmations, 0.0)
         .then(|| Finding::new(cause, Severity::Critical, held, vec![name.to_owned()], evidence))
 }
 
-fn unhealthy(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
+/// Finds a node that can't check its database, or can't write it. A node that can't write gets a grace period in which
+/// to catch up, unless it has given up on that.
+fn unhealthy_database(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let node = now.node(name)?;
     let report = node.report.as_ref().filter(|report| !report.db.healthy)?;
 

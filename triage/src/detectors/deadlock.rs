@@ -22,7 +22,7 @@ const PATIENT_OPERATIONS: [&str; 1] = ["founding"];
 /// If a log write has taken this long, an idle applier is assumed to be waiting for that write.
 const SLOW_WRITE_MS: u64 = 500;
 
-/// What is stalled, since when, and the evidence.
+/// One sign that a node is stalled: what is stalled, for how long, and the evidence.
 struct Sign {
     cause: Cause,
     held: Streak,
@@ -34,6 +34,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     now.nodes.iter().filter_map(|node| of_node(node, now, window, limits)).collect()
 }
 
+/// Joins all signs of one node into one finding. It has the longest streak, and the cause that explains the others.
 fn of_node(node: &NodeView, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let signs = match &node.report {
         Some(report) => {
@@ -57,7 +58,8 @@ fn of_node(node: &NodeView, now: &ClusterView, window: &Window, limits: &Limits)
     Some(Finding::new(cause, severity, longest, nodes, evidence))
 }
 
-/// Each thread that has made no progress for too long, with how long.
+/// Checks three threads in turn: the applier, the log writer and the Raft thread. Returns a sign for each one that has
+/// made no progress for too long.
 fn stuck_threads(
     name: &str,
     report: &Report,
@@ -65,40 +67,43 @@ fn stuck_threads(
     window: &Window,
     limits: &Limits,
 ) -> Vec<Sign> {
-    let same_process = |r: &Report| r.status.boot_nonce == report.status.boot_nonce;
+    let same_process = |then: &Report| then.status.boot_nonce == report.status.boot_nonce;
     let held_in_process = |is_so: &dyn Fn(&Report) -> bool| {
-        window.held(now, |s| s.report_of(name).is_some_and(|r| same_process(r) && is_so(r)))
+        window.held(now, |view| view.report_of(name).is_some_and(|then| same_process(then) && is_so(then)))
     };
     let mut signs = Vec::new();
 
     // An applier that is idle behind a slow log write is not stuck itself.
-    let disk_stall = window.held(now, |s| {
-        s.node(name).is_some_and(|n| n.obstacle(Reason::DiskStalled).is_some())
-            && s.report_of(name).is_some_and(|r| r.progress.log_syncs == report.progress.log_syncs)
+    let disk_stall = window.held(now, |view| {
+        view.node(name).is_some_and(|then| then.obstacle(Reason::DiskStalled).is_some())
+            && view.report_of(name).is_some_and(|then| then.progress.log_syncs == report.progress.log_syncs)
     });
     let waits_for_log = report.progress.apply_busy_ms == 0
         && (report.progress.log_busy_ms >= SLOW_WRITE_MS || disk_stall.rounds > 0);
 
+    // The applier is stuck if committed entries wait while its counter stands still.
     let applied = report.progress.applied_entries;
-    let apply = held_in_process(&|r| {
-        r.progress.applied_entries == applied && r.status.commit_index > r.status.applied_index
+    let apply_stall = held_in_process(&|then| {
+        then.progress.applied_entries == applied && then.status.commit_index > then.status.applied_index
     });
     let busy_seconds = report.progress.apply_busy_ms as f64 / 1_000.0;
-    let apply_seconds = apply.seconds.max(if apply.rounds > 0 { busy_seconds } else { 0.0 });
-    if !waits_for_log && apply.rounds >= limits.confirmations && apply_seconds >= limits.stall_seconds {
+    let apply_seconds = apply_stall.seconds.max(if apply_stall.rounds > 0 { busy_seconds } else { 0.0 });
+    if !waits_for_log && apply_stall.rounds >= limits.confirmations && apply_seconds >= limits.stall_seconds {
         let waiting = report.status.commit_index - report.status.applied_index;
         let evidence =
             format!("{name} applied nothing for {}, {waiting} committed entries wait", Span(apply_seconds));
-        signs.push(Sign { cause: Cause::ThreadStuck, held: apply, evidence });
+        signs.push(Sign { cause: Cause::ThreadStuck, held: apply_stall, evidence });
     }
 
-    // If the node itself reports a stalled disk, half of the usual time is enough.
+    // The log writer is stuck if it is busy and completes no sync. If the node itself reports a stalled disk, half of
+    // the usual time is enough.
     let syncs = report.progress.log_syncs;
-    let log = held_in_process(&|r| r.progress.log_syncs == syncs && r.progress.log_busy_ms > 0);
+    let log_stall =
+        held_in_process(&|then| then.progress.log_syncs == syncs && then.progress.log_busy_ms > 0);
     let log_seconds = report.progress.log_busy_ms as f64 / 1_000.0;
-    if log.rounds >= limits.confirmations && log_seconds >= limits.log_stall_seconds {
+    if log_stall.rounds >= limits.confirmations && log_seconds >= limits.log_stall_seconds {
         let evidence = format!("{name}'s log writer has waited for its disk for {}", Span(log_seconds));
-        signs.push(Sign { cause: Cause::DiskStalled, held: log, evidence });
+        signs.push(Sign { cause: Cause::DiskStalled, held: log_stall, evidence });
     } else if disk_stall.at_least(limits.confirmations, limits.log_stall_seconds / 2.0) {
         let evidence =
             format!("{name}'s log writer has waited for its disk for more than {}", Span(disk_stall.seconds));
@@ -106,15 +111,16 @@ fn stuck_threads(
     }
 
     let turns = report.progress.raft_turns;
-    let raft = held_in_process(&|r| takes_part(r) && r.progress.raft_turns == turns);
+    let raft_stall = held_in_process(&|then| takes_part(then) && then.progress.raft_turns == turns);
     // Require one round more than usual: the first round only read the counter, and the later ones found it unchanged.
-    if raft.rounds > limits.confirmations && raft.seconds >= limits.stall_seconds {
-        let evidence = format!("{name}'s Raft thread has not turned for {}", window.lasted(raft));
-        signs.push(Sign { cause: Cause::ThreadStuck, held: raft, evidence });
+    if raft_stall.rounds > limits.confirmations && raft_stall.seconds >= limits.stall_seconds {
+        let evidence = format!("{name}'s Raft thread has not turned for {}", window.lasted(raft_stall));
+        signs.push(Sign { cause: Cause::ThreadStuck, held: raft_stall, evidence });
     }
     signs
 }
 
+/// Whether the node has a role in which its Raft thread must keep turning.
 fn takes_part(report: &Report) -> bool {
     use api::cluster::Role;
     matches!(report.status.role, Role::Leader | Role::Follower | Role::Candidate | Role::Learner)
@@ -129,15 +135,17 @@ fn overdue_operation(
     limits: &Limits,
 ) -> Option<Sign> {
     let operations = report.operations.operations.iter();
-    let (operation, still_seconds) = operations
-        .filter(|o| !PATIENT_OPERATIONS.contains(&o.kind.as_str()))
-        .map(|o| (o, now.seconds_without_progress(name, o)))
-        .max_by(|a, b| a.1.total_cmp(&b.1))?;
+    let (operation, idle_seconds) = operations
+        .filter(|candidate| !PATIENT_OPERATIONS.contains(&candidate.kind.as_str()))
+        .map(|candidate| (candidate, now.seconds_without_progress(name, candidate)))
+        .max_by(|(_, one), (_, other)| one.total_cmp(other))?;
 
     // An earlier round counts only if the operation was already past the limit then.
-    let held = window.held(now, |s| {
-        still_seconds - seconds_between(s.at, now.at) > limits.operation_seconds
-            && s.report_of(name).is_some_and(|r| r.operations.operations.iter().any(|o| o.id == operation.id))
+    let held = window.held(now, |view| {
+        idle_seconds - seconds_between(view.at, now.at) > limits.operation_seconds
+            && view.report_of(name).is_some_and(|then| {
+                then.operations.operations.iter().any(|candidate| candidate.id == operation.id)
+            })
     });
     if !held.at_least(limits.confirmations, 0.0) {
         return None;
@@ -145,7 +153,7 @@ fn overdue_operation(
 
     let kind = shorten(&operation.kind, 60);
     let detail = shorten(&operation.detail, 200);
-    let still = Span(still_seconds);
+    let still = Span(idle_seconds);
     let limit = Span(limits.operation_seconds);
     let evidence = format!("{name}'s {kind} runs for {still} without progress, limit {limit}: {detail}");
     Some(Sign { cause: Cause::OperationOverdue, held, evidence })
@@ -162,7 +170,9 @@ fn answers_nothing(node: &NodeView, now: &ClusterView, window: &Window, limits: 
 
     let address = &node.address;
     let held = |is_so: fn(&NodeView) -> bool| {
-        window.held(now, |view| view.node_at(address).is_some_and(|n| n.starting_since.is_none() && is_so(n)))
+        window.held(now, |view| {
+            view.node_at(address).is_some_and(|then| then.starting_since.is_none() && is_so(then))
+        })
     };
     let silent = held(NodeView::answers_nothing);
     let unheard = held(NodeView::is_unresponsive);
@@ -174,7 +184,7 @@ fn answers_nothing(node: &NodeView, now: &ClusterView, window: &Window, limits: 
         return None;
     }
 
-    let takes = if node.queue_is_full {
+    let behaviour = if node.queue_is_full {
         "accepted connections until its queue was full"
     } else {
         "accepts connections"
@@ -183,6 +193,6 @@ fn answers_nothing(node: &NodeView, now: &ClusterView, window: &Window, limits: 
         Some(at) => Span(seconds_between(at, now.at)).to_string(),
         None => window.lasted(silent),
     };
-    let evidence = format!("{address} {takes}, but has not answered for {lasted}");
+    let evidence = format!("{address} {behaviour}, but has not answered for {lasted}");
     Some(Sign { cause: Cause::Hung, held: unheard, evidence })
 }

@@ -34,7 +34,7 @@ pub enum Detail {
 }
 
 impl Detail {
-    /// True if it says why the fault happened. That is worth telling to those who were paged before it was known.
+    /// Whether the detail says why the fault happened. Operators who were alerted before that was known should be told.
     pub fn explains_cause(&self) -> bool {
         match self {
             Detail::Refused { .. } => true,
@@ -85,6 +85,7 @@ pub enum Usage {
     },
 }
 
+/// Converts percent to tenths of a percent, so that a [`Usage`] holds only integers and can be `Eq`.
 pub(super) fn permille(percent: f64) -> u32 {
     (percent * 10.0).round() as u32
 }

@@ -179,6 +179,7 @@ impl std::fmt::Display for FaultKind {
 /// Something that is wrong.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
+    /// The broad class of the fault. It is `cause.kind()`, unless the cause is not known.
     pub kind: FaultKind,
     /// The exact fault. It is `Cause::Unknown` in a finding that was rebuilt from a record that names no known cause.
     pub cause: Cause,
@@ -195,9 +196,9 @@ pub struct Finding {
     /// Where an operator can check it: address and path on the nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub look_at: Vec<String>,
-    /// When it was first seen without a break, as far back as the window goes.
+    /// When the present streak of the finding began, as far back as the observer's rounds go.
     pub since: Timestamp,
-    /// In how many rounds in a row, the present one included.
+    /// In how many rounds in a row the finding was seen, the present one included.
     pub rounds: u32,
     /// What to do, if the finding was adopted from a recovery daemon or the monitor.
     #[serde(skip)]
@@ -210,6 +211,7 @@ pub struct Finding {
 /// What the diagnosis needs of a program's condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StatedCondition {
+    /// The name of the condition's reason. It is a string, because a newer program may have new reasons.
     pub reason: String,
     /// The message of the first program that reports the condition.
     pub message: String,
@@ -283,8 +285,8 @@ impl Finding {
 
     /// The cause under whose title it is shown. None if only its kind is known.
     pub fn titled_as(&self) -> Option<Cause> {
-        // The two differ in a finding that was rebuilt from a record with a kind but no known cause. Its detail may then
-        // hold a cause that was guessed from the evidence.
+        // `cause` does not fit `kind` in a finding that was rebuilt from a record with a kind but no known cause. Its
+        // detail may then hold a cause that was guessed from the evidence.
         if self.cause.kind() == self.kind {
             return Some(self.cause);
         }

@@ -16,7 +16,7 @@ const SILENT_MS: u64 = 30_000;
 /// A finding for each voter that is silent and that no config names.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let forgotten = now.quorum.voters.iter().filter_map(|voter| {
-        let held = window.held(now, |s| is_forgotten(s, voter));
+        let held = window.held(now, |view| is_forgotten(view, voter));
         held.at_least(limits.confirmations, 0.0).then(|| {
             let up = now.quorum.reporting.len();
             let all = now.quorum.voters.len();
@@ -33,30 +33,31 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     forgotten.collect()
 }
 
-fn is_forgotten(at: &ClusterView, voter: &str) -> bool {
-    if at.node(voter).is_some_and(|node| node.failure.as_ref().is_none_or(crate::ScrapeFailure::answered)) {
+fn is_forgotten(view: &ClusterView, voter: &str) -> bool {
+    // A voter that answers this observer in any way is not forgotten.
+    if view.node(voter).is_some_and(|node| node.failure.as_ref().is_none_or(crate::ScrapeFailure::answered)) {
         return false;
     }
 
     // Every reporting node must miss the voter, and at least one of them must have a config that names some peer.
-    let mut has_opinion = false;
-    for (node, report) in at.reporting() {
-        if !misses(report, voter) || !leaves_out(node, voter) {
+    let mut some_config_names_a_peer = false;
+    for (node, report) in view.reporting() {
+        if !has_lost_contact(report, voter) || !config_omits(node, voter) {
             return false;
         }
-        has_opinion |= report.status.peers.iter().any(|peer| !leaves_out(node, &peer.node_id));
+        some_config_names_a_peer |= report.status.peers.iter().any(|peer| !config_omits(node, &peer.node_id));
     }
-    has_opinion
+    some_config_names_a_peer
 }
 
-/// The node that reports has not heard from `voter` for long enough.
-fn misses(report: &Report, voter: &str) -> bool {
+/// Whether the reporting node has not heard from `voter` for `SILENT_MS`. If it never has, its uptime counts.
+fn has_lost_contact(report: &Report, voter: &str) -> bool {
     let peer = report.status.peers.iter().find(|peer| peer.node_id == voter);
-    let never_ms = (report.status.uptime_seconds * 1_000.0) as u64;
-    peer.is_some_and(|peer| !peer.reachable && peer.last_contact_ms.unwrap_or(never_ms) >= SILENT_MS)
+    let uptime_ms = (report.status.uptime_seconds * 1_000.0) as u64;
+    peer.is_some_and(|peer| !peer.reachable && peer.last_contact_ms.unwrap_or(uptime_ms) >= SILENT_MS)
 }
 
-/// The config of the node that reports does not name `member`.
-fn leaves_out(node: &NodeView, member: &str) -> bool {
+/// Whether the config of `node` does not name `member`.
+fn config_omits(node: &NodeView, member: &str) -> bool {
     node.facts.unconfigured_members.iter().any(|unnamed| unnamed == member)
 }

@@ -1,4 +1,6 @@
 //! PURE. The thresholds at which the detectors report a finding.
+//!
+//! A limit with `low` in its name is a *low-water mark*: a finding that began above the main limit ends only below it.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -110,8 +112,8 @@ impl Limits {
     /// has its own config keys for them.
     pub fn changed(&self) -> BTreeMap<String, f64> {
         let defaults = serde_json::json!(Limits::default());
-        let serde_json::Value::Object(own) = serde_json::json!(self) else { return BTreeMap::new() };
-        let shared = own
+        let serde_json::Value::Object(fields) = serde_json::json!(self) else { return BTreeMap::new() };
+        let shared = fields
             .into_iter()
             .filter(|(key, _)| !["confirmations", "stop_grace_seconds"].contains(&key.as_str()));
         shared
@@ -152,7 +154,8 @@ impl Limits {
             faults.push((key, format!("{value} is not between 0 and 3600 s")));
         }
 
-        let marks = [
+        // In each row, the first value must not exceed the second.
+        let ordered_pairs = [
             ("lag_low_entries", self.lag_low_entries as f64, self.lag_entries as f64),
             ("ack_low_ms", self.ack_low_ms, self.ack_p99_ms),
             ("disk_low_percent", self.disk_low_percent, self.disk_warn_percent),
@@ -161,7 +164,9 @@ impl Limits {
             ("fds_low_percent", self.fds_low_percent, self.fds_percent),
             ("clock_offset_low_ms", self.clock_offset_low_ms as f64, self.clock_offset_ms as f64),
         ];
-        for (key, low, high) in marks.into_iter().filter(|(_, low, high)| !(*low <= *high && *low >= 0.0)) {
+        for (key, low, high) in
+            ordered_pairs.into_iter().filter(|(_, low, high)| !(*low <= *high && *low >= 0.0))
+        {
             faults.push((key, format!("{low} must not be above its limit, which is {high}")));
         }
         faults

@@ -12,9 +12,9 @@ use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, Hearing};
 
 /// A node is blamed if its links each have this many interruptions.
-const OF_A_NODE: u64 = 3;
+const NODE_INTERRUPTIONS: u64 = 3;
 /// A single link is blamed if it has this many interruptions.
-const OF_A_LINK: u64 = 7;
+const LINK_INTERRUPTIONS: u64 = 7;
 /// How long a node's other links must have worked before one link alone is blamed.
 const PROVEN_SECONDS: f64 = 2.0 * COUNTED_SECONDS;
 /// A silence of five pulses counts as a pause.
@@ -40,18 +40,24 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
         if findings.iter().any(|finding| finding.names(a) || finding.names(b)) {
             continue;
         }
-        let held = window
-            .held(now, |then| interruptions(then, window, a, b).is_some_and(|count| count >= OF_A_LINK));
+        let held = window.held(now, |then| {
+            interruptions(then, window, a, b).is_some_and(|count| count >= LINK_INTERRUPTIONS)
+        });
         // Blame this link alone only if the other links of both ends are healthy, and have been for a while. If a whole node
         // is at fault, its links may reach their counts of interruptions at different times.
-        let is_calm = |end: &String| {
+        let are_other_links_healthy = |end: &String| {
             let mut others = voters.iter().filter(|other| *other != a && *other != b);
             others.all(|other| {
-                let is_counted_calm = interruptions(now, window, end, other).is_some_and(|count| count <= 1);
-                is_counted_calm && (held.seconds >= PROVEN_SECONDS || has_worked(now, window, end, other))
+                let is_rarely_interrupted =
+                    interruptions(now, window, end, other).is_some_and(|count| count <= 1);
+                is_rarely_interrupted
+                    && (held.seconds >= PROVEN_SECONDS || has_worked(now, window, end, other))
             })
         };
-        if held.at_least(limits.confirmations, 0.0) && is_calm(a) && is_calm(b) {
+        if held.at_least(limits.confirmations, 0.0)
+            && are_other_links_healthy(a)
+            && are_other_links_healthy(b)
+        {
             let evidence = vec![format!("the link between {a} and {b} keeps losing packets")];
             let nodes = vec![a.clone(), b.clone()];
             findings.push(Finding::new(Cause::FaultyLink, Severity::Warning, held, nodes, evidence));
@@ -64,18 +70,19 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
 /// long it lasts, and not at all if it ends the connection.
 fn has_worked(now: &ClusterView, window: &Window, a: &str, b: &str) -> bool {
     window.recent(now, PROVEN_SECONDS).all(|then| {
-        let mut ways = [then.link(a, b), then.link(b, a)].into_iter().flatten();
-        ways.all(|link| {
+        let mut directions = [then.link(a, b), then.link(b, a)].into_iter().flatten();
+        directions.all(|link| {
             link.hearing != Hearing::Silent && link.last_contact_ms.is_none_or(|ms| ms < PAUSE_MS)
-        }) && interruptions(then, window, a, b).is_none_or(|count| count < OF_A_NODE)
+        }) && interruptions(then, window, a, b).is_none_or(|count| count < NODE_INTERRUPTIONS)
     })
 }
 
+/// Finds a node whose links are all slow or, failing that, all keep being interrupted.
 fn of_node(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let peers = || now.quorum.voters.iter().filter(|peer| *peer != name);
     // The lowest value of a measurement over the node's links, if it is known for at least two of them. One link in four
     // may escape the fault by chance, so the lowest quarter is skipped.
-    let least = |measure: &dyn Fn(&str) -> Option<u64>| {
+    let lowest_over_links = |measure: &dyn Fn(&str) -> Option<u64>| {
         let mut values: Vec<u64> = peers().filter_map(|peer| measure(peer)).collect();
         if values.len() < 2 {
             return None;
@@ -84,8 +91,9 @@ fn of_node(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> O
         values.get(values.len() / 4).copied()
     };
 
-    let delay_ms = |view: &ClusterView| least(&|peer| steady_delay_ms(view, name, peer));
+    let delay_ms = |view: &ClusterView| lowest_over_links(&|peer| steady_delay_ms(view, name, peer));
     let is_late = |view: &ClusterView, limit_ms: f64| delay_ms(view).is_some_and(|ms| ms as f64 > limit_ms);
+    // `latched` gives a streak that begins with its first test, and lasts for as long as its second test holds.
     let slow = window.latched(
         now,
         limits.confirmations,
@@ -104,18 +112,19 @@ fn of_node(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> O
     }
 
     // The links are not steadily slow, but they may keep stalling.
-    let count = |view: &ClusterView| least(&|peer| interruptions(view, window, name, peer));
+    let count = |view: &ClusterView| lowest_over_links(&|peer| interruptions(view, window, name, peer));
     let reaches = |view: &ClusterView, least: u64| count(view).is_some_and(|count| count >= least);
     let held = window.latched(
         now,
         limits.confirmations,
         0.0,
-        |view| reaches(view, OF_A_NODE),
+        |view| reaches(view, NODE_INTERRUPTIONS),
         |view| reaches(view, 1),
     );
     let held = held.filter(|held| held.seconds >= SLOWING_SECONDS || !is_slow(now, name, limits))?;
-    let evidence =
-        format!("all links of {name} keep stalling: {OF_A_NODE} times or more within {COUNTED_SECONDS} s");
+    let evidence = format!(
+        "all links of {name} keep stalling: {NODE_INTERRUPTIONS} times or more within {COUNTED_SECONDS} s"
+    );
     Some(Finding::new(Cause::FaultyLink, Severity::Warning, held, nodes, vec![evidence]))
 }
 

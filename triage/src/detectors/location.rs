@@ -18,8 +18,11 @@ const CLIENT_PATH_SECONDS: f64 = 2.0;
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let blind = window.held(now, is_blind);
     if blind.at_least(limits.confirmations, 0.0) {
-        let failures =
-            now.nodes.iter().take(7).filter_map(|n| Some(format!("{}: {}", n.address, n.failure.as_ref()?)));
+        let failures = now
+            .nodes
+            .iter()
+            .take(7)
+            .filter_map(|node| Some(format!("{}: {}", node.address, node.failure.as_ref()?)));
         let what =
             format!("this observer reaches none of {} nodes, so their state is unknown", now.nodes.len());
         let evidence = std::iter::once(what).chain(failures).collect();
@@ -35,11 +38,11 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
         let held = window.held(now, |then| {
             then.node_at(&node.address)
                 .and_then(|node| locate(then, node))
-                .is_some_and(|found| found.0 == cause)
+                .is_some_and(|(earlier_cause, _)| earlier_cause == cause)
         });
 
         // A node that restarts breaks the request in flight, so even an observer that acts on one round waits for two.
-        let rounds = if matches!(node.failure, Some(ScrapeFailure::Unreachable { .. })) { 2 } else { 1 };
+        let min_rounds = if matches!(node.failure, Some(ScrapeFailure::Unreachable { .. })) { 2 } else { 1 };
         let is_confirmed = match cause {
             Cause::ClientPath => {
                 held.seconds >= CLIENT_PATH_SECONDS
@@ -49,7 +52,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
             Cause::FaultyLink => !measures::is_slow(now, node.name(), limits),
             _ => true,
         };
-        (is_confirmed && held.at_least(limits.confirmations.max(rounds), 0.0)).then(|| {
+        (is_confirmed && held.at_least(limits.confirmations.max(min_rounds), 0.0)).then(|| {
             Finding::new(cause, Severity::Warning, held, vec![node.name().to_owned()], vec![evidence])
         })
     };
@@ -59,7 +62,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
 /// Whether the observer gets through to no node, in which case the fault may be on its own side.
 fn is_blind(view: &ClusterView) -> bool {
     let is_unreachable =
-        |node: &NodeView| locate(view, node).is_some_and(|found| found.0 == Cause::Unreachable);
+        |node: &NodeView| locate(view, node).is_some_and(|(cause, _)| cause == Cause::Unreachable);
     let is_silent =
         |node: &NodeView| is_unreachable(node) || node.is_unresponsive() || node.stopped_at.is_some();
     view.nodes.iter().any(is_unreachable) && view.nodes.iter().all(is_silent) && !view.service.is_out()
@@ -74,6 +77,7 @@ fn locate(view: &ClusterView, node: &NodeView) -> Option<(Cause, String)> {
         return None;
     }
 
+    // A peer that can't connect may know that the cluster secrets differ.
     let mut links = view.links.iter().filter(|link| link.to == name && link.hearing == Hearing::Silent);
     if node.report.is_none()
         && let Some((link, error)) = links.find_map(|link| Some((link, link.error.as_ref()?)))
@@ -87,8 +91,11 @@ fn locate(view: &ClusterView, node: &NodeView) -> Option<(Cause, String)> {
 
     // One failed probe is enough if the request for the report has failed too.
     let is_confirmed = |probe: &&Probe| probe.is_repeated || node.accepts_silently();
-    let probe = node.probe.as_ref().filter(is_confirmed).and_then(|probe| probe.failure.as_ref());
-    let unreached = match (node.probe_phase(), probe, &node.failure) {
+    let probe_failure = node.probe.as_ref().filter(is_confirmed).and_then(|probe| probe.failure.as_ref());
+
+    // The first arms prove a specific cause, and return it. The later arms show only that requests don't get through.
+    // `probe_phase` is the phase in which the probe failed, and `node.failure` is why the node gave no report.
+    let symptom = match (node.probe_phase(), probe_failure, &node.failure) {
         (_, _, Some(ScrapeFailure::HttpStatus { status: 401 | 403, text, .. })) => {
             return Some((Cause::TokenRefused, format!("{address} refuses this program's token: {text}")));
         }
@@ -120,8 +127,8 @@ fn locate(view: &ClusterView, node: &NodeView) -> Option<(Cause, String)> {
     };
 
     if node.report.is_some() || node.is_heard {
-        Some((Cause::ClientPath, format!("{unreached}, though {name} runs and its peers reach it")))
+        Some((Cause::ClientPath, format!("{symptom}, though {name} runs and its peers reach it")))
     } else {
-        Some((Cause::Unreachable, format!("{unreached}, and no other node is connected to {name}")))
+        Some((Cause::Unreachable, format!("{symptom}, and no other node is connected to {name}")))
     }
 }

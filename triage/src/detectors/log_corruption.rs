@@ -2,6 +2,9 @@
 //!
 //! After a power loss, the last write may be incomplete (a torn tail). The node truncates it, and has the role `suspect`
 //! until it has caught up. That is only a note, unless catching up takes long.
+//!
+//! A log has *forked* if its committed entries differ from another node's. An *obstacle* is a reason that a node itself
+//! gives for why it can't serve.
 
 use super::measures::{blame, details};
 use super::{Cause, Finding, Limits, Window};
@@ -28,7 +31,7 @@ fn is_damaged(node: &NodeView) -> bool {
 }
 
 /// What a node says about the fork that it has stopped for.
-fn fork(node: &NodeView) -> Option<String> {
+fn fork_evidence(node: &NodeView) -> Option<String> {
     let fork = node.report.as_ref()?.log.details.get("fork")?;
     let said: Vec<&str> = ["evidence", "tasks"].iter().filter_map(|key| fork[key].as_str()).collect();
     Some(format!("{} keeps its data and does not vote: {}", node.name(), shorten(&said.join("; "), 900)))
@@ -36,7 +39,7 @@ fn fork(node: &NodeView) -> Option<String> {
 
 /// Pairs `(reporter, peer)`, where the reporter has seen committed entries in the peer's log that differ from its own.
 /// If there is a leader, only the leader counts as a reporter.
-fn disputes(view: &ClusterView) -> Vec<(&str, &str)> {
+fn fork_sightings(view: &ClusterView) -> Vec<(&str, &str)> {
     let leader = view.acting_leader().map(|(node, _)| node.name());
     let mut pairs = Vec::new();
     for (node, report) in view.reporting() {
@@ -49,9 +52,9 @@ fn disputes(view: &ClusterView) -> Vec<(&str, &str)> {
 }
 
 /// Adds the forks for which no node has stopped: there is no leader, or the node is of an earlier release.
-fn add_disputes(findings: &mut Vec<Finding>, now: &ClusterView, window: &Window) {
-    for (reporter, peer) in disputes(now) {
-        let held = window.held(now, |view| disputes(view).contains(&(reporter, peer)));
+fn add_sighted_forks(findings: &mut Vec<Finding>, now: &ClusterView, window: &Window) {
+    for (reporter, peer) in fork_sightings(now) {
+        let held = window.held(now, |view| fork_sightings(view).contains(&(reporter, peer)));
         // With a leader, the peer is to blame. Without one, it is unknown which of the two logs is right.
         let nodes = Vec::from_iter(now.acting_leader().map(|_| peer.to_owned()));
         // The reporter has proof, so one round is enough.
@@ -67,12 +70,12 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     let mut findings = Vec::new();
     for (node, report) in now.reporting() {
         let name = node.name();
-        let held = window.held(now, |s| s.node(name).is_some_and(is_damaged));
+        let held = window.held(now, |view| view.node(name).is_some_and(is_damaged));
         if !held.at_least(limits.confirmations, 0.0) {
             continue;
         }
 
-        if let Some(evidence) = fork(node) {
+        if let Some(evidence) = fork_evidence(node) {
             findings.push(Finding::new(
                 Cause::LogDiffers,
                 Severity::Critical,
@@ -94,23 +97,25 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
         findings.push(Finding::new(cause, severity, held, vec![name.to_owned()], evidence));
     }
 
-    add_disputes(&mut findings, now, window);
+    add_sighted_forks(&mut findings, now, window);
 
     // The nodes' checksums may show a fork too. It is merged into an earlier finding about the same nodes.
-    let shows = |s: &ClusterView| {
-        s.checksums.iter().any(|pair| matches!(pair.agreement, Agreement::LogUnequal { .. }))
+    let checksums_differ = |view: &ClusterView| {
+        view.checksums.iter().any(|pair| matches!(pair.agreement, Agreement::LogUnequal { .. }))
     };
-    let held = window.held(now, shows);
+    let held = window.held(now, checksums_differ);
     if !held.at_least(limits.confirmations, 0.0) {
         return findings;
     }
 
     for found in dissents(now, DissentIn::Log) {
         let (nodes, evidence) = blame(&found, "the logs differ");
-        let known = |f: &Finding| {
-            f.nodes == nodes || f.cause == Cause::LogDiffers && nodes.iter().any(|node| f.names(node))
+        let is_same_fault = |finding: &Finding| {
+            let is_fork_of_shared_node =
+                finding.cause == Cause::LogDiffers && nodes.iter().any(|node| finding.names(node));
+            finding.nodes == nodes || is_fork_of_shared_node
         };
-        match findings.iter_mut().find(|f| known(f)) {
+        match findings.iter_mut().find(|finding| is_same_fault(finding)) {
             // `LogDiffers` replaces the earlier cause, because a forked log must be kept even if it is damaged too.
             Some(same) => {
                 same.cause = Cause::LogDiffers;

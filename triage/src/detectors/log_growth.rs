@@ -17,12 +17,12 @@ const SPARE_PER_SECOND: f64 = 5.0;
 
 /// A finding for the leader whose log grows by itself.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
-    let held = window.held(now, |s| growth(s, window).is_some());
+    let held = window.held(now, |round| unexplained_growth(round, window).is_some());
     if !held.at_least(limits.confirmations, 0.0) {
         return Vec::new();
     }
     let Some(leader) = &now.leader else { return Vec::new() };
-    let Some((entries, seconds)) = growth(now, window) else { return Vec::new() };
+    let Some((entries, seconds)) = unexplained_growth(now, window) else { return Vec::new() };
 
     let evidence = vec![
         format!("the log grew by {entries} entries in {}, and no task was submitted", Span(seconds)),
@@ -34,11 +34,11 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
 }
 
 /// By how many entries the log grew without a cause, and in how many seconds.
-fn growth(at: &ClusterView, window: &Window) -> Option<(u64, f64)> {
-    let before = window.back_from(at).find(|s| seconds_between(s.at, at.at) >= GROWTH_SECONDS)?;
-    let seconds = seconds_between(before.at, at.at);
-    let leader = at.leader.as_deref()?;
-    let now = at.report_of(leader)?;
+fn unexplained_growth(view: &ClusterView, window: &Window) -> Option<(u64, f64)> {
+    let before = window.back_from(view).find(|round| seconds_between(round.at, view.at) >= GROWTH_SECONDS)?;
+    let seconds = seconds_between(before.at, view.at);
+    let leader = view.leader.as_deref()?;
+    let now = view.report_of(leader)?;
     let then = before.report_of(leader)?;
 
     // Growth counts only if the leader has not restarted and no task was submitted.
@@ -49,7 +49,7 @@ fn growth(at: &ClusterView, window: &Window) -> Option<(u64, f64)> {
     let entries = now.status.commit_index.checked_sub(then.status.commit_index)?;
 
     // A restarted node counts its requests from zero again. If a count has gone down, the total is unknown.
-    let answered = at.reporting().map(|(node, report)| {
+    let answered = view.reporting().map(|(node, report)| {
         let earlier = before.report_of(node.name())?;
         report.performance.requests.checked_sub(earlier.performance.requests)
     });

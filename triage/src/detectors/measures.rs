@@ -1,4 +1,7 @@
 //! What several detectors measure, and how they word it. Nothing here makes a finding or depends on one.
+//!
+//! A *stall* is a pause of a node's whole process. An *interruption* is a pause in the traffic on one link.
+//! `Window::recent` yields the newest round first.
 
 use super::{Limits, Window};
 use crate::evidence::cluster_view::{ClusterView, Dissent, NodeView};
@@ -16,7 +19,7 @@ const TYPICAL_SYNC_SECONDS: f64 = 3.5;
 const LEAST_SYNCS: u64 = 2;
 /// Over how long interruptions are counted.
 pub(super) const COUNTED_SECONDS: f64 = 8.0;
-/// A node that waits for the CPU this much answers late by itself.
+/// A node that waits for the CPU for this share of the time answers late even over a good link.
 const STARVED_PERCENT: f64 = 30.0;
 /// A database that could not be written is behind, not damaged. It gets this long to catch up.
 pub(super) const CATCH_UP_SECONDS: f64 = 20.0;
@@ -40,7 +43,7 @@ pub(super) fn votes_outlast_timeout(view: &ClusterView, window: &Window) -> Opti
 
     // A candidate votes for itself, so it waits for the fastest `majority - 1` of its peers. Each vote takes a round
     // trip and a sync of that peer's log.
-    let votes_ms = |voter: &String| {
+    let time_to_majority_ms = |voter: &String| {
         let peers = view
             .report_of(voter)?
             .status
@@ -53,7 +56,7 @@ pub(super) fn votes_outlast_timeout(view: &ClusterView, window: &Window) -> Opti
         votes.get(view.quorum.majority.checked_sub(2)?).copied()
     };
 
-    let best_ms = view.quorum.voters.iter().filter_map(votes_ms).min_by(f64::total_cmp)?;
+    let best_ms = view.quorum.voters.iter().filter_map(time_to_majority_ms).min_by(f64::total_cmp)?;
     (best_ms > timeout_ms as f64).then_some((best_ms, timeout_ms))
 }
 
@@ -94,7 +97,7 @@ pub(super) fn sync_ms(
     let earlier = window
         .recent(view, seconds)
         .filter_map(|round| round.report_of(name))
-        .take_while(|r| r.status.boot_nonce == report.status.boot_nonce)
+        .take_while(|earlier| earlier.status.boot_nonce == report.status.boot_nonce)
         .last()?;
     let syncs = report.performance.log_sync.since(&earlier.performance.log_sync)?;
     if syncs.count() < LEAST_SYNCS {
@@ -109,13 +112,13 @@ pub(super) fn interruptions(view: &ClusterView, window: &Window, a: &str, b: &st
         return None;
     }
 
-    let increase = |name: &str, counter: &dyn Fn(&NodeView) -> Option<u64>| {
+    let counter_increase = |name: &str, counter: &dyn Fn(&NodeView) -> Option<u64>| {
         let mut counts = window.recent(view, COUNTED_SECONDS).filter_map(|round| counter(round.node(name)?));
         let newest = counts.next()?;
         Some(newest.saturating_sub(counts.last().unwrap_or(newest)))
     };
     let seen_by = |from: &str, to: &str| {
-        increase(from, &|node| Some(node.witness.as_ref()?.links.get(to)?.interruptions))
+        counter_increase(from, &|node| Some(node.witness.as_ref()?.links.get(to)?.interruptions))
     };
     let count = seen_by(a, b).max(seen_by(b, a))?;
     if count == 0 {
@@ -125,7 +128,7 @@ pub(super) fn interruptions(view: &ClusterView, window: &Window, a: &str, b: &st
     // A stalled process interrupts its links too. If an end is starved of CPU, that explains every interruption.
     let process_stalls = |name: &str| match view.service_of(name) {
         Some(service) if service.cpu_wait_percent >= STARVED_PERCENT => count,
-        _ => increase(name, &|node| Some(node.service.as_ref()?.stalls)).unwrap_or(0),
+        _ => counter_increase(name, &|node| Some(node.service.as_ref()?.stalls)).unwrap_or(0),
     };
     Some(count.saturating_sub(process_stalls(a) + process_stalls(b)))
 }
@@ -152,20 +155,20 @@ pub(super) fn is_slow(view: &ClusterView, name: &str, limits: &Limits) -> bool {
 
 /// Lines of evidence from the health report of a node's log or database. Only text values are taken, not counters.
 pub(super) fn details(part: &PartHealth) -> Vec<String> {
-    let check = part
+    let failed_check = part
         .details
         .get("integrity")
         .filter(|check| check["sound"] == false)
         .and_then(|check| check["detail"].as_str());
-    let words = part
+    let text_values = part
         .details
         .iter()
         .filter(|(key, _)| !key.starts_with("role"))
         .filter_map(|(key, value)| Some(format!("{key}: {}", value.as_str()?)));
-    check
+    failed_check
         .map(str::to_owned)
         .into_iter()
-        .chain(words)
+        .chain(text_values)
         .take(MAX_DETAILS)
         .map(|text| shorten(&text, 300))
         .collect()
@@ -176,8 +179,12 @@ pub(super) fn blame(found: &Dissent, what: &str) -> (Vec<String>, Vec<String>) {
     let mut evidence = vec![format!("{what} at index {}", found.index)];
     for (hash, nodes) in &found.camps {
         // The text may be several hashes joined by `/`. The last one is the hash that differs.
-        let own = hash.rsplit('/').next().unwrap_or(hash);
-        evidence.push(format!("{} by {}", own.chars().take(12).collect::<String>(), nodes.join(", ")));
+        let differing_hash = hash.rsplit('/').next().unwrap_or(hash);
+        evidence.push(format!(
+            "{} by {}",
+            differing_hash.chars().take(12).collect::<String>(),
+            nodes.join(", ")
+        ));
     }
     let nodes = match &found.minority {
         Some(minority) => minority.clone(),

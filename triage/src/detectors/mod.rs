@@ -3,6 +3,7 @@
 //!
 //! Most detectors ask [`Window::held`] for how many rounds in a row their condition has been true. The answer is a
 //! [`Streak`], and is usually stored in a variable called `held`. That name is unrelated to held workers.
+//! `held.at_least(rounds, seconds)` tests its length, and `0.0` seconds means that only the rounds count.
 //!
 //! Invariants:
 //! - One round proves nothing. A finding's condition must be true in `confirmations` rounds in a row, the present one
@@ -89,8 +90,8 @@ impl Finding {
 /// `window` has the views of earlier rounds. A view in it that is not older than `now` is ignored. The whole window is
 /// ignored if it is of another cluster than `now`.
 pub fn detect_all(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
-    let nothing = Window::default();
-    let window = if window.is_of_another_cluster(now) { &nothing } else { window };
+    let empty_window = Window::default();
+    let window = if window.is_of_another_cluster(now) { &empty_window } else { window };
 
     let detectors = [
         process_crash::detect,
@@ -161,7 +162,7 @@ pub fn detect_all(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Fi
 pub fn is_absence_excused(node: &NodeView, now: &ClusterView, window: &Window, limits: &Limits) -> bool {
     let away_seconds = node.stopped_at.map(|at| seconds_between(at, now.at));
     // The loss of the quorum must be confirmed, because another node may miss a single round.
-    let lost_quorum = || window.held(now, |s| !s.quorum.is_met()).at_least(limits.confirmations, 0.0);
+    let lost_quorum = || window.held(now, |view| !view.quorum.is_met()).at_least(limits.confirmations, 0.0);
     now.is_planned_stop(node)
         || (away_seconds.is_some_and(|seconds| seconds < limits.stop_grace_seconds) && !lost_quorum())
 }
@@ -173,10 +174,11 @@ const MAX_PLACES: usize = 8;
 /// watched node.
 fn look_at(finding: &Finding, now: &ClusterView) -> Vec<String> {
     let path = finding.kind.shown_at();
-    let of_finding = now.nodes.iter().filter(|n| finding.nodes.iter().any(|name| name == n.name()));
-    let places: Vec<String> = of_finding.take(MAX_PLACES).map(|n| format!("{}{path}", n.address)).collect();
+    let of_finding = now.nodes.iter().filter(|node| finding.nodes.iter().any(|name| name == node.name()));
+    let places: Vec<String> =
+        of_finding.take(MAX_PLACES).map(|node| format!("{}{path}", node.address)).collect();
     if places.is_empty() {
-        now.nodes.iter().take(MAX_PLACES).map(|n| format!("{}{path}", n.address)).collect()
+        now.nodes.iter().take(MAX_PLACES).map(|node| format!("{}{path}", node.address)).collect()
     } else {
         places
     }
