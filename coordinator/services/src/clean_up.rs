@@ -35,7 +35,7 @@ const TRUNCATION_LIMIT: Duration = Duration::from_secs(5);
 /// How long a compaction may go without progress in copying the database.
 const COMPACTION_LIMIT: Duration = Duration::from_secs(3600);
 
-/// Raises the soft limit to the hard one. Returns what was done, if anything.
+/// Raises the soft limit of open files to the hard limit. Returns what was done, if anything.
 pub fn raise_descriptor_limit() -> Option<String> {
     let limit = getrlimit(Resource::Nofile);
     let (soft, hard) = limit.current.zip(limit.maximum).filter(|(soft, hard)| soft < hard)?;
@@ -54,6 +54,7 @@ pub struct CleanUp {
     piece_cache: Arc<PieceCache>,
     /// The config at the start, which names the files in use.
     config: Arc<Config>,
+    /// The current config, which a reload may change.
     live: Live,
 }
 
@@ -79,20 +80,20 @@ impl CleanUp {
         mut steps: Vec<String>,
         by_hand: bool,
     ) -> Result<CleanedUp, JoinError> {
-        let worker = Arc::clone(&self);
+        let clean_up = Arc::clone(&self);
         let (bytes_before, deleted) =
-            spawn_blocking(move || (bytes_in(&worker.config.data_dir), worker.delete_files())).await?;
+            spawn_blocking(move || (bytes_in(&clean_up.config.data_dir), clean_up.delete_files())).await?;
         steps.extend(deleted);
 
-        let log_before = self.bytes_under(&["raft"]).await;
+        let log_bytes_before = self.bytes_under(&["raft"]).await;
         let snapshot = match self.node.disk_obstacle() {
             None => self.snapshot_and_truncate(SNAPSHOT_LIMIT).await,
-            Some(_) if self.is_at_floor() => self.snapshot_and_truncate(FULL_DISK_LIMIT).await,
+            Some(_) if self.is_full_but_writable() => self.snapshot_and_truncate(FULL_DISK_LIMIT).await,
             Some(obstacle) => Err(obstacle.detail),
         };
         steps.push(match snapshot {
             Ok(name) => {
-                let before = mebibytes(log_before);
+                let before = mebibytes(log_bytes_before);
                 let after = mebibytes(self.bytes_under(&["raft"]).await);
                 format!("took a snapshot at index {}; the log went from {before} to {after}", name.index)
             }
@@ -128,11 +129,13 @@ impl CleanUp {
     }
 
     /// Whether the disk is too full for new tasks, but still takes the node's own writes.
-    fn is_at_floor(&self) -> bool {
+    fn is_full_but_writable(&self) -> bool {
         self.node.disk_obstacle().is_some_and(|obstacle| obstacle.reason == Reason::DiskFull)
             && self.node.capacity().disk() == DiskLevel::ReadOnly
     }
 
+    /// Prunes the quarantine. If the disk is short of space, also empties the piece cache and deletes rotated logs.
+    /// Returns a sentence for each step.
     fn delete_files(&self) -> Vec<String> {
         let mut steps = Vec::new();
         let is_full = self.node.disk_obstacle().is_some_and(|obstacle| obstacle.reason == Reason::DiskFull);
@@ -172,8 +175,10 @@ impl CleanUp {
         steps
     }
 
+    /// Deletes old history and compacts the database. Returns a sentence for each step.
     fn shrink_database(&self, operation: &Operation, by_hand: bool) -> Vec<String> {
-        if (self.node.disk_obstacle().is_some() && !self.is_at_floor()) || self.store.health().blocked {
+        let disk_takes_no_writes = self.node.disk_obstacle().is_some() && !self.is_full_but_writable();
+        if disk_takes_no_writes || self.store.health().blocked {
             return vec![
                 "skipped the database: it can't be written now; free some space by hand, and clean up again"
                     .into(),
@@ -189,12 +194,12 @@ impl CleanUp {
             self.integrity.confirm_clock();
         }
 
-        let present = self.integrity.check_clocks();
+        let current_time = self.integrity.check_clocks();
         let progress = |rows| operation.set_detail(format!("deleted {rows} rows of old history"));
-        let rows = self.integrity.prune(present, operation.token(), progress);
+        let rows = self.integrity.prune(current_time, operation.token(), progress);
 
         steps.push(format!("deleted {rows} rows of history past their retention"));
-        match present {
+        match current_time {
             Present::Known(_) => {}
             Present::Jumped { .. } => steps.push(
                 "kept history that looks too old: the clock has jumped, and no operator has confirmed it"

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 pub struct Drift {
     /// The configured peers that are not members: each peer's id, or its address if the config gives no id.
     pub configured_non_members: Vec<String>,
+    /// The ids of the members that the config does not name.
     pub unconfigured_members: Vec<String>,
 }
 
@@ -42,30 +43,35 @@ pub fn find(node: &Node, config: &Config) -> Drift {
     differences(node.node_id(), &config.address(), &configured, &members)
 }
 
-/// PURE. Peers of the config that are no members, and members that the config does not name.
+/// PURE. Finds the configured peers that are not members, and the members that the config does not name.
 ///
-/// A peer that is configured without an id is known by its address.
+/// `configured` has each peer's id, if the config gives one, and its address. A peer without an id is matched by its
+/// address. `members` maps the id of every other member to its address, if that is known.
 fn differences(
     own_id: &str,
     own_address: &str,
     configured: &[(Option<&str>, String)],
     members: &BTreeMap<String, Option<String>>,
 ) -> Drift {
-    let is_same = |(id, address): &(Option<&str>, String), member: &str, at: &Option<String>| match id {
-        Some(id) => *id == member,
-        None => Some(address) == at.as_ref(),
+    let is_same = |peer: &(Option<&str>, String), member_id: &str, member_address: &Option<String>| {
+        let (peer_id, peer_address) = peer;
+        match peer_id {
+            Some(peer_id) => *peer_id == member_id,
+            None => Some(peer_address) == member_address.as_ref(),
+        }
     };
 
     let mut found = Drift::default();
     for peer in configured {
-        let own = peer.0.map_or(peer.1 == own_address, |id| id == own_id);
-        if !own && !members.iter().any(|(member, at)| is_same(peer, member, at)) {
-            found.configured_non_members.push(peer.0.unwrap_or(&peer.1).to_owned());
+        let (peer_id, peer_address) = peer;
+        let is_this_node = peer_id.map_or(peer_address == own_address, |id| id == own_id);
+        if !is_this_node && !members.iter().any(|(id, address)| is_same(peer, id, address)) {
+            found.configured_non_members.push(peer_id.unwrap_or(peer_address).to_owned());
         }
     }
-    for (member, at) in members {
-        if !configured.iter().any(|peer| is_same(peer, member, at)) {
-            found.unconfigured_members.push(member.clone());
+    for (id, address) in members {
+        if !configured.iter().any(|peer| is_same(peer, id, address)) {
+            found.unconfigured_members.push(id.clone());
         }
     }
     found

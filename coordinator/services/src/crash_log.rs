@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+/// The time between two updates of the files.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// How long a recovery daemon may take to say that it has ended the previous process.
 const DAEMON_PATIENCE: Duration = Duration::from_secs(5);
@@ -30,7 +31,7 @@ pub struct CrashLog {
     node_id: String,
     /// When this process opened the crash log, by the monotonic clock and by the wall clock. With both, a later
     /// jump of the wall clock does not change the age of a crash.
-    opened: Instant,
+    opened_instant: Instant,
     opened_at: Timestamp,
     /// The times of earlier crashes, the oldest first. The end of the previous process is not among them.
     earlier: Vec<Timestamp>,
@@ -40,11 +41,12 @@ pub struct CrashLog {
     mark: Mutex<Mark>,
 }
 
+/// How the previous process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PreviousEnd {
     Orderly,
     Crash,
-    /// A recovery daemon killed the process. `crashes.json` lists that as a crash until `store_repair` corrects it.
+    /// A recovery daemon killed the process. `crashes.json` lists that as a crash until `erase_daemon_kill` corrects it.
     Repair,
 }
 
@@ -67,6 +69,8 @@ impl CrashLog {
         let opened_at = Timestamp::now();
         let stored = std::fs::read(data_dir.join(CRASHES)).unwrap_or_default();
         let mut earlier: Vec<Timestamp> = serde_json::from_slice(&stored).unwrap_or_default();
+
+        // Keep only the recent crashes, and leave room for one more.
         let remembered = SignedDuration::ZERO..SignedDuration::from_millis(CRASH_MEMORY_MS as i64);
         earlier.retain(|at| remembered.contains(&opened_at.duration_since(*at)));
         earlier.drain(..earlier.len().saturating_sub(MAX_CRASHES - 1));
@@ -75,7 +79,7 @@ impl CrashLog {
         let log = CrashLog {
             data_dir: data_dir.to_owned(),
             node_id: node_id.to_owned(),
-            opened: Instant::now(),
+            opened_instant: Instant::now(),
             opened_at,
             earlier,
             previous_end: Mutex::new(if has_crashed { PreviousEnd::Crash } else { PreviousEnd::Orderly }),
@@ -89,7 +93,7 @@ impl CrashLog {
 
     /// The crashes, if the node keeps crashing.
     pub fn repeated(&self) -> Option<RepeatedCrashes> {
-        self.repeated_after(self.opened.elapsed())
+        self.repeated_after(self.opened_instant.elapsed())
     }
 
     fn repeated_after(&self, uptime: Duration) -> Option<RepeatedCrashes> {
@@ -108,7 +112,7 @@ impl CrashLog {
         };
         let mut previous_end = self.previous_end.lock();
         if *previous_end == PreviousEnd::Crash
-            && self.opened.elapsed() < DAEMON_PATIENCE
+            && self.opened_instant.elapsed() < DAEMON_PATIENCE
             && notes.iter().any(is_kill)
         {
             *previous_end = PreviousEnd::Repair;
@@ -121,7 +125,7 @@ impl CrashLog {
             tokio::time::sleep(INTERVAL).await;
         }
         loop {
-            self.follow(&drill).await;
+            self.update_on_blocking_thread(&drill).await;
             tokio::time::sleep(INTERVAL).await;
         }
     }
@@ -130,7 +134,7 @@ impl CrashLog {
     /// because the drill kills the process as soon as the node answers the announcement.
     pub async fn expect_drill(self: &Arc<Self>, drill: &AnnouncedDrill) {
         if self.is_drilled(drill) {
-            self.follow(drill).await;
+            self.update_on_blocking_thread(drill).await;
         }
     }
 
@@ -139,19 +143,21 @@ impl CrashLog {
         let mut mark = self.mark.lock();
         *mark = Mark::Retired;
         let _ = std::fs::remove_file(self.data_dir.join(RUNNING));
-        self.store_repair();
+        self.erase_daemon_kill();
     }
 
+    /// Whether a drill on this node is under way.
     fn is_drilled(&self, drill: &AnnouncedDrill) -> bool {
         drill.current().is_some_and(|drill| drill.node == self.node_id)
     }
 
-    async fn follow(self: &Arc<Self>, drill: &AnnouncedDrill) {
+    async fn update_on_blocking_thread(self: &Arc<Self>, drill: &AnnouncedDrill) {
         let log = Arc::clone(self);
         let drill = drill.clone();
         let _ = tokio::task::spawn_blocking(move || log.update(&drill)).await;
     }
 
+    /// Creates the mark, or removes it during a drill on this node. It may block on the disk.
     fn update(&self, drill: &AnnouncedDrill) {
         let mut mark = self.mark.lock();
         let file = self.data_dir.join(RUNNING);
@@ -164,11 +170,11 @@ impl CrashLog {
         } else if *mark == Mark::Absent && !is_drilled && std::fs::File::create_new(file).is_ok() {
             *mark = Mark::Present;
         }
-        self.store_repair();
+        self.erase_daemon_kill();
     }
 
     /// Removes a daemon's kill from `crashes.json`. The caller must hold the lock on `mark`.
-    fn store_repair(&self) {
+    fn erase_daemon_kill(&self) {
         let is_repair = *self.previous_end.lock() == PreviousEnd::Repair;
         if is_repair {
             self.store(&self.earlier);
@@ -176,6 +182,7 @@ impl CrashLog {
         }
     }
 
+    /// Replaces `crashes.json`.
     fn store(&self, crashes: &[Timestamp]) {
         if let Ok(json) = serde_json::to_vec(crashes) {
             let _ = program::durable::replace(&self.data_dir.join(CRASHES), &json);

@@ -23,11 +23,13 @@ const REMEMBERED: Duration = Duration::from_secs(86_400);
 
 /// The daemons that have checked in at this node, and their holds.
 pub struct Daemons {
-    /// Each daemon's last check-in, the most recent first.
+    /// Each daemon's last check-in and when it came, the most recent first.
     check_ins: Mutex<Vec<(FullCheckIn, Instant)>>,
+    /// The newest holds, which may not be saved yet.
     holds: Mutex<KeptHolds>,
     /// The holds in the file; locked while the file is written.
     saved: Arc<tokio::sync::Mutex<KeptHolds>>,
+    /// The file in which the holds are saved.
     path: PathBuf,
 }
 
@@ -35,6 +37,7 @@ impl Daemons {
     pub fn open(data_dir: &Path) -> Daemons {
         let path = data_dir.join(api::holds::FILE);
         let saved = KeptHolds::read(&std::fs::read(&path).unwrap_or_default());
+        // A hold is *liftable* if its version is low enough for a later version to supersede it.
         let liftable = KeptHolds { holds: saved.holds.clone().liftable(now_ms()), ..saved.clone() };
         Daemons {
             check_ins: Mutex::default(),
@@ -44,6 +47,7 @@ impl Daemons {
         }
     }
 
+    /// Lists the daemons that have checked in recently, and forgets the others.
     pub fn contacts(&self) -> Vec<DaemonContact> {
         let mut check_ins = self.check_ins.lock();
         check_ins.retain(|(_, at)| at.elapsed() < REMEMBERED);
@@ -73,7 +77,8 @@ impl Daemons {
 
         let brought = daemon.holds();
         let now_ms = now_ms();
-        if brought.clone().liftable(now_ms) != brought {
+        let are_all_liftable = brought.clone().liftable(now_ms) == brought;
+        if !are_all_liftable {
             let why =
                 format!("the `version` of a pause or take-over must be at most {}", max_version(now_ms));
             return Err(why);
@@ -110,6 +115,7 @@ impl Daemons {
         let mut kept = self.holds.lock();
         kept.merge(brought);
 
+        // If an earlier save still has the lock, a later check-in saves the change.
         if let Ok(mut saved) = Arc::clone(&self.saved).try_lock_owned()
             && *saved != *kept
         {
@@ -157,6 +163,7 @@ fn sanitized_nodes(nodes: &[String]) -> Vec<String> {
     nodes.iter().take(MAX_MEMBERS).map(|node| one_line(node, MAX_NODE_ID_BYTES)).collect()
 }
 
+/// Limits the length of the texts and lists in a check-in, and puts each text on one line.
 fn sanitize(check_in: &mut FullCheckIn) {
     sanitize_take_overs(&mut check_in.take_overs);
     check_in.state.iter_mut().for_each(sanitize_state);

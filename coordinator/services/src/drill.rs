@@ -14,7 +14,8 @@ impl AnnouncedDrill {
     /// Keeps an announcement, unless it is a delayed message about a drill that is known to have ended.
     pub fn receive(&self, drill: Drill) {
         let mut newest = self.0.lock();
-        if !newest.as_ref().is_some_and(|(known, _)| known.id == drill.id && known.is_over) {
+        let has_ended = newest.as_ref().is_some_and(|(known, _)| known.id == drill.id && known.is_over);
+        if !has_ended {
             *newest = Some((drill, Instant::now()));
         }
     }

@@ -22,6 +22,7 @@ const CLOCK_OFF_MS: u64 = 250;
 /// The offset below which a wrong clock is reported as right again.
 const CLOCK_RIGHT_MS: u64 = 200;
 
+/// The node's condition at one moment.
 #[derive(Debug, Clone, PartialEq)]
 struct NodeSample {
     node_id: String,
@@ -30,6 +31,7 @@ struct NodeSample {
     leader: Option<String>,
     term: u64,
     disk: DiskLevel,
+    /// Whether the node uses more memory than its limit.
     memory_over: bool,
     peers: BTreeMap<String, Peer>,
     /// What is wrong with the database.
@@ -44,6 +46,7 @@ struct Peer {
     reachable: bool,
     error: Option<String>,
     clock_offset_ms: Option<i64>,
+    /// Whether the peer's clock counts as wrong.
     clock_off: bool,
 }
 
@@ -71,11 +74,11 @@ impl NodeSample {
         self.set_peers(node.peers());
         let db = store.health();
         self.db_fault = (!db.healthy).then_some(db.detail);
-        let unsound = |part: Part| {
+        let damage_of = |part: Part| {
             let last = integrity.last(part)?;
             (!last.sound).then_some((part.as_str(), last.detail))
         };
-        self.damage = Part::ALL.into_iter().filter_map(unsound).collect();
+        self.damage = Part::ALL.into_iter().filter_map(damage_of).collect();
     }
 
     fn set_view(&mut self, view: RaftView) {
@@ -106,32 +109,32 @@ impl NodeSample {
 /// The events that lead from one sample to the next.
 fn differences(before: &NodeSample, after: &NodeSample) -> Vec<NewEvent> {
     let mut events = Vec::new();
-    role(before, after, &mut events);
-    leader(before, after, &mut events);
-    resources(before, after, &mut events);
+    add_role_event(before, after, &mut events);
+    add_leader_event(before, after, &mut events);
+    add_resource_events(before, after, &mut events);
     for (id, peer) in &after.peers {
-        peer_changed(id, before.peers.get(id), peer, &mut events);
+        add_peer_events(id, before.peers.get(id), peer, &mut events);
     }
-    let own = after.node_id.as_str();
+    let own_id = after.node_id.as_str();
 
     match (&before.db_fault, &after.db_fault) {
-        (None, Some(why)) => events.push(NewEvent::new("database_broken", own, why.clone())),
-        (Some(_), None) => events.push(NewEvent::new("database_sound", own, "accepting writes again")),
+        (None, Some(why)) => events.push(NewEvent::new("database_broken", own_id, why.clone())),
+        (Some(_), None) => events.push(NewEvent::new("database_sound", own_id, "accepting writes again")),
         _ => {}
     }
 
     for (part, what) in &after.damage {
         if before.damage.get(part) != Some(what) {
-            events.push(NewEvent::new("damage_found", own, format!("{part}: {what}")));
+            events.push(NewEvent::new("damage_found", own_id, format!("{part}: {what}")));
         }
     }
     for part in before.damage.keys().filter(|part| !after.damage.contains_key(*part)) {
-        events.push(NewEvent::new("damage_gone", own, format!("{part}: the last check found no damage")));
+        events.push(NewEvent::new("damage_gone", own_id, format!("{part}: the last check found no damage")));
     }
     events
 }
 
-fn role(before: &NodeSample, after: &NodeSample, events: &mut Vec<NewEvent>) {
+fn add_role_event(before: &NodeSample, after: &NodeSample, events: &mut Vec<NewEvent>) {
     if before.role == after.role {
         return;
     }
@@ -145,7 +148,7 @@ fn role(before: &NodeSample, after: &NodeSample, events: &mut Vec<NewEvent>) {
     events.push(NewEvent::new(kind, &after.node_id, format!("{} -> {}{why}", before.role, after.role)));
 }
 
-fn leader(before: &NodeSample, after: &NodeSample, events: &mut Vec<NewEvent>) {
+fn add_leader_event(before: &NodeSample, after: &NodeSample, events: &mut Vec<NewEvent>) {
     match (&before.leader, &after.leader) {
         (Some(old), None) => {
             events.push(NewEvent::new(
@@ -161,55 +164,51 @@ fn leader(before: &NodeSample, after: &NodeSample, events: &mut Vec<NewEvent>) {
     }
 }
 
-fn resources(before: &NodeSample, after: &NodeSample, events: &mut Vec<NewEvent>) {
-    let own = after.node_id.as_str();
+fn add_resource_events(before: &NodeSample, after: &NodeSample, events: &mut Vec<NewEvent>) {
+    let own_id = after.node_id.as_str();
     if before.disk != after.disk {
         events.push(match after.disk {
             DiskLevel::Open => NewEvent::new(
                 "disk_writable",
-                own,
+                own_id,
                 "free disk space is above the limit again; writes are accepted",
             ),
-            DiskLevel::ReadOnly => {
-                NewEvent::new("disk_read_only", own, "free disk space is below the limit; writes are refused")
-            }
-            DiskLevel::Closed => {
-                NewEvent::new("disk_closed", own, "the disk is full; the log can't grow until space is freed")
-            }
+            DiskLevel::ReadOnly => NewEvent::new(
+                "disk_read_only",
+                own_id,
+                "free disk space is below the limit; writes are refused",
+            ),
+            DiskLevel::Closed => NewEvent::new(
+                "disk_closed",
+                own_id,
+                "the disk is full; the log can't grow until space is freed",
+            ),
         });
     }
 
-    match (before.memory_over, after.memory_over) {
-        (false, true) => {
-            events.push(NewEvent::new("memory_over", own, "above `max_memory_mb`; new tasks are refused"));
-        }
-        (true, false) => events.push(NewEvent::new("memory_below", own, "below `max_memory_mb` again")),
-        _ => {}
+    if !before.memory_over && after.memory_over {
+        events.push(NewEvent::new("memory_over", own_id, "above `max_memory_mb`; new tasks are refused"));
+    } else if before.memory_over && !after.memory_over {
+        events.push(NewEvent::new("memory_below", own_id, "below `max_memory_mb` again"));
     }
 }
 
-fn peer_changed(id: &str, before: Option<&Peer>, after: &Peer, events: &mut Vec<NewEvent>) {
-    let new = Peer::default();
-    let before = before.unwrap_or(&new);
-    match (before.reachable, after.reachable) {
-        (true, false) => {
-            let why = after.error.as_deref().unwrap_or("connection lost");
-            events.push(NewEvent::new("peer_unreachable", id, why));
-        }
-        (false, true) => events.push(NewEvent::new("peer_reachable", id, "connected")),
-        _ => {}
+fn add_peer_events(id: &str, before: Option<&Peer>, after: &Peer, events: &mut Vec<NewEvent>) {
+    let never_seen = Peer::default();
+    let before = before.unwrap_or(&never_seen);
+    if before.reachable && !after.reachable {
+        let why = after.error.as_deref().unwrap_or("connection lost");
+        events.push(NewEvent::new("peer_unreachable", id, why));
+    } else if !before.reachable && after.reachable {
+        events.push(NewEvent::new("peer_reachable", id, "connected"));
     }
 
     let offset_ms = after.clock_offset_ms.unwrap_or(0);
-    match (before.clock_off, after.clock_off) {
-        (false, true) => {
-            let why = format!("its clock is {offset_ms} ms off ours; is time synchronised on both?");
-            events.push(NewEvent::new("clock_off", id, why));
-        }
-        (true, false) => {
-            events.push(NewEvent::new("clock_right", id, format!("its clock is {offset_ms} ms off ours")));
-        }
-        _ => {}
+    if !before.clock_off && after.clock_off {
+        let why = format!("its clock is {offset_ms} ms off ours; is time synchronised on both?");
+        events.push(NewEvent::new("clock_off", id, why));
+    } else if before.clock_off && !after.clock_off {
+        events.push(NewEvent::new("clock_right", id, format!("its clock is {offset_ms} ms off ours")));
     }
 }
 

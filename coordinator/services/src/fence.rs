@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+/// The content of `fence.json`: the highest epoch seen, and the cluster that issued it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct HighestEpoch {
     cluster_id: Option<String>,
@@ -43,6 +44,7 @@ impl Fence {
     }
 
     /// Admits or refuses a call by what `node` knows of the lease, catching up first if the epoch is newer.
+    /// `destructive` says that the call replaces data.
     pub async fn admit_current(
         &self,
         node: &Node,
@@ -50,24 +52,29 @@ impl Fence {
         destructive: bool,
     ) -> Result<(), (ErrorCode, String)> {
         let serves = matches!(node.view().role, Role::Leader | Role::Follower | Role::Learner);
-        let current = || {
-            let (lease_epoch, last) = node.machine().lease_epoch(LEASE);
-            Knowledge { cluster_id: node.cluster_id(), lease_epoch, last_epoch: serves.then_some(last) }
+        let read_knowledge = || {
+            // `last_issued` bounds every genuine epoch. Only a serving node is current enough to rely on it.
+            let (lease_epoch, last_issued) = node.machine().lease_epoch(LEASE);
+            Knowledge {
+                cluster_id: node.cluster_id(),
+                lease_epoch,
+                last_epoch: serves.then_some(last_issued),
+            }
         };
-        let mut known = current();
+        let mut known = read_knowledge();
 
         // If the call's epoch or the remembered epoch is newer than any that this node has applied, catch up first.
         // A remembered epoch that is still too new afterwards was never issued.
-        let highest = self.highest.lock().epoch;
+        let remembered = self.highest.lock().epoch;
         let may_be_behind =
-            call.epoch.is_some_and(|epoch| known.last_epoch.is_some_and(|last| epoch.max(highest) > last));
+            call.epoch.is_some_and(|epoch| known.last_epoch.is_some_and(|last| epoch.max(remembered) > last));
         if may_be_behind {
             match node.read_barrier().await {
-                Ok(_) => known = current(),
+                Ok(_) => known = read_knowledge(),
                 Err(_) => known.last_epoch = None,
             }
-            if known.last_epoch.is_some_and(|last| highest > last) {
-                self.forget(highest);
+            if known.last_epoch.is_some_and(|last| remembered > last) {
+                self.forget(remembered);
             }
         }
 

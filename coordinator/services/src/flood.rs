@@ -11,7 +11,12 @@ const LASTING_MS: u64 = 1_000;
 const REFUSING_MS: u64 = 10_000;
 /// The episode outlasts a pause of this length, such as a submitter's back-off.
 pub(crate) const GAP_MS: u64 = 30_000;
+/// The most submitters whose refused bytes are counted separately.
 const MAX_SUBMITTERS: usize = 32;
+/// A flood needs a queue that is at least this full.
+const FLOODED_PERCENT: u64 = 50;
+/// A queue that is less full than this has room for many small submissions.
+const NEARLY_FULL_PERCENT: u64 = 85;
 
 /// The queue at one moment of a monotonic clock.
 #[derive(Debug, Clone, Copy)]
@@ -22,11 +27,12 @@ pub(crate) struct Level {
 }
 
 impl Level {
-    fn is_at_least(self, percent: u64) -> bool {
+    fn is_filled_to(self, percent: u64) -> bool {
         self.unfinished * 100 >= self.limit * percent
     }
 }
 
+/// The refusals of the latest flood. Each method gets the queue's present `level`.
 #[derive(Debug, Default)]
 pub(crate) struct Episode {
     /// The time of the first refusal, and the queue at the last one.
@@ -38,17 +44,18 @@ pub(crate) struct Episode {
 }
 
 impl Episode {
-    /// Records a refused submission of this size. One that a queue with plenty of room refuses is no sign of a flood.
-    pub(crate) fn refused(&mut self, now: Level, submitter: String, bytes: u64) {
-        if !now.is_at_least(50) {
+    /// Records a refused submission of `bytes`. The refusal is ignored if the queue is less than half full.
+    pub(crate) fn refused(&mut self, level: Level, submitter: String, bytes: u64) {
+        if !level.is_filled_to(FLOODED_PERCENT) {
             return;
         }
-        if !self.continues(now, GAP_MS) {
+        if !self.continues(level, GAP_MS) {
             *self = Episode::default();
         }
 
-        self.refusals = Some((self.refusals.map_or(now.at_ms, |(first_ms, _)| first_ms), now));
-        self.leaves_room |= !now.is_at_least(85);
+        let first_ms = self.refusals.map_or(level.at_ms, |(first_ms, _)| first_ms);
+        self.refusals = Some((first_ms, level));
+        self.leaves_room |= !level.is_filled_to(NEARLY_FULL_PERCENT);
         self.refused_bytes += bytes;
         if self.bytes_by_submitter.len() < MAX_SUBMITTERS || self.bytes_by_submitter.contains_key(&submitter)
         {
@@ -57,23 +64,23 @@ impl Episode {
     }
 
     /// Whether the last refusal was less than `gap_ms` ago, and the limit has not changed since.
-    fn continues(&self, now: Level, gap_ms: u64) -> bool {
-        self.refusals.is_some_and(|(_, last)| last.limit == now.limit && now.at_ms < last.at_ms + gap_ms)
+    fn continues(&self, level: Level, gap_ms: u64) -> bool {
+        self.refusals.is_some_and(|(_, last)| last.limit == level.limit && level.at_ms < last.at_ms + gap_ms)
     }
 
     /// Whether the episode is under way. A new limit or a half-empty queue ends it at once.
-    pub(crate) fn is_open(&self, now: Level) -> bool {
+    pub(crate) fn is_open(&self, level: Level) -> bool {
         let lasts = self.refusals.is_some_and(|(first_ms, last)| last.at_ms >= first_ms + LASTING_MS);
-        lasts && self.continues(now, GAP_MS) && now.is_at_least(50)
+        lasts && self.continues(level, GAP_MS) && level.is_filled_to(FLOODED_PERCENT)
     }
 
     /// Whether a client must expect a refusal, even if the queue has room at this moment. That is so shortly after
     /// a refusal, unless the queue is less than half full or still has room for smaller submissions.
-    pub(crate) fn is_refusing(&self, now: Level) -> bool {
+    pub(crate) fn is_refusing(&self, level: Level) -> bool {
         // Before the episode is open, a refusal counts for `LASTING_MS`, until it is known whether more follow. The
         // node would otherwise report refusing, serving, and refusing again.
-        let lasts_ms = if self.is_open(now) { REFUSING_MS } else { LASTING_MS };
-        !self.leaves_room && now.is_at_least(50) && self.continues(now, lasts_ms)
+        let lasts_ms = if self.is_open(level) { REFUSING_MS } else { LASTING_MS };
+        !self.leaves_room && level.is_filled_to(FLOODED_PERCENT) && self.continues(level, lasts_ms)
     }
 
     /// The submitter that sent more than half of what was refused.

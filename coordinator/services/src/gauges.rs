@@ -1,4 +1,7 @@
 //! The node's gauges, whose values are read only when metrics are scraped or exported.
+//!
+//! Each gauge is a closure that owns a clone of its source, and returns a value with labels for each series. `plain`
+//! makes a single series without labels. A *one-hot* gauge has a series for each state, and only the current one is 1.
 
 use crate::admission::Admission;
 use crate::dispatch::Dispatch;
@@ -92,15 +95,15 @@ pub fn repeated_crashes(meter: &Meter, log: Arc<crate::crash_log::CrashLog>) {
 }
 
 fn raft(meter: &Meter, node: &Node) {
-    let of_view = |metric: &'static Metric, read: fn(&RaftView) -> u64| {
+    let view_gauge = |metric: &'static Metric, read: fn(&RaftView) -> u64| {
         let node = node.clone();
         gauge(meter, metric, move || plain(read(&node.view())));
     };
-    of_view(&metrics::RAFT_TERM, |view| view.term);
-    of_view(&metrics::RAFT_HAS_LEADER, |view| u64::from(view.leader.is_some()));
-    of_view(&metrics::RAFT_COMMIT_INDEX, |view| view.commit_index);
-    of_view(&metrics::RAFT_LAST_INDEX, |view| view.last_index);
-    of_view(&metrics::RAFT_SNAPSHOT_INDEX, |view| view.snapshot_index);
+    view_gauge(&metrics::RAFT_TERM, |view| view.term);
+    view_gauge(&metrics::RAFT_HAS_LEADER, |view| u64::from(view.leader.is_some()));
+    view_gauge(&metrics::RAFT_COMMIT_INDEX, |view| view.commit_index);
+    view_gauge(&metrics::RAFT_LAST_INDEX, |view| view.last_index);
+    view_gauge(&metrics::RAFT_SNAPSHOT_INDEX, |view| view.snapshot_index);
 
     let applied = node.clone();
     gauge(meter, &metrics::RAFT_APPLIED_INDEX, move || plain(applied.applied_index()));
@@ -108,8 +111,9 @@ fn raft(meter: &Meter, node: &Node) {
     counter(meter, &metrics::RAFT_LEADER_CHANGES, move || plain(changes.view().leader_changes));
     let roles = node.clone();
     gauge(meter, &metrics::RAFT_ROLE, move || {
-        let present = roles.view().role;
-        let one_hot = |role: Role| (u64::from(role == present), vec![KeyValue::new("state", role.as_str())]);
+        let current_role = roles.view().role;
+        let one_hot =
+            |role: Role| (u64::from(role == current_role), vec![KeyValue::new("state", role.as_str())]);
         Role::ALL.into_iter().map(one_hot).collect()
     });
 }
@@ -242,9 +246,9 @@ pub fn store(meter: &Meter, node: &Node, store: &Arc<Store>) {
     let applied = Arc::clone(store);
     gauge(meter, &metrics::STORE_APPLIED_INDEX, move || plain(applied.applied_index()));
     let behind = Arc::clone(store);
-    let machine = node.clone();
+    let node = node.clone();
     gauge(meter, &metrics::STORE_LAG, move || {
-        plain(machine.applied_index().saturating_sub(behind.applied_index()))
+        plain(node.applied_index().saturating_sub(behind.applied_index()))
     });
     let health = Arc::clone(store);
     gauge(meter, &metrics::STORE_HEALTHY, move || plain(u64::from(health.health().healthy)));
@@ -266,19 +270,19 @@ pub fn process(meter: &Meter, sampler: &Sampler, logs: &LogRing, live: &Live, st
         let cpu = sampler.clone();
         counter_f64(meter, metric, move || plain(cpu.cpu_seconds()));
     }
-    let of_process = |metric: &'static Metric, read: fn(&api::cluster::Resources) -> u64| {
+    let resource_gauge = |metric: &'static Metric, read: fn(&api::cluster::Resources) -> u64| {
         let sampler = sampler.clone();
         gauge(meter, metric, move || plain(read(&sampler.resources())));
     };
-    of_process(&metrics::PROCESS_MEMORY, |resources| resources.memory_bytes);
-    of_process(&metrics::FORMER_PROCESS_MEMORY, |resources| resources.memory_bytes);
-    of_process(&metrics::PROCESS_FDS, |resources| resources.open_fds);
-    of_process(&metrics::FORMER_PROCESS_FDS, |resources| resources.open_fds);
-    of_process(&metrics::PROCESS_THREADS, |resources| resources.threads);
-    of_process(&metrics::FORMER_PROCESS_THREADS, |resources| resources.threads);
-    of_process(&metrics::PROCESS_FDS_LIMIT, |resources| resources.max_fds);
-    of_process(&metrics::FORMER_PROCESS_FDS_LIMIT, |resources| resources.max_fds);
-    of_process(&metrics::DISK_FREE, |resources| resources.disk_free_bytes);
-    of_process(&metrics::DISK_SIZE, |resources| resources.disk_total_bytes);
-    of_process(&metrics::DATA_SIZE, |resources| resources.data_dir_bytes);
+    resource_gauge(&metrics::PROCESS_MEMORY, |resources| resources.memory_bytes);
+    resource_gauge(&metrics::FORMER_PROCESS_MEMORY, |resources| resources.memory_bytes);
+    resource_gauge(&metrics::PROCESS_FDS, |resources| resources.open_fds);
+    resource_gauge(&metrics::FORMER_PROCESS_FDS, |resources| resources.open_fds);
+    resource_gauge(&metrics::PROCESS_THREADS, |resources| resources.threads);
+    resource_gauge(&metrics::FORMER_PROCESS_THREADS, |resources| resources.threads);
+    resource_gauge(&metrics::PROCESS_FDS_LIMIT, |resources| resources.max_fds);
+    resource_gauge(&metrics::FORMER_PROCESS_FDS_LIMIT, |resources| resources.max_fds);
+    resource_gauge(&metrics::DISK_FREE, |resources| resources.disk_free_bytes);
+    resource_gauge(&metrics::DISK_SIZE, |resources| resources.disk_total_bytes);
+    resource_gauge(&metrics::DATA_SIZE, |resources| resources.data_dir_bytes);
 }

@@ -9,22 +9,33 @@ const MIN_SAMPLES: usize = 7;
 /// Two days of samples, so that each half of the samples covers a full day and night.
 const MAX_SAMPLES: usize = 289;
 
-/// Samples of the database's size, oldest first. Each is the time in seconds and the size in bytes.
+/// The database's size at one time.
+#[derive(Clone, Copy)]
+struct Sample {
+    second: u64,
+    bytes: u64,
+}
+
+/// How the database's size has developed.
 #[derive(Default)]
-pub(crate) struct Growth(VecDeque<(u64, u64)>);
+pub(crate) struct Growth {
+    /// The oldest sample comes first.
+    samples: VecDeque<Sample>,
+}
 
 impl Growth {
+    /// Keeps a sample, unless the previous one is less than [`STEP_SECONDS`] old.
     pub(crate) fn observe(&mut self, second: u64, bytes: u64) {
-        if self.0.back().is_none_or(|(last, _)| second >= last + STEP_SECONDS) {
-            self.0.push_back((second, bytes));
+        if self.samples.back().is_none_or(|last| second >= last.second + STEP_SECONDS) {
+            self.samples.push_back(Sample { second, bytes });
         }
-        if self.0.len() > MAX_SAMPLES {
-            self.0.pop_front();
+        if self.samples.len() > MAX_SAMPLES {
+            self.samples.pop_front();
         }
     }
 
     pub(crate) fn can_forecast(&self) -> bool {
-        self.0.len() >= MIN_SAMPLES
+        self.samples.len() >= MIN_SAMPLES
     }
 
     /// The seconds until the disk is full. `None` if there are too few samples, if the history does not grow, or if
@@ -34,15 +45,16 @@ impl Growth {
             return None;
         }
 
-        let last = self.0.len() - 1;
-        let at_rate_of = |(from, to): (usize, usize)| {
-            let (began, before) = self.0[from];
-            let (ended, after) = self.0[to];
-            free_bytes.saturating_mul(ended - began).checked_div(after.saturating_sub(before))
+        let last = self.samples.len() - 1;
+        let seconds_left_at_rate = |from: Sample, to: Sample| {
+            let grown_bytes = to.bytes.saturating_sub(from.bytes);
+            free_bytes.saturating_mul(to.second - from.second).checked_div(grown_bytes)
         };
         // Forecast from each half of the samples, and use the slower growth. A single import or a single large test
         // run then does not count as a trend.
-        let left = at_rate_of((0, last / 2))?.max(at_rate_of((last / 2, last))?);
+        let middle = self.samples[last / 2];
+        let left = seconds_left_at_rate(self.samples[0], middle)?
+            .max(seconds_left_at_rate(middle, self.samples[last])?);
         (left / 86_400 < retention_days).then_some(left)
     }
 }

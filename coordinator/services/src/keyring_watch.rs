@@ -22,10 +22,12 @@ pub async fn run(node: Node, access: Access) {
     let Ok(outbound) = access.outbound() else { return };
     let outbound = &outbound;
 
-    let mut before = Vec::new();
+    let mut refused_before: Vec<String> = Vec::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let asked = node.peers().into_iter().filter(|peer| peer.reachable).map(|peer| async move {
+
+        // Each request yields the peer's id if the peer refuses this node's secret.
+        let requests = node.peers().into_iter().filter(|peer| peer.reachable).map(|peer| async move {
             match outbound.get(&peer.address, IDENTITY_PATH, Some(INTERVAL)).await {
                 // Read to its end, so that the connection can be used again.
                 Ok(answer) => drop(client::body::excerpt(answer).await),
@@ -34,17 +36,18 @@ pub async fn run(node: Node, access: Access) {
             }
             None
         });
-        let refusing = Vec::from_iter(join_all(asked).await.into_iter().flatten());
+        let refusing = Vec::from_iter(join_all(requests).await.into_iter().flatten());
 
         // A peer that restarts between challenge and proof refuses once, so only two refusals in a row count.
-        before.retain(|peer| refusing.contains(peer));
-        let message = (!before.is_empty()).then(|| {
+        let mut refused_twice = refused_before;
+        refused_twice.retain(|peer| refusing.contains(peer));
+        let message = (!refused_twice.is_empty()).then(|| {
             format!(
                 "this node's first cluster secret is refused by {}; only open connections still work",
-                before.join(", ")
+                refused_twice.join(", ")
             )
         });
         Reason::FileUnusable.about("cluster secrets").set(message, REMEDY);
-        before = refusing;
+        refused_before = refusing;
     }
 }

@@ -58,31 +58,34 @@ pub async fn run(node: Node, live: Live, holds: ReadHolds, recent: RecentChanges
     std::future::pending().await
 }
 
-/// The node's journal, and the files that it compares.
+/// Records the changes on the node's host. It owns the journal.
 struct HostWatch {
     node_id: String,
     live: Live,
+    /// The path of the running program.
     program: Option<PathBuf>,
-    file: PathBuf,
+    journal_file: PathBuf,
     journal: Journal,
+    /// Where the journal is published for the node's report.
     recent: RecentChanges,
 }
 
 impl HostWatch {
     fn open(live: Live, recent: RecentChanges) -> HostWatch {
         let config = live.config();
-        let file = config.data_dir.join(FILE);
-        let journal = Journal::parse(&std::fs::read(&file).unwrap_or_default());
+        let journal_file = config.data_dir.join(FILE);
+        let journal = Journal::parse(&std::fs::read(&journal_file).unwrap_or_default());
         HostWatch {
             node_id: config.node_id.clone(),
             live,
             program: files::own_program(),
-            file,
+            journal_file,
             journal,
             recent,
         }
     }
 
+    /// Records what has changed since the last pass: the host's boot, the program, and the config's files.
     fn compare_files(&mut self) {
         let mut readings = vec![Reading::own_version()];
         readings.extend(self.program.as_deref().and_then(files::program));
@@ -113,14 +116,16 @@ impl HostWatch {
         self.journal.compare(&self.node_id, Reading::of(CLUSTER_GROUP, item), &now);
     }
 
+    /// Publishes the journal and saves it.
     fn end_pass(&mut self) {
         self.journal.end_pass(std::slice::from_ref(&self.node_id), &Moment::now());
         self.recent.publish(&self.journal);
 
         // Save the journal only beside an identity. A data directory that was emptied must stay empty, or it would
         // seem to hold a node's state.
-        if self.file.with_file_name("identity.json").exists() {
-            self.journal.save(|journal| program::durable::replace(&self.file, &serde_json::to_vec(journal)?));
+        if self.journal_file.with_file_name("identity.json").exists() {
+            self.journal
+                .save(|journal| program::durable::replace(&self.journal_file, &serde_json::to_vec(journal)?));
         }
     }
 }
@@ -131,11 +136,14 @@ enum Following {
     /// A linearizable read is under way. Its success proves that the node has applied all that was committed.
     Asking(oneshot::Receiver<bool>),
     Yes {
+        /// The sample with which the next sample is compared.
         last: Box<ClusterSample>,
+        /// When the node was last in touch with the log.
         in_touch_at: Instant,
     },
 }
 
+/// Records the changes to the cluster, by comparing samples of its state.
 struct ClusterWatch {
     node: Node,
     holds: ReadHolds,
@@ -149,8 +157,9 @@ impl ClusterWatch {
     fn compare(&mut self, journal: &mut Journal) {
         let is_in_touch = self.is_in_touch();
 
-        self.state = match std::mem::replace(&mut self.state, Following::No) {
-            Following::No if is_in_touch => Following::Asking(self.ask()),
+        let previous_state = std::mem::replace(&mut self.state, Following::No);
+        self.state = match previous_state {
+            Following::No if is_in_touch => Following::Asking(self.start_read_barrier()),
             Following::Asking(mut answer) => match answer.try_recv() {
                 Ok(true) => Following::Yes { last: Box::new(self.sample()), in_touch_at: Instant::now() },
                 Err(oneshot::error::TryRecvError::Empty) => Following::Asking(answer),
@@ -169,13 +178,15 @@ impl ClusterWatch {
         };
     }
 
+    /// Whether the node knows a leader, is nearly caught up with the log, and is ready to serve.
     fn is_in_touch(&self) -> bool {
         let view = self.node.view();
         let lag_entries = view.commit_index.saturating_sub(self.node.applied_index());
         view.leader.is_some() && lag_entries <= MAX_LAG_ENTRIES && self.node.not_ready().is_none()
     }
 
-    fn ask(&self) -> oneshot::Receiver<bool> {
+    /// Starts a linearizable read. The receiver gets true if the read succeeds.
+    fn start_read_barrier(&self) -> oneshot::Receiver<bool> {
         let (reply, answer) = oneshot::channel();
         let node = self.node.clone();
         self.runtime.spawn(async move { reply.send(node.read_barrier().await.is_ok()) });
@@ -186,15 +197,16 @@ impl ClusterWatch {
         let mut sample = ClusterSample::default();
         self.add_machine(&mut sample);
         self.add_members(&mut sample);
-        self.add_holds(&mut sample);
+        self.add_repair_pauses(&mut sample);
         sample
     }
 
+    /// Adds the settings, the workers, the revoked tokens and maintenance from the state machine.
     fn add_machine(&self, sample: &mut ClusterSample) {
         // No entry can be applied while this lock is held, so the sample is filled after the lock is released.
         let machine = self.node.machine();
         let workers = machine.worker_views();
-        let work = machine.holds();
+        let worker_holds = machine.holds();
         let is_in_maintenance = machine.maintenance().enabled;
         let revocations = machine.revocations().clone();
         let limits = machine.limits().clone();
@@ -203,7 +215,7 @@ impl ClusterWatch {
         for setting in SETTINGS {
             sample.settings.insert(setting.name.to_owned(), setting.value(&limits).to_string());
         }
-        let automatic_hold = if work.automatic_hold_off { "off" } else { "on" };
+        let automatic_hold = if worker_holds.automatic_hold_off { "off" } else { "on" };
         sample.settings.insert("automatic_hold".to_owned(), automatic_hold.to_owned());
 
         let labels = workers.iter().map(|worker| (worker.spec.worker_id.clone(), worker.spec.labels.clone()));
@@ -211,7 +223,7 @@ impl ClusterWatch {
         let revoked = revocations.ids().filter_map(|id| revocations.get(id));
         sample.revoked_tokens = revoked.map(|token| (token.id, token.subject)).collect();
 
-        sample.orders.extend(work.held_by_operator.into_iter().map(Order::WorkerOutOfService));
+        sample.orders.extend(worker_holds.held_by_operator.into_iter().map(Order::WorkerOutOfService));
         if is_in_maintenance {
             sample.orders.insert(Order::Maintenance);
         }
@@ -228,7 +240,7 @@ impl ClusterWatch {
         sample.addresses = records.map(|record| (record.node_id, record.address)).collect();
     }
 
-    fn add_holds(&self, sample: &mut ClusterSample) {
+    fn add_repair_pauses(&self, sample: &mut ClusterSample) {
         let holds = (self.holds)();
         if holds.pause.why.is_some() {
             sample.orders.insert(Order::Pause);
@@ -237,7 +249,7 @@ impl ClusterWatch {
         let pauses = holds
             .take_overs
             .into_iter()
-            .filter(|it| it.kind == NODE_PAUSE && it.state == TakeOverState::Held);
+            .filter(|hold| hold.kind == NODE_PAUSE && hold.state == TakeOverState::Held);
         sample.orders.extend(pauses.flat_map(|pause| pause.nodes).map(Order::PauseOfNode));
     }
 }

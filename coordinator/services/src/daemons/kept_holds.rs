@@ -17,8 +17,8 @@ pub struct KeptHolds {
 }
 
 impl KeptHolds {
-    /// Combines holds with their end times. An earlier version gives no `pause_ends`, so they are read from the
-    /// pauses' texts.
+    /// Combines holds with their end times. A daemon or file of an earlier release has no `pause_ends`. The end times
+    /// are then parsed from the pauses' texts.
     pub(super) fn new(holds: Holds, pause_ends: Option<PauseEnds>) -> KeptHolds {
         KeptHolds { pause_ends: pause_ends.unwrap_or_else(|| released::pause_ends(&holds)), holds }
     }
@@ -36,7 +36,7 @@ impl KeptHolds {
         KeptHolds::new(stored.holds, stored.pause_ends)
     }
 
-    /// Adds whatever is newer in `brought`.
+    /// Adds whatever is newer in `brought`, the holds of a daemon's check-in.
     pub(super) fn merge(&mut self, brought: &KeptHolds) {
         let before = self.clone();
         self.holds.merge(&brought.holds);

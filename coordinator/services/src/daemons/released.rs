@@ -7,6 +7,7 @@ use api::check_in::PauseEnds;
 use api::holds::{Holds, NODE_PAUSE};
 use jiff::{Timestamp, civil::DateTime, tz::Offset};
 
+/// The end times of the cluster-wide pause and of the pauses of single nodes.
 pub(super) fn pause_ends(holds: &Holds) -> PauseEnds {
     let mut ends = PauseEnds::default();
     ends.all = holds.pause.why.as_deref().and_then(end_of);
@@ -19,6 +20,7 @@ pub(super) fn pause_ends(holds: &Holds) -> PauseEnds {
 
 /// Parses the end time from a text such as `upgrade (until 2026-01-31 12:00:00 UTC)`.
 fn end_of(text: &str) -> Option<Timestamp> {
-    let end = DateTime::strptime("%Y-%m-%d %H:%M:%S UTC)", text.rsplit_once(" (until ")?.1).ok()?;
+    let (_reason, end_text) = text.rsplit_once(" (until ")?;
+    let end = DateTime::strptime("%Y-%m-%d %H:%M:%S UTC)", end_text).ok()?;
     Offset::UTC.to_timestamp(end).ok()
 }

@@ -19,13 +19,13 @@ use coordinator_core::machine::{Machine, Worker};
 const MISSED_HEARTBEATS: u64 = 2;
 
 /// The worker with this id, unless it has stopped or was lost.
-fn present<'a>(machine: &'a Machine, worker_id: &str) -> Option<&'a Worker> {
+fn active_worker<'a>(machine: &'a Machine, worker_id: &str) -> Option<&'a Worker> {
     machine.worker(worker_id).filter(|worker| !worker.standing().is_gone())
 }
 
 /// Whether the process `instance` has the worker's id.
 pub(super) fn owns(machine: &Machine, worker_id: &str, instance: Option<&str>) -> bool {
-    present(machine, worker_id).is_some_and(|worker| worker.spec().instance.as_deref() == instance)
+    active_worker(machine, worker_id).is_some_and(|worker| worker.spec().instance.as_deref() == instance)
 }
 
 impl Dispatch {
@@ -46,20 +46,20 @@ impl Dispatch {
         Err(self.refusal(worker_id, instance))
     }
 
-    /// Why a process that is not the worker is refused.
+    /// The error for a call from a process that does not have the worker's id.
     pub(super) fn refusal(&self, worker_id: &str, instance: Option<&str>) -> DispatchError {
         let worker_id = worker_id.to_owned();
-        match self.holder(&worker_id, instance) {
+        match self.describe_other_holder(&worker_id, instance) {
             Some(holder) => DispatchError::IdTaken { worker_id, holder },
             None => DispatchError::UnknownWorker { worker_id },
         }
     }
 
     /// Describes the process that has the worker's id, unless that is `instance`.
-    fn holder(&self, worker_id: &str, instance: Option<&str>) -> Option<String> {
+    fn describe_other_holder(&self, worker_id: &str, instance: Option<&str>) -> Option<String> {
         let holder = {
             let machine = self.node().machine();
-            let spec = present(&machine, worker_id)?.spec();
+            let spec = active_worker(&machine, worker_id)?.spec();
             if spec.instance.as_deref() == instance {
                 return None;
             }
@@ -78,12 +78,12 @@ impl Dispatch {
         worker_id: &str,
         instance: Option<&str>,
     ) -> Result<(), DispatchError> {
-        if self.holder(worker_id, instance).is_none() {
+        if self.describe_other_holder(worker_id, instance).is_none() {
             return Ok(());
         }
         // This node may not have applied the latest registration yet, so catch up and check again.
         self.node().read_barrier().await?;
-        match self.holder(worker_id, instance) {
+        match self.describe_other_holder(worker_id, instance) {
             Some(holder) => Err(DispatchError::IdTaken { worker_id: worker_id.to_owned(), holder }),
             None => Ok(()),
         }
@@ -101,7 +101,8 @@ impl Dispatch {
 
         // Read which process has the id before checking its silence. If a new process takes the id meanwhile,
         // `WorkerLost` then names the silent process and not the new one.
-        let instance = present(&self.node().machine(), worker_id).and_then(|w| w.spec().instance.clone());
+        let instance =
+            active_worker(&self.node().machine(), worker_id).and_then(|w| w.spec().instance.clone());
         let limit_ms = MISSED_HEARTBEATS * self.node().machine().limits().heartbeat_interval_ms;
         if self.with_tracker(|tracker, now_ms| tracker.silent_ms(worker_id, now_ms))? <= limit_ms {
             return Err(taken);

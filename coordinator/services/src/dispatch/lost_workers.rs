@@ -1,5 +1,7 @@
-//! Raises the machine version when a task first needs to wait for a lost worker, because only lost workers are left
-//! to run it.
+//! Lets a task wait if only lost workers are left to run it.
+//!
+//! Such waiting needs a newer *machine version*, the version of the rules by which all nodes apply the log. The leader
+//! raises that version when the first task needs it.
 //!
 //! Invariant: the machine version rises only if every member supports it, and only to keep such a task from
 //! failing. An earlier release would fail the task instead, so earlier releases can't run in the cluster
@@ -28,7 +30,7 @@ impl Dispatch {
         // Don't raise the version while the operator can still return to the previous release. That is possible
         // while that release's database is kept, and no hold has raised the version.
         let store = self.inner.store.get().and_then(Weak::upgrade);
-        let keeps_way_back = version < HOLDS_SINCE && store.is_some_and(|store| store.original().is_some());
-        !keeps_way_back && self.node().members_before(WAITS_FOR_LOST_SINCE).is_empty()
+        let can_downgrade = version < HOLDS_SINCE && store.is_some_and(|store| store.original().is_some());
+        !can_downgrade && self.node().members_before(WAITS_FOR_LOST_SINCE).is_empty()
     }
 }

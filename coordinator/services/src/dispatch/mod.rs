@@ -44,7 +44,7 @@ const MIN_LEASE_WAIT_MS: u64 = 100;
 /// The most pairs of task and worker in one `Assign`.
 const MAX_PAIRS: usize = 1000;
 /// Every waiting call is checked this often, even without a wake-up.
-const SWEEP: Duration = Duration::from_millis(500);
+const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 /// The shortest pause between two plans that find nothing to assign.
 const IDLE_SPACING: Duration = Duration::from_millis(2);
 /// The loops read the clock several times a second, so a longer gap means that this process was paused.
@@ -76,19 +76,37 @@ pub enum DispatchError {
     TooManyCalls,
 }
 
+/// Whether this node has proved that it still leads since a lease call came.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Leadership {
+    Proven,
+    Unproven,
+}
+
 /// The message that wakes a waiting lease call.
 #[derive(Debug)]
 struct PollWakeup {
     /// The fencing tokens of the leases to deliver.
     tokens: Vec<u64>,
-    /// Leadership was proved after the call came.
-    proven: bool,
+    leadership: Leadership,
 }
 
+impl PollWakeup {
+    /// A wake-up that delivers no lease.
+    fn empty() -> PollWakeup {
+        PollWakeup { tokens: Vec::new(), leadership: Leadership::Unproven }
+    }
+}
+
+/// What the dispatcher keeps under one lock.
 struct State {
+    /// The tracker of the term that this node leads.
     tracker: Option<LeaseTracker>,
+    /// The channel that wakes each waiting lease call.
     waiting: HashMap<CallId, oneshot::Sender<PollWakeup>>,
+    /// Estimates the current *log time*, the time by which the state machine dates its entries.
     clock: LogClock,
+    /// Measures the time for which this process has run without being paused.
     awake: Awake,
 }
 
@@ -115,9 +133,11 @@ struct Dispatcher {
     election_timeout_max_ms: u64,
     started: Instant,
     state: Mutex<State>,
+    /// Wakes the scheduling loop.
     wake: Notify,
+    /// The node's store, which knows whether the previous release's database is still kept.
     store: std::sync::OnceLock<std::sync::Weak<coordinator_store::Store>>,
-    /// What the last review of this term found.
+    /// What the last review of the workers in this term found.
     reviewed: Mutex<api::work::Work>,
     /// By worker: the log time at which it last reported progress in preparing a project's files.
     preparing: Mutex<HashMap<String, u64>>,
@@ -161,37 +181,37 @@ impl Dispatch {
             tracker.hear_tests(&heartbeat.tests);
         })?;
         self.node().read_barrier().await?;
-        let presence = self.presence(worker_id, &heartbeat.tokens);
-        self.with_tracker(|tracker, _| tracker.confirm(presence.undelivered))?;
-        Ok(HeartbeatAnswer { cancel: presence.cancel, draining: presence.draining })
+        let comparison = self.compare_leases(worker_id, &heartbeat.tokens);
+        self.with_tracker(|tracker, _| tracker.confirm(comparison.undelivered))?;
+        Ok(HeartbeatAnswer { cancel: comparison.cancel, draining: comparison.draining })
     }
 
     /// Serves a worker's long poll for tasks.
     pub async fn lease(&self, worker_id: &str, request: &LeaseRequest) -> Result<LeaseAnswer, DispatchError> {
         let instance = request.instance.as_deref();
         self.must_own(worker_id, instance).await?;
-        let presence = self.presence_for_lease(worker_id, &request.tokens);
-        let (mut call, mut wakeup) = self.begin_call(worker_id, request)?;
-        self.deliver_leases(&BTreeSet::from([worker_id.to_owned()]), false);
+        let comparison = self.compare_leases_for_lease_call(worker_id, &request.tokens);
+        let (mut call, mut receiver) = self.begin_call(worker_id, request)?;
+        self.deliver_leases(&BTreeSet::from([worker_id.to_owned()]), Leadership::Unproven);
         self.inner.wake.notify_one();
 
         // A call does not wait if the worker must learn that it is draining, or that a lease has ended.
-        let has_news = presence.draining || !presence.cancel.is_empty();
+        let has_news = comparison.draining || !comparison.cancel.is_empty();
         let wait_ms = if has_news { 0 } else { request.wait_ms.clamp(MIN_LEASE_WAIT_MS, MAX_LEASE_WAIT_MS) };
-        let wakeup = match tokio::time::timeout(Duration::from_millis(wait_ms), &mut wakeup).await {
+        let wakeup = match tokio::time::timeout(Duration::from_millis(wait_ms), &mut receiver).await {
             Ok(Ok(wakeup)) => wakeup,
             Ok(Err(_closed)) => return Err(NodeError::NoLeader.into()),
             Err(_elapsed) => {
-                wakeup.close();
-                wakeup.try_recv().unwrap_or(PollWakeup { tokens: Vec::new(), proven: false })
+                receiver.close();
+                receiver.try_recv().unwrap_or(PollWakeup::empty())
             }
         };
 
         // A deposed leader must not answer, so prove leadership unless an `Assign` has just done that.
-        if !wakeup.proven {
+        if wakeup.leadership == Leadership::Unproven {
             self.node().read_barrier().await?;
         }
-        let presence = self.presence_for_lease(worker_id, &request.tokens);
+        let comparison = self.compare_leases_for_lease_call(worker_id, &request.tokens);
         let tasks = {
             let machine = self.node().machine();
             let ttl = SignedDuration::from_millis(machine.limits().lease_ttl_ms as i64);
@@ -202,9 +222,9 @@ impl Dispatch {
             instances::owns(&machine, worker_id, instance).then(|| tasks.collect())
         };
         let Some(tasks) = tasks else { return Err(self.refusal(worker_id, instance)) };
-        self.with_tracker(|tracker, _| tracker.confirm(presence.undelivered))?;
+        self.with_tracker(|tracker, _| tracker.confirm(comparison.undelivered))?;
         call.answered = true;
-        Ok(LeaseAnswer { tasks, cancel: presence.cancel, draining: presence.draining })
+        Ok(LeaseAnswer { tasks, cancel: comparison.cancel, draining: comparison.draining })
     }
 
     /// Records that the results of these leases were accepted, which frees their slots for the worker's waiting calls.
@@ -244,30 +264,30 @@ impl Dispatch {
         let mut state = self.inner.state.lock();
         let State { tracker: Some(tracker), waiting, .. } = &mut *state else { return };
         let machine = self.node().machine();
-        let over = |token: &u64| machine.lease(*token).is_none() && !tracker.was_reported(*token);
+        let has_ended = |token: &u64| machine.lease(*token).is_none() && !tracker.was_reported(*token);
         let calls = tracker
             .waiting_holds()
-            .filter(|(_, worker, holds)| is_selected(worker) && holds.iter().any(over));
+            .filter(|(_, worker, tokens)| is_selected(worker) && tokens.iter().any(has_ended));
         let calls: Vec<CallId> = calls.map(|(id, _, _)| id).collect();
         drop(machine);
 
         for call in calls {
             if let Some(sender) = waiting.remove(&call) {
                 // A call whose client has gone is ended by its own guard.
-                let _ = sender.send(PollWakeup { tokens: Vec::new(), proven: false });
+                let _ = sender.send(PollWakeup::empty());
             }
         }
     }
 
     /// Answers a worker's waiting calls with the current state, after it was drained or registered again.
     pub fn worker_changed(&self, worker_id: &str) {
-        self.deliver_leases(&BTreeSet::from([worker_id.to_owned()]), false);
+        self.deliver_leases(&BTreeSet::from([worker_id.to_owned()]), Leadership::Unproven);
         let mut state = self.inner.state.lock();
         let State { tracker: Some(tracker), waiting, .. } = &mut *state else { return };
         for call in tracker.waiting_calls_of(worker_id) {
             if let Some(sender) = waiting.remove(&call) {
                 // A call whose client has gone is ended by its own guard.
-                let _ = sender.send(PollWakeup { tokens: Vec::new(), proven: false });
+                let _ = sender.send(PollWakeup::empty());
             }
         }
     }
@@ -312,8 +332,9 @@ impl Dispatch {
         state.clock.now(machine_log_ms, now_ms)
     }
 
-    /// Runs `ask` on this term's tracker, which is created at its first use. Fails unless this node leads.
-    fn with_tracker<T>(&self, ask: impl FnOnce(&mut LeaseTracker, u64) -> T) -> Result<T, NodeError> {
+    /// Calls `work` with this term's tracker and [`State::now_ms`]. The tracker is created at its first use. Fails
+    /// unless this node leads.
+    fn with_tracker<T>(&self, work: impl FnOnce(&mut LeaseTracker, u64) -> T) -> Result<T, NodeError> {
         let view = self.node().view();
         if !leads(&view) {
             return Err(if view.leader.is_some() { NodeError::NotLeader } else { NodeError::NoLeader });
@@ -325,13 +346,13 @@ impl Dispatch {
             state.tracker = Some(LeaseTracker::open(view.term, now_ms, self.timing()));
         }
         match state.tracker.as_mut() {
-            Some(tracker) if tracker.term() == view.term => Ok(ask(tracker, now_ms)),
+            Some(tracker) if tracker.term() == view.term => Ok(work(tracker, now_ms)),
             _ => Err(NodeError::NotLeader),
         }
     }
 
     /// Drops what the dispatcher kept for `term`, once this node no longer leads it.
-    fn close(&self, term: u64) {
+    fn end_term(&self, term: u64) {
         *self.inner.reviewed.lock() = api::work::Work::default();
         self.inner.preparing.lock().clear();
         let mut state = self.inner.state.lock();
@@ -342,50 +363,52 @@ impl Dispatch {
         }
     }
 
-    /// Like [`Dispatch::presence`], but does not cancel a lease that has just ended with a result. The worker may
+    /// Like [`Dispatch::compare_leases`], but does not cancel a lease that has just ended with a result. The worker may
     /// still list such a lease, because it sent its lease call before the result.
-    fn presence_for_lease(&self, worker_id: &str, tokens: &[u64]) -> WorkerPresence {
-        let mut presence = self.presence(worker_id, tokens);
-        if !presence.cancel.is_empty() {
+    fn compare_leases_for_lease_call(&self, worker_id: &str, tokens: &[u64]) -> LeaseComparison {
+        let mut comparison = self.compare_leases(worker_id, tokens);
+        if !comparison.cancel.is_empty() {
             // A node that stopped leading has no tracker, and answers nothing either.
-            let _ =
-                self.with_tracker(|tracker, _| presence.cancel.retain(|token| !tracker.was_reported(*token)));
+            let _ = self
+                .with_tracker(|tracker, _| comparison.cancel.retain(|token| !tracker.was_reported(*token)));
         }
-        presence
+        comparison
     }
 
     /// Compares the fencing tokens that a worker listed in its call with its leases in the state machine.
-    fn presence(&self, worker_id: &str, tokens: &[u64]) -> WorkerPresence {
+    fn compare_leases(&self, worker_id: &str, tokens: &[u64]) -> LeaseComparison {
         let machine = self.node().machine();
-        let mut presence = WorkerPresence { cancel: Vec::new(), undelivered: Vec::new(), draining: false };
-        presence.draining = machine.worker(worker_id).is_none_or(|w| w.standing() == WorkerStatus::Draining);
+        let mut comparison = LeaseComparison { cancel: Vec::new(), undelivered: Vec::new(), draining: false };
+        comparison.draining =
+            machine.worker(worker_id).is_none_or(|w| w.standing() == WorkerStatus::Draining);
         for token in tokens {
             match machine.lease(*token) {
                 Some(lease) if lease.worker_id == worker_id => {
                     if !lease.delivered {
-                        presence.undelivered.push(*token);
+                        comparison.undelivered.push(*token);
                     }
                 }
-                _ => presence.cancel.push(*token),
+                _ => comparison.cancel.push(*token),
             }
         }
-        presence
+        comparison
     }
 
+    /// Registers a lease call as waiting. Returns its guard, and the receiver that wakes it.
     fn begin_call(
         &self,
         worker_id: &str,
         request: &LeaseRequest,
     ) -> Result<(OpenCall, oneshot::Receiver<PollWakeup>), DispatchError> {
         let (sender, wakeup) = oneshot::channel();
-        let id = self.with_tracker(|tracker, now_ms| {
+        let id_and_term = self.with_tracker(|tracker, now_ms| {
             tracker.heard(worker_id, &request.tokens, now_ms);
             tracker.heard(worker_id, &request.reporting, now_ms);
             let id = tracker.begin_call(worker_id, request.slots, &request.tokens, &request.reporting)?;
             Some((id, tracker.term()))
         })?;
 
-        let Some((id, term)) = id else { return Err(DispatchError::TooManyCalls) };
+        let Some((id, term)) = id_and_term else { return Err(DispatchError::TooManyCalls) };
         let mut state = self.inner.state.lock();
         // The tracker may have been closed meanwhile; then nothing would ever wake this call.
         if state.tracker.as_ref().is_none_or(|tracker| tracker.term() != term) {
@@ -397,7 +420,7 @@ impl Dispatch {
     }
 
     /// Answers these workers' waiting calls with the leases that the machine holds for them.
-    fn deliver_leases(&self, workers: &BTreeSet<String>, proven: bool) {
+    fn deliver_leases(&self, workers: &BTreeSet<String>, leadership: Leadership) {
         let leases: Vec<(&String, Vec<LeaseView>)> = {
             let machine = self.node().machine();
             workers.iter().map(|worker| (worker, machine.leases_of(worker))).collect()
@@ -407,7 +430,7 @@ impl Dispatch {
         let State { tracker: Some(tracker), waiting, .. } = &mut *state else { return };
         for (worker, leases) in leases {
             for (call, tokens) in tracker.settle(worker, &leases, now_ms) {
-                let sent = waiting.remove(&call).map(|sender| sender.send(PollWakeup { tokens, proven }));
+                let sent = waiting.remove(&call).map(|sender| sender.send(PollWakeup { tokens, leadership }));
                 if !matches!(sent, Some(Ok(()))) {
                     tracker.end_call(call, false);
                 }
@@ -415,20 +438,21 @@ impl Dispatch {
         }
     }
 
+    /// Schedules and does the periodic work during each term that this node leads.
     async fn run(self) {
         let mut view = self.node().watch();
         loop {
-            let now = view.borrow_and_update().clone();
-            if leads(&now) {
+            let current_view = view.borrow_and_update().clone();
+            if leads(&current_view) {
                 // Creates the tracker. It fails only when leadership is gone again already.
                 let _ = self.with_tracker(|_, _| ());
-                tracing::info!(term = now.term, "dispatching tasks to workers");
+                tracing::info!(term = current_view.term, "dispatching tasks to workers");
                 tokio::select! {
                     () = self.schedule() => {}
                     () = self.upkeep() => {}
-                    () = deposed(&mut view, now.term) => {}
+                    () = deposed(&mut view, current_view.term) => {}
                 }
-                self.close(now.term);
+                self.end_term(current_view.term);
             } else if view.changed().await.is_err() {
                 return;
             }
@@ -438,12 +462,12 @@ impl Dispatch {
     /// Plans and assigns for as long as this node leads.
     async fn schedule(&self) {
         let mut applied = self.node().watch_applied();
-        let mut swept = Instant::now();
+        let mut swept_at = Instant::now();
         loop {
-            if swept.elapsed() >= SWEEP {
-                swept = Instant::now();
+            if swept_at.elapsed() >= SWEEP_INTERVAL {
+                swept_at = Instant::now();
                 let waiting = self.with_tracker(|tracker, _| tracker.waiting_workers()).unwrap_or_default();
-                self.deliver_leases(&waiting, false);
+                self.deliver_leases(&waiting, Leadership::Unproven);
                 self.wake_cancelled(|_| true);
             }
 
@@ -458,9 +482,12 @@ impl Dispatch {
                 Round::NothingReady { next_in_ms } => Some(Duration::from_millis(next_in_ms)),
             };
 
-            // Sleep until a wake-up, the next sweep or the next retry, whichever comes first.
-            let limit =
-                SWEEP.saturating_sub(swept.elapsed()).min(next_retry.unwrap_or(SWEEP)).max(IDLE_SPACING);
+            // Sleep until a wake-up, the next sweep or the next retry, whichever comes first. While calls
+            // are waiting, a newly applied entry ends the sleep too, because it may have made a task ready.
+            let limit = SWEEP_INTERVAL
+                .saturating_sub(swept_at.elapsed())
+                .min(next_retry.unwrap_or(SWEEP_INTERVAL))
+                .max(IDLE_SPACING);
             tokio::select! {
                 () = self.inner.wake.notified() => {}
                 () = tokio::time::sleep(limit) => {}
@@ -502,7 +529,7 @@ impl Dispatch {
         match self.node().propose(Command::Assign { pairs }).await {
             Ok(applied) if applied.reply == Reply::Count(0) => Round::Failed,
             Ok(_) => {
-                self.deliver_leases(&workers, true);
+                self.deliver_leases(&workers, Leadership::Proven);
                 Round::Assigned
             }
             Err(error) => {
@@ -526,11 +553,12 @@ enum Round {
 }
 
 /// How the leases that a worker listed in its call differ from its leases in the state machine.
-struct WorkerPresence {
-    /// Tokens that the worker named but does not hold.
+struct LeaseComparison {
+    /// The tokens that the worker listed, but whose leases it does not hold.
     cancel: Vec<u64>,
     /// Tokens that the worker named and whose delivery is not logged yet.
     undelivered: Vec<u64>,
+    /// Whether the worker is draining or unknown, and so gets no new tasks.
     draining: bool,
 }
 

@@ -14,11 +14,14 @@ use coordinator_store::Store;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+/// The shortest pause between two reviews.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 /// With thousands of workers, a review is slow. The pause after a review is this many times as long as the review.
-const DUTY_CYCLE: u32 = 50;
+const PAUSE_FACTOR: u32 = 50;
+/// The longest pause between two reviews.
 const LONGEST_INTERVAL: Duration = Duration::from_secs(5);
-const WAY_BACK: &str =
+/// Why a bad worker is not held while the previous release's database is kept.
+const HOLD_PREVENTS_DOWNGRADE: &str =
     "a hold would rule out a return to the previous release; `holdfast workers auto-hold on` accepts that";
 
 /// Why the cluster can't hold workers now.
@@ -41,6 +44,8 @@ impl Dispatch {
     pub fn work(&self) -> Work {
         let mut work = self.node().machine().holds();
         let Work { mut bad_workers, stall, backlog, mismatch, .. } = self.inner.reviewed.lock().clone();
+
+        // Add the bad workers that the review has found, unless they are held and so are listed already.
         bad_workers.retain(|bad| work.bad_workers.iter().all(|held| held.worker_id != bad.worker_id));
         work.bad_workers.append(&mut bad_workers);
 
@@ -62,8 +67,8 @@ impl Dispatch {
         self.inner.preparing.lock().insert(worker_id.to_owned(), now_log_ms);
     }
 
-    /// Tells a survey which workers are preparing files, and drops the records of workers that the machine has
-    /// forgotten.
+    /// Records in `survey`, the input of a review, which workers are preparing files. Forgets the workers that the
+    /// state machine has forgotten.
     fn add_preparing_workers(&self, survey: &mut Survey) {
         let mut preparing = self.inner.preparing.lock();
         preparing.retain(|worker_id, _| survey.has_worker(worker_id));
@@ -80,6 +85,7 @@ impl Dispatch {
         Ok(())
     }
 
+    /// Whether the machine version is too low for holds. Fails if it is, and some member does not support holds.
     fn must_raise_version(&self) -> Result<bool, HoldsUnavailable> {
         if self.node().machine().version() >= HOLDS_SINCE {
             return Ok(false);
@@ -100,7 +106,7 @@ impl Dispatch {
             } else {
                 None
             };
-            let obstacle = must_raise.err().map(|why| why.to_string());
+            let why_unavailable = must_raise.err().map(|why| why.to_string());
             let log_ms = self.node().machine().log_ms();
             let now_log_ms = self.now_log_ms(log_ms);
 
@@ -109,17 +115,17 @@ impl Dispatch {
             self.add_preparing_workers(&mut survey);
 
             // The review runs on another thread, because this task also assigns tasks and expires leases.
-            let review = tokio::task::spawn_blocking(move || {
-                let keeps_way_back = store.is_some_and(|store| store.original().is_some());
-                (
-                    reviewer.review(&survey, obstacle.as_deref().or(keeps_way_back.then_some(WAY_BACK))),
-                    reviewer,
-                )
+            let reviewing = tokio::task::spawn_blocking(move || {
+                let can_downgrade = store.is_some_and(|store| store.original().is_some());
+                let why_postponed = can_downgrade.then_some(HOLD_PREVENTS_DOWNGRADE);
+                let why_no_holds = why_unavailable.as_deref().or(why_postponed);
+                let review = reviewer.review(&survey, why_no_holds);
+                (review, reviewer)
             });
-            let Ok((Review { changes, work }, returned)) = review.await else { return };
+            let Ok((Review { changes, work }, returned)) = reviewing.await else { return };
             reviewer = returned;
 
-            let pause = (started.elapsed() * DUTY_CYCLE).clamp(REVIEW_INTERVAL, LONGEST_INTERVAL);
+            let pause = (started.elapsed() * PAUSE_FACTOR).clamp(REVIEW_INTERVAL, LONGEST_INTERVAL);
             *self.inner.reviewed.lock() = work;
             if !changes.is_empty() && self.enable_holds().await.is_ok() {
                 for change in changes {

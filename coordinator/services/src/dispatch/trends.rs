@@ -39,8 +39,8 @@ impl Dispatch {
 fn common_error(failures: &[Failure]) -> Option<String> {
     let printed = failures.iter().map(|failure| last_error_line(failure.result.as_deref()?));
     let reasons = failures.iter().map(|failure| failure.error.as_deref().map(str::to_owned));
-    let (at, line) = most_common(printed.collect()).or_else(|| most_common(reasons.collect()))?;
-    Some(without_secrets(&line, &failures[at].spec.config))
+    let (index, line) = most_common(printed.collect()).or_else(|| most_common(reasons.collect()))?;
+    Some(without_secrets(&line, &failures[index].spec.config))
 }
 
 /// The index and text of the first line that matches at least half of `lines`. Words with a digit are ignored in
@@ -84,20 +84,27 @@ fn without_secrets(line: &str, config: &str) -> String {
     let line = secrets.hide(&without_credentials(line));
 
     let mut shown = Vec::new();
-    let mut is_value = false;
+    let mut follows_credential_name = false;
     for word in line.split_whitespace() {
         let is_scheme = ["bearer", "basic"].contains(&word.trim_matches(['"', '\'']).to_lowercase().as_str());
-        let named = word.match_indices(['=', ':']).find(|(at, _)| names_credential(&word[..*at]));
-        let name = named.map(|(at, _)| &word[..=at]);
+        let separator = word.match_indices(['=', ':']).find(|(at, _)| names_credential(&word[..*at]));
+        // The credential's name with its separator, such as `token=`.
+        let name = separator.map(|(at, _)| &word[..=at]);
 
         // Hide the whole word if it is a credential's value or looks like a key. In `token=abc`, hide only `abc`.
-        shown.push(match name {
-            _ if (is_value && !is_scheme) || looks_like_key(word) => HIDDEN.to_owned(),
-            Some(name) if name != word => format!("{name}{HIDDEN}"),
-            _ => word.to_owned(),
-        });
+        if (follows_credential_name && !is_scheme) || looks_like_key(word) {
+            shown.push(HIDDEN.to_owned());
+        } else if let Some(name) = name
+            && name != word
+        {
+            shown.push(format!("{name}{HIDDEN}"));
+        } else {
+            shown.push(word.to_owned());
+        }
+
         // The next word is the value after `password:`, `--token` or `Bearer`.
-        is_value = is_scheme || name.is_some() || (word.starts_with('-') && names_credential(word));
+        follows_credential_name =
+            is_scheme || name.is_some() || (word.starts_with('-') && names_credential(word));
     }
     one_line(&shown.join(" "), MAX_ERROR_CHARS)
 }
@@ -108,8 +115,8 @@ fn names_credential(name: &str) -> bool {
 }
 
 fn looks_like_key(word: &str) -> bool {
-    let mut rows = word.split(|c: char| !c.is_ascii_alphanumeric());
-    rows.any(|row| row.len() >= KEY_CHARS && row.contains(|c: char| c.is_ascii_digit()))
+    let mut sequences = word.split(|c: char| !c.is_ascii_alphanumeric());
+    sequences.any(|sequence| sequence.len() >= KEY_CHARS && sequence.contains(|c: char| c.is_ascii_digit()))
 }
 
 #[cfg(test)]

@@ -1,5 +1,8 @@
 //! The leader's periodic work: deliveries, expiry, the end of runs, checkpoints, eviction.
 //!
+//! A *delivery* records that a lease has reached its worker. A *checkpoint* records the state's checksum at a log index.
+//! *Eviction* removes finished tasks from memory. To *log* a command is to propose it to the Raft log.
+//!
 //! Each job has its own loop, so a job that has much to do, or waits long for its log entry, does not delay the
 //! others. In particular, leases always expire on time.
 
@@ -75,8 +78,8 @@ impl Dispatch {
         // Log only the leases that still exist and are not marked as delivered. Most short tasks have ended by now.
         let tokens: Vec<u64> = {
             let machine = self.node().machine();
-            let waits = |token: &u64| machine.lease(*token).is_some_and(|lease| !lease.delivered);
-            tokens.into_iter().filter(waits).collect()
+            let is_undelivered = |token: &u64| machine.lease(*token).is_some_and(|lease| !lease.delivered);
+            tokens.into_iter().filter(is_undelivered).collect()
         };
         if !tokens.is_empty() {
             self.log(Command::Delivered { tokens }).await;
@@ -123,11 +126,11 @@ impl Dispatch {
     fn leases_and_workers(&self) -> (Vec<LeaseView>, BTreeMap<String, Option<String>>, u64) {
         let machine = self.node().machine();
         let gone = [WorkerState::Lost, WorkerState::Stopped];
-        let present = |worker: &WorkerView| !gone.contains(&worker.state);
+        let is_active = |worker: &WorkerView| !gone.contains(&worker.state);
         let workers = machine
             .worker_views()
             .into_iter()
-            .filter(present)
+            .filter(is_active)
             .map(|w| (w.spec.worker_id.clone(), w.spec.instance.clone()))
             .collect();
         (machine.all_leases(), workers, machine.log_ms())
@@ -138,13 +141,13 @@ impl Dispatch {
         loop {
             let log_ms = self.node().machine().log_ms();
             let now_log_ms = self.now_log_ms(log_ms);
-            let listening = self.with_tracker(|tracker, now_ms| tracker.listening_ms(now_ms));
-            let due = self.node().machine().overdue_runs(now_log_ms, listening.unwrap_or(0));
-            if due.is_empty() {
+            let listening_ms = self.with_tracker(|tracker, now_ms| tracker.listening_ms(now_ms));
+            let end_commands = self.node().machine().overdue_runs(now_log_ms, listening_ms.unwrap_or(0));
+            if end_commands.is_empty() {
                 return;
             }
-            let ended = due.into_iter().map(|command| self.log(command));
-            let all_ended = futures_util::future::join_all(ended).await.iter().all(Option::is_some);
+            let proposals = end_commands.into_iter().map(|command| self.log(command));
+            let all_ended = futures_util::future::join_all(proposals).await.iter().all(Option::is_some);
             self.run_cancelled();
             if !all_ended {
                 return;
@@ -152,6 +155,7 @@ impl Dispatch {
         }
     }
 
+    /// Removes the finished tasks whose retention in memory has passed, a batch at a time.
     async fn evict(&self) {
         loop {
             let (log_ms, retention_ms) = {

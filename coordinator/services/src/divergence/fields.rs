@@ -5,17 +5,21 @@ use api::name::one_line;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
+/// The most differences that are listed for one record.
 const MAX_FIELDS: usize = 10;
-/// How many characters of a value are shown, and how many of them come before the first difference.
+/// How many characters of a value are shown.
 const VALUE_CHARS: usize = 200;
+/// How many of the shown characters come before the first difference. This also limits the length of a key.
 const LEAD_CHARS: usize = 60;
 
+/// Compares this node's record with the peer's. `None` stands for a record that the node lacks.
 pub(super) fn differences(own: Option<&Value>, other: Option<&Value>) -> Vec<FieldDifference> {
     let mut found = Vec::new();
     walk("", own, other, &mut found);
     found
 }
 
+/// Adds to `found` the differences at or below `path`, which has a form such as `.attempts[0].worker`.
 fn walk(path: &str, own: Option<&Value>, other: Option<&Value>, found: &mut Vec<FieldDifference>) {
     match (own, other) {
         _ if own == other || found.len() == MAX_FIELDS => {}
@@ -33,7 +37,8 @@ fn walk(path: &str, own: Option<&Value>, other: Option<&Value>, found: &mut Vec<
             // Long values are shown from shortly before the first character in which they differ.
             let texts = [own, other].map(|value| value.map(Value::to_string));
             let [a, b] = texts.each_ref().map(|text| text.as_deref().unwrap_or_default().chars());
-            let skipped = a.zip(b).take_while(|(a, b)| a == b).count().saturating_sub(LEAD_CHARS);
+            let common_chars = a.zip(b).take_while(|(a, b)| a == b).count();
+            let skipped = common_chars.saturating_sub(LEAD_CHARS);
             let [value, reference_value] = texts.map(|text| text.map(|text| excerpt(&text, skipped)));
             found.push(FieldDifference {
                 field: path.strip_prefix('.').unwrap_or("the whole record").into(),
@@ -44,6 +49,7 @@ fn walk(path: &str, own: Option<&Value>, other: Option<&Value>, found: &mut Vec<
     }
 }
 
+/// Up to [`VALUE_CHARS`] characters after the first `skipped`, with an ellipsis wherever text is left out.
 fn excerpt(text: &str, skipped: usize) -> String {
     let mut rest = text.chars().skip(skipped);
     let kept: String = rest.by_ref().take(VALUE_CHARS).collect();

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
+/// The file in the data directory that lists the lost tasks.
 const FILE: &str = "fork_tasks.jsonl";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
@@ -34,7 +35,8 @@ pub(super) async fn reference(node: &Node, http: &PeerHttp) -> Result<(Status, S
 struct LostTasks {
     file: tokio::fs::File,
     count: usize,
-    named: Vec<String>,
+    /// The ids of the first [`NAMED_TASKS`] tasks.
+    first_ids: Vec<String>,
 }
 
 impl LostTasks {
@@ -42,7 +44,7 @@ impl LostTasks {
         self.file.write_all((serde_json::to_string(&task)? + "\n").as_bytes()).await?;
         self.count += 1;
         if self.count <= NAMED_TASKS {
-            self.named.push(task.task_id);
+            self.first_ids.push(task.task_id);
         }
         Ok(())
     }
@@ -58,7 +60,7 @@ impl LostTasks {
             let page = tokio::task::spawn_blocking(move || store.results(&filter)).await;
             let page = page.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
             let ids = page.tasks.iter().map(|task| task.task_id.clone()).collect();
-            let absent = comparison.other(&Scope::Absent(ids), 0).await?.absent;
+            let absent = comparison.peer_sample(&Scope::Absent(ids), 0).await?.absent;
             for task in page.tasks {
                 let is_evicted = comparison.node.machine().task(&task.task_id).is_none();
                 if is_evicted && absent.contains(&task.task_id) {
@@ -84,15 +86,15 @@ impl Comparisons {
         }
         loop {
             match self.list_lost_tasks(&store).await {
-                Ok((tasks, Role::Leader)) => {
-                    program::passing!(error, tasks, "compared the two sides of the fork");
-                    self.node.describe_forked_tasks(tasks);
+                Ok((description, Role::Leader)) => {
+                    program::passing!(error, tasks = description, "compared the two sides of the fork");
+                    self.node.describe_forked_tasks(description);
                     // Compare the records again without the usual pause. A comparison from before the fork was
                     // known has failed, because it waited for an index that both sides share.
                     *self.last_ended.lock().await = None;
                     return self.explain().await;
                 }
-                Ok((tasks, _)) => self.node.describe_forked_tasks(tasks),
+                Ok((description, _)) => self.node.describe_forked_tasks(description),
                 Err(why) => self.node.describe_forked_tasks(format!("its tasks are not compared yet: {why}")),
             }
             tokio::time::sleep(RETRY_AFTER).await;
@@ -107,10 +109,10 @@ impl Comparisons {
         let (Status { node_id: peer, role, .. }, address) = reference(node, &http).await?;
         let comparison = Comparison { node, http, address };
 
-        let unwritten = |error: std::io::Error| format!("can't write {}: {error}", path.display());
+        let write_error = |error: std::io::Error| format!("can't write {}: {error}", path.display());
         let draft = path.with_extension("part");
-        let file = tokio::fs::File::create(&draft).await.map_err(unwritten)?;
-        let mut list = LostTasks { file, count: 0, named: Vec::new() };
+        let file = tokio::fs::File::create(&draft).await.map_err(write_error)?;
+        let mut list = LostTasks { file, count: 0, first_ids: Vec::new() };
 
         // Ask the peer about the tasks in memory, a page at a time, and then about those in the database.
         let mut after = 0;
@@ -118,27 +120,27 @@ impl Comparisons {
         while let Some(first) = next_seq(after) {
             let ids = node.machine().task_ids(after, first + TASKS_AT_ONCE - 1);
             after = first + TASKS_AT_ONCE - 1;
-            for id in comparison.other(&Scope::Absent(ids), 0).await?.absent {
+            for id in comparison.peer_sample(&Scope::Absent(ids), 0).await?.absent {
                 let Some(task) = node.machine().task(&id) else { continue };
-                list.add(task).await.map_err(unwritten)?;
+                list.add(task).await.map_err(write_error)?;
             }
         }
-        let unread = list.add_evicted(store, &comparison).await.err();
+        let database_error = list.add_evicted(store, &comparison).await.err();
 
-        let LostTasks { mut file, count, named } = list;
-        file.flush().await.and(file.sync_all().await).map_err(unwritten)?;
-        tokio::fs::rename(&draft, &path).await.map_err(unwritten)?;
+        let LostTasks { mut file, count, first_ids } = list;
+        file.flush().await.and(file.sync_all().await).map_err(write_error)?;
+        tokio::fs::rename(&draft, &path).await.map_err(write_error)?;
 
-        let tasks = if count == 0 {
+        let description = if count == 0 {
             format!("{peer} has every task that was compared; results and other changes may differ")
         } else {
             let path = path.display();
-            let named = named.join(", ");
+            let named = first_ids.join(", ");
             let more = if count > NAMED_TASKS { ", …" } else { "" };
             format!("{peer} lacks {count} of this node's tasks, listed in {path}: {named}{more}")
         };
-        let gap =
-            unread.map(|why| format!("; tasks that have left memory may be missing from the list: {why}"));
-        Ok((tasks + &gap.unwrap_or_default(), role))
+        let caveat = database_error
+            .map(|why| format!("; tasks that have left memory may be missing from the list: {why}"));
+        Ok((description + &caveat.unwrap_or_default(), role))
     }
 }

@@ -24,9 +24,10 @@ use std::time::{Duration, Instant};
 /// The path under which peers ask for a [`Sample`].
 pub const SAMPLE_PATH: &str = "/raft/state_sample";
 const FILE: &str = "divergence.json";
+/// The most records whose differing fields are listed.
 const MAX_RECORDS: usize = 20;
 /// The time limit of a comparison, and so the longest that a comparison can delay a repair.
-const LIMIT: Duration = Duration::from_secs(10);
+const TIME_LIMIT: Duration = Duration::from_secs(10);
 /// The least time between two comparisons.
 const PAUSE: Duration = Duration::from_secs(30);
 
@@ -71,7 +72,7 @@ impl Comparisons {
     }
 
     /// The id and address of the peer to compare with, the leader if possible.
-    async fn reference(&self, http: &PeerHttp) -> Result<(String, String), String> {
+    async fn choose_peer(&self, http: &PeerHttp) -> Result<(String, String), String> {
         if self.node.fork().is_some() {
             return fork::reference(&self.node, http)
                 .await
@@ -87,7 +88,7 @@ impl Comparisons {
     async fn compare_and_save(&self) -> Result<(), String> {
         let node = &self.node;
         let http = PeerHttp::new(self.access.outbound().map_err(|error| error.to_string())?);
-        let (reference, address) = self.reference(&http).await?;
+        let (reference, address) = self.choose_peer(&http).await?;
         let mut found = Divergence {
             node: node.node_id().into(),
             reference,
@@ -100,10 +101,10 @@ impl Comparisons {
         };
 
         let comparison = Comparison { node, http, address };
-        let ended = tokio::time::timeout(LIMIT, comparison.fill(&mut found))
+        let outcome = tokio::time::timeout(TIME_LIMIT, comparison.fill(&mut found))
             .await
-            .unwrap_or_else(|_| Err(format!("it took more than {} s", LIMIT.as_secs())));
-        found.complete = ended.is_ok();
+            .unwrap_or_else(|_| Err(format!("it took more than {} s", TIME_LIMIT.as_secs())));
+        found.complete = outcome.is_ok();
 
         if found.count > 0 || found.differed_at_index.is_some() {
             program::diagnosed!(
@@ -122,7 +123,7 @@ impl Comparisons {
                 .unwrap_or_else(|error| Err(error.into()))
                 .map_err(|error| format!("can't write {FILE}: {error}"))?;
         }
-        ended
+        outcome
     }
 }
 
@@ -143,12 +144,14 @@ impl Comparison<'_> {
         }
     }
 
-    async fn own(&self, scope: &Scope, min_index: u64) -> Result<Sample, String> {
+    /// Reads a sample on this node, once it has applied `min_index`.
+    async fn own_sample(&self, scope: &Scope, min_index: u64) -> Result<Sample, String> {
         sample::collect(self.node, self.request(scope, min_index)).await
     }
 
-    async fn other(&self, scope: &Scope, min_index: u64) -> Result<Sample, String> {
-        self.http.post(&self.address, SAMPLE_PATH, &self.request(scope, min_index), LIMIT).await
+    /// Reads a sample on the peer, once it has applied `min_index`.
+    async fn peer_sample(&self, scope: &Scope, min_index: u64) -> Result<Sample, String> {
+        self.http.post(&self.address, SAMPLE_PATH, &self.request(scope, min_index), TIME_LIMIT).await
     }
 
     /// Runs the comparison, and adds each difference to `found` at once, so that a timeout leaves a partial result.
@@ -157,35 +160,39 @@ impl Comparison<'_> {
         (found.agreed_at_index, found.differed_at_index) =
             parting_indexes(&self.node.machine().state_checksum(), &theirs);
 
-        // Compare the tasks by buckets first. Only the buckets that differ are then compared task by task.
-        let (own, other) = tokio::try_join!(self.own(&Scope::Buckets, 0), self.other(&Scope::Buckets, 0))?;
-        let buckets: Vec<u64> = unequal(&own, &other)
+        // Compare the tasks by *buckets* first, which are ranges of tasks that share one hash. Only the buckets that
+        // differ are then compared task by task.
+        let (own, other) =
+            tokio::try_join!(self.own_sample(&Scope::Buckets, 0), self.peer_sample(&Scope::Buckets, 0))?;
+        let buckets: Vec<u64> = differing_keys(&own, &other)
             .into_iter()
             .filter_map(|key| if let RecordKey::Task(after) = key { Some(after) } else { None })
             .collect();
         let mut scopes = vec![Scope::Others];
         scopes.extend(buckets.chunks(BUCKETS_AT_ONCE).map(|chunk| Scope::Tasks(chunk.to_vec())));
         for scope in scopes {
-            let before = self.own(&scope, 0).await?;
-            let other = self.other(&scope, before.index).await?;
-            let after = self.own(&scope, other.index).await?;
+            let before = self.own_sample(&scope, 0).await?;
+            let other = self.peer_sample(&scope, before.index).await?;
+            let after = self.own_sample(&scope, other.index).await?;
             // Leave out the records that changed on this node during the comparison.
-            let keys = &unequal(&before, &other) - &unequal(&before, &after);
+            let keys = &differing_keys(&before, &other) - &differing_keys(&before, &after);
             found.count += keys.len() as u64;
             for key in keys.into_iter().take(MAX_RECORDS - found.records.len()) {
-                found.records.extend(self.record(key).await?);
+                found.records.extend(self.compare_record(key).await?);
             }
         }
         Ok(())
     }
 
     /// Reads one record on both nodes, and lists the fields that differ. `None` if neither node has the record.
-    async fn record(&self, key: RecordKey) -> Result<Option<RecordDifference>, String> {
+    async fn compare_record(&self, key: RecordKey) -> Result<Option<RecordDifference>, String> {
         let scope = Scope::Record(key);
-        let own = self.own(&scope, 0).await?;
-        let (other_name, other) = self.other(&scope, own.index).await?.record.unzip();
-        let (name, own) = own.record.unzip();
-        let mut fields = fields::differences(own.as_ref(), other.as_ref());
+        let own_sample = self.own_sample(&scope, 0).await?;
+        let (peer_name, peer_record) = self.peer_sample(&scope, own_sample.index).await?.record.unzip();
+        let (own_name, own_record) = own_sample.record.unzip();
+
+        let mut fields = fields::differences(own_record.as_ref(), peer_record.as_ref());
+        // The hashes differed, so if the visible fields are equal, the difference is in a hidden field.
         if fields.is_empty() {
             fields.push(FieldDifference {
                 field: "an internal field".into(),
@@ -193,12 +200,12 @@ impl Comparison<'_> {
                 reference_value: None,
             });
         }
-        Ok(other_name.or(name).map(|name| RecordDifference { name, fields }))
+        Ok(peer_name.or(own_name).map(|name| RecordDifference { name, fields }))
     }
 }
 
 /// The keys whose hashes differ between the samples, or that only one sample has.
-fn unequal(a: &Sample, b: &Sample) -> BTreeSet<RecordKey> {
+fn differing_keys(a: &Sample, b: &Sample) -> BTreeSet<RecordKey> {
     let [a, b] = [a, b].map(|sample| BTreeSet::from_iter(&sample.hashes));
     a.symmetric_difference(&b).map(|(key, _)| key.clone()).collect()
 }

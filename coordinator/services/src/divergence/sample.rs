@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 const BUCKET_TASKS: u64 = 256;
 /// The most buckets whose tasks are listed in one answer.
 pub(super) const BUCKETS_AT_ONCE: usize = 32;
+/// How long a scan holds the state machine's lock at a time.
 const LOCK_SLICE: Duration = Duration::from_millis(1);
 /// How long a node may take to apply the index that a request asks for.
 const CATCH_UP: Duration = Duration::from_secs(2);
@@ -31,17 +32,21 @@ pub(super) enum Scope {
     Absent(Vec<String>),
 }
 
+/// Asks a node for a [`Sample`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SampleRequest {
     pub(super) scope: Scope,
+    /// The log index that the node must apply before it reads the sample.
     pub(super) min_index: u64,
 }
 
+/// A part of a node's state. The request's scope decides which fields are filled.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Sample {
     /// The applied index when the last record had been read.
     pub(super) index: u64,
     pub(super) hashes: Vec<(RecordKey, u64)>,
+    /// The name and the content of the record that was asked for.
     pub(super) record: Option<(String, Value)>,
     /// The ids, of those asked for, that are not in memory.
     #[serde(default)]
@@ -70,7 +75,8 @@ fn read(node: &Node, scope: &Scope) -> Sample {
         Scope::Buckets => {
             let mut sums = BTreeMap::<u64, u64>::new();
             scan(node, 0, u64::MAX, |seq, hash| {
-                *sums.entry((seq - 1) / BUCKET_TASKS * BUCKET_TASKS).or_default() ^= hash
+                let bucket_key = (seq - 1) / BUCKET_TASKS * BUCKET_TASKS;
+                *sums.entry(bucket_key).or_default() ^= hash;
             });
             sample.hashes.extend(sums.into_iter().map(|(after, sum)| (RecordKey::Task(after), sum)));
         }

@@ -113,7 +113,7 @@ pub fn overall(vitals: &Vitals) -> Health {
 
 /// Whether the node's threads make progress. Needs neither a leader nor a quorum.
 pub fn live(vitals: &Vitals) -> Health {
-    combine(vec![raft_thread(vitals), log_thread(vitals), apply_thread(vitals)])
+    combine(vec![raft_liveness(vitals), log_thread(vitals), apply_thread(vitals)])
 }
 
 /// Makes a stuck node pass its liveness probe, and says why it must not be killed.
@@ -125,7 +125,7 @@ pub fn spared(mut live: Health, why: &str) -> Health {
 /// Whether systemd's watchdog may be fed. The log thread is left out, because ending the process does not cure a
 /// sync that hangs in the disk.
 pub fn makes_progress(vitals: &Vitals) -> bool {
-    let threads = [raft_thread(vitals), apply_thread(vitals)];
+    let threads = [raft_liveness(vitals), apply_thread(vitals)];
     threads.iter().all(|check| check.status != HealthStatus::Failing)
 }
 
@@ -178,9 +178,11 @@ fn db_part(store: &StoreHealth) -> PartHealth {
         ("last_error".to_owned(), text(&store.last_error)),
         ("quarantined".to_owned(), text(&store.quarantined)),
     ]);
+    // A blocked database can't be written at the moment, but is not damaged.
     PartHealth { healthy: store.healthy || store.blocked, details }
 }
 
+/// The health that results from these checks, whose status is that of the worst check.
 fn combine(checks: Vec<Check>) -> Health {
     let rank = |status: HealthStatus| match status {
         HealthStatus::Ok => 0,
@@ -197,7 +199,7 @@ fn check(name: &str, status: HealthStatus, detail: impl Into<String>) -> Check {
 
 /// Checks the Raft thread for liveness. A failed node has no Raft thread, but counts only as degraded, so that it
 /// stays up and can be repaired.
-fn raft_thread(vitals: &Vitals) -> Check {
+fn raft_liveness(vitals: &Vitals) -> Check {
     let mut check = raft(vitals);
     if vitals.view.role == Role::Failed {
         check.status = HealthStatus::Degraded;
@@ -205,13 +207,13 @@ fn raft_thread(vitals: &Vitals) -> Check {
     check
 }
 
-/// Judges a thread by how long its current work has taken. The check's detail is `idle` if the thread is fine, and
-/// otherwise begins with `busy`.
-fn by_duration(name: &str, busy_ms: u64, idle: String, busy: &str) -> Check {
+/// Judges a thread by how long its current work has taken. The check's detail is `ok_detail` if the thread is
+/// fine, and otherwise begins with `busy`.
+fn check_busy_time(name: &str, busy_ms: u64, ok_detail: String, busy: &str) -> Check {
     match busy_ms {
         ms if ms > STUCK_MS => check(name, HealthStatus::Failing, format!("{busy} for {ms} ms: stuck")),
         ms if ms > SLOW_MS => check(name, HealthStatus::Degraded, format!("{busy} for {ms} ms")),
-        _ => check(name, HealthStatus::Ok, idle),
+        _ => check(name, HealthStatus::Ok, ok_detail),
     }
 }
 
@@ -233,7 +235,7 @@ fn raft(vitals: &Vitals) -> Check {
         }
         _ => {}
     }
-    by_duration(
+    check_busy_time(
         "raft",
         vitals.raft_still_ms,
         format!("{turns} turns"),
@@ -243,7 +245,7 @@ fn raft(vitals: &Vitals) -> Check {
 
 fn log_thread(vitals: &Vitals) -> Check {
     let syncs = vitals.progress.log_syncs;
-    by_duration(
+    check_busy_time(
         "log",
         vitals.progress.log_busy_ms,
         format!("{syncs} syncs"),
@@ -254,7 +256,7 @@ fn log_thread(vitals: &Vitals) -> Check {
 fn apply_thread(vitals: &Vitals) -> Check {
     let entries = vitals.progress.applied_entries;
     let busy_ms = vitals.progress.apply_busy_ms;
-    by_duration("apply", busy_ms, format!("{entries} entries applied"), "one batch has been applying")
+    check_busy_time("apply", busy_ms, format!("{entries} entries applied"), "one batch has been applying")
 }
 
 fn leader(vitals: &Vitals) -> Check {
@@ -288,7 +290,8 @@ fn apply_lag(vitals: &Vitals) -> Check {
 
 fn db(vitals: &Vitals) -> Check {
     // Writes never wait for DuckDB, so a broken database makes the node degraded, but never failing.
-    if vitals.db.healthy && vitals.db.details.get("blocked") != Some(&Value::Bool(true)) {
+    let is_blocked = vitals.db.details.get("blocked") == Some(&Value::Bool(true));
+    if vitals.db.healthy && !is_blocked {
         let history = api::history::HistoryStatus::of(&vitals.db);
         if !history.is_whole() {
             return check(
@@ -310,8 +313,8 @@ fn integrity(vitals: &Vitals) -> Check {
 
     // A serving node has a role detail if it still votes with a damaged log. That detail says what to do first.
     let serves = matches!(vitals.view.role, Role::Leader | Role::Follower | Role::Candidate | Role::Learner);
-    let held = if serves { vitals.view.role_detail.clone() } else { None };
-    let found: Vec<String> = held.into_iter().chain(vitals.findings.iter().cloned()).collect();
+    let damaged_log_advice = if serves { vitals.view.role_detail.clone() } else { None };
+    let found: Vec<String> = damaged_log_advice.into_iter().chain(vitals.findings.iter().cloned()).collect();
     check("integrity", HealthStatus::Degraded, found.join("; "))
 }
 
@@ -326,6 +329,7 @@ fn disk(vitals: &Vitals) -> Check {
     let free_mb = resources.disk_free_bytes / (1024 * 1024);
     let usage = format!("{used:.1} % used, {free_mb} MiB free");
 
+    // The disk has room, but something else keeps it from taking writes.
     if let Some(obstacle) = &vitals.disk_obstacle
         && vitals.disk_level == DiskLevel::Open
     {
@@ -364,7 +368,8 @@ fn disk(vitals: &Vitals) -> Check {
 fn clocks(vitals: &Vitals) -> Check {
     let mut offsets: Vec<&(String, i64)> = vitals.clock_offsets_ms.iter().collect();
     offsets.sort_by_key(|(_, offset_ms)| offset_ms.unsigned_abs());
-    match offsets.get(offsets.len().saturating_sub(1) / 2) {
+    let median = offsets.get(offsets.len().saturating_sub(1) / 2);
+    match median {
         Some((peer, offset_ms)) if offset_ms.unsigned_abs() > CLOCK_WARN_MS => {
             let why =
                 format!("the clock of {peer} is {offset_ms} ms off ours; is time synchronised on both?");

@@ -34,8 +34,8 @@ impl NodeHealth {
 
     /// The state's checksums, with the last integrity check of the records in memory.
     pub fn state_checksum(&self) -> StateChecksum {
-        let present = self.node.machine().state_checksum();
-        StateChecksum { integrity: self.integrity.last(Part::Machine), ..present }
+        let checksums = self.node.machine().state_checksum();
+        StateChecksum { integrity: self.integrity.last(Part::Machine), ..checksums }
     }
 
     /// The database's health, with its last integrity check.
@@ -43,6 +43,7 @@ impl NodeHealth {
         self.db_part(&self.store.health())
     }
 
+    /// Adds the last integrity check and the status of the history to the store's own health.
     fn db_part(&self, store: &StoreHealth) -> PartHealth {
         let mut part = with_integrity(super::db_part(store), self.integrity.result(Part::Db));
         let is_damaged = store.damaged || self.integrity.last(Part::Db).is_some_and(|check| !check.sound);
@@ -59,11 +60,11 @@ impl NodeHealth {
     /// The log's health, with its last integrity check.
     pub fn log(&self, vitals: &Vitals) -> PartHealth {
         let log = super::log(vitals);
-        let healthy = log.healthy;
+        let was_healthy_before_check = log.healthy;
         let mut part = with_integrity(log, self.integrity.result(Part::Log));
         // A damaged snapshot also fails the log's integrity check. The log still counts as healthy then, because it
         // is intact and the node replaces the snapshot's file.
-        part.healthy |= healthy && self.node.snapshots().damaged().is_some();
+        part.healthy |= was_healthy_before_check && self.node.snapshots().damaged().is_some();
 
         let disputed = self.node.self_check().disputed_peers;
         if !disputed.is_empty() {
@@ -78,6 +79,7 @@ impl NodeHealth {
         part
     }
 
+    /// Describes the damage that the last check of each part found.
     fn findings(&self) -> Vec<String> {
         let damaged = |part: Part| self.integrity.last(part).filter(|check| !check.sound);
         let found = Part::ALL.into_iter().filter_map(damaged);

@@ -13,22 +13,22 @@ use jiff::Timestamp;
 /// Why the cluster needs this node's process. `None` if the node is not a voter, or if the other voters are a
 /// healthy majority without it.
 pub fn needed(members: &[MemberStatus]) -> Option<String> {
-    let own = members.iter().find(|member| member.own && member.voter)?;
+    let this_node = members.iter().find(|member| member.own && member.voter)?;
     let voters: Vec<u64> =
         members.iter().filter(|member| member.voter).map(|member| member.raft_id).collect();
 
     // The members' lag is ignored, because only a leader knows it.
     let is_sound =
         |member: &MemberStatus| unsound(&MemberStatus { lag_entries: Some(0), ..member.clone() }).is_none();
-    let counts = |id| members.iter().any(|member| member.raft_id == id && is_sound(member));
-    (!may_stop_voting(&voters, own.raft_id, counts))
+    let is_sound_member = |id| members.iter().any(|member| member.raft_id == id && is_sound(member));
+    (!may_stop_voting(&voters, this_node.raft_id, is_sound_member))
         .then(|| "the other voters are no healthy majority".into())
 }
 
 /// Describes the operator's pause or take-over that forbids killing this node, if there is one.
 pub fn blocking_hold(kept: &KeptHolds, node: &str, now: Timestamp) -> Option<String> {
-    let lasts = |end: Option<&Timestamp>| end.is_none_or(|end| now < *end);
-    if kept.holds.pause.why.is_some() && lasts(kept.pause_ends.all.as_ref()) {
+    let is_in_force = |end: Option<&Timestamp>| end.is_none_or(|end| now < *end);
+    if kept.holds.pause.why.is_some() && is_in_force(kept.pause_ends.all.as_ref()) {
         return Some("automatic repair is paused".into());
     }
 
@@ -36,7 +36,7 @@ pub fn blocking_hold(kept: &KeptHolds, node: &str, now: Timestamp) -> Option<Str
     let is_held = kept.holds.take_overs.iter().any(|held| {
         held.state == TakeOverState::Held
             && held.nodes.iter().any(|named| named == node)
-            && (held.kind != NODE_PAUSE || lasts(kept.pause_ends.nodes.get(node)))
+            && (held.kind != NODE_PAUSE || is_in_force(kept.pause_ends.nodes.get(node)))
     });
     is_held.then(|| "an operator has paused or taken over its repair".into())
 }

@@ -57,6 +57,7 @@ struct ProcessSample {
 #[derive(Debug, Clone, Copy, Default)]
 struct DiskSample {
     free_bytes: u64,
+    /// The size of the file system, without the space that is reserved for root.
     usable_bytes: u64,
     data_dir_bytes: u64,
 }
@@ -65,7 +66,7 @@ struct DiskSample {
 #[derive(Debug, Clone, Copy)]
 struct Turns {
     turns: u64,
-    moved: Instant,
+    changed_at: Instant,
 }
 
 impl Sampler {
@@ -76,10 +77,10 @@ impl Sampler {
             process: Mutex::new(process),
             cpu_waits: Mutex::default(),
             disk: Mutex::new(DiskSample::measure(node.capacity().fullest_folder(), dir_bytes(&data_dir))),
-            raft: Mutex::new(Turns { turns: node.progress().raft_turns, moved: Instant::now() }),
+            raft: Mutex::new(Turns { turns: node.progress().raft_turns, changed_at: Instant::now() }),
         });
         let weak = Arc::downgrade(&samples);
-        let disks = node.clone();
+        let node_for_disk = node.clone();
 
         spawn("sample-process", weak.clone(), move |samples| {
             samples.note_turns(node.progress().raft_turns);
@@ -93,7 +94,7 @@ impl Sampler {
                         format!("the process can't be measured: {error}"),
                         "Check that /proc is mounted and readable.",
                     );
-                    if needs_a_descriptor(&error) {
+                    if is_out_of_descriptors(&error) {
                         samples.process.lock().mark_descriptors_exhausted();
                     }
                 }
@@ -101,14 +102,14 @@ impl Sampler {
         })?;
 
         // The disk has its own thread, so that a disk that hangs does not stop the samples of the process.
-        let mut walked = Instant::now();
+        let mut walked_at = Instant::now();
         spawn("sample-disk", weak, move |samples| {
             let mut data_dir_bytes = samples.disk.lock().data_dir_bytes;
-            if walked.elapsed() >= WALK_INTERVAL {
+            if walked_at.elapsed() >= WALK_INTERVAL {
                 data_dir_bytes = dir_bytes(&data_dir);
-                walked = Instant::now();
+                walked_at = Instant::now();
             }
-            let sample = DiskSample::measure(disks.capacity().fullest_folder(), data_dir_bytes);
+            let sample = DiskSample::measure(node_for_disk.capacity().fullest_folder(), data_dir_bytes);
             *samples.disk.lock() = sample;
         })?;
 
@@ -128,15 +129,16 @@ impl Sampler {
     /// Share of the last seconds in which the Raft thread was runnable, but waited for a CPU or was throttled.
     pub fn cpu_wait_percent(&self) -> f64 {
         let waits = self.samples.cpu_waits.lock();
-        let Some((new, old)) = waits.front().zip(waits.back()) else { return 0.0 };
-        let waited_ms = new.1.saturating_sub(old.1).as_millis() as u64;
-        let elapsed_ms = (new.0 - old.0).as_millis() as u64;
+        let Some(&(newest_at, newest_wait)) = waits.front() else { return 0.0 };
+        let Some(&(oldest_at, oldest_wait)) = waits.back() else { return 0.0 };
+        let waited_ms = newest_wait.saturating_sub(oldest_wait).as_millis() as u64;
+        let elapsed_ms = (newest_at - oldest_at).as_millis() as u64;
         percent(waited_ms, elapsed_ms).min(100.0)
     }
 
     /// How long the Raft thread has not gone through its loop, accurate to a second.
     pub fn raft_still_ms(&self) -> u64 {
-        self.samples.raft.lock().moved.elapsed().saturating_sub(INTERVAL).as_millis() as u64
+        self.samples.raft.lock().changed_at.elapsed().saturating_sub(INTERVAL).as_millis() as u64
     }
 }
 
@@ -162,6 +164,7 @@ fn resources(process: ProcessSample, disk: DiskSample) -> Resources {
 }
 
 impl Samples {
+    /// Records the Raft thread's total wait for a CPU. `None` means that it can't be read, and clears the records.
     fn note_cpu_wait(&self, waited: Option<Duration>) {
         let mut waits = self.cpu_waits.lock();
         let Some(waited) = waited else { return waits.clear() };
@@ -172,7 +175,7 @@ impl Samples {
     fn note_turns(&self, turns: u64) {
         let mut last = self.raft.lock();
         if turns != last.turns {
-            *last = Turns { turns, moved: Instant::now() };
+            *last = Turns { turns, changed_at: Instant::now() };
         }
     }
 }
@@ -259,7 +262,7 @@ fn max_fds() -> u64 {
     rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-fn needs_a_descriptor(error: &procfs::ProcError) -> bool {
+fn is_out_of_descriptors(error: &procfs::ProcError) -> bool {
     let none_left = rustix::io::Errno::MFILE.raw_os_error();
     matches!(error, procfs::ProcError::Io(error, _) if error.raw_os_error() == Some(none_left))
 }
@@ -362,7 +365,7 @@ mod tests {
         let old = rustix::process::getrlimit(limit);
         rustix::process::setrlimit(limit, rustix::process::Rlimit { current: Some(3), ..old }).unwrap();
         let error = sample.next().unwrap_err();
-        assert!(needs_a_descriptor(&error), "{error}");
+        assert!(is_out_of_descriptors(&error), "{error}");
         sample.mark_descriptors_exhausted();
         rustix::process::setrlimit(limit, old).unwrap();
         assert_eq!((sample.open_fds, sample.max_fds), (3, 3), "{before} before");

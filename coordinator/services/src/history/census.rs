@@ -52,12 +52,13 @@ pub(crate) fn absent(
 
 /// Infers which tasks up to `last_seq` retention has deleted, because earlier releases did not record that. These
 /// are the tasks with incomplete rows, except those that have a submission but no result.
-pub(super) fn unretained(store: &Store, last_seq: u64) -> Result<Ranges, StoreError> {
-    let mut unretained = Ranges::default();
+pub(super) fn deleted_by_retention(store: &Store, last_seq: u64) -> Result<Ranges, StoreError> {
+    let mut deleted = Ranges::default();
     for first in (1..=last_seq).step_by(TASKS_AT_ONCE as usize) {
         let last = last_seq.min(first + TASKS_AT_ONCE - 1);
-        unretained = unretained
-            .union(&store.incomplete_tasks(first, last)?.without(&store.unfinished_tasks(first, last)?));
+        let incomplete = store.incomplete_tasks(first, last)?;
+        let without_result = store.unfinished_tasks(first, last)?;
+        deleted = deleted.union(&incomplete.without(&without_result));
     }
-    Ok(unretained)
+    Ok(deleted)
 }

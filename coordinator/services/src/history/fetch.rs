@@ -28,17 +28,17 @@ const OTHER_TABLES: [&str; 3] = ["runs", "workers", "events"];
 /// What a peer has to offer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Offer {
+    /// The peer can send rows by task number.
     Rows(Summary),
     /// The peer runs a release up to 0.1.1, which sends Parquet by log index, and does not count its tasks.
-    Parquet {
-        is_whole: bool,
-    },
+    Parquet { is_whole: bool },
     /// Nothing, for this reason.
     Nothing(String),
 }
 
 impl Offer {
-    pub(super) async fn of(http: &PeerHttp, address: &str) -> Offer {
+    /// Asks the peer at `address` what it can send.
+    pub(super) async fn ask_peer(http: &PeerHttp, address: &str) -> Offer {
         match http.get::<PartHealth>(address, "/api/health/db").await {
             Ok(health) if health.details.contains_key("history") => {
                 // Clear `pruned_through`. A changed offer makes the next round compare the histories again, and the
@@ -54,6 +54,7 @@ impl Offer {
         }
     }
 
+    /// Whether the peer says that its history is complete.
     pub(super) fn is_whole(&self) -> bool {
         matches!(self, Offer::Rows(Summary { is_whole: true, .. }) | Offer::Parquet { is_whole: true })
     }
@@ -71,22 +72,23 @@ pub(super) struct Fetch<'a> {
 
 impl Fetch<'_> {
     /// Compares the tasks from `first` to `last`, and copies the buckets in which the peer's rows differ.
-    pub(super) fn tasks(&mut self, first: u64, last: u64) -> Result<(), HistoryError> {
+    pub(super) fn copy_tasks(&mut self, first: u64, last: u64) -> Result<(), HistoryError> {
         // Copy only up to this database's applied index. The node will write later rows itself, as it applies the
         // log, and would then have them twice.
         let until = self.store.applied_index();
+        let (tables, _) = Store::tables();
         for first in (first..=last).step_by(DIGEST_TASKS as usize) {
             let last = last.min(first + DIGEST_TASKS - 1);
             let path = format!("{DIGESTS_PATH}?first={first}&last={last}&until={until}");
-            let theirs: Digests = self.wait(self.http.get(self.address, &path))?;
+            let theirs: Digests = self.wait_for_peer(self.http.get(self.address, &path))?;
             let own = self.store.digests(first, last, until)?;
-            for table in Store::tables().0 {
+            for table in tables {
                 let Some((theirs, own)) = theirs.get(*table).zip(own.get(*table)) else { continue };
                 let differing = theirs.iter().filter(|(bucket, digest)| own.get(bucket) != Some(digest));
                 let buckets: Vec<_> =
                     differing.map(|(bucket, _)| (*bucket, bucket + BUCKET_TASKS - 1)).collect();
                 for (from, to) in Ranges::from(buckets).intersection(&Ranges::between(first, last)).iter() {
-                    self.rows(table, from, to, until)?;
+                    self.copy_rows(table, from, to, until)?;
                 }
             }
             // Reporting no rows gives the caller a chance to cancel.
@@ -100,14 +102,14 @@ impl Fetch<'_> {
     }
 
     /// Copies runs, workers and events.
-    pub(super) fn others(&mut self) -> Result<(), HistoryError> {
+    pub(super) fn copy_other_tables(&mut self) -> Result<(), HistoryError> {
         let until = self.store.applied_index();
-        OTHER_TABLES.iter().try_for_each(|table| self.rows(table, 0, u64::MAX, until))
+        OTHER_TABLES.iter().try_for_each(|table| self.copy_rows(table, 0, u64::MAX, until))
     }
 
-    /// Copies a table's rows with keys from `first` to `last`. The next page is requested before the current one
-    /// is written, so that both nodes work at the same time.
-    fn rows(&mut self, table: &str, first: u64, last: u64, until: u64) -> Result<(), HistoryError> {
+    /// Copies a table's rows with keys from `first` to `last`, up to log index `until`. The next page is requested
+    /// before the current one is written, so that both nodes work at the same time.
+    fn copy_rows(&mut self, table: &str, first: u64, last: u64, until: u64) -> Result<(), HistoryError> {
         let ask = |fetch: &Self, first: u64| {
             let path =
                 format!("{}?first={first}&last={last}&until={until}", ROWS_PATH.replace("{table}", table));
@@ -118,11 +120,12 @@ impl Fetch<'_> {
 
         let mut asked = Some(ask(self, first));
         while let Some(answer) = asked {
-            let (headers, bytes) = self.wait(async { answer.await.map_err(|error| error.to_string())? })?;
+            let (headers, bytes) =
+                self.wait_for_peer(async { answer.await.map_err(|error| error.to_string())? })?;
             if bytes.is_empty() {
                 break;
             }
-            let upto = upto(&headers)?;
+            let upto = last_key_in_answer(&headers)?;
             asked = (upto < last).then(|| ask(self, upto + 1));
             let added = self.store.import_packed(table, &bytes, STEP_LIMIT)?;
             (self.progress)(table, added)?;
@@ -131,18 +134,19 @@ impl Fetch<'_> {
     }
 
     /// Copies every row after a log index from a peer of an earlier release.
-    pub(super) fn parquet(&mut self, gap_after: u64, folder: &Path) -> Result<(), HistoryError> {
+    pub(super) fn copy_parquet(&mut self, gap_after: u64, folder: &Path) -> Result<(), HistoryError> {
         let (tables, version) = Store::tables();
         for table in tables {
             let mut next = Some(gap_after);
             while let Some(after) = next {
                 let path = format!("{}?after={after}", HISTORY_PATH.replace("{table}", table));
-                let (headers, bytes) = self.wait(self.http.hashed(self.address, &path, ANSWER_BYTES))?;
+                let (headers, bytes) =
+                    self.wait_for_peer(self.http.hashed(self.address, &path, ANSWER_BYTES))?;
                 if headers.get(SCHEMA_HEADER).is_none_or(|found| *found != version.to_string()) {
                     return Err(HistoryError::Peer("its history has other columns; upgrade it".into()));
                 }
 
-                let upto = upto(&headers)?;
+                let upto = last_key_in_answer(&headers)?;
                 let scratch = Scratch::new(folder).map_err(HistoryError::Refused)?;
                 std::fs::write(&scratch.path, bytes).map_err(|source| StoreError::Io {
                     tried: "write",
@@ -159,7 +163,7 @@ impl Fetch<'_> {
         Ok(())
     }
 
-    fn wait<T>(&self, answer: impl Future<Output = Result<T, String>>) -> Result<T, HistoryError> {
+    fn wait_for_peer<T>(&self, answer: impl Future<Output = Result<T, String>>) -> Result<T, HistoryError> {
         wait(self.stop, answer)?.map_err(HistoryError::Peer)
     }
 }
@@ -169,7 +173,8 @@ pub(super) fn wait<T>(stop: &CancellationToken, future: impl Future<Output = T>)
     Handle::current().block_on(stop.run_until_cancelled(future)).ok_or(StoreError::Interrupted)
 }
 
-fn upto(headers: &HeaderMap) -> Result<u64, HistoryError> {
+/// The last key or log index whose rows the answer holds.
+fn last_key_in_answer(headers: &HeaderMap) -> Result<u64, HistoryError> {
     let upto = headers.get(UPTO_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
     upto.ok_or_else(|| HistoryError::Peer("its answer does not say where it ends".into()))
 }

@@ -30,7 +30,7 @@ use coordinator_node::operations::Operation;
 use coordinator_node::raft::data_dir::quarantines;
 use coordinator_store::{Store, StoreError, quarantine};
 use parking_lot::Mutex;
-use round::{Memory, Round};
+use round::{Round, RoundMemory};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -55,13 +55,14 @@ pub enum HistoryError {
     Refused(String),
 }
 
+/// Runs the rounds, and carries out an operator's commands about the history.
 pub struct HistoryKeeper {
     node: Node,
     store: Arc<Store>,
     integrity: Integrity,
     live: Live,
-    /// Locked during a round.
-    memory: Mutex<Memory>,
+    /// What each round leaves for the next. It is locked during a round.
+    memory: Mutex<RoundMemory>,
 }
 
 impl HistoryKeeper {
@@ -72,16 +73,18 @@ impl HistoryKeeper {
     /// Runs a round at the start, after each rebuild and each check of the database, and whenever the pause that the
     /// last round asked for has passed.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let scratch = self.scratch();
+        let scratch = self.scratch_folder();
         let _ = tokio::task::spawn_blocking(move || leftovers::delete(&scratch)).await;
 
-        let mut handled = None;
-        let mut next = Instant::now();
+        let mut handled_occasion = None;
+        let mut next_round_at = Instant::now();
         while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
             let checked_at = self.integrity.last(Part::Db).map(|last| last.checked_at);
+            // The occasion changes with each check of the database, and with the store's *generation*, a number that
+            // changes whenever a gap may have arisen.
             let occasion = Some((self.store.generation(), checked_at));
-            let is_new = occasion != handled;
-            if !is_new && Instant::now() < next {
+            let is_new = occasion != handled_occasion;
+            if !is_new && Instant::now() < next_round_at {
                 continue;
             }
             let health = self.store.health_in_memory();
@@ -91,31 +94,32 @@ impl HistoryKeeper {
 
             let keeper = Arc::clone(&self);
             let stop = stop.clone();
-            let pause = tokio::task::spawn_blocking(move || {
+            let round = tokio::task::spawn_blocking(move || {
                 let mut memory = keeper.memory.lock();
                 if is_new {
-                    memory.forget_peers();
+                    memory.force_comparison();
                 }
                 Round::new(&keeper, &mut memory, stop).run()
             });
-            let Ok(pause) = pause.await else { return };
-            handled = occasion;
-            next = Instant::now() + pause;
+            let Ok(pause) = round.await else { return };
+            handled_occasion = occasion;
+            next_round_at = Instant::now() + pause;
         }
     }
 
     /// Adds the history in a folder of the quarantine. Blocks the calling thread.
     pub fn import(&self, from: &str, operation: &Operation) -> Result<HistoryChanged, HistoryError> {
-        let folder = self.quarantined(from)?;
-        let is_ours = self.is_ours(&folder, operation)?;
+        let folder = self.find_in_quarantine(from)?;
+        let is_ours = self.check_origin(&folder, operation)?;
 
-        let before = census::absent(&self.node, &self.store, |_| Ok(()))?;
+        let absent_before = census::absent(&self.node, &self.store, |_| Ok(()))?;
         let read = self.store.import_folder(&folder, is_ours, &mut |_, rows| {
             operation.set_detail(format!("read {rows} rows of {}", folder.display()));
             if operation.token().is_cancelled() { Err(StoreError::Interrupted) } else { self.check_room(0) }
         })?;
 
-        let completed = before.without(&census::absent(&self.node, &self.store, |_| Ok(()))?).count();
+        let absent_after = census::absent(&self.node, &self.store, |_| Ok(()))?;
+        let completed = absent_before.without(&absent_after).count();
         // `completed` omits imported tasks that retention had deleted earlier, so report the larger number.
         let added = completed.max(read.added_results);
         let mut done = format!("added {added} finished tasks from {}", folder.display());
@@ -126,7 +130,7 @@ impl HistoryKeeper {
 
         // Run a round now, so that the answer shows the history's status after the import.
         if let Some(mut memory) = self.memory.try_lock_for(TURN_LIMIT) {
-            memory.forget_peers();
+            memory.force_comparison();
             Round::new(self, &mut memory, operation.token().clone()).run();
         }
         Ok(HistoryChanged { done, history: self.store.history() })
@@ -169,7 +173,7 @@ impl HistoryKeeper {
 
     /// Finds the folder in the quarantine whose name is the last component of `from`. Only the quarantine is searched,
     /// so that an operator's token can't be used to read other files.
-    fn quarantined(&self, from: &str) -> Result<PathBuf, HistoryError> {
+    fn find_in_quarantine(&self, from: &str) -> Result<PathBuf, HistoryError> {
         let config = self.live.config();
         let roots: Vec<PathBuf> =
             quarantines(&config).iter().filter_map(|root| root.canonicalize().ok()).collect();
@@ -189,7 +193,7 @@ impl HistoryKeeper {
 
     /// Returns true if `folder` is known to hold this cluster's history, and false if its origin is unknown. Fails if
     /// it holds another cluster's history, or is a damaged backup.
-    fn is_ours(&self, folder: &Path, operation: &Operation) -> Result<bool, StoreError> {
+    fn check_origin(&self, folder: &Path, operation: &Operation) -> Result<bool, StoreError> {
         let refuse = |why: String| Err(StoreError::NotImported { path: folder.to_owned(), why });
         if quarantine::precedes_restore(folder) {
             return refuse("it is from the cluster that a restore has replaced".into());
@@ -228,20 +232,20 @@ impl HistoryKeeper {
     /// Fails unless the database can grow by `bytes` and leave the node the space that it needs to accept tasks.
     fn check_room(&self, bytes: u64) -> Result<(), StoreError> {
         let path = self.store.path();
-        let Some((free, kept)) = CapacityLimits::of(&self.live.config()).headroom(path) else {
+        let Some((free, reserved)) = CapacityLimits::of(&self.live.config()).headroom(path) else {
             return Ok(());
         };
-        if free >= bytes + kept {
+        if free >= bytes + reserved {
             return Ok(());
         }
         Err(StoreError::NoSpace {
             path: path.to_owned(),
-            needed_mb: (bytes + kept).div_ceil(1 << 20),
+            needed_mb: (bytes + reserved).div_ceil(1 << 20),
             free_mb: free >> 20,
         })
     }
 
-    fn scratch(&self) -> PathBuf {
+    fn scratch_folder(&self) -> PathBuf {
         self.live.config().data_dir.join("tmp")
     }
 }

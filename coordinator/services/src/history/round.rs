@@ -6,6 +6,8 @@
 //! - An absent task is *waived* if its absence is known and accepted, and *missing* if it ought to be there.
 //! - A history is *whole* if no task is missing, and *wanted* while tasks may be missing.
 //! - A database is *set aside* when the node moves it into quarantine. Its rows may still be readable.
+//! - The store's *coverage* records which tasks are waived or deleted, and which sources are still to be read. Its
+//!   `gap_after` is the log index after which rows may be lacking.
 
 mod older_copies;
 
@@ -22,14 +24,15 @@ use tokio_util::sync::CancellationToken;
 /// How long a copy may stand still before it counts as blocked.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The pause while the history is incomplete. After failures it doubles, up to [`PATIENCE`].
-const SOON: Duration = Duration::from_millis(500);
+const SHORT_PAUSE: Duration = Duration::from_millis(500);
 /// The pause between rounds while peers may still supply waived tasks, or have yet to be upgraded.
-const WATCHING: Duration = Duration::from_secs(5);
+const WATCHING_PAUSE: Duration = Duration::from_secs(5);
 /// The pause between rounds while there is nothing to wait for.
-const SETTLED: Duration = Duration::from_secs(3600);
+const SETTLED_PAUSE: Duration = Duration::from_secs(3600);
 /// After this many failed rounds in a row, a round skips a database file that it can't read.
 const MAX_READS: u32 = 4;
 
+/// Another member, and what it can send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Peer {
     node_id: String,
@@ -42,14 +45,14 @@ struct Peer {
 struct Inputs {
     peers: Vec<Peer>,
     /// Whether this node had caught up with a leader.
-    is_current: bool,
+    is_caught_up: bool,
     /// The task number up to which retention had deleted; 0 if the history was complete.
     pruned_through: u64,
 }
 
 /// What one round leaves for the next.
 #[derive(Default)]
-pub(super) struct Memory {
+pub(super) struct RoundMemory {
     /// The inputs of the last round that finished its work. While the inputs stay the same, later rounds don't compare
     /// the history with the peers again.
     settled_with: Option<Inputs>,
@@ -59,16 +62,16 @@ pub(super) struct Memory {
     failures: u32,
 }
 
-impl Memory {
+impl RoundMemory {
     /// Makes the next round compare and count, even if no peer has changed.
-    pub(super) fn forget_peers(&mut self) {
+    pub(super) fn force_comparison(&mut self) {
         self.settled_with = None;
     }
 }
 
 /// What one round has learned from the peers.
 #[derive(Default)]
-struct Harvest {
+struct PeerResults {
     /// A peer with a complete history was copied to its end.
     has_whole_copy: bool,
     /// The highest task number that a peer's retention has deleted. Only peers that keep at least as much history as
@@ -82,30 +85,38 @@ struct Harvest {
     has_failed: bool,
 }
 
-impl Harvest {
+impl PeerResults {
     /// Records which tasks a peer has deleted or given up. Its deletions count only if it retains at least as many
     /// days and rows as this node.
     fn note(&mut self, peer: &Summary, (days, rows): (u64, u64)) {
-        if peer.retention.0 >= days && peer.retention.1 >= rows {
+        let (peer_days, peer_rows) = peer.retention;
+        if peer_days >= days && peer_rows >= rows {
             self.pruned_through = self.pruned_through.max(peer.pruned_through);
         }
         self.waived = self.waived.union(&peer.waived);
     }
 }
 
+/// One round while it runs.
 pub(super) struct Round<'a> {
     keeper: &'a HistoryKeeper,
     store: &'a Store,
-    memory: &'a mut Memory,
+    memory: &'a mut RoundMemory,
     stop: CancellationToken,
+    /// The store's generation at the start of the round. If it changes, the round's work is void.
     generation: u64,
+    /// Shows the round's progress to operators. It begins when the first rows are copied.
     operation: Option<Operation>,
     /// The tasks that are absent, the waived ones included.
     absent: Ranges,
 }
 
 impl<'a> Round<'a> {
-    pub(super) fn new(keeper: &'a HistoryKeeper, memory: &'a mut Memory, stop: CancellationToken) -> Self {
+    pub(super) fn new(
+        keeper: &'a HistoryKeeper,
+        memory: &'a mut RoundMemory,
+        stop: CancellationToken,
+    ) -> Self {
         let store = &*keeper.store;
         let absent = Ranges::default();
         Round { keeper, store, memory, stop, generation: store.generation(), operation: None, absent }
@@ -119,7 +130,7 @@ impl<'a> Round<'a> {
                 failing.clear();
                 return pause;
             }
-            Err(StoreError::Interrupted) => return SOON,
+            Err(StoreError::Interrupted) => return SHORT_PAUSE,
             Err(error) => error,
         };
 
@@ -141,17 +152,18 @@ impl<'a> Round<'a> {
         self.back_off()
     }
 
+    /// Counts a failed round, and returns the pause before the next.
     fn back_off(&mut self) -> Duration {
         self.memory.failures += 1;
-        PATIENCE.min(SOON * 2_u32.pow(self.memory.failures.min(8)))
+        PATIENCE.min(SHORT_PAUSE * 2_u32.pow(self.memory.failures.min(8)))
     }
 
     /// Whether reading a file has failed so often that the round continues without it. The file stays in quarantine.
-    fn is_hopeless(&self, error: &StoreError) -> bool {
+    fn should_skip_file(&self, error: &StoreError) -> bool {
         use StoreError::{Behind, Busy, Interrupted, NoSpace};
-        let may_pass =
+        let is_temporary =
             matches!(error, Behind { .. } | Busy { .. } | Interrupted | NoSpace { .. }) || error.is_blocked();
-        !may_pass && self.memory.failures >= MAX_READS
+        !is_temporary && self.memory.failures >= MAX_READS
     }
 
     /// Adds the missing rows, and records the history's status. Returns the pause before the next round.
@@ -173,34 +185,35 @@ impl<'a> Round<'a> {
             return Ok(Duration::ZERO);
         }
 
-        let is_current = node.view().leader.is_some() && wait(&self.stop, node.read_barrier())?.is_ok();
+        let is_caught_up = node.view().leader.is_some() && wait(&self.stop, node.read_barrier())?.is_ok();
         // Missing tasks stop counting once retention has passed them, so its progress calls for a new comparison.
         let pruned_through = if store.history_wanted() { store.coverage().pruned_through } else { 0 };
         let peers = wait(&self.stop, self.ask_peers())?;
-        let seen = Inputs { peers, is_current, pruned_through };
+        let inputs = Inputs { peers, is_caught_up, pruned_through };
 
-        if self.memory.settled_with.as_ref() != Some(&seen) {
-            self.memory.forget_peers();
-            let harvest = self.gather(&seen.peers)?;
-            self.conclude(&harvest, is_current)?;
-            if harvest.has_failed && (store.history_wanted() || store.coverage().gap_after.is_some()) {
+        if self.memory.settled_with.as_ref() != Some(&inputs) {
+            self.memory.force_comparison();
+            let results = self.gather(&inputs.peers)?;
+            self.conclude(&results, is_caught_up)?;
+            if results.has_failed && (store.history_wanted() || store.coverage().gap_after.is_some()) {
                 return Ok(self.back_off());
             }
             self.memory.failures = 0;
             let is_waiting = store.history().state == HistoryState::Filling;
-            self.memory.settled_with = (!is_waiting).then(|| seen.clone());
+            self.memory.settled_with = (!is_waiting).then(|| inputs.clone());
         }
 
         if store.history_wanted() {
-            return Ok(2 * SOON);
+            return Ok(2 * SHORT_PAUSE);
         }
-        if is_current {
-            self.release_older_copies(&seen.peers)?;
+        if is_caught_up {
+            self.release_older_copies(&inputs.peers)?;
         }
 
         let Coverage { waived, gap_after, .. } = store.coverage();
-        let is_settled = is_current && waived.is_empty() && gap_after.is_none() && store.original().is_none();
-        Ok(if is_settled { SETTLED } else { WATCHING })
+        let is_settled =
+            is_caught_up && waived.is_empty() && gap_after.is_none() && store.original().is_none();
+        Ok(if is_settled { SETTLED_PAUSE } else { WATCHING_PAUSE })
     }
 
     /// Asks the other members what they offer, and returns the best source first. A complete history ranks highest,
@@ -215,7 +228,9 @@ impl<'a> Round<'a> {
         let mut peers = Vec::<Peer>::new();
         for member in members.into_iter().filter(|member| member.node_id != node.node_id()) {
             let offer = match node.transport() {
-                Some(transport) if member.reachable => Offer::of(transport.http(), &member.address).await,
+                Some(transport) if member.reachable => {
+                    Offer::ask_peer(transport.http(), &member.address).await
+                }
                 _ => Offer::Nothing("it is not reachable".into()),
             };
             peers.push(Peer { node_id: member.node_id, address: member.address, offer });
@@ -233,9 +248,9 @@ impl<'a> Round<'a> {
     }
 
     /// Adds rows from every source that may have some, and leaves the count in `absent`.
-    fn gather(&mut self, peers: &[Peer]) -> Result<Harvest, StoreError> {
+    fn gather(&mut self, peers: &[Peer]) -> Result<PeerResults, StoreError> {
         let store = self.store;
-        self.count()?;
+        self.recount_absent()?;
         // If the history counted as complete but tasks are missing, mark it as incomplete and start a new round.
         if !store.history_wanted() && !store.coverage().missing(&self.absent).is_empty() {
             store.doubt_history()?;
@@ -245,19 +260,19 @@ impl<'a> Round<'a> {
             self.keeper.check_room(0)?;
         }
 
-        let mut harvest = Harvest::default();
+        let mut results = PeerResults::default();
         for peer in peers {
             // Skip the remaining peers once a gap is filled. A history that had no gap is compared with every peer.
-            if harvest.has_whole_copy && self.absent.is_empty() && store.history_wanted() {
+            if results.has_whole_copy && self.absent.is_empty() && store.history_wanted() {
                 break;
             }
-            match self.fetch(peer, &mut harvest) {
+            match self.copy_from_peer(peer, &mut results) {
                 Ok(()) => {}
                 Err(HistoryError::Store(error)) => return Err(error),
                 Err(why) => {
-                    harvest.has_failed = true;
-                    harvest.obstacles.push(format!("{}: {why}", peer.node_id));
-                    self.count()?;
+                    results.has_failed = true;
+                    results.obstacles.push(format!("{}: {why}", peer.node_id));
+                    self.recount_absent()?;
                 }
             }
         }
@@ -265,17 +280,17 @@ impl<'a> Round<'a> {
         // The databases that were set aside come last, because a damaged file is the least trusted source.
         for path in store.coverage().set_aside {
             if let Some(file) = store.set_aside_file(&path)
-                && !(harvest.has_whole_copy && self.absent.is_empty())
+                && !(results.has_whole_copy && self.absent.is_empty())
             {
                 let read = store.copy_from(&file, Bookmark::default(), &mut |mark, rows| {
                     let text = format!(
                         "read {rows} of {} rows of the database that was set aside",
                         mark.total.max(rows)
                     );
-                    self.advance(HistoryState::Filling, text)
+                    self.report_progress(HistoryState::Filling, text)
                 });
                 match read {
-                    Err(error) if self.is_hopeless(&error) => {
+                    Err(error) if self.should_skip_file(&error) => {
                         program::passing!(warn, %error, "can't read the database that was set aside");
                     }
                     read => tracing::info!(
@@ -283,20 +298,20 @@ impl<'a> Round<'a> {
                         "read the database that was set aside"
                     ),
                 }
-                self.count()?;
+                self.recount_absent()?;
             }
-            self.record(|coverage| coverage.set_aside.retain(|other| *other != path))?;
+            self.update_coverage(|coverage| coverage.set_aside.retain(|other| *other != path))?;
         }
-        Ok(harvest)
+        Ok(results)
     }
 
-    /// Copies what one peer has and this node lacks, and records the outcome in `harvest`.
-    fn fetch(&mut self, peer: &Peer, harvest: &mut Harvest) -> Result<(), HistoryError> {
+    /// Copies what one peer has and this node lacks, and records the outcome in `results`.
+    fn copy_from_peer(&mut self, peer: &Peer, results: &mut PeerResults) -> Result<(), HistoryError> {
         let keeper = self.keeper;
         let store = self.store;
         let stop = self.stop.clone();
         let coverage = store.coverage();
-        let wanted = self.absent.count();
+        let absent_count = self.absent.count();
         let http = keeper.node.transport().ok_or(StoreError::Interrupted)?.http().clone();
 
         let mut tasks = 0;
@@ -309,56 +324,59 @@ impl<'a> Round<'a> {
                 tasks += added;
             }
             rows += added;
-            let text =
-                format!("copied {tasks} of {} tasks ({rows} rows) from {}", wanted.max(tasks), peer.node_id);
-            self.advance(HistoryState::Filling, text)
+            let text = format!(
+                "copied {tasks} of {} tasks ({rows} rows) from {}",
+                absent_count.max(tasks),
+                peer.node_id
+            );
+            self.report_progress(HistoryState::Filling, text)
         };
 
         let mut fetch = Fetch { store, http, address: &peer.address, stop: &stop, progress: &mut progress };
         match (&peer.offer, coverage.gap_after) {
-            (Offer::Nothing(why), _) => harvest.obstacles.push(format!("{}: {why}", peer.node_id)),
+            (Offer::Nothing(why), _) => results.obstacles.push(format!("{}: {why}", peer.node_id)),
             (Offer::Rows(summary), gap_after) => {
                 let last_seq = keeper.node.machine().last_seq();
                 // Normally, skip the numbers that retention has passed. After a gap, compare all numbers, because a
                 // task that ran for long may still be retained although the tasks around it are deleted.
                 let deleted = if gap_after.is_some() { 0 } else { coverage.pruned_through };
-                fetch.tasks(deleted + 1, last_seq)?;
-                if gap_after.is_some() || wanted > 0 {
-                    fetch.others()?;
+                fetch.copy_tasks(deleted + 1, last_seq)?;
+                if gap_after.is_some() || absent_count > 0 {
+                    fetch.copy_other_tables()?;
                 }
                 // Ask for the summary again, because the peer's retention may have deleted more during the copy.
                 let later = wait(&stop, fetch.summary())?.map_err(HistoryError::Peer)?;
-                harvest.note(&later, keeper.integrity.retention());
+                results.note(&later, keeper.integrity.retention());
                 if summary.has_more_to_read {
-                    harvest.obstacles.push(format!("{}: it is still copying its own history", peer.node_id));
+                    results.obstacles.push(format!("{}: it is still copying its own history", peer.node_id));
                 }
             }
-            (Offer::Parquet { is_whole }, Some(after)) if wanted > 0 => {
+            (Offer::Parquet { is_whole }, Some(after)) if absent_count > 0 => {
                 let failed = |why| {
                     HistoryError::Peer(format!("{why} (its release can't send a large history; upgrade it)"))
                 };
-                fetch.parquet(after, &keeper.scratch()).map_err(|error| match error {
+                fetch.copy_parquet(after, &keeper.scratch_folder()).map_err(|error| match error {
                     HistoryError::Peer(why) => failed(why),
                     other => other,
                 })?;
                 // That release does not report what its retention has deleted. So if the peer calls its history
                 // complete, a node that never had a complete history waives every task that is still absent.
                 if *is_whole && !coverage.was_whole {
-                    harvest.waived = Ranges::between(1, u64::MAX);
+                    results.waived = Ranges::between(1, u64::MAX);
                 }
             }
             (Offer::Parquet { .. }, _) => return Ok(()),
         }
 
-        harvest.has_whole_copy |= peer.offer.is_whole();
+        results.has_whole_copy |= peer.offer.is_whole();
         if rows > 0 {
             tracing::info!(peer = peer.node_id, rows, "copied history that this node lacked");
-            self.count()?;
+            self.recount_absent()?;
         }
         Ok(())
     }
 
-    fn count(&mut self) -> Result<(), StoreError> {
+    fn recount_absent(&mut self) -> Result<(), StoreError> {
         self.absent = census::absent(&self.keeper.node, self.store, |seq| {
             self.operation
                 .iter()
@@ -369,27 +387,27 @@ impl<'a> Round<'a> {
     }
 
     /// Records what is still missing, and why.
-    fn conclude(&mut self, harvest: &Harvest, is_current: bool) -> Result<(), StoreError> {
+    fn conclude(&mut self, results: &PeerResults, is_caught_up: bool) -> Result<(), StoreError> {
         let store = self.store;
         let coverage = store.coverage();
-        let mut missing = coverage.missing(&self.absent).without(&Ranges::between(1, harvest.pruned_through));
+        let mut missing = coverage.missing(&self.absent).without(&Ranges::between(1, results.pruned_through));
         // Adopt the peers' waivers only if every peer has supplied all that it has. Otherwise a task that one peer
         // has waived may still come from another peer.
-        if harvest.obstacles.is_empty() {
-            missing = missing.without(&harvest.waived);
+        if results.obstacles.is_empty() {
+            missing = missing.without(&results.waived);
         }
 
         // The count does not cover every table. So even if no task is missing, the history stays incomplete while
         // a gap is recorded and the transfer broke off: a peer failed, or this node has not caught up with a leader.
-        let has_ended = harvest.has_whole_copy || harvest.obstacles.is_empty();
-        let broke_off = !has_ended && coverage.gap_after.is_some() && (harvest.has_failed || !is_current);
+        let has_ended = results.has_whole_copy || results.obstacles.is_empty();
+        let broke_off = !has_ended && coverage.gap_after.is_some() && (results.has_failed || !is_caught_up);
 
         let waived = self.absent.without(&missing);
-        let unretained = waived.without(&coverage.waived);
-        if !unretained.is_empty() {
-            tracing::info!(count = unretained.count(), numbers = %unretained, "the source of this history no longer had these tasks");
+        let newly_waived = waived.without(&coverage.waived);
+        if !newly_waived.is_empty() {
+            tracing::info!(count = newly_waived.count(), numbers = %newly_waived, "the source of this history no longer had these tasks");
         }
-        self.record(|coverage| {
+        self.update_coverage(|coverage| {
             coverage.waived = waived;
             coverage.inherited_through = 0;
         })?;
@@ -409,15 +427,15 @@ impl<'a> Round<'a> {
             }
             return Ok(());
         }
-        self.report_missing(&missing, harvest, is_current)
+        self.report_missing(&missing, results, is_caught_up)
     }
 
     /// Reports the missing tasks: as a stall if a peer may still supply them, and otherwise as lost.
     fn report_missing(
         &mut self,
         missing: &Ranges,
-        harvest: &Harvest,
-        is_current: bool,
+        results: &PeerResults,
+        is_caught_up: bool,
     ) -> Result<(), StoreError> {
         let node = &self.keeper.node;
         let lack = match missing.count() {
@@ -426,15 +444,16 @@ impl<'a> Round<'a> {
         };
         let give_up = format!("To go on without these tasks: `{}`.", node.command("accept-loss"));
 
-        if !harvest.obstacles.is_empty() || !is_current {
-            let why = if harvest.obstacles.is_empty() {
+        if !results.obstacles.is_empty() || !is_caught_up {
+            let why = if results.obstacles.is_empty() {
                 "there is no leader".into()
             } else {
-                harvest.obstacles.join("; ")
+                results.obstacles.join("; ")
             };
             let instruction =
                 format!("Start or repair the other nodes; the copy then continues by itself. {give_up}");
-            return self.stall(format!("{lack}, and can't be copied now: {why}"), instruction, false);
+            let is_lasting = false;
+            return self.stall(format!("{lack}, and can't be copied now: {why}"), instruction, is_lasting);
         }
 
         let mut instruction = format!(
@@ -448,7 +467,7 @@ impl<'a> Round<'a> {
             instruction +=
                 &format!(" That command also reads a database that is kept there: {}.", kept.join(", "));
         }
-        self.report(
+        self.report_to_operator(
             HistoryState::Lost,
             format!("{lack}, and no member has them"),
             format!("{instruction} {give_up}"),
@@ -461,13 +480,18 @@ impl<'a> Round<'a> {
         let since = *self.memory.stalled_since.get_or_insert_with(Instant::now);
         let was_lost = self.store.history().state == HistoryState::Lost;
         if is_lasting || was_lost || since.elapsed() >= PATIENCE {
-            return self.report(HistoryState::Blocked, detail, instruction);
+            return self.report_to_operator(HistoryState::Blocked, detail, instruction);
         }
         self.store.update_history(self.generation, HistoryStatus::new(HistoryState::Filling, detail), |_| ())
     }
 
     /// Sets a state that needs an operator.
-    fn report(&self, state: HistoryState, detail: String, instruction: String) -> Result<(), StoreError> {
+    fn report_to_operator(
+        &self,
+        state: HistoryState,
+        detail: String,
+        instruction: String,
+    ) -> Result<(), StoreError> {
         if self.store.history().state != state {
             program::diagnosed!("history_blocked", error, detail, instruction, "the history is incomplete");
         }
@@ -479,7 +503,7 @@ impl<'a> Round<'a> {
     }
 
     /// Shows the progress of a copy, and fails if the copy must stop.
-    fn advance(&mut self, state: HistoryState, text: String) -> Result<(), StoreError> {
+    fn report_progress(&mut self, state: HistoryState, text: String) -> Result<(), StoreError> {
         self.check_interrupted().and_then(|()| self.keeper.check_room(0))?;
         let kind = if state == HistoryState::Migrating { "migration" } else { "history" };
         let book = self.keeper.node.operation_book();
@@ -505,7 +529,7 @@ impl<'a> Round<'a> {
     }
 
     /// Changes the coverage, and keeps the history's status.
-    fn record(&self, change: impl FnOnce(&mut Coverage)) -> Result<(), StoreError> {
+    fn update_coverage(&self, change: impl FnOnce(&mut Coverage)) -> Result<(), StoreError> {
         self.store.update_history(self.generation, self.store.history(), change)
     }
 }
@@ -525,9 +549,9 @@ mod tests {
                 retention,
                 waived: Ranges::default(),
             };
-            let mut harvest = Harvest::default();
-            harvest.note(&peer, (30, 100));
-            assert_eq!(harvest.pruned_through, excused, "{retention:?}");
+            let mut results = PeerResults::default();
+            results.note(&peer, (30, 100));
+            assert_eq!(results.pruned_through, excused, "{retention:?}");
         }
     }
 }

@@ -38,13 +38,16 @@ const INDEX_LIMIT: Duration = Duration::from_secs(5);
 /// What a node says about its history before a peer copies it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
+    /// Whether the history is complete.
     pub(super) is_whole: bool,
     /// Whether the node has yet to read an older database of its own, or to count the tasks that it has inherited.
     pub(super) has_more_to_read: bool,
     pub(super) missing_tasks: Option<u64>,
+    /// The task number up to which retention has deleted.
     pub(super) pruned_through: u64,
     /// The node's `db_retention_days` and `db_retention_rows`.
     pub(super) retention: (u64, u64),
+    /// The tasks whose absence is known and accepted.
     pub(super) waived: Ranges,
 }
 
@@ -59,11 +62,13 @@ pub struct KeyRange {
 /// What a peer needs to check an answer and to ask for the next.
 type Headers<const N: usize> = [(&'static str, String); N];
 
+/// Answers the peers' requests for this node's history.
 pub struct HistorySource {
     node: Node,
     store: Arc<Store>,
     integrity: Integrity,
     folder: PathBuf,
+    /// Limits how many answers are prepared at once.
     exports: Arc<Semaphore>,
 }
 
@@ -91,6 +96,7 @@ impl HistorySource {
         .await
     }
 
+    /// A hash of the rows in each bucket of consecutive tasks, by which the peer finds the rows that it lacks.
     pub async fn digests(&self, KeyRange { first, last, until }: KeyRange) -> Result<Digests, HistoryError> {
         self.export(until, move |store| {
             store.digests(first, last.min(first.saturating_add(DIGEST_TASKS)), until)
@@ -117,14 +123,16 @@ impl HistorySource {
         let scratch = Scratch::new(&self.folder).map_err(HistoryError::Refused)?;
         self.export(0, move |store| {
             let slice = store.export_slice(&table, after, u64::MAX, &scratch.path)?;
-            let unread = |source| StoreError::Io { tried: "read", path: scratch.path.clone(), source };
+            let read_error = |source| StoreError::Io { tried: "read", path: scratch.path.clone(), source };
+            let (_, hash) = hash_of(&scratch.path).map_err(read_error)?;
+            let (_, schema_version) = Store::tables();
             let headers = [
-                (HASH_HEADER, format!("{:032x}", hash_of(&scratch.path).map_err(unread)?.1)),
+                (HASH_HEADER, format!("{hash:032x}")),
                 (UPTO_HEADER, slice.upto.to_string()),
                 (MORE_HEADER, slice.more.to_string()),
-                (SCHEMA_HEADER, Store::tables().1.to_string()),
+                (SCHEMA_HEADER, schema_version.to_string()),
             ];
-            Ok((headers, File::open(&scratch.path).map_err(unread)?))
+            Ok((headers, File::open(&scratch.path).map_err(read_error)?))
         })
         .await
     }

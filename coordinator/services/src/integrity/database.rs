@@ -16,13 +16,14 @@ use tokio_util::sync::CancellationToken;
 /// How long the check waits for a running transfer or migration of the history to end.
 const COPY_WAIT: Duration = Duration::from_secs(5);
 /// Tasks compared at once.
-const TASKS: usize = 1024;
+const TASKS_AT_ONCE: usize = 1024;
 /// How long the store's writer may take to reopen the file, or to reach a log index.
-const LIMIT: Duration = Duration::from_secs(60);
+const WRITER_LIMIT: Duration = Duration::from_secs(60);
 
 /// Reports the progress after each step, and pauses. Fails if the check must stop.
 type Step<'a> = &'a mut dyn FnMut(String) -> Result<(), StoreError>;
 
+/// Checks the database at this pace. Damage does not count if the database was rebuilt during the check.
 pub(super) fn check(
     node: &Node,
     store: &Store,
@@ -32,7 +33,12 @@ pub(super) fn check(
 ) -> Outcome {
     let is_copying = || matches!(store.history().state, HistoryState::Filling | HistoryState::Migrating);
     let deadline = Instant::now() + COPY_WAIT;
-    while is_copying() && Instant::now() < deadline && !super::sleep(stop, Duration::from_millis(50)) {}
+    while is_copying() && Instant::now() < deadline {
+        let was_stopped = super::sleep(stop, Duration::from_millis(50));
+        if was_stopped {
+            break;
+        }
+    }
 
     let generation = store.generation();
     let health = store.health();
@@ -40,10 +46,11 @@ pub(super) fn check(
         return Outcome::Damaged(0, health.detail);
     }
     // Reopening the file writes a checkpoint, so the check needs a disk and a database that take writes.
-    if let Some(why) =
-        node.disk_obstacle().map(|obstacle| obstacle.detail).or((!health.healthy).then_some(health.detail))
-    {
-        return Outcome::CouldNotRun(0, why);
+    if let Some(obstacle) = node.disk_obstacle() {
+        return Outcome::CouldNotRun(0, obstacle.detail);
+    }
+    if !health.healthy {
+        return Outcome::CouldNotRun(0, health.detail);
     }
 
     let mut began = Instant::now();
@@ -56,7 +63,7 @@ pub(super) fn check(
     // Clear the store's request for a check, which this check's own reads may have set.
     store.take_doubt();
 
-    match outcome.unwrap_or_else(|error| unreadable(&error)) {
+    match outcome.unwrap_or_else(|error| outcome_of_error(&error)) {
         _ if stop.is_cancelled() => Outcome::Stopped,
         Outcome::Damaged(checked, _) if generation != store.generation() => {
             Outcome::CouldNotRun(checked, "the database was rebuilt meanwhile".into())
@@ -65,7 +72,7 @@ pub(super) fn check(
     }
 }
 
-fn unreadable(error: &StoreError) -> Outcome {
+fn outcome_of_error(error: &StoreError) -> Outcome {
     if error.is_damage() {
         Outcome::Damaged(0, error.to_string())
     } else {
@@ -73,8 +80,9 @@ fn unreadable(error: &StoreError) -> Outcome {
     }
 }
 
+/// Reads every row, compares the tasks in memory, and counts the tasks that have left memory.
 fn examine(node: &Node, store: &Store, step: Step) -> Result<Outcome, StoreError> {
-    let total = store.reopen(LIMIT)?;
+    let total = store.reopen(WRITER_LIMIT)?;
     // Reopening has freed DuckDB's cache. Return that memory to the system before another thread fills a new cache.
     give_memory_back();
     let checked =
@@ -104,12 +112,12 @@ fn examine(node: &Node, store: &Store, step: Step) -> Result<Outcome, StoreError
 /// How the database differs from memory, if it does.
 fn compare(node: &Node, store: &Store, step: Step) -> Result<Option<String>, StoreError> {
     let mut after = 0;
-    while let Some((last, index, in_memory)) = read_tasks(node, after, TASKS) {
-        store.wait_for(index, LIMIT)?;
+    while let Some((last, index, in_memory)) = read_tasks(node, after, TASKS_AT_ONCE) {
+        store.wait_for(index, WRITER_LIMIT)?;
         let stored = store.prints(in_memory.keys().copied())?;
         let pruned_through = store.coverage().pruned_through;
         for (seq, row) in differing(&in_memory, &stored) {
-            // Retention may delete a task that is still in memory.
+            // Retention may delete a task that is still in memory. A `spec` of 0 stands for a deleted submission.
             let is_pruned = seq <= pruned_through && row.is_none_or(|row| row.spec == 0);
             if !is_pruned && let Some(why) = recheck(node, store, seq)? {
                 return Ok(Some(why));
@@ -155,7 +163,7 @@ fn recheck(node: &Node, store: &Store, seq: u64) -> Result<Option<String>, Store
         else {
             break;
         };
-        store.wait_for(index, LIMIT)?;
+        store.wait_for(index, WRITER_LIMIT)?;
         let stored = store.prints([seq])?;
         // Try again if the database is ahead of the state machine, or if the task has changed meanwhile.
         if !census::can_count(node, store)

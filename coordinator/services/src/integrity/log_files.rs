@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 const MAX_READS: u32 = 10;
 const REREAD_PAUSE: Duration = Duration::from_millis(100);
 /// Entries read at once.
-const ENTRIES: usize = 256;
+const ENTRIES_AT_ONCE: usize = 256;
 
 /// The result of reading a log file.
 #[derive(Debug, PartialEq, Eq)]
@@ -38,6 +38,7 @@ enum Content {
 
 pub(super) fn check(folder: &Path, node: &Node, pace: DutyCycle, stop: &CancellationToken) -> Outcome {
     let mut checked = 0;
+    // The reason for each file that could not be read.
     let mut unread = Vec::new();
 
     let files = log_end::files(folder).unwrap_or_else(|error| {
@@ -46,8 +47,8 @@ pub(super) fn check(folder: &Path, node: &Node, pace: DutyCycle, stop: &Cancella
     });
     for file in files {
         let began = Instant::now();
-        let writing = || Duration::from_millis(node.progress().log_busy_ms);
-        match read(&file, writing, stop) {
+        let write_duration = || Duration::from_millis(node.progress().log_busy_ms);
+        match read(&file, write_duration, stop) {
             Content::Sound(records) => checked += records,
             Content::Damaged(why) => {
                 node.log_checked(Some(format!("the log is damaged in {}: {why}", file.display())));
@@ -103,16 +104,17 @@ fn may_be_sound(error: &std::io::Error) -> bool {
     error.kind() != ErrorKind::NotFound && error.raw_os_error() != Some(Errno::IO.raw_os_error())
 }
 
-/// Reads the records of a file. `writing` returns how long the log's writer has been busy with its current write.
+/// Reads the records of a file. `write_duration` returns how long the log's current write has taken.
 ///
 /// A record may look bad only because it is half written. So the file counts as damaged only if a second read, from
 /// the disk, fails at the same offset, and any write that was running at the first read has ended.
-fn read(file: &Path, writing: impl Fn() -> Duration, stop: &CancellationToken) -> Content {
+fn read(file: &Path, write_duration: impl Fn() -> Duration, stop: &CancellationToken) -> Content {
     let mut last_bad_offset = None;
     for _ in 0..MAX_READS {
         // A write that began before the last pause would have lasted longer than that pause.
-        let earlier_write_ended = writing() < REREAD_PAUSE;
-        let (bad_offset, why) = match log_end::look(file, last_bad_offset.is_some()) {
+        let earlier_write_ended = write_duration() < REREAD_PAUSE;
+        let bypass_page_cache = last_bad_offset.is_some();
+        let (bad_offset, why) = match log_end::look(file, bypass_page_cache) {
             Ok(Ok(records)) => return Content::Sound(records),
             Ok(Err((offset, why))) => (offset, format!("the record at byte {offset} is invalid: {why}")),
             // The log has purged the file meanwhile, so none of its records are needed.
@@ -148,7 +150,7 @@ fn follow_chain(node: &Node, pace: DutyCycle, stop: &CancellationToken) -> Resul
     let mut entries = 0;
     while index < end.index {
         let began = Instant::now();
-        let page = match node.log_entries(index + 1, ENTRIES) {
+        let page = match node.log_entries(index + 1, ENTRIES_AT_ONCE) {
             Ok(page) => page,
             // The error is no sign of damage if the entries were compacted meanwhile, or if Raft has ended.
             Err(_) if node.view().first_index > index + 1 || node.view().role == Role::Failed => {
@@ -162,6 +164,7 @@ fn follow_chain(node: &Node, pace: DutyCycle, stop: &CancellationToken) -> Resul
             }
             Err(unavailable) => return Err(unavailable),
         };
+        // Stop if the log does not have the next entry.
         if page.first().is_none_or(|(at, ..)| *at != index + 1) {
             return Ok(Some(entries));
         }

@@ -98,6 +98,7 @@ struct Checker {
     created_at_ms: i64,
     /// None until the clocks have been read.
     jump_watch: Mutex<Option<JumpWatch>>,
+    /// The last result of each part, indexed by [`Part`].
     last: Mutex<[Option<CheckResult>; 3]>,
     /// Held during the check of each part.
     checking: [Mutex<()>; 3],
@@ -108,7 +109,7 @@ struct Checker {
 #[derive(Default)]
 struct ScrubControl {
     /// Cancels the scrub's current pass.
-    until: CancellationToken,
+    current_pass: CancellationToken,
     /// The number of running `verify` calls, which check everything that the scrub would.
     verifying: usize,
 }
@@ -151,6 +152,7 @@ impl Integrity {
     }
 
     /// Checks a part at this pace, and blocks the calling thread. Returns `None` if `stop` was cancelled first.
+    /// `progress` gets a text after each step; pass `&drop` to ignore it.
     pub(crate) fn check(
         &self,
         part: Part,
@@ -158,12 +160,12 @@ impl Integrity {
         stop: &CancellationToken,
         progress: &dyn Fn(String),
     ) -> Option<CheckResult> {
-        let _one = self.inner.checking[part as usize].lock();
+        let _checking = self.inner.checking[part as usize].lock();
         let began = Instant::now();
         let inner = &*self.inner;
         let outcome = match part {
             Part::Log => log_files::check(&inner.log_folder, &inner.node, pace, stop),
-            Part::Machine => self.machine(pace, stop),
+            Part::Machine => self.check_machine(pace, stop),
             Part::Db => database::check(&inner.node, &inner.store, pace, stop, progress),
         };
 
@@ -236,7 +238,8 @@ impl Integrity {
         self.inner.telemetry.integrity_forgotten(part as usize);
     }
 
-    fn machine(&self, pace: DutyCycle, stop: &CancellationToken) -> Outcome {
+    /// Checks the state in memory: each record against its hash, and then all records against the checksum.
+    fn check_machine(&self, pace: DutyCycle, stop: &CancellationToken) -> Outcome {
         let node = &self.inner.node;
 
         // Compare each record with its hash, in batches, so that the machine is never locked for long.
@@ -270,7 +273,7 @@ impl Integrity {
 
         // Then compare the sum of all records with the checksum. A snapshot interrupts that, so it is retried.
         for _ in 0..SUM_ATTEMPTS {
-            match self.sum(pace.brisk(), stop) {
+            match self.verify_checksum(pace.brisk(), stop) {
                 Some(Ok(())) => return Outcome::Sound(checked),
                 Some(Err(why)) => return Outcome::Damaged(checked, why),
                 None if stop.is_cancelled() => return Outcome::Stopped,
@@ -287,7 +290,7 @@ impl Integrity {
     ///
     /// The records are read from a *cut*, which is a view of the state machine at one log index. Only the newest cut
     /// can be read, so a snapshot, which begins its own cut, interrupts the sum.
-    fn sum(&self, pace: DutyCycle, stop: &CancellationToken) -> Option<Result<(), String>> {
+    fn verify_checksum(&self, pace: DutyCycle, stop: &CancellationToken) -> Option<Result<(), String>> {
         let node = &self.inner.node;
         let cut = node.with_machine_mut(Machine::begin_cut);
         let mut sum = CutSum::new(&cut);
@@ -311,7 +314,7 @@ impl Integrity {
         {
             let mut scrubbing = self.inner.scrubbing.lock();
             scrubbing.verifying += 1;
-            scrubbing.until.cancel();
+            scrubbing.current_pass.cancel();
         }
         let mut found = Vec::new();
         for part in Part::ALL {
@@ -325,36 +328,38 @@ impl Integrity {
     }
 
     /// Returns the token that ends the scrub's next pass.
-    fn scrub_until(&self, stop: &CancellationToken) -> CancellationToken {
+    fn begin_scrub_pass(&self, stop: &CancellationToken) -> CancellationToken {
         let mut scrubbing = self.inner.scrubbing.lock();
-        scrubbing.until = stop.child_token();
+        scrubbing.current_pass = stop.child_token();
         if scrubbing.verifying > 0 {
-            scrubbing.until.cancel();
+            scrubbing.current_pass.cancel();
         }
-        scrubbing.until.clone()
+        scrubbing.current_pass.clone()
     }
 
     /// Starts the scrub, which checks every part once per `interval` with at most `share` of a core. A pass over a large
     /// history takes hours, so other threads check the parts that the node has doubts about, and delete old history.
     pub fn spawn_scrub(&self, interval: Duration, share: f64, stop: CancellationToken) {
         let mut next = Instant::now() + interval.min(FIRST_SCRUB);
-        self.spawn("scrub", &stop, move |integrity, stop| {
+        self.repeat_on_thread("scrub", &stop, move |integrity, stop| {
             if interval.is_zero() || Instant::now() < next || integrity.inner.node.cluster_id().is_none() {
                 return;
             }
             next = Instant::now() + interval;
-            let until = integrity.scrub_until(stop);
-            for part in Part::ALL.into_iter().take_while(|_| !until.is_cancelled()) {
-                integrity.check(part, DutyCycle::share(share), &until, &drop);
+            let pass = integrity.begin_scrub_pass(stop);
+            for part in Part::ALL.into_iter().take_while(|_| !pass.is_cancelled()) {
+                integrity.check(part, DutyCycle::share(share), &pass, &drop);
             }
         });
 
         let brisk = DutyCycle::share(share).brisk();
-        let mut doubted: Option<Instant> = None;
-        self.spawn("doubts", &stop, move |integrity, stop| {
-            if doubted.is_none_or(|at| at.elapsed() >= DOUBT_PAUSE) && integrity.inner.node.take_log_doubt() {
+        let mut log_checked_at: Option<Instant> = None;
+        self.repeat_on_thread("doubts", &stop, move |integrity, stop| {
+            if log_checked_at.is_none_or(|at| at.elapsed() >= DOUBT_PAUSE)
+                && integrity.inner.node.take_log_doubt()
+            {
                 integrity.check(Part::Log, brisk, stop, &drop);
-                doubted = Some(Instant::now());
+                log_checked_at = Some(Instant::now());
             }
             if integrity.inner.node.take_state_doubt() {
                 integrity.check(Part::Machine, brisk, stop, &drop);
@@ -362,20 +367,23 @@ impl Integrity {
         });
 
         let mut missed = 0;
-        self.spawn("deletion", &stop, move |integrity, stop| integrity.watch_for_deletion(&mut missed, stop));
-        self.spawn("clock", &stop, |integrity, _| integrity.share_time_of_majority());
+        self.repeat_on_thread("deletion", &stop, move |integrity, stop| {
+            integrity.watch_for_deletion(&mut missed, stop)
+        });
+        self.repeat_on_thread("clock", &stop, |integrity, _| integrity.share_time_of_majority());
 
-        let mut pruned = Instant::now();
+        let mut db_checked_at: Option<Instant> = None;
+        let mut pruned_at = Instant::now();
         let mut had_jumped = false;
-        self.spawn("retention", &stop, move |integrity, stop| {
+        self.repeat_on_thread("retention", &stop, move |integrity, stop| {
             // Check the database if a read has met a sign of damage, unless the damage is already known.
-            if doubted.is_none_or(|at| at.elapsed() >= DOUBT_PAUSE)
+            if db_checked_at.is_none_or(|at| at.elapsed() >= DOUBT_PAUSE)
                 && integrity.inner.store.take_doubt()
                 && integrity.last(Part::Db).is_none_or(|last| last.sound)
             {
-                integrity.inner.scrubbing.lock().until.cancel();
+                integrity.inner.scrubbing.lock().current_pass.cancel();
                 integrity.check(Part::Db, brisk, stop, &drop);
-                doubted = Some(Instant::now());
+                db_checked_at = Some(Instant::now());
             }
 
             // A jump of the clock, and its end, are reported at once.
@@ -386,15 +394,15 @@ impl Integrity {
                 had_jumped = has_jumped;
             }
 
-            if pruned.elapsed() >= PRUNE_INTERVAL {
+            if pruned_at.elapsed() >= PRUNE_INTERVAL {
                 integrity.prune(present, stop, drop);
-                pruned = Instant::now();
+                pruned_at = Instant::now();
             }
         });
     }
 
     /// Calls `work` every second, on a thread of low priority.
-    fn spawn(
+    fn repeat_on_thread(
         &self,
         name: &str,
         stop: &CancellationToken,
@@ -457,7 +465,7 @@ mod tests {
         let integrity = Integrity::new(node.clone(), store, telemetry, log_folder, Live::fixed(config));
         let operation = node.operation_book().begin_cancellable("verify", "waiting for its turn");
 
-        let until = integrity.scrub_until(&CancellationToken::new());
+        let until = integrity.begin_scrub_pass(&CancellationToken::new());
         let scrubbing = integrity.inner.checking[0].lock();
         std::thread::scope(|scope| {
             let verifying = scope.spawn(|| integrity.verify(&operation));

@@ -6,6 +6,9 @@
 //! A *milestone* records the log index at a believed time. Entries after that index are known to be newer than that
 //! time, even if their leader's clock was behind. While a milestone is within the retention period, the store deletes no
 //! row after its index for its age. The store keeps the milestones and the believed time in its *coverage* file.
+//!
+//! For example, a milestone says that the log was at index 100 yesterday. A row from index 120 is then at most a day old,
+//! even if a slow clock dated it last year.
 
 use super::retention_clock::{JumpWatch, Reading, corrected_time, time_of_majority};
 use super::{Checker, DutyCycle, Integrity};
@@ -27,6 +30,8 @@ const START_MARGIN_MS: i64 = 60_000;
 /// The number of milestones per retention period. A task that was dated by a slow clock is kept only until the last
 /// milestone before it expires, so it may be deleted early by at most the time between two milestones.
 const MILESTONES: i64 = 100;
+/// The share of one core that pruning may use.
+const PRUNE_SHARE: f64 = 0.2;
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
 
@@ -51,14 +56,14 @@ struct SavedTime {
 }
 
 impl Integrity {
-    /// `db_retention_days` and `db_retention_rows`.
+    /// The config's `db_retention_days` and `db_retention_rows`.
     pub(crate) fn retention(&self) -> (u64, u64) {
         let config = self.inner.config.config();
         (config.db_retention_days, config.db_retention_rows)
     }
 
     /// The retention period: `db_retention_days` in milliseconds.
-    fn keep_ms(&self) -> i64 {
+    fn retention_period_ms(&self) -> i64 {
         let days = self.inner.config.config().db_retention_days;
         i64::try_from(days).unwrap_or(i64::MAX).saturating_mul(DAY_MS)
     }
@@ -81,13 +86,13 @@ impl Integrity {
         (readings_ms.collect(), voters.len())
     }
 
-    /// None if the clocks of a majority of the voters can't be read.
+    /// Reads the time that a majority of the voters has reached. `None` if too few of their clocks can be read.
     fn read_clocks(&self) -> Option<Reading> {
         let (readings_ms, voters) = self.voters_clocks(jiff::Timestamp::now().as_millisecond());
         Some(Reading {
             wall_ms: time_of_majority(readings_ms, voters)?,
             uptime: self.inner.created_at.elapsed(),
-            is_sole: voters == 1,
+            has_single_voter: voters == 1,
         })
     }
 
@@ -112,7 +117,7 @@ impl Integrity {
 
     /// Reads the voters' clocks and checks them for a jump. Also saves the believed time and a milestone, if they are due.
     pub(crate) fn check_clocks(&self) -> Present {
-        let keep_ms = self.keep_ms();
+        let keep_ms = self.retention_period_ms();
         let mut jump_watch = self.inner.jump_watch.lock();
         let Some(reading) = self.read_clocks() else { return Present::Unknown };
         let saved = self.inner.store.read_coverage(|coverage| SavedTime {
@@ -135,7 +140,8 @@ impl Integrity {
         if let Some(by_ms) = jump_ms {
             return Present::Jumped { wall_ms: reading.wall_ms, by_ms };
         }
-        if !reading.is_sole {
+        // Only a time that other voters confirm makes a milestone.
+        if !reading.has_single_voter {
             self.note_milestone(reading.wall_ms);
         }
         Present::Known(reading.wall_ms)
@@ -144,7 +150,7 @@ impl Integrity {
     /// Begins to watch for jumps, with the first reading since the start. Returns `None` if the reading has to be compared
     /// with the history, and the history is not available.
     fn begin_jump_watch(&self, reading: Reading, saved: SavedTime, keep_ms: i64) -> Option<JumpWatch> {
-        let last_known_ms = if reading.is_sole {
+        let last_known_ms = if reading.has_single_voter {
             // A single voter can't tell a long stop from a clock that is ahead, so it always needs an earlier time.
             Some(saved.believed_ms.or_else(|| self.last_written_ms())?)
         } else if saved.had_jumped {
@@ -178,7 +184,7 @@ impl Integrity {
     /// clock is behind.
     fn note_milestone(&self, now_ms: i64) {
         let Checker { node, store, .. } = &*self.inner;
-        let keep_ms = self.keep_ms();
+        let keep_ms = self.retention_period_ms();
         let last = store.read_coverage(|coverage| coverage.milestones.last().copied());
         if last.is_some_and(|last| now_ms.abs_diff(last.at_ms) < (keep_ms / MILESTONES).unsigned_abs()) {
             return;
@@ -226,8 +232,9 @@ impl Integrity {
         let Present::Jumped { wall_ms, by_ms } = present else { return suspended.clear() };
 
         let store = &self.inner.store;
-        let limit_ms = wall_ms.saturating_sub(self.keep_ms());
-        if matches!(store.newest_history_before(limit_ms), Ok(None)) {
+        let limit_ms = wall_ms.saturating_sub(self.retention_period_ms());
+        let nothing_is_too_old = matches!(store.newest_history_before(limit_ms), Ok(None));
+        if nothing_is_too_old {
             return suspended.clear();
         }
 
@@ -263,7 +270,7 @@ impl Integrity {
             Present::Jumped { wall_ms, by_ms } => Some(wall_ms - by_ms),
             Present::Unknown => None,
         };
-        let age = now_ms.map(|now_ms| AgeLimit { now_ms, keep_ms: self.keep_ms() });
+        let age = now_ms.map(|now_ms| AgeLimit { now_ms, keep_ms: self.retention_period_ms() });
         let retention = Retention {
             age,
             keep_tasks: config.db_retention_rows,
@@ -286,7 +293,7 @@ impl Integrity {
                 }
             }
             progress(deleted);
-            if !DutyCycle::share(0.2).pause(began.elapsed(), stop) {
+            if !DutyCycle::share(PRUNE_SHARE).pause(began.elapsed(), stop) {
                 break;
             }
         }

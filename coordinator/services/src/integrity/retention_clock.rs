@@ -4,13 +4,16 @@
 //! checks. First, a majority of the voters' clocks must have reached that time. Second, the time must not have jumped
 //! ahead. The second check is the only protection of a single node, and it also catches a time server that misleads
 //! every node at once.
+//!
+//! To see a jump, the node subtracts its uptime from each reading. The result is the time at which the process started,
+//! which changes only if the clocks jump. Throughout, `keep_ms` is the retention period.
 
 use std::time::Duration;
 
 /// The largest jump that is believed.
 const MAX_JUMP_MS: i64 = 86_400_000;
 /// A jump is also not believed if it exceeds the retention period divided by this number.
-const JUMP_ONE_IN: i64 = 10;
+const RETENTION_DIVISOR: i64 = 10;
 
 /// The latest time that a majority of `voters` clocks have reached. None if too few of them could be read.
 pub(super) fn time_of_majority(mut readings_ms: Vec<i64>, voters: usize) -> Option<i64> {
@@ -37,12 +40,12 @@ pub(super) struct Reading {
     /// How long this process has run, by the monotonic clock.
     pub(super) uptime: Duration,
     /// Whether the cluster has only one voter, so that no other clock confirms the time.
-    pub(super) is_sole: bool,
+    pub(super) has_single_voter: bool,
 }
 
 impl Reading {
     /// When this process began, if the reading is right. It stays the same for as long as the clock runs evenly.
-    fn origin_ms(&self) -> i64 {
+    fn process_start_ms(&self) -> i64 {
         self.wall_ms.saturating_sub(i64::try_from(self.uptime.as_millis()).unwrap_or(i64::MAX))
     }
 }
@@ -51,7 +54,7 @@ impl Reading {
 #[derive(Debug)]
 pub(super) struct JumpWatch {
     /// When this process began, by the time that is believed.
-    origin_ms: i64,
+    process_start_ms: i64,
 }
 
 impl JumpWatch {
@@ -69,28 +72,30 @@ impl JumpWatch {
 
     /// Accepts a reading as correct, however far it has jumped.
     pub(super) fn believing(reading: Reading) -> JumpWatch {
-        JumpWatch { origin_ms: reading.origin_ms() }
+        JumpWatch { process_start_ms: reading.process_start_ms() }
     }
 
     /// By how much the reading is ahead, if that is too much to believe.
     pub(super) fn jump_ms(&mut self, reading: Reading, keep_ms: i64) -> Option<i64> {
         // If a single voter's clock is set back, measure later jumps from the new, earlier time. The time before
         // may have been wrong, so a return to it must count as a jump.
-        if reading.is_sole {
-            self.origin_ms = self.origin_ms.min(reading.origin_ms());
+        if reading.has_single_voter {
+            self.process_start_ms = self.process_start_ms.min(reading.process_start_ms());
         }
 
         let lead_ms = self.lead_ms(reading);
         (lead_ms > tolerance_ms(keep_ms)).then_some(lead_ms)
     }
 
+    /// How far the reading is ahead of the believed time.
     fn lead_ms(&self, reading: Reading) -> i64 {
-        reading.origin_ms().saturating_sub(self.origin_ms)
+        reading.process_start_ms().saturating_sub(self.process_start_ms)
     }
 }
 
+/// The largest jump that is believed with this retention period.
 fn tolerance_ms(keep_ms: i64) -> i64 {
-    MAX_JUMP_MS.min(keep_ms / JUMP_ONE_IN)
+    MAX_JUMP_MS.min(keep_ms / RETENTION_DIVISOR)
 }
 
 #[cfg(test)]
@@ -104,7 +109,7 @@ mod tests {
         Reading {
             wall_ms: wall_hours * HOUR_MS,
             uptime: Duration::from_secs(uptime_hours * 3600),
-            is_sole: true,
+            has_single_voter: true,
         }
     }
 
@@ -137,7 +142,10 @@ mod tests {
         assert_eq!(jump_ms(sole(20, 0), KEEP_MS), None);
         assert_eq!(jump_ms(sole(20, 0), 24 * HOUR_MS), Some(20 * HOUR_MS), "most of a short retention");
         assert_eq!(jump_ms(sole(1000, 0), KEEP_MS), Some(1000 * HOUR_MS));
-        assert_eq!(jump_ms(Reading { is_sole: false, ..sole(1000, 0) }, KEEP_MS), Some(1000 * HOUR_MS));
+        assert_eq!(
+            jump_ms(Reading { has_single_voter: false, ..sole(1000, 0) }, KEEP_MS),
+            Some(1000 * HOUR_MS)
+        );
     }
 
     #[test]

@@ -4,6 +4,7 @@ use api::metrics::{self, Metric};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Meter};
 
+/// Who sent a piece to this node, or got a piece from it.
 #[derive(Clone, Copy)]
 pub(super) enum Direction {
     FromClient,
@@ -17,6 +18,7 @@ pub(super) enum Direction {
 pub(super) enum Removal {
     Expired,
     Full,
+    /// The cache was full, and a run still needed the piece.
     FullInUse,
     Damaged,
     DiskLow,

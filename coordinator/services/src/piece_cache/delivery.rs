@@ -1,4 +1,6 @@
 //! Hands out pieces. A worker gets them from the folder or from a peer; a peer only from the folder.
+//!
+//! The *folder* holds this node's cached pieces. A *slot* is a permit for one transfer, and limits how many run at once.
 
 use super::counters::Direction;
 use super::folder::{Eviction, Folder};
@@ -15,16 +17,10 @@ const MISS_REMEMBERED_FOR: Duration = Duration::from_millis(50);
 
 /// A packed piece on its way out. Its slot is free again when it is dropped.
 pub enum Outgoing {
-    Stored {
-        file: File,
-        bytes: u64,
-        slot: Option<Slot>,
-    },
+    /// The piece is in a file of the folder. A transfer to a peer has no slot.
+    Stored { file: File, bytes: u64, slot: Option<Slot> },
     /// It came from a peer, and this node has no room for it.
-    Relayed {
-        packed: Bytes,
-        slot: Slot,
-    },
+    Relayed { packed: Bytes, slot: Slot },
 }
 
 /// What a worker asks for.
@@ -59,6 +55,7 @@ impl PieceCache {
             Ok(Outgoing::Relayed { packed, .. }) => {
                 self.counters.moved(Direction::ToWorker, packed.len() as u64)
             }
+            // Note that the tree lacks pieces, so that its client sends them.
             Err(CacheError::Missing(_)) => self.wanted.lock().insert(tree, Instant::now(), 1),
             Err(_) => {}
         }
@@ -79,7 +76,9 @@ impl PieceCache {
             return Ok(Outgoing::Relayed { packed: relayed.packed, slot: relayed.slot });
         }
 
-        let (file, bytes) = self.open(piece, false).await?.ok_or(CacheError::Missing(piece))?;
+        // The piece is in the folder now, and its hash was checked when it was stored.
+        let is_suspect = false;
+        let (file, bytes) = self.open(piece, is_suspect).await?.ok_or(CacheError::Missing(piece))?;
         Ok(Outgoing::Stored { file, bytes, slot: Some(slot) })
     }
 
@@ -125,7 +124,9 @@ impl PieceCache {
 
     /// Fetches a piece from a peer into the folder. Returns the piece only if the folder has no room for it.
     async fn fetch(&self, piece: PieceId) -> Result<Option<Relayed>, CacheError> {
-        let mut last_miss = slots::wait_for(self.fetching[usize::from(piece.0[0])].lock()).await?;
+        // The first byte of the hash selects a lock, so that only one request at a time fetches this piece.
+        let lock_index = usize::from(piece.0[0]);
+        let mut last_miss = slots::wait_for(self.fetching[lock_index].lock()).await?;
         if self.folder.lists(piece) {
             return Ok(None);
         }

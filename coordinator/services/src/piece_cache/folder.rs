@@ -6,6 +6,8 @@
 //! Ages are measured on the monotonic clock. A file's modification time is used only to recover its age after a
 //! restart, so a wrong wall clock can at worst empty the cache.
 //!
+//! A [`Room`] says how much space the cache may use: its configured limit, and what the disk can spare.
+//!
 //! Invariant: only files that are named like a piece, and [`INCOMING`], are ever deleted.
 
 use super::counters::{Counters, Removal};
@@ -45,6 +47,7 @@ pub(super) enum Eviction {
     IdleOnly,
 }
 
+/// The folder of cached pieces, with its index.
 pub(super) struct Folder {
     path: PathBuf,
     counters: Counters,
@@ -176,6 +179,7 @@ impl Folder {
         (0..pieces.len()).filter(|position| self.find_and_renew(pieces[*position]).is_none()).collect()
     }
 
+    /// Records a use of the piece, and returns its file's metadata. `None` if the piece is not here.
     fn find_and_renew(&self, piece: PieceId) -> Option<Metadata> {
         self.scan_once();
         if !self.index.lock().renew(piece, self.now()) {
@@ -210,6 +214,7 @@ impl Folder {
         self.scan();
 
         let held_bytes = self.bytes();
+        // With no room at all, every piece is dropped.
         let no_disk = Room { limit_bytes: u64::MAX, free_bytes: 0, keep_free_bytes: u64::MAX };
         self.make_room(0, no_disk, Eviction::Any);
         held_bytes
@@ -316,6 +321,7 @@ impl Folder {
         }
     }
 
+    /// Takes the lock for adding or removing files, after making sure that the folder has been scanned.
     fn begin_change(&self) -> MutexGuard<'_, ()> {
         self.scan_once();
         self.changing.lock()
@@ -339,11 +345,12 @@ impl Folder {
     }
 }
 
+/// The space that a file of this length takes on the disk.
 fn disk_bytes(file_bytes: u64) -> u64 {
     file_bytes.max(1).next_multiple_of(BLOCK_BYTES)
 }
 
-/// None if the file's time is in the future.
+/// The time since the file was modified. `None` if the file's time is in the future.
 fn file_age(metadata: &Metadata) -> Option<Duration> {
     metadata.modified().ok()?.elapsed().ok()
 }

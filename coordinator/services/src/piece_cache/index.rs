@@ -16,7 +16,9 @@ pub(super) struct Entry {
 #[derive(Default)]
 pub(super) struct Index {
     entries: HashMap<PieceId, Entry>,
+    /// The pieces by the time of their last use, the oldest first.
     by_use: BTreeSet<(Duration, PieceId)>,
+    /// The disk space that all pieces take.
     bytes: u64,
 }
 
