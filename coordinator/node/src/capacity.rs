@@ -39,7 +39,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// How often disk and memory are measured.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const MEASURE_EVERY: Duration = Duration::from_millis(250);
 /// How often a writer that waits for disk space checks again.
 const WAIT_STEP: Duration = Duration::from_millis(50);
 /// What the log engine may need beyond a batch's own bytes: a file's header, padding.
@@ -104,10 +104,12 @@ impl CapacityLimits {
     /// Returns the free bytes on the file system of `path`, and how many bytes must stay free so that the node keeps
     /// accepting tasks. Code that writes large files checks this.
     pub fn headroom(&self, path: &Path) -> Option<(u64, u64)> {
-        let space = DiskSpace::of(path)?;
+        let space = DiskSpace::measure(path)?;
         let reserve = self.reserve_bytes.min(space.usable_bytes / 10);
-        let share = (space.usable_bytes as f64 * (1.0 - self.floor_percent / 100.0)) as u64;
-        Some((space.free_bytes, share.clamp(reserve, reserve * PLENTY_IN_RESERVES) + reserve / 2))
+        // The node turns read-only at `free_at_floor`, but always below one reserve and never with plenty free. Half
+        // a reserve is added as a margin.
+        let free_at_floor = (space.usable_bytes as f64 * (1.0 - self.floor_percent / 100.0)) as u64;
+        Some((space.free_bytes, free_at_floor.clamp(reserve, reserve * PLENTY_IN_RESERVES) + reserve / 2))
     }
 }
 
@@ -120,7 +122,7 @@ pub struct DiskSpace {
 }
 
 impl DiskSpace {
-    fn of(path: &Path) -> Option<DiskSpace> {
+    fn measure(path: &Path) -> Option<DiskSpace> {
         let stat = rustix::fs::statvfs(path).ok()?;
         Some(DiskSpace {
             free_bytes: stat.f_bavail * stat.f_frsize,
@@ -142,9 +144,14 @@ struct DiskDecision {
     ballast: bool,
 }
 
-/// PURE. Decides a volume's level, and whether it should have a ballast. `now` is the current level, and
+/// PURE. Decides a volume's level, and whether it should have a ballast.
 /// `ballast_bytes` is the size of the current ballast, or 0 if there is none.
-fn judge(limits: &CapacityLimits, space: DiskSpace, now: DiskLevel, ballast_bytes: u64) -> DiskDecision {
+fn decide_disk(
+    limits: &CapacityLimits,
+    space: DiskSpace,
+    current_level: DiskLevel,
+    ballast_bytes: u64,
+) -> DiskDecision {
     // The reserve is at most a tenth of the disk. Otherwise a small disk would be read-only even when it is empty.
     let reserve = limits.reserve_bytes.min(space.usable_bytes / 10);
     let free = space.free_bytes;
@@ -168,7 +175,7 @@ fn judge(limits: &CapacityLimits, space: DiskSpace, now: DiskLevel, ballast_byte
     let left = if ballast { free } else { free + ballast_bytes };
     let level = if left < reserve / 8 {
         DiskLevel::Closed
-    } else if at_floor || (now != DiskLevel::Open && !room_again) {
+    } else if at_floor || (current_level != DiskLevel::Open && !room_again) {
         DiskLevel::ReadOnly
     } else {
         DiskLevel::Open
@@ -204,6 +211,7 @@ impl Volume {
         DiskLevel::ALL[usize::from(self.level.load(Ordering::Relaxed)).min(2)]
     }
 
+    /// Deletes the ballast file. Returns true if a ballast was deleted.
     fn remove_ballast(&self) -> bool {
         let bytes = self.ballast_bytes.swap(0, Ordering::Relaxed);
         if bytes == 0 {
@@ -225,25 +233,27 @@ impl Volume {
         }
     }
 
-    fn look(&self, limits: &CapacityLimits, make_ballast: bool) {
+    /// Measures the file system, updates the level, and deletes or creates the ballast.
+    fn measure_disk(&self, limits: &CapacityLimits, may_create_ballast: bool) {
         // If the file system can't be measured, keep the level. The resource sampler reports that failure.
-        let Some(space) = DiskSpace::of(&self.folder) else { return };
+        let Some(space) = DiskSpace::measure(&self.folder) else { return };
         let before = self.level();
         let ballast_bytes = self.ballast_bytes.load(Ordering::Relaxed);
-        let verdict = judge(limits, space, before, ballast_bytes);
+        let decision = decide_disk(limits, space, before, ballast_bytes);
         self.free_bytes.store(space.free_bytes, Ordering::Relaxed);
-        self.level.store(verdict.level as u8, Ordering::Relaxed);
+        self.level.store(decision.level as u8, Ordering::Relaxed);
 
-        match (verdict.ballast, ballast_bytes > 0) {
-            (false, true) => drop(self.remove_ballast()),
-            (true, false) if make_ballast => self.make_ballast(limits, space),
-            _ => {}
+        let has_ballast = ballast_bytes > 0;
+        if has_ballast && !decision.ballast {
+            self.remove_ballast();
+        } else if !has_ballast && decision.ballast && may_create_ballast {
+            self.create_ballast(limits, space);
         }
 
         let free_mb = space.free_bytes >> 20;
         let used = format!("{:.1} %", space.used_percent());
-        match (before, verdict.level) {
-            (a, b) if a == b => {}
+        match (before, decision.level) {
+            (old, new) if old == new => {}
             (_, DiskLevel::Open) => {
                 condition::forget_failures_in(api::condition::Area::Host);
                 tracing::info!(free_mb, used, "free disk space is above the limit again; writes are accepted")
@@ -255,7 +265,7 @@ impl Volume {
 
     /// Creates the ballast file by preallocating its blocks, or by writing zeros if the file system can't
     /// preallocate.
-    fn make_ballast(&self, limits: &CapacityLimits, space: DiskSpace) {
+    fn create_ballast(&self, limits: &CapacityLimits, space: DiskSpace) {
         let bytes = limits.reserve_bytes.min(space.usable_bytes / 10).min(MOST_BALLAST_BYTES);
         if bytes < LEAST_BALLAST_BYTES {
             return;
@@ -284,7 +294,7 @@ impl Volume {
             Err(error) => {
                 let message = format!("can't create the ballast file {}: {error}", path.display());
                 condition::Reason::CannotTidy.about("ballast").recur(
-                    8 * LOOK_EVERY,
+                    8 * MEASURE_EVERY,
                     message,
                     "Fix what the error names.",
                 );
@@ -310,7 +320,7 @@ pub struct Capacity {
     /// True if so many voters have full disks that nothing more could be committed.
     cluster_full: AtomicBool,
     /// Held while the volumes are measured or the ballast is removed.
-    looking: Mutex<()>,
+    measuring: Mutex<()>,
 }
 
 impl Capacity {
@@ -333,9 +343,10 @@ impl Capacity {
             memory_over: AtomicBool::new(false),
             last_over: Mutex::new(None),
             cluster_full: AtomicBool::new(false),
-            looking: Mutex::new(()),
+            measuring: Mutex::new(()),
         };
-        capacity.look(false);
+        let may_create_ballast = false;
+        capacity.measure_disk(may_create_ballast);
         capacity
     }
 
@@ -344,12 +355,13 @@ impl Capacity {
         let capacity = Arc::new(Capacity::new(data_dir, limits));
         let weak = Arc::downgrade(&capacity);
         let watch = move || {
-            let mut trimmed = None;
+            let mut trimmed_at = None;
             loop {
-                std::thread::sleep(LOOK_EVERY);
+                std::thread::sleep(MEASURE_EVERY);
                 let Some(capacity) = weak.upgrade() else { return };
-                capacity.look(true);
-                capacity.look_at_memory(&mut trimmed);
+                let may_create_ballast = true;
+                capacity.measure_disk(may_create_ballast);
+                capacity.measure_memory(&mut trimmed_at);
             }
         };
         if let Err(error) = std::thread::Builder::new().name("capacity".into()).spawn(watch) {
@@ -415,7 +427,7 @@ impl Capacity {
             || self
                 .last_over
                 .lock()
-                .is_some_and(|(at, then)| limit <= then && at.elapsed() < SHORT_AFTER_OVER)
+                .is_some_and(|(at, old_limit)| limit <= old_limit && at.elapsed() < SHORT_AFTER_OVER)
     }
 
     /// Whether a leader should hand over for lack of memory.
@@ -474,7 +486,7 @@ impl Capacity {
     pub fn admit_copy(&self, bytes: u64) -> Result<(), NodeError> {
         let reserve = self.limits.lock().reserve_bytes;
         let data_dir = &self.volumes[0];
-        let Some(space) = DiskSpace::of(&data_dir.folder) else { return Ok(()) };
+        let Some(space) = DiskSpace::measure(&data_dir.folder) else { return Ok(()) };
         let needed = bytes.saturating_add(reserve.min(space.usable_bytes / 10));
         if data_dir.level() == DiskLevel::Open && space.free_bytes >= needed {
             return Ok(());
@@ -495,7 +507,7 @@ impl Capacity {
         let mut since: Option<Instant> = None;
         let volume = self.log_volume();
         loop {
-            let Some(space) = DiskSpace::of(&volume.folder) else { return };
+            let Some(space) = DiskSpace::measure(&volume.folder) else { return };
             if space.free_bytes >= bytes + WRITE_MARGIN_BYTES {
                 if let Some(since) = since {
                     let waited_ms = since.elapsed().as_millis() as u64;
@@ -518,34 +530,36 @@ impl Capacity {
 
     /// Deletes the ballast of the log's volume, for a write that lacks room. Returns true if a ballast was deleted.
     pub fn drop_ballast(&self) -> bool {
-        let _one = self.looking.lock();
+        let _measuring = self.measuring.lock();
         self.log_volume().remove_ballast()
     }
 
-    fn look(&self, make_ballast: bool) {
-        let _one = self.looking.lock();
+    fn measure_disk(&self, may_create_ballast: bool) {
+        let _measuring = self.measuring.lock();
         let limits = *self.limits.lock();
-        self.volumes.iter().for_each(|volume| volume.look(&limits, make_ballast));
+        self.volumes.iter().for_each(|volume| volume.measure_disk(&limits, may_create_ballast));
     }
 
-    fn look_at_memory(&self, trimmed: &mut Option<Instant>) {
+    /// Measures resident memory and updates `memory_over`. `trimmed_at` is when memory was last given back to the
+    /// system.
+    fn measure_memory(&self, trimmed_at: &mut Option<Instant>) {
         let Some(mut bytes) = resident_bytes() else { return };
         let limit = self.limits.lock().max_memory_bytes;
-        if bytes > limit && trimmed.is_none_or(|at| at.elapsed() >= TRIM_EVERY) {
-            *trimmed = Some(Instant::now());
+        if bytes > limit && trimmed_at.is_none_or(|at| at.elapsed() >= TRIM_EVERY) {
+            *trimmed_at = Some(Instant::now());
             give_memory_back();
             bytes = resident_bytes().unwrap_or(bytes);
         }
         self.memory_bytes.store(bytes, Ordering::Relaxed);
 
         // Once over the limit, memory has to fall 5 % below it, so that the state does not flap.
-        let was = self.memory_over();
-        let over = if was { bytes > limit - limit / 20 } else { bytes > limit };
+        let was_over = self.memory_over();
+        let over = if was_over { bytes > limit - limit / 20 } else { bytes > limit };
         if over {
             *self.last_over.lock() = Some((Instant::now(), limit));
         }
 
-        if over != was {
+        if over != was_over {
             self.memory_over.store(over, Ordering::Relaxed);
             let used_mb = bytes >> 20;
             let limit_mb = limit >> 20;
@@ -638,16 +652,16 @@ mod tests {
     }
 
     fn level(free_mib: u64, now: DiskLevel) -> DiskLevel {
-        judge(&limits(), space(free_mib, 1000), now, 64 * MIB).level
+        decide_disk(&limits(), space(free_mib, 1000), now, 64 * MIB).level
     }
 
     #[test]
     fn the_floor_is_a_share_or_a_reserve_whichever_comes_first() {
         assert_eq!(level(100, DiskLevel::Open), DiskLevel::Open);
         assert_eq!(level(63, DiskLevel::Open), DiskLevel::ReadOnly, "below the reserve");
-        let mid = |free| judge(&limits(), space(free, 10_000), DiskLevel::Open, 64 * MIB).level;
+        let mid = |free| decide_disk(&limits(), space(free, 10_000), DiskLevel::Open, 64 * MIB).level;
         assert_eq!((mid(501), mid(499)), (DiskLevel::Open, DiskLevel::ReadOnly), "95 % are used");
-        let large = |free| judge(&limits(), space(free, 1_000_000), DiskLevel::Open, 64 * MIB).level;
+        let large = |free| decide_disk(&limits(), space(free, 1_000_000), DiskLevel::Open, 64 * MIB).level;
         assert_eq!(
             (large(1025), large(1023)),
             (DiskLevel::Open, DiskLevel::ReadOnly),
@@ -665,7 +679,8 @@ mod tests {
 
     #[test]
     fn the_ballast_goes_before_the_log_is_closed_and_comes_back_late() {
-        let verdict = |free, ballast| judge(&limits(), space(free, 1000), DiskLevel::ReadOnly, ballast * MIB);
+        let verdict =
+            |free, ballast| decide_disk(&limits(), space(free, 1000), DiskLevel::ReadOnly, ballast * MIB);
         assert!(verdict(16, 64).ballast);
         // Given up, it leaves room: the log is not closed.
         assert_eq!(verdict(1, 64), DiskDecision { level: DiskLevel::ReadOnly, ballast: false });
@@ -678,7 +693,7 @@ mod tests {
 
     #[test]
     fn a_small_disk_has_a_small_reserve() {
-        let small = |free| judge(&limits(), space(free, 50), DiskLevel::Open, 0);
+        let small = |free| decide_disk(&limits(), space(free, 50), DiskLevel::Open, 0);
         assert_eq!((small(6).level, small(4).level), (DiskLevel::Open, DiskLevel::ReadOnly));
         assert!(small(40).ballast);
     }
@@ -705,7 +720,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let limits = CapacityLimits { floor_percent: 100.0, reserve_bytes: MIB, ..limits() };
         let capacity = Capacity::new(folder.path(), limits);
-        capacity.look(true);
+        capacity.measure_disk(true);
         let path = folder.path().join("ballast");
         assert_eq!(std::fs::metadata(&path).unwrap().len(), MIB);
         assert!(capacity.drop_ballast() && !path.exists());
@@ -716,7 +731,7 @@ mod tests {
     fn memory_beyond_its_bound_refuses_what_grows_and_nothing_else() {
         let folder = tempfile::tempdir().unwrap();
         let capacity = Capacity::new(folder.path(), CapacityLimits { max_memory_bytes: MIB, ..limits() });
-        capacity.look_at_memory(&mut None);
+        capacity.measure_memory(&mut None);
         assert!(capacity.memory_over(), "this test uses more than a MiB");
         let refused = capacity.admit(&Command::Submit { tasks: Vec::new() }).unwrap_err();
         assert!(matches!(refused, NodeError::OutOfMemory { limit_mb: 1, .. }), "{refused}");
@@ -727,7 +742,7 @@ mod tests {
     fn a_raised_memory_limit_ends_handovers_before_the_next_measurement() {
         let folder = tempfile::tempdir().unwrap();
         let capacity = Capacity::new(folder.path(), CapacityLimits { max_memory_bytes: MIB, ..limits() });
-        capacity.look_at_memory(&mut None);
+        capacity.measure_memory(&mut None);
         assert!(capacity.memory_needs_relief() && capacity.memory_short());
         capacity.limits.lock().max_memory_bytes = 1 << 40;
         assert!(!capacity.memory_needs_relief() && !capacity.memory_short());

@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The most events that the ring keeps.
 pub const MAX_EVENTS: usize = 1024;
+/// The most listeners at one time.
 pub const MAX_LISTENERS: usize = 64;
 /// Bytes of an event's detail that are kept.
 const MAX_DETAIL_BYTES: usize = 1024;
@@ -38,8 +39,10 @@ pub struct Events(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     node_id: String,
+    /// Identifies this start of the process.
     boot: String,
     ring: Mutex<Ring>,
+    /// The sequence number of the newest event. A change wakes the listeners.
     newest: signal::Sender<u64>,
     listeners: AtomicUsize,
     closed: CancellationToken,
@@ -47,6 +50,7 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Ring {
+    /// The sequence number of the newest event, or 0 before the first.
     last_seq: u64,
     events: VecDeque<Arc<ClusterEvent>>,
 }
@@ -97,7 +101,8 @@ pub struct Place(Events);
 
 impl Drop for Place {
     fn drop(&mut self) {
-        self.0.0.listeners.fetch_sub(1, Ordering::Relaxed);
+        let Place(Events(shared)) = self;
+        shared.listeners.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -120,8 +125,8 @@ impl Events {
     }
 
     /// Publishes an event that this node has just noticed by itself.
-    pub fn noticed(&self, term: u64, what: NewEvent) {
-        self.push(Timestamp::now(), term, None, what);
+    pub fn noticed(&self, term: u64, event: NewEvent) {
+        self.push(Timestamp::now(), term, None, event);
     }
 
     /// Publishes the events of an applied entry. Reopened tasks are left out: one request can reopen ten thousand
@@ -137,7 +142,8 @@ impl Events {
         }
     }
 
-    fn push(&self, at: Timestamp, term: u64, index: Option<u64>, what: NewEvent) {
+    /// Adds an event to the ring and wakes the listeners. `index` is the log entry that caused the event, if any.
+    fn push(&self, at: Timestamp, term: u64, index: Option<u64>, event: NewEvent) {
         let seq = {
             let mut ring = self.0.ring.lock();
             ring.last_seq += 1;
@@ -149,9 +155,9 @@ impl Events {
                 id: self.id(seq),
                 at,
                 node_id: self.0.node_id.clone(),
-                kind: what.kind.to_owned(),
-                subject: what.subject,
-                detail: truncated(what.detail),
+                kind: event.kind.to_owned(),
+                subject: event.subject,
+                detail: truncated(event.detail),
                 index,
                 term,
             }));
@@ -177,8 +183,8 @@ impl Events {
             return None;
         }
         let seq: u64 = seq.parse().ok()?;
-        let ours = boot == self.0.boot && seq <= self.0.ring.lock().last_seq;
-        Some(if ours { Since::After(seq) } else { Since::OtherRun })
+        let is_from_this_process = boot == self.0.boot && seq <= self.0.ring.lock().last_seq;
+        Some(if is_from_this_process { Since::After(seq) } else { Since::OtherRun })
     }
 
     /// Reads at most `limit` events from the position `since`.

@@ -79,14 +79,18 @@ pub struct Node {
     shared: Arc<NodeShared>,
 }
 
+/// The state that all clones of a [`Node`] share.
 struct NodeShared {
     node_id: String,
     address: String,
     data_dir: PathBuf,
     /// Whether the config names other nodes.
     redundant: bool,
+    /// What the Raft thread has measured about this node.
     check: Arc<Mutex<SelfCheck>>,
+    /// Detects and fences a cluster that this node has founded by mistake.
     stray: stray::StrayGuard,
+    /// Set if this node's committed entries differ from the cluster's.
     fork: Mutex<Option<ForkMark>>,
     boot_nonce: String,
     outbound: OnceLock<Outbound>,
@@ -95,12 +99,16 @@ struct NodeShared {
     snapshots: Snapshots,
     limits: Arc<RaftLimits>,
     capacity: Arc<Capacity>,
+    /// The record that the cluster began with: its id and its first members.
     founding: RwLock<Option<Founding>>,
+    /// The members and their addresses.
     directory: Arc<MemberDirectory>,
     machine: Arc<RwLock<Machine>>,
     settings: Arc<Settings>,
     view: Arc<watch::Sender<RaftView>>,
+    /// The index of the last applied entry.
     applied: Arc<watch::Sender<u64>>,
+    /// Whether Raft is starting, running or stopped, with its threads.
     life: Life,
     writer: Arc<WriterProgress>,
     applier: Arc<ApplierProgress>,
@@ -109,7 +117,9 @@ struct NodeShared {
     events: Events,
     /// Cancelled when the process has to restart.
     restart: CancellationToken,
+    /// How many times the Raft thread has gone through its loop.
     turns: Arc<AtomicU64>,
+    /// Cancelled when the node stops.
     end: CancellationToken,
     /// Notified when the node is to start again under a new incarnation.
     start_again: tokio::sync::Notify,
@@ -178,10 +188,10 @@ impl Node {
             let quarantine = config.data_dir.join("quarantine");
             move || shared.start_meter.during(StartStage::Log, || log_end::check(&folder, &quarantine))
         });
-        let end = checked.await.map_err(|e| e.to_string()).and_then(|c| c.map_err(|e| e.to_string()));
+        let log_state = checked.await.map_err(|e| e.to_string()).and_then(|c| c.map_err(|e| e.to_string()));
         // A *suspect* log has lost a torn last record, at this start or an earlier one. The node must catch up before
         // it votes.
-        let suspect = match end {
+        let suspect = match log_state {
             Ok(LogEnd::Whole) => folder.join(log_end::SUSPECT_MARK).exists(),
             Ok(LogEnd::Torn { file, offset, cut_bytes }) => {
                 program::diagnosed!("log_damaged", warn, file = %file.display(), offset, cut_bytes, "the log's last record was torn and has been truncated; the node does not vote until it has caught up");
@@ -195,9 +205,9 @@ impl Node {
             Err(why) => return Err(self.fail(why)),
         };
 
-        let peers = self.outbound().map_err(|why| self.fail(why))?;
+        let outbound = self.outbound().map_err(|why| self.fail(why))?;
         let founding =
-            self.shared.bootstrap.found(config, &peers).await.map_err(|e| self.fail(e.to_string()))?;
+            self.shared.bootstrap.found(config, &outbound).await.map_err(|e| self.fail(e.to_string()))?;
         self.shared.directory.begin(&founding, self.shared.bootstrap.known(), configured_addresses(config));
         self.shared.directory.list(config.peers.iter().map(Peer::address).collect());
         *self.shared.founding.write() = Some(founding.clone());
@@ -339,6 +349,7 @@ impl Node {
         self.shared.bootstrap.card()
     }
 
+    /// Durably accepts the founding record that a peer proposes, or says why not.
     pub fn accept_founding(&self, founding: &Founding) -> Result<(), String> {
         self.shared.bootstrap.accept(founding)
     }

@@ -18,8 +18,8 @@ pub struct OperationBook {
 
 #[derive(Debug, Default)]
 struct Shared {
-    next: AtomicU64,
-    open: Mutex<BTreeMap<u64, Entry>>,
+    next_number: AtomicU64,
+    running: Mutex<BTreeMap<u64, Entry>>,
 }
 
 #[derive(Debug)]
@@ -27,7 +27,15 @@ struct Entry {
     kind: &'static str,
     detail: String,
     began: Instant,
+    /// `None` if the operation can't be cancelled.
     cancel: Option<CancellationToken>,
+}
+
+/// Whether [`OperationBook::cancel`] can end an operation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cancellable {
+    Yes,
+    No,
 }
 
 /// An operation; it is over when this is dropped.
@@ -41,17 +49,17 @@ pub struct Operation {
 impl OperationBook {
     /// Registers an operation that can't be cancelled.
     pub fn begin(&self, kind: &'static str, detail: impl Into<String>) -> Operation {
-        self.enter(kind, detail.into(), false)
+        self.register(kind, detail.into(), Cancellable::No)
     }
 
     /// Registers an operation that ends when its token is cancelled.
     pub fn begin_cancellable(&self, kind: &'static str, detail: impl Into<String>) -> Operation {
-        self.enter(kind, detail.into(), true)
+        self.register(kind, detail.into(), Cancellable::Yes)
     }
 
     /// Like [`OperationBook::begin`], but if an operation of this kind is running, fails with that operation's id.
     pub fn begin_alone(&self, kind: &'static str, detail: impl Into<String>) -> Result<Operation, String> {
-        self.enter_alone(kind, detail.into(), false)
+        self.register_alone(kind, detail.into(), Cancellable::No)
     }
 
     /// Like [`OperationBook::begin_alone`], for an operation that can be cancelled.
@@ -60,58 +68,62 @@ impl OperationBook {
         kind: &'static str,
         detail: impl Into<String>,
     ) -> Result<Operation, String> {
-        self.enter_alone(kind, detail.into(), true)
+        self.register_alone(kind, detail.into(), Cancellable::Yes)
     }
 
-    fn enter(&self, kind: &'static str, detail: String, cancellable: bool) -> Operation {
-        self.insert(&mut self.shared.open.lock(), kind, detail, cancellable)
+    fn register(&self, kind: &'static str, detail: String, cancellable: Cancellable) -> Operation {
+        self.insert(&mut self.shared.running.lock(), kind, detail, cancellable)
     }
 
-    fn enter_alone(
+    fn register_alone(
         &self,
         kind: &'static str,
         detail: String,
-        cancellable: bool,
+        cancellable: Cancellable,
     ) -> Result<Operation, String> {
-        let mut open = self.shared.open.lock();
-        match open.iter().find(|(_, entry)| entry.kind == kind) {
+        let mut running = self.shared.running.lock();
+        match running.iter().find(|(_, entry)| entry.kind == kind) {
             Some((number, _)) => Err(id_of(kind, *number)),
-            None => Ok(self.insert(&mut open, kind, detail, cancellable)),
+            None => Ok(self.insert(&mut running, kind, detail, cancellable)),
         }
     }
 
     fn insert(
         &self,
-        open: &mut BTreeMap<u64, Entry>,
+        running: &mut BTreeMap<u64, Entry>,
         kind: &'static str,
         detail: String,
-        cancellable: bool,
+        cancellable: Cancellable,
     ) -> Operation {
-        let number = self.shared.next.fetch_add(1, Ordering::Relaxed);
+        let number = self.shared.next_number.fetch_add(1, Ordering::Relaxed);
         let cancel = CancellationToken::new();
-        let entry =
-            Entry { kind, detail, began: Instant::now(), cancel: cancellable.then(|| cancel.clone()) };
-        open.insert(number, entry);
+        let entry = Entry {
+            kind,
+            detail,
+            began: Instant::now(),
+            cancel: (cancellable == Cancellable::Yes).then(|| cancel.clone()),
+        };
+        running.insert(number, entry);
         Operation { shared: Arc::clone(&self.shared), number, cancel }
     }
 
     /// Whether an operation of this kind is running.
     pub fn is_running(&self, kind: &str) -> bool {
-        self.shared.open.lock().values().any(|entry| entry.kind == kind)
+        self.shared.running.lock().values().any(|entry| entry.kind == kind)
     }
 
     /// How many operations of this kind are running.
     pub fn count(&self, kind: &str) -> usize {
-        self.shared.open.lock().values().filter(|entry| entry.kind == kind).count()
+        self.shared.running.lock().values().filter(|entry| entry.kind == kind).count()
     }
 
     /// The id, kind, elapsed time and detail of each running operation.
     pub fn list(&self) -> Vec<(String, &'static str, Duration, String)> {
-        let open = self.shared.open.lock();
+        let running = self.shared.running.lock();
         let row = |(number, entry): (&u64, &Entry)| {
             (id_of(entry.kind, *number), entry.kind, entry.began.elapsed(), entry.detail.clone())
         };
-        open.iter().map(row).collect()
+        running.iter().map(row).collect()
     }
 
     /// Cancels the operation with this id, or all operations if `id` is `None`. Returns the ids of the cancelled
@@ -119,17 +131,17 @@ impl OperationBook {
     pub fn cancel(&self, id: Option<&str>) -> (Vec<String>, Vec<String>) {
         let mut cancelled = Vec::new();
         let mut not_cancellable = Vec::new();
-        for (number, entry) in self.shared.open.lock().iter() {
-            let own = id_of(entry.kind, *number);
-            if id.is_some_and(|id| id != own) {
+        for (number, entry) in self.shared.running.lock().iter() {
+            let entry_id = id_of(entry.kind, *number);
+            if id.is_some_and(|id| id != entry_id) {
                 continue;
             }
             match &entry.cancel {
                 Some(cancel) => {
                     cancel.cancel();
-                    cancelled.push(own);
+                    cancelled.push(entry_id);
                 }
-                None => not_cancellable.push(own),
+                None => not_cancellable.push(entry_id),
             }
         }
         (cancelled, not_cancellable)
@@ -146,13 +158,13 @@ impl Operation {
     }
 
     pub fn id(&self) -> String {
-        let open = self.shared.open.lock();
-        open.get(&self.number).map(|entry| id_of(entry.kind, self.number)).unwrap_or_default()
+        let running = self.shared.running.lock();
+        running.get(&self.number).map(|entry| id_of(entry.kind, self.number)).unwrap_or_default()
     }
 
     /// Sets the text that describes the operation's progress.
     pub fn set_detail(&self, detail: impl Into<String>) {
-        if let Some(entry) = self.shared.open.lock().get_mut(&self.number) {
+        if let Some(entry) = self.shared.running.lock().get_mut(&self.number) {
             entry.detail = detail.into();
         }
     }
@@ -160,7 +172,7 @@ impl Operation {
 
 impl Drop for Operation {
     fn drop(&mut self) {
-        self.shared.open.lock().remove(&self.number);
+        self.shared.running.lock().remove(&self.number);
     }
 }
 

@@ -26,18 +26,25 @@ const ROUND_LIFETIME: Duration = Duration::from_millis(900);
 /// How long a failure on the way to the leader or the quorum stays a sign of trouble.
 const TROUBLE_LIFETIME: Duration = Duration::from_secs(3);
 
+/// When a round ended, and how it failed, if it did.
+struct RoundResult {
+    ended_at: Instant,
+    failure: Option<ProbeFailure>,
+}
+
 /// Answers probes, and remembers recent failures.
 pub struct Probes {
     node: Node,
     admission: Arc<Admission>,
-    /// When the last round ended, and how it failed. Locked during a round.
-    round: tokio::sync::Mutex<Option<(Instant, Option<ProbeFailure>)>>,
+    /// The result of the last round. The mutex stays locked during a round.
+    last_round: tokio::sync::Mutex<Option<RoundResult>>,
+    /// When a probe or a submission last failed to get through in time.
     troubled_at: Mutex<Option<Instant>>,
 }
 
 impl Probes {
     pub fn new(node: Node, admission: Arc<Admission>) -> Probes {
-        Probes { node, admission, round: Default::default(), troubled_at: Mutex::default() }
+        Probes { node, admission, last_round: Default::default(), troubled_at: Mutex::default() }
     }
 
     /// Records that a probe or a submission did not get through in time.
@@ -66,22 +73,24 @@ impl Probes {
         tokio::spawn(self.shared_round()).await.ok().flatten()
     }
 
+    /// Returns the failure of the last round. Runs a new round first if the last one is too old.
     async fn shared_round(self: Arc<Self>) -> Option<ProbeFailure> {
-        let mut last = self.round.lock().await;
-        if last.as_ref().is_none_or(|(at, _)| at.elapsed() >= ROUND_LIFETIME) {
-            let failure = round(&self.node).await;
+        let mut last = self.last_round.lock().await;
+        if last.as_ref().is_none_or(|result| result.ended_at.elapsed() >= ROUND_LIFETIME) {
+            let failure = run_round(&self.node).await;
             if failure.is_some() {
                 self.note_trouble();
             }
-            *last = Some((Instant::now(), failure));
+            *last = Some(RoundResult { ended_at: Instant::now(), failure });
         }
-        last.as_ref()?.1.clone()
+        last.as_ref()?.failure.clone()
     }
 }
 
 /// Sends a padded request to every other voter, and waits for a quorum of answers.
-async fn round(node: &Node) -> Option<ProbeFailure> {
-    let (mut missing, _) = node.members();
+async fn run_round(node: &Node) -> Option<ProbeFailure> {
+    // At first every voter is missing. This node counts as having answered.
+    let (mut missing, _learners) = node.members();
     let may_miss = missing.len() - quorum(missing.len()).min(missing.len());
     missing.retain(|voter| voter != node.node_id());
     let outbound = node.outbound().ok()?;
@@ -106,9 +115,9 @@ async fn round(node: &Node) -> Option<ProbeFailure> {
 
     let deadline = tokio::time::Instant::now() + WAIT_LIMIT;
     while missing.len() > may_miss
-        && let Ok(Some(answered)) = tokio::time::timeout_at(deadline, exchanges.next()).await
+        && let Ok(Some(finished)) = tokio::time::timeout_at(deadline, exchanges.next()).await
     {
-        let answered = answered.ok().flatten();
+        let answered = finished.ok().flatten();
         missing.retain(|voter| Some(voter) != answered.as_ref());
     }
 

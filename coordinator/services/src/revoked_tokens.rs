@@ -3,7 +3,8 @@
 //! A node answers requests before it has replayed its log, and even if it can't read its log. At those times, only
 //! the copy knows the revoked tokens.
 //!
-//! Invariant: an id is removed from the copy only if the state machine lacks that id and is at least as new as the copy.
+//! Invariant: an id is removed from the copy only if the state machine lacks that id and is at least as new as the
+//! copy.
 
 use coordinator_core::machine::Revocations;
 use coordinator_node::Node;
@@ -20,6 +21,7 @@ use tokio::sync::watch;
 /// How soon a copy that could not be written, or was removed by a repair, is written again.
 const RETRY: Duration = Duration::from_secs(5);
 
+/// The contents of the copy on disk.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Saved {
     /// The applied index at which the ids were copied.
@@ -47,8 +49,11 @@ pub(crate) fn write_copy(data_dir: &Path, index: u64, revocations: &Revocations)
     program::durable::replace(&data_dir.join(REVOKED_TOKENS), &serde_json::to_vec(&saved)?)
 }
 
+/// Says whether a token is revoked, and keeps the copy current.
 pub struct RevokedTokens {
+    /// The revocations in the state machine.
     applied: watch::Receiver<Arc<Revocations>>,
+    /// The copy, as it was last read or written.
     saved: RwLock<Saved>,
     file: PathBuf,
 }
@@ -79,6 +84,7 @@ impl RevokedTokens {
         }
     }
 
+    /// Writes the copy if its ids are out of date or its file is gone.
     fn save(&self, node: &Node) -> std::io::Result<()> {
         let (index, revocations) = {
             let machine = node.machine();

@@ -31,14 +31,14 @@ pub struct Safeguards {
 impl Safeguards {
     /// Keeps the node's checks current.
     pub async fn run(self) {
-        checks::publish(Safeguard::Spread.check(machine(), Answer::Yes, ""), None);
+        checks::publish(Safeguard::Spread.check(machine_fingerprint(), Answer::Yes, ""), None);
 
         let parts = Arc::new(self);
         let began = Instant::now();
         let mut growth = Growth::default();
         loop {
             let config = parts.live.config();
-            checks::publish(parts.scrapes(&config), Reason::MonitoringBroken);
+            checks::publish(parts.scrape_check(&config), Reason::MonitoringBroken);
             parts.access.publish_tokens_in_use();
 
             let reader = Arc::clone(&parts);
@@ -49,11 +49,12 @@ impl Safeguards {
             if let Ok(Ok(database)) = read.await {
                 growth.observe(began.elapsed().as_secs(), database.len());
             }
-            checks::publish(parts.disk(&config, &growth), None);
+            checks::publish(parts.disk_check(&config, &growth), None);
             tokio::time::sleep(checks::INTERVAL).await;
         }
     }
 
+    /// Publishes the checks that read files: the start after a reboot, the certificates and the config. Blocks.
     fn publish_file_checks(&self) {
         let id = self.node.node_id();
         reboot::publish(id);
@@ -66,7 +67,8 @@ impl Safeguards {
         );
     }
 
-    fn scrapes(&self, config: &Config) -> Check {
+    /// Checks whether Prometheus scrapes this node.
+    fn scrape_check(&self, config: &Config) -> Check {
         let id = &config.node_id;
         // A node without a leader may be cut off from the network, so missed scrapes are not blamed on Prometheus.
         if self.node.view().leader.is_none() {
@@ -88,7 +90,8 @@ impl Safeguards {
         }
     }
 
-    fn disk(&self, config: &Config, growth: &Growth) -> Check {
+    /// Forecasts when the growing history will fill the disk.
+    fn disk_check(&self, config: &Config, growth: &Growth) -> Check {
         let id = &config.node_id;
         let evidence = if growth.can_forecast() {
             format!("{id} has seen no growth that would fill its disk")
@@ -101,8 +104,8 @@ impl Safeguards {
         let free_bytes = self.sampler.resources().disk_free_bytes + self.piece_cache.bytes();
         let left = growth.seconds_left(free_bytes, config.db_retention_days);
         match left.and_then(|seconds| Timestamp::now().checked_add(Duration::from_secs(seconds)).ok()) {
-            Some(full) => {
-                check.at(full).remedy("Enlarge the disk, or lower `db_retention_days` on every node.")
+            Some(full_at) => {
+                check.at(full_at).remedy("Enlarge the disk, or lower `db_retention_days` on every node.")
             }
             None => check,
         }
@@ -110,7 +113,7 @@ impl Safeguards {
 }
 
 /// Identifies the running kernel and its network, because one host can have many names and two hosts the same one.
-fn machine() -> String {
+fn machine_fingerprint() -> String {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let network = std::fs::read_link("/proc/self/ns/net").unwrap_or_default();
     let identity = format!("{} {boot} {}", program::machine::host_name(), network.display());

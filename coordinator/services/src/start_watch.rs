@@ -37,7 +37,9 @@ impl StartWatch {
         while stop.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
             let fault = self.find_fault().await;
             let before = std::mem::replace(&mut *self.fault.lock(), fault.clone());
-            if let Some(why) = fault.filter(|why| before.as_ref() != Some(why)) {
+            if fault != before
+                && let Some(why) = fault
+            {
                 program::diagnosed!("HoldfastWouldNotStart", warn, "{}", self.describe(&why));
             }
         }
@@ -59,10 +61,11 @@ impl StartWatch {
     }
 }
 
+/// Returns a fault if the node's executable was deleted.
 fn missing_program() -> Option<String> {
     // The program counts as present if either the path that started it or the running file exists. After an upgrade
     // the running file is gone, but that path leads to the new program.
-    let called = std::env::args().next().filter(|name| name.contains('/'))?;
-    let is_there = Path::new(&called).exists() || std::env::current_exe().is_ok_and(|path| path.exists());
-    (!is_there).then(|| format!("its program {called} is gone"))
+    let started_as = std::env::args().next().filter(|name| name.contains('/'))?;
+    let is_there = Path::new(&started_as).exists() || std::env::current_exe().is_ok_and(|path| path.exists());
+    (!is_there).then(|| format!("its program {started_as} is gone"))
 }

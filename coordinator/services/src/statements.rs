@@ -10,16 +10,17 @@ use std::time::Instant;
 
 /// The most statements of one kind of program, so that many workers crowd out no daemon.
 const MAX_PER_KIND: usize = (MAX_STATEMENTS - 1) / 3;
-/// The most JSON that the statements of one kind of program add to each report.
+/// The most bytes of JSON that the statements of one kind of program add to each report.
 const MAX_BYTES_PER_KIND: usize = 16 << 10;
 /// The most bytes of JSON that the daemons' statements add to each report. This limit is higher, because a daemon's
 /// statement always includes its checks, which make it large.
 const MAX_BYTES_OF_DAEMONS: usize = 64 << 10;
 
+/// A statement that another program has sent, with its size as JSON.
 struct Received {
     statement: Statement,
     bytes: usize,
-    at: Instant,
+    received_at: Instant,
 }
 
 /// The newest statement of each other program.
@@ -37,7 +38,8 @@ impl Statements {
         let mut all = self.0.lock();
         // Remove the expired statements, and this program's previous statement.
         all.retain(|other| {
-            now - other.at < LIFETIME && !(is_same_kind(other) && other.statement.name == statement.name)
+            now - other.received_at < LIFETIME
+                && !(is_same_kind(other) && other.statement.name == statement.name)
         });
 
         let sizes = Vec::from_iter(all.iter().filter(|other| is_same_kind(other)).map(|other| other.bytes));
@@ -46,21 +48,27 @@ impl Statements {
         let has_room = sizes.len() < MAX_PER_KIND && sizes.iter().sum::<usize>() + bytes <= most_bytes;
         let is_empty = statement.conditions.is_empty() && statement.checks.is_empty();
         if has_room && !is_empty {
-            all.push(Received { statement, bytes, at: now });
+            all.push(Received { statement, bytes, received_at: now });
         }
     }
 
+    /// The other programs' statements that have not expired.
     fn relayed(&self, now: Instant) -> Vec<Statement> {
-        self.0.lock().iter().filter(|it| now - it.at < LIFETIME).map(|it| it.statement.clone()).collect()
+        self.0
+            .lock()
+            .iter()
+            .filter(|it| now - it.received_at < LIFETIME)
+            .map(|it| it.statement.clone())
+            .collect()
     }
 
-    fn with_own(&self, node_id: &str) -> impl Iterator<Item = Statement> {
+    fn local_and_relayed(&self, node_id: &str) -> impl Iterator<Item = Statement> {
         program::condition::statement(Program::Node, node_id).into_iter().chain(self.relayed(Instant::now()))
     }
 
     /// The reason of a condition that needs an operator, which wakes the daemons.
     pub fn trouble(&self, node_id: &str) -> Option<String> {
-        let mut conditions = self.with_own(node_id).flat_map(|statement| statement.conditions);
+        let mut conditions = self.local_and_relayed(node_id).flat_map(|statement| statement.conditions);
         conditions.find(|condition| condition.needs_operator).map(|condition| condition.reason)
     }
 
@@ -82,7 +90,7 @@ impl Statements {
             left_out: (api::protection::Safeguard::OPTIONAL.into_iter())
                 .filter(|safeguard| config.left_out.iter().any(|name| name == safeguard.as_str()))
                 .collect(),
-            statements: self.with_own(&config.node_id).collect(),
+            statements: self.local_and_relayed(&config.node_id).collect(),
             settings: settings.map(|(key, value)| (key.to_owned(), value)).into(),
         }
     }

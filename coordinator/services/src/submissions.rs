@@ -13,17 +13,27 @@ use std::time::{Duration, Instant};
 /// A streak of failures ends after this long without a submission.
 const STREAK_GAP: Duration = Duration::from_secs(3);
 
+/// Records the outcome of each submission.
 #[derive(Debug, Default)]
 pub struct Submissions(Mutex<Failures>);
 
+/// The times of the first and the last failure in a series without a success.
+#[derive(Debug, Clone, Copy)]
+struct Streak {
+    first_at: Instant,
+    last_at: Instant,
+}
+
+/// The failed submissions since the node started.
 #[derive(Debug, Clone, Default)]
 pub struct Failures {
     pub counts: BTreeMap<Reason, u64>,
+    /// Why the last failed submission failed.
     pub last: Option<Obstacle>,
     /// The limit at which the last failed submission was refused.
     pub last_limit: Option<ReachedLimit>,
-    /// The first and the last failure since a success.
-    streak: Option<(Instant, Instant)>,
+    /// The failures since the last success.
+    streak: Option<Streak>,
     /// When the connection limit last turned a client away.
     crowded_at: Option<Instant>,
 }
@@ -35,14 +45,15 @@ impl Failures {
         self.crowded_at.is_some_and(|at| at.elapsed() < STREAK_GAP)
     }
 
-    fn streak(&self) -> Option<(Instant, Instant)> {
-        self.streak.filter(|(_, last)| last.elapsed() < STREAK_GAP)
+    fn current_streak(&self) -> Option<Streak> {
+        self.streak.filter(|streak| streak.last_at.elapsed() < STREAK_GAP)
     }
 
     /// How long submissions have been failing. Counts only up to the last failure, so that a single one never
     /// looks like an outage.
     pub fn failing_ms(&self) -> u64 {
-        self.streak().map_or(0, |(first, last)| ((last - first).as_millis() as u64).max(1))
+        self.current_streak()
+            .map_or(0, |streak| ((streak.last_at - streak.first_at).as_millis() as u64).max(1))
     }
 }
 
@@ -67,7 +78,8 @@ impl Submissions {
         *failures.counts.entry(reason).or_default() += 1;
         failures.last = Some(obstacle);
         failures.last_limit = limit;
-        failures.streak = Some((failures.streak().map_or(now, |(first, _)| first), now));
+        let first_at = failures.current_streak().map_or(now, |streak| streak.first_at);
+        failures.streak = Some(Streak { first_at, last_at: now });
     }
 
     /// Counts a submission that the connection limit refused.
@@ -90,7 +102,7 @@ impl Submissions {
             Err(error) => error,
         };
 
-        let own_disk = node.disk_obstacle().map(|obstacle| obstacle.reason);
+        let local_disk_reason = node.disk_obstacle().map(|obstacle| obstacle.reason);
         let reason = match error {
             // The request is passed to the next leader.
             NodeError::NotLeader | NodeError::NoLeader => return,
@@ -98,8 +110,8 @@ impl Submissions {
             NodeError::Unavailable { .. } => Reason::NotMember,
             NodeError::OutOfMemory { .. } => Reason::Memory,
             NodeError::Refusing(obstacle) => obstacle.reason,
-            NodeError::DiskFull { .. } => own_disk.unwrap_or(Reason::MajorityDiskFull),
-            _ => own_disk.unwrap_or(Reason::Other),
+            NodeError::DiskFull { .. } => local_disk_reason.unwrap_or(Reason::MajorityDiskFull),
+            _ => local_disk_reason.unwrap_or(Reason::Other),
         };
         self.failed(reason, &error.to_string());
     }

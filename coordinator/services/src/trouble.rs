@@ -30,7 +30,7 @@ pub fn first_sign(
     probes: &Probes,
     sampler: &Sampler,
 ) -> Option<String> {
-    let check = node.self_check();
+    let self_check = node.self_check();
     let mut obstacles =
         [node.cannot_persist(), admission.obstacle(), admission.current_failure()].into_iter().flatten();
     if let Some(obstacle) = obstacles.find(|obstacle| obstacle.reason != Reason::Maintenance) {
@@ -44,7 +44,7 @@ pub fn first_sign(
     let used = &vitals.resources;
     let percent = |part: u64, whole: u64| part.saturating_mul(100) / whole.max(1);
     first_excess(&[
-        ("commit wait", check.commit_wait().as_millis() as u64, WAIT_MS, "ms"),
+        ("commit wait", self_check.commit_wait().as_millis() as u64, WAIT_MS, "ms"),
         ("sync time", node.recent_sync().as_millis() as u64, LATENCY_MS, "ms"),
         ("descriptor use", percent(used.open_fds, used.max_fds), USE_PERCENT, "%"),
         (
@@ -58,9 +58,10 @@ pub fn first_sign(
     .or_else(|| node.peers().iter().find_map(|peer| peer_trouble(peer, vitals.view.last_index)))
     .or(vitals.not_ready)
     .or_else(|| probes.is_troubled().then(|| "requests do not get through in time".into()))
-    .or_else(|| check.containment().map(|_| "a containment is in force".into()))
+    .or_else(|| self_check.containment().map(|_| "a containment is in force".into()))
 }
 
+/// The first sign of trouble with one peer. `last_index` is the end of this node's log.
 fn peer_trouble(peer: &PeerStatus, last_index: u64) -> Option<String> {
     if !peer.reachable {
         return Some(format!("{} is unreachable", peer.node_id));

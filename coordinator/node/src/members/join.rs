@@ -30,36 +30,38 @@ impl Node {
     /// still replaced: at once if the new node is already a voter, and otherwise when the new node gets its vote. If
     /// the old member is the leader, leadership moves first, as in [`Node::take_out`].
     pub async fn take_in(&self, request: &JoinRequest, terms: &Terms) -> Result<Welcome, MembershipError> {
-        self.after_other_changes(|| self.take_in_now(request, terms)).await
+        self.after_other_changes(|| self.try_add_member(request, terms)).await
     }
 
-    async fn take_in_now(&self, request: &JoinRequest, terms: &Terms) -> Result<Welcome, MembershipError> {
+    /// Like [`Node::take_in`], but fails instead of waiting if another membership change is under way.
+    async fn try_add_member(&self, request: &JoinRequest, terms: &Terms) -> Result<Welcome, MembershipError> {
         let id = self.check_request(request)?;
         let looked_at = self.applied_index();
         let members = self.standings_as_leader()?;
         let membership = self.membership();
 
-        let known = members.iter().find(|m| m.raft_id == id);
-        let named = match &terms.replaces {
+        let existing = members.iter().find(|m| m.raft_id == id);
+        let named_old_id = match &terms.replaces {
             None => None,
-            Some(old) => match membership.id_of(old) {
-                Some(old) => Some(old),
+            Some(old_name) => match membership.id_of(old_name) {
+                Some(old_id) => Some(old_id),
                 // The old member is already gone: this request is a repetition, or another caller removed that
                 // member.
-                None if membership.has_removed(old) => None,
-                None => return Err(MembershipError::Unknown(old.clone())),
+                None if membership.has_removed(old_name) => None,
+                None => return Err(MembershipError::Unknown(old_name.clone())),
             },
         };
 
+        // `replaces` is the member that goes once this learner votes; `drops` is a member that is removed at once.
         // For a node that is a member already, the log changes only if the terms are new.
         let (replaces, drops) = match may_join(&members, &request.node_id, id) {
-            Ok(Join::Learner { replaces, drops }) => (named.or(replaces), drops),
-            Ok(Join::Member) => match (known, &terms.replaces, named) {
+            Ok(Join::Learner { replaces, drops }) => (named_old_id.or(replaces), drops),
+            Ok(Join::Member) => match (existing, &terms.replaces, named_old_id) {
                 // The member is to replace another one. A voter does so at once. For a learner, the replacement is
                 // recorded, unless its record already says the same.
-                (Some(member), Some(old_id), Some(old)) if old != id => {
+                (Some(member), Some(old_name), Some(old)) if old != id => {
                     if member.voter {
-                        self.take_out_now(old_id).await?;
+                        self.take_out_now(old_name).await?;
                         return self.welcome();
                     }
                     if member.replaces == Some(old) && member.wants_vote != terms.learner {
@@ -80,8 +82,8 @@ impl Node {
                 }
                 _ => return self.welcome(),
             },
-            Err(no) if no.later => return Err(MembershipError::NotYet(no.why)),
-            Err(no) => return Err(MembershipError::Refused(no.why)),
+            Err(refusal) if refusal.later => return Err(MembershipError::NotYet(refusal.why)),
+            Err(refusal) => return Err(MembershipError::Refused(refusal.why)),
         };
 
         let record = MemberRecord {
@@ -129,6 +131,7 @@ impl Node {
         Ok(id)
     }
 
+    /// The answer to a node that has been added.
     fn welcome(&self) -> Result<Welcome, MembershipError> {
         let founding = self.founding().ok_or(NodeError::NoLeader)?;
         Ok(Welcome { founding, known: self.known_members() })

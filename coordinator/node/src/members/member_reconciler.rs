@@ -34,10 +34,10 @@ pub fn spawn(node: Node, live: Live) -> tokio::task::JoinHandle<()> {
             node,
             live,
             wait_reason: String::new(),
-            warned: BTreeMap::new(),
+            warned_at: BTreeMap::new(),
             watch: Watch::default(),
             began: Instant::now(),
-            looked_at: 0,
+            members_read_at_index: 0,
         };
         loop {
             tokio::time::sleep(PAUSE).await;
@@ -52,17 +52,18 @@ struct MemberReconciler {
     /// Why the last round's change had to wait, or empty. It is kept so that each reason is logged only once.
     wait_reason: String,
     /// When a forgotten voter was last reported, by node id.
-    warned: BTreeMap<String, Instant>,
+    warned_at: BTreeMap<String, Instant>,
     /// How long this node, as the leader, has been watching which members are silent.
     watch: Watch,
+    /// The start of the clock that `watch` uses.
     began: Instant,
     /// The applied index just before this round read the members.
-    looked_at: u64,
+    members_read_at_index: u64,
 }
 
 impl MemberReconciler {
     async fn round(&mut self) {
-        self.looked_at = self.node.applied_index();
+        self.members_read_at_index = self.node.applied_index();
         let members = self.node.member_standings();
         self.warn_of_forgotten(&members);
         let view = self.node.view();
@@ -72,8 +73,8 @@ impl MemberReconciler {
             return;
         }
 
-        let knows_silence = self.watch.look(self.began.elapsed().as_millis() as u64);
-        let outcome = self.lead(&members, knows_silence).await;
+        let watched_long_enough = self.watch.look(self.began.elapsed().as_millis() as u64);
+        let outcome = self.make_next_change(&members, watched_long_enough).await;
         let wait_reason = outcome.err().unwrap_or_default();
         if wait_reason != self.wait_reason && !wait_reason.is_empty() {
             tracing::info!(why = %wait_reason, "a membership change is waiting");
@@ -81,14 +82,18 @@ impl MemberReconciler {
         self.wait_reason = wait_reason;
     }
 
-    /// Makes at most one change. An error says why a change has to wait. `knows_silence` is true once this leader has
-    /// watched the members long enough to take a silent member for dead.
-    async fn lead(&self, members: &[MemberStatus], knows_silence: bool) -> Result<(), String> {
-        let present = self.node.machine().version();
+    /// Makes at most one change. An error says why a change has to wait. `watched_long_enough` is true once this
+    /// leader has watched the members long enough to take a silent member for dead.
+    async fn make_next_change(
+        &self,
+        members: &[MemberStatus],
+        watched_long_enough: bool,
+    ) -> Result<(), String> {
+        let current_version = self.node.machine().version();
         let versions: Option<Vec<u32>> = members.iter().map(|m| m.machine_version).collect();
-        if let Some(to) = versions.and_then(|known| rise_due(present, known)) {
+        if let Some(to) = versions.and_then(|known| rise_due(current_version, known)) {
             tracing::info!(
-                from = present,
+                from = current_version,
                 to,
                 "every member supports a newer machine version; raising the cluster's version"
             );
@@ -102,13 +107,13 @@ impl MemberReconciler {
         }
 
         if let Some(member) = members.iter().find(|m| m.moved_to.is_some()) {
-            return self.note_address(member).await;
+            return self.propose_new_address(member).await;
         }
 
         let after_seconds = self.live.config().dead_node_cleanup_seconds;
         let after_ms = after_seconds.saturating_mul(1000);
         if after_ms > 0
-            && knows_silence
+            && watched_long_enough
             && let Some(dead) = checks::dead_member(members, after_ms)
         {
             let name = name_of(members, dead);
@@ -118,7 +123,7 @@ impl MemberReconciler {
                 self.node.check_history_stays(&name).await?;
             }
             program::passing!(warn, node = %name, silent_seconds = after_seconds, "removing a dead member (dead_node_cleanup_seconds)");
-            return self.change(vec![MemberStep::Remove(dead)], Vec::new()).await;
+            return self.propose_change(vec![MemberStep::Remove(dead)], Vec::new()).await;
         }
 
         waiting.map_or(Ok(()), Err)
@@ -143,6 +148,7 @@ impl MemberReconciler {
         (candidates, waiting)
     }
 
+    /// Gives a learner its vote, or first transfers leadership if the learner replaces this leader.
     async fn promote(&self, promotion: Promotion, members: &[MemberStatus]) -> Result<(), String> {
         let steps = match promotion {
             Promotion::MoveLeadership => {
@@ -158,10 +164,11 @@ impl MemberReconciler {
                 vec![MemberStep::Voter(new), MemberStep::Remove(old)]
             }
         };
-        self.change(steps, Vec::new()).await
+        self.propose_change(steps, Vec::new()).await
     }
 
-    async fn note_address(&self, member: &MemberStatus) -> Result<(), String> {
+    /// Writes the new address of a member that has moved into the log. The member stays a voter or a learner.
+    async fn propose_new_address(&self, member: &MemberStatus) -> Result<(), String> {
         let Some(address) = &member.moved_to else { return Ok(()) };
         let Some(mut record) = self.node.membership().records.remove(&member.raft_id) else { return Ok(()) };
         tracing::info!(node = %member.node_id, from = %record.address, to = %address, "a member's address has changed");
@@ -171,16 +178,16 @@ impl MemberReconciler {
         } else {
             MemberStep::Learner(member.raft_id)
         };
-        self.change(vec![step], vec![(member.raft_id, record)]).await
+        self.propose_change(vec![step], vec![(member.raft_id, record)]).await
     }
 
-    async fn change(
+    async fn propose_change(
         &self,
         steps: Vec<MemberStep>,
         records: Vec<(u64, coordinator_core::machine::members::MemberRecord)>,
     ) -> Result<(), String> {
         let change = MemberChange { steps, records, wall_ms: 0 };
-        match self.node.change_members(change, self.looked_at).await {
+        match self.node.change_members(change, self.members_read_at_index).await {
             Ok(_) => Ok(()),
             // The next round looks again.
             Err(NodeError::ChangePending | NodeError::NotLeader) => Ok(()),
@@ -201,13 +208,13 @@ impl MemberReconciler {
 
     fn warn_of_forgotten(&mut self, members: &[MemberStatus]) {
         for member in forgotten(&self.live.config(), members) {
-            let again = self.warned.get(&member.node_id).is_none_or(|at| at.elapsed() >= WARN_AGAIN);
-            if again {
+            let is_due = self.warned_at.get(&member.node_id).is_none_or(|at| at.elapsed() >= WARN_AGAIN);
+            if is_due {
                 program::diagnosed!("forgotten_voter", warn, "{}", forgotten_text(member));
-                self.warned.insert(member.node_id.clone(), Instant::now());
+                self.warned_at.insert(member.node_id.clone(), Instant::now());
             }
         }
-        self.warned.retain(|id, _| members.iter().any(|m| m.node_id == *id && !m.reachable));
+        self.warned_at.retain(|id, _| members.iter().any(|m| m.node_id == *id && !m.reachable));
     }
 }
 

@@ -18,6 +18,7 @@ use std::time::Duration;
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Node {
+    /// Keeps searching for unreachable members, and sets or ends their detours.
     pub(super) async fn find_moved_members(self) {
         let Ok(outbound) = self.outbound() else { return };
         let directory = &self.shared.directory;
@@ -26,13 +27,15 @@ impl Node {
             let peers = self.transport().map(|transport| transport.health()).unwrap_or_default();
             let connected: Vec<u64> =
                 peers.iter().filter(|peer| peer.reachable).map(|peer| peer.raft_id).collect();
-            let taken: Vec<String> = connected.iter().filter_map(|id| directory.address_of(*id)).collect();
+            let connected_addresses: Vec<String> =
+                connected.iter().filter_map(|id| directory.address_of(*id)).collect();
             let mut members = directory.talked_to();
             members.retain(|member| member.node_id != self.node_id());
             join_all(members.iter().map(|member| async {
                 self.end_detour(member, &outbound).await;
                 if !connected.contains(&member.raft_id())
-                    && let Some(address) = self.search(member, &taken, &outbound).await
+                    && let Some(address) =
+                        self.find_new_address(member, &connected_addresses, &outbound).await
                 {
                     program::passing!(
                         warn,
@@ -52,15 +55,20 @@ impl Node {
         let directory = &self.shared.directory;
         let raft_id = member.raft_id();
         if let Some(usual) = directory.detour(raft_id).and(directory.usual_address(raft_id))
-            && card_at(outbound, &usual).await.is_ok_and(|card| is_of(&card, member))
+            && card_at(outbound, &usual).await.is_ok_and(|card| identifies(&card, member))
         {
             directory.set_detour(raft_id, None);
         }
     }
 
-    /// Finds an address at which the member answers, if the address in use is wrong. `taken` lists the addresses of
-    /// the connected members, which are not asked.
-    async fn search(&self, member: &Member, taken: &[String], outbound: &Outbound) -> Option<String> {
+    /// Finds an address at which the member answers, if the address in use is wrong. `connected_addresses` are not
+    /// asked.
+    async fn find_new_address(
+        &self,
+        member: &Member,
+        connected_addresses: &[String],
+        outbound: &Outbound,
+    ) -> Option<String> {
         let directory = &self.shared.directory;
         let raft_id = member.raft_id();
         let current = directory.address_of(raft_id)?;
@@ -68,15 +76,15 @@ impl Node {
         let others = directory
             .candidates(member)
             .into_iter()
-            .filter(|address| *address != current && !taken.contains(address));
+            .filter(|address| *address != current && !connected_addresses.contains(address));
         let asked =
             others.map(|address| async move { Some((card_at(outbound, &address).await.ok()?, address)) });
         let (card, address) =
-            join_all(asked).await.into_iter().flatten().find(|(card, _)| is_of(card, member))?;
+            join_all(asked).await.into_iter().flatten().find(|(card, _)| identifies(card, member))?;
 
         // The current address is asked last. Otherwise a member that is just starting would seem to have moved.
         let is_wrong = match card_at(outbound, &current).await {
-            Ok(there) => !is_of(&there, member),
+            Ok(current_card) => !identifies(&current_card, member),
             Err(PeerError::Unreachable(_)) => {
                 // Nobody answers at the current address. That is only a broken link if the member has not moved and
                 // was found at the address that it advertises. The member has not moved in two cases:
@@ -88,9 +96,9 @@ impl Node {
                     .members
                     .iter()
                     .any(|m| m.node_id == card.node_id && m.address == card.address);
-                let silent_both_ways = as_founded && directory.advertised_by(raft_id).is_none();
+                let never_sent_address = as_founded && directory.advertised_by(raft_id).is_none();
                 let unmoved = directory.was_reached(raft_id, &current, &card.address)
-                    || silent_both_ways && member.address == card.address;
+                    || never_sent_address && member.address == card.address;
                 let is_broken_link = unmoved && address == card.address;
                 !is_broken_link
             }
@@ -100,6 +108,7 @@ impl Node {
     }
 }
 
-fn is_of(card: &IdentityCard, member: &Member) -> bool {
+/// Whether the card has the member's node id and incarnation.
+fn identifies(card: &IdentityCard, member: &Member) -> bool {
     card.node_id == member.node_id && card.incarnation == member.incarnation
 }

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 const HAND_OVER_LIMIT: Duration = Duration::from_secs(3);
 
 /// How long a successor may take to become the leader.
-const TAKEN_LIMIT: Duration = Duration::from_secs(2);
+const TAKE_OVER_LIMIT: Duration = Duration::from_secs(2);
 
 impl Node {
     /// Transfers leadership; succeeds once another node leads, and fails if that takes too long.
@@ -21,18 +21,19 @@ impl Node {
             Some(name) => Some(self.shared.directory.id_of(name).ok_or(NodeError::NoLeader)?),
         };
 
-        let (reply, taken) = oneshot::channel();
+        let (reply, begun) = oneshot::channel();
         let asked = self.shared.life.member(|member| member.inbox.tell(Input::Transfer(target, reply)));
         asked.ok_or(NodeError::NoLeader)?;
-        taken.await.unwrap_or(Err(NodeError::NoLeader))?;
+        begun.await.unwrap_or(Err(NodeError::NoLeader))?;
 
         // The driver has only begun the transfer. It has succeeded once another node leads.
         let mut view = self.watch();
-        let own = self.node_id().to_owned();
-        let handed = view.wait_for(|v| v.leader.as_ref().is_some_and(|l| *l != own));
+        let local_id = self.node_id().to_owned();
+        let other_leads = view.wait_for(|v| v.leader.as_ref().is_some_and(|l| *l != local_id));
         // A containment (see `Node::contain`) may lengthen the election timeouts, so wait longer too.
-        let limit = TAKEN_LIMIT * self.self_check().containment().map_or(1, |c| c.timer_factor.div_ceil(2));
-        match tokio::time::timeout(limit, handed).await {
+        let limit =
+            TAKE_OVER_LIMIT * self.self_check().containment().map_or(1, |c| c.timer_factor.div_ceil(2));
+        match tokio::time::timeout(limit, other_leads).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(NodeError::NoLeader),
             Err(_) => {
@@ -53,7 +54,7 @@ impl Node {
     /// follower, so that the commands that it has proposed still get their answers.
     pub async fn hand_over(&self) -> bool {
         let deadline = Instant::now() + HAND_OVER_LIMIT;
-        while self.view().role == Role::Leader && self.members().0.len() > 1 {
+        while self.view().role == Role::Leader && self.has_several_voters() {
             match self.transfer(None).await {
                 Ok(()) => return true,
                 Err(error) if Instant::now() >= deadline => {
@@ -64,5 +65,10 @@ impl Node {
             }
         }
         false
+    }
+
+    fn has_several_voters(&self) -> bool {
+        let (voters, _learners) = self.members();
+        voters.len() > 1
     }
 }

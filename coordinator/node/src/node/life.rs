@@ -11,7 +11,6 @@
 //! - *Member*: Raft runs. The node serves no reads while its state machine is being repaired.
 //! - *Stopped*: the node is not participating, because it failed, was removed, or its process ends. Its threads may
 //!   still be running, so wait for them before moving any of their files.
-//!   still do is waited for before anything of theirs is moved.
 //!
 //! Invariant: a node that is stopped while it is starting does not go on to become a member. Such a stop can happen
 //! because a peer may refuse the node as soon as they are connected, which is before Raft's threads have started.
@@ -43,6 +42,7 @@ impl Member {
     }
 }
 
+/// The states in the module's diagram.
 enum State {
     Uninitialised,
     Starting {
@@ -61,6 +61,7 @@ enum State {
     },
 }
 
+/// The node's current state, and the transitions between states.
 pub(super) struct Life {
     state: RwLock<State>,
     /// Locked while Raft is being started. During that time, threads may exist that `state` does not list yet.
@@ -115,7 +116,8 @@ impl Life {
         self.stop_with(Some(why));
     }
 
-    fn stop_with(&self, why: Option<String>) {
+    /// Moves to `Stopped` from any state. `new_lost_state`, if given, says why the node can't read its own state.
+    fn stop_with(&self, new_lost_state: Option<String>) {
         let mut state = self.state.write();
         let (threads, lost_state) = match std::mem::replace(&mut *state, State::Uninitialised) {
             State::Uninitialised => (Vec::new(), None),
@@ -129,7 +131,7 @@ impl Life {
             }
             State::Stopped { threads, lost_state } => (threads, lost_state),
         };
-        *state = State::Stopped { threads, lost_state: why.or(lost_state) };
+        *state = State::Stopped { threads, lost_state: new_lost_state.or(lost_state) };
     }
 
     /// Waits until Raft's threads have ended, after a stop.

@@ -1,4 +1,6 @@
-//! The node's members: who they are, their status, and how they change.
+//! The cluster's members: who they are, their status, and how they change.
+//!
+//! A member's *standing* is its [`MemberStatus`]: its role, and how reachable and up to date it is.
 
 use super::Node;
 use crate::error::NodeError;
@@ -75,13 +77,21 @@ impl Node {
         let members = self.membership();
         let peers = self.transport().map(|t| t.health()).unwrap_or_default();
         let own_id = self.raft_id();
-        let last = self.view().last_index;
+        let last_index = self.view().last_index;
         let all = members.all();
 
-        let standing = |(raft_id, record): (&u64, &MemberRecord)| {
+        let status_of = |(raft_id, record): (&u64, &MemberRecord)| {
             let own = *raft_id == own_id;
             let peer: Option<&PeerHealth> = peers.iter().find(|p| p.raft_id == *raft_id);
-            let match_index = if own { Some(last) } else { peer.and_then(|p| p.match_index) };
+            let match_index = if own { Some(last_index) } else { peer.and_then(|p| p.match_index) };
+            let advertised_address = || {
+                if own {
+                    Some(self.shared.address.clone())
+                } else {
+                    self.shared.directory.advertised_by(*raft_id)
+                }
+            };
+
             MemberStatus {
                 raft_id: *raft_id,
                 node_id: record.node_id.clone(),
@@ -102,23 +112,18 @@ impl Node {
                 // every follower that has not answered yet.
                 lag_entries: match_index
                     .filter(|at| *at > 0 || peer.is_some_and(|peer| peer.reachable))
-                    .map(|at| last.saturating_sub(at)),
+                    .map(|at| last_index.saturating_sub(at)),
                 machine_version: if own {
                     Some(MACHINE_VERSION)
                 } else {
                     peer.and_then(|p| p.machine_version)
                 },
-                moved_to: if own {
-                    Some(self.shared.address.clone())
-                } else {
-                    self.shared.directory.advertised_by(*raft_id)
-                }
-                .filter(|told| *told != record.address),
+                moved_to: advertised_address().filter(|address| *address != record.address),
             }
         };
 
         let mut standings: Vec<_> =
-            members.records.iter().filter(|(id, _)| all.contains(id)).map(standing).collect();
+            members.records.iter().filter(|(id, _)| all.contains(id)).map(status_of).collect();
         standings.sort_by(|a, b| (&a.node_id, !a.voter).cmp(&(&b.node_id, !b.voter)));
         standings
     }
@@ -164,7 +169,7 @@ impl Node {
 
     /// The members that a joining node talks to until it has the log.
     pub fn known_members(&self) -> KnownMembers {
-        known(&self.membership())
+        to_known_members(&self.membership())
     }
 
     /// Why this Raft id is no longer a member, if that is still known.
@@ -286,15 +291,22 @@ impl Node {
     }
 
     /// Follows a membership change in the log: updates the connections, saves the members for the next start, and
-    /// stops Raft if this node was removed. `own` is this node's Raft id.
-    pub(super) fn members_changed(&self, members: &Membership, transport: &Arc<Transport>, own: u64) {
+    /// stops Raft if this node was removed.
+    pub(super) fn members_changed(
+        &self,
+        members: &Membership,
+        transport: &Arc<Transport>,
+        local_raft_id: u64,
+    ) {
         self.shared.directory.set(members);
         transport.follow_roster();
-        let known = known(members);
+        let known = to_known_members(members);
         if known.index > self.shared.bootstrap.known().index {
             self.shared.bootstrap.set_known(known);
         }
-        if members.removed.iter().any(|r| r.raft_id == own) && !members.records.contains_key(&own) {
+        if members.removed.iter().any(|r| r.raft_id == local_raft_id)
+            && !members.records.contains_key(&local_raft_id)
+        {
             self.hear_verdict(
                 RefusalEffect::Removed,
                 "the log says that this node was removed from the cluster".into(),
@@ -317,7 +329,7 @@ impl Listener for Node {
     }
 }
 
-fn known(members: &Membership) -> KnownMembers {
+fn to_known_members(members: &Membership) -> KnownMembers {
     let member = |r: &MemberRecord| Member {
         node_id: r.node_id.clone(),
         incarnation: r.incarnation.clone(),

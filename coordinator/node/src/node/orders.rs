@@ -22,10 +22,11 @@ use std::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 tokio::task_local! {
-    static CURRENT: Running;
+    static CURRENT: RunningOrder;
 }
 
-struct Running {
+/// The order that the current tokio task carries out.
+struct RunningOrder {
     order: Order,
     expires: Instant,
     /// The names of the commands that the request has proposed so far.
@@ -34,6 +35,7 @@ struct Running {
 
 /// One command of an order.
 pub(super) struct Step {
+    /// The step's key, and the term and the deadline within which its command may enter the log.
     pub conditions: Conditions,
     /// Set if an earlier copy may have taken effect. Only the entries after this index can contain that copy.
     after_index: Option<u64>,
@@ -41,7 +43,7 @@ pub(super) struct Step {
 
 /// Runs `work` so that whatever it proposes is subject to the order.
 pub async fn carry_out<T>(order: Order, expires: Instant, work: impl Future<Output = T>) -> T {
-    CURRENT.scope(Running { order, expires, proposed: RefCell::default() }, work).await
+    CURRENT.scope(RunningOrder { order, expires, proposed: RefCell::default() }, work).await
 }
 
 /// The step for the next command, which is called `name`. Returns `None` unless the current tokio task carries out an
@@ -50,10 +52,10 @@ pub async fn carry_out<T>(order: Order, expires: Instant, work: impl Future<Outp
 /// The step's key is a hash of the order's key, the command's name, and the number of earlier commands with that
 /// name. So every copy of the order derives the same keys.
 pub(super) fn next_step(name: &'static str) -> Option<Step> {
-    let step = |Running { order, expires, proposed }: &Running| {
+    let step = |RunningOrder { order, expires, proposed }: &RunningOrder| {
         let mut proposed = proposed.borrow_mut();
-        let alike = proposed.iter().filter(|earlier| **earlier == name).count();
-        let key = xxh3_64_with_seed(format!("{name} {alike}").as_bytes(), order.key?);
+        let earlier_with_name = proposed.iter().filter(|earlier| **earlier == name).count();
+        let key = xxh3_64_with_seed(format!("{name} {earlier_with_name}").as_bytes(), order.key?);
         // Only the first step can expire. An order that has begun is carried out to its end.
         let expires = proposed.is_empty().then_some(*expires);
         proposed.push(name);
@@ -82,13 +84,15 @@ impl Node {
         command: &Command,
     ) -> Result<Option<AppliedCommand>, NodeError> {
         let Some(after_index) = step.after_index else { return Ok(None) };
-        let look = async {
+        let find_receipt = async {
             // The receipts are complete only once this leader is ready, which means that it has applied an entry of
             // its own term.
             let mut views = self.watch();
             let settled = views.wait_for(|view| view.leader_ready || view.role != Role::Leader);
-            if !settled.await.is_ok_and(|view| view.role == Role::Leader && view.term == step.conditions.term)
-            {
+            let leads_in_same_term = settled
+                .await
+                .is_ok_and(|view| view.role == Role::Leader && view.term == step.conditions.term);
+            if !leads_in_same_term {
                 return Err(NodeError::NotLeader);
             }
             let receipt = self.shared.settings.receipts.lock().find(step.conditions.key, after_index);
@@ -103,6 +107,6 @@ impl Node {
                 }
             }
         };
-        tokio::time::timeout(PROPOSAL_LIMIT, look).await.unwrap_or(Err(NodeError::UnknownOutcome))
+        tokio::time::timeout(PROPOSAL_LIMIT, find_receipt).await.unwrap_or(Err(NodeError::UnknownOutcome))
     }
 }

@@ -58,11 +58,12 @@ impl Node {
         let why = why.to_owned();
         program::passing!(warn, why, "this node rejoins as a new incarnation");
         self.set_role_detail("about to rejoin: waiting for the threads of the old incarnation to end");
-        tokio::task::spawn_blocking(move || node.renew(&why, operation));
+        tokio::task::spawn_blocking(move || node.become_new_incarnation(&why, operation));
         Ok(Some(id))
     }
 
-    fn renew(&self, why: &str, operation: Operation) {
+    /// The background part of [`Node::rejoin`]. A failure is reported in the node's status. Blocks.
+    fn become_new_incarnation(&self, why: &str, operation: Operation) {
         match self.start_over_if_removed() {
             Ok(false) => {}
             Ok(true) => return,
@@ -88,7 +89,8 @@ impl Node {
         self.shared.settings.publish(&Machine::new());
         *self.shared.writer.disk.lock() = Default::default();
         self.shared.check.lock().outvoted_at = None;
-        self.state_checked(true);
+        let is_undamaged = true;
+        self.state_checked(is_undamaged);
         self.shared.applied.send_replace(0);
 
         self.shared.life.begin_again();
@@ -107,10 +109,11 @@ impl Node {
                 .removed
                 .get_or_insert_with(|| "the data directory was removed".into());
         }
-        let Some((removed, (cluster_id, members))) = self.data_removed().zip(self.shared.bootstrap.home())
-        else {
-            return Ok(false);
-        };
+
+        let removed = self.data_removed();
+        let last_cluster = self.shared.bootstrap.home();
+        let Some(removed) = removed else { return Ok(false) };
+        let Some((cluster_id, members)) = last_cluster else { return Ok(false) };
         self.start_over(cluster_id, members, removed.detail).map(|()| true)
     }
 

@@ -30,8 +30,8 @@ impl Node {
 
     /// Whether there was a sign of damage in the log or a snapshot file since the last call.
     pub fn take_log_doubt(&self) -> bool {
-        let log = self.shared.life.member(|member| member.log.take_doubt());
-        self.shared.snapshots.take_doubt() || log.unwrap_or_default()
+        let log_doubt = self.shared.life.member(|member| member.log.take_doubt());
+        self.shared.snapshots.take_doubt() || log_doubt.unwrap_or_default()
     }
 
     /// Whether a snapshot has failed since the last call because the records in memory contradict their hashes.
@@ -90,17 +90,18 @@ impl Node {
         log.named_snapshot()
     }
 
-    /// The long-running operations.
+    /// The operations that have run for at least `OPERATION_AFTER`, oldest first. A slow write of the log and a slow
+    /// batch of the applier count as operations too.
     pub fn operations(&self) -> Vec<Operation> {
         let now = jiff::Timestamp::now();
         let mut all = Vec::new();
         let mut add = |id: &str, kind: &str, took: Duration, detail: String| {
             if took >= OPERATION_AFTER {
-                let began = jiff::SignedDuration::try_from(took).unwrap_or_default();
+                let age = jiff::SignedDuration::try_from(took).unwrap_or_default();
                 all.push(Operation {
                     id: id.into(),
                     kind: kind.into(),
-                    started_at: now.checked_sub(began).unwrap_or(now),
+                    started_at: now.checked_sub(age).unwrap_or(now),
                     duration_seconds: took.as_secs_f64(),
                     detail,
                 });

@@ -1,6 +1,9 @@
 //! What requests ask of the node: proposing a command, and waiting until a read is safe.
 //!
 //! Every write passes through here, so nothing here waits for the state machine's lock or clones the `RaftView`.
+//!
+//! The *driver* is the thread that runs Raft. A node is *fenced*, and refuses requests, if it has founded a second
+//! cluster by mistake.
 
 use super::Node;
 use super::service::serves_repair;
@@ -41,9 +44,10 @@ impl Node {
         self.shared.settings.revocations.subscribe()
     }
 
+    /// Queues a client's request for the driver. Fails if Raft is not running or the request can't be queued.
     pub(super) fn tell_driver(&self, input: Input) -> Result<(), NodeError> {
-        let told = self.shared.life.member(|member| member.inbox.client(input));
-        told.unwrap_or_else(|| Err(self.not_participating()))
+        let queued = self.shared.life.member(|member| member.inbox.client(input));
+        queued.unwrap_or_else(|| Err(self.not_participating()))
     }
 
     /// Proposes a command on this node, which must lead, and waits until it is applied.
@@ -68,11 +72,11 @@ impl Node {
         let (reply, outcome) = oneshot::channel();
         // A task's result is not traced through Raft: no client waits for it, and a run has thousands.
         let is_result = matches!(command, Command::Complete { .. });
-        let followed = if is_result { None } else { span.as_ref() };
+        let traced_span = if is_result { None } else { span.as_ref() };
         let input = Input::Propose(
             command.encode(),
             reply,
-            followed.map(otlp::Span::context),
+            traced_span.map(otlp::Span::context),
             step.map(|step| step.conditions),
         );
         self.unless_fenced(&command, || self.tell_driver(input))?;

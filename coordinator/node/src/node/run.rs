@@ -1,4 +1,7 @@
 //! Starts Raft on this node: first the log and the state machine, then the connections, then the threads.
+//!
+//! The *driver* thread runs the replica. It hands new entries to the *log writer*, and committed entries to the
+//! *applier*. The *founders* are the cluster's first members.
 
 use super::Node;
 use super::life;
@@ -56,12 +59,12 @@ impl Node {
         let end = self.shared.end.child_token();
         let _starting = self.shared.life.start(end.clone());
         let card = self.shared.bootstrap.card();
-        let own = Member {
+        let local_member = Member {
             node_id: card.node_id.clone(),
             incarnation: card.incarnation.clone(),
             address: card.address.clone(),
         };
-        let raft_id = own.raft_id();
+        let raft_id = local_member.raft_id();
         telemetry.traces().member(raft_id);
 
         let meter = &self.shared.start_meter;
@@ -79,12 +82,12 @@ impl Node {
             self.load_snapshot(&log, &mut recovered, &founder_sets, &store)
         })?;
 
-        let replica = self.replica(config, raft_id, suspect, recovered, &log)?;
+        let replica = self.build_replica(config, raft_id, suspect, recovered, &log)?;
         let (inbox, outbox) = inbox();
         let transport = Transport::start(
             LocalPeer {
                 cluster_id: founding.cluster_id.clone(),
-                member: own,
+                member: local_member,
                 boot_counter: self.shared.bootstrap.boot_counter(),
                 boot_nonce: card.boot_nonce,
                 first_pulse: Pulse::of(&replica),
@@ -127,7 +130,7 @@ impl Node {
         }
     }
 
-    fn replica(
+    fn build_replica(
         &self,
         config: &Config,
         raft_id: u64,
@@ -184,8 +187,8 @@ impl ThreadParts {
 
         let applied = shared.machine.read().applied_index();
         let (to_applier, applier_queue) = crossbeam_channel::unbounded();
-        let applier = self.applier(snapshot_index, replay_until);
-        let driver = self.driver(config, replica, outbox, writer, to_applier.clone());
+        let applier = self.build_applier(snapshot_index, replay_until);
+        let driver = self.build_driver(config, replica, outbox, writer, to_applier.clone());
 
         let member = life::Member {
             inbox: self.inbox.clone(),
@@ -204,7 +207,7 @@ impl ThreadParts {
         })
     }
 
-    fn applier(&self, snapshot_index: u64, replay_until: u64) -> Applier {
+    fn build_applier(&self, snapshot_index: u64, replay_until: u64) -> Applier {
         let shared = &self.node.shared;
         Applier {
             machine: shared.machine.clone(),
@@ -234,7 +237,7 @@ impl ThreadParts {
         }
     }
 
-    fn driver(
+    fn build_driver(
         &self,
         config: &Config,
         replica: Replica<RaftLog>,

@@ -68,6 +68,7 @@ impl Node {
         self.capacity().disk_obstacle().is_none() && self.shared.writer.disk.lock().exceeds_quota()
     }
 
+    /// Returns an obstacle if the node's data was deleted from the disk.
     pub(super) fn data_removed(&self) -> Option<Obstacle> {
         self.shared.writer.disk.lock().loss().filter(|loss| loss.reason == Reason::DataRemoved)
     }
@@ -84,8 +85,8 @@ impl Node {
             return Some(Reason::NotMember.because(self.not_participating().to_string()));
         }
 
-        let state = self.shared.settings.summary();
-        let unfinished = state.unfinished_tasks;
+        let summary = self.shared.settings.summary();
+        let unfinished = summary.unfinished_tasks;
         let limit = self.settings().unfinished_tasks;
         let at_limit = || format!("{unfinished} of {limit} unfinished tasks (setting unfinished_tasks)");
         self.fenced()
@@ -94,7 +95,7 @@ impl Node {
             .or_else(|| self.capacity().memory_obstacle())
             .or_else(|| view.leader.is_none().then(|| Reason::NoLeader.because("no leader is known")))
             .or_else(|| self.no_durable_majority().map(|why| Reason::Other.because(why)))
-            .or_else(|| state.maintenance.then(|| Reason::Maintenance.because("maintenance mode is on")))
+            .or_else(|| summary.maintenance.then(|| Reason::Maintenance.because("maintenance mode is on")))
             .or_else(|| (unfinished >= limit).then(|| Reason::TaskLimit.because(at_limit())))
     }
 
@@ -144,13 +145,15 @@ impl Node {
     pub fn not_ready(&self) -> Option<String> {
         let check = self.self_check();
         let leader = self.view().leader;
-        let no_link =
+        let leader_is_unreachable =
             self.peers().iter().any(|peer| Some(&peer.node_id) == leader.as_ref() && !peer.reachable);
-        let sheds = check.containment().is_some_and(|containment| containment.shed_reads);
+        let sheds_reads = check.containment().is_some_and(|containment| containment.shed_reads);
         self.unreadable()
             .or_else(|| self.fenced().map(|fence| fence.detail))
-            .or_else(|| (check.isolated || no_link).then(|| "it is cut off from its cluster".into()))
-            .or_else(|| sheds.then(|| "a containment sends reads to other nodes".into()))
+            .or_else(|| {
+                (check.isolated || leader_is_unreachable).then(|| "it is cut off from its cluster".into())
+            })
+            .or_else(|| sheds_reads.then(|| "a containment sends reads to other nodes".into()))
     }
 }
 

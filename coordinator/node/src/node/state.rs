@@ -15,7 +15,7 @@ use std::path::PathBuf;
 
 impl Node {
     /// Loads the newest snapshot into the state machine and returns its index. Returns 0 if the state is to be built
-    /// from the log alone.
+    /// from the log alone. `founders` is the cluster's first membership, which applies if the snapshot is discarded.
     pub(super) fn load_snapshot(
         &self,
         log: &RaftLog,
@@ -62,13 +62,13 @@ impl Node {
         Ok(name.index)
     }
 
-    /// Deletes every snapshot but `named`, except that those beyond the log's end go into quarantine. Call this only
+    /// Deletes every snapshot but `keep`, except that those beyond the log's end go into quarantine. Call this only
     /// after the state has loaded: until then, another snapshot may be the last good copy of the state.
-    fn drop_other_snapshots(&self, named: Option<&str>, recovered: &RecoveredLog) -> Result<(), String> {
+    fn drop_other_snapshots(&self, keep: Option<&str>, recovered: &RecoveredLog) -> Result<(), String> {
         let snapshots = &self.shared.snapshots;
         let ahead = snapshots.newer_than(recovered.last.index);
         self.quarantine_snapshots(&ahead, "the log ends before this snapshot")?;
-        snapshots.keep_only(named).map_err(|e| format!("can't clean up the snapshot folder: {e}"))
+        snapshots.keep_only(keep).map_err(|e| format!("can't clean up the snapshot folder: {e}"))
     }
 
     fn quarantine_snapshots(&self, files: &[PathBuf], why: &str) -> Result<(), String> {

@@ -33,12 +33,13 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
 
 /// How long an empty node listens before it founds alone. Members call it every 500 ms.
-const LISTEN: Duration = Duration::from_millis(750);
+const LISTEN_FOR: Duration = Duration::from_millis(750);
 /// The most callers that are asked for their members at once.
 const MAX_INQUIRIES: u32 = 8;
 /// How long a write waits for [`CLIENT_DATA`] to be saved on a disk that stalls.
 const NOTE_LIMIT: Duration = Duration::from_secs(1);
 
+/// Whether the node is fenced. It is saved in [`WRITE_FENCE`], together with the id of the node's cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum WriteFence {
@@ -50,11 +51,14 @@ enum WriteFence {
     Lifted,
 }
 
+/// What a node needs to notice that it is a stray, and to stay fenced.
 pub(super) struct StrayGuard {
     fence: RwLock<WriteFence>,
     /// Held while the fence is changed or relied on.
     deciding: Mutex<()>,
+    /// One permit for each caller that is being asked whether its cluster lists this node.
     inquiries: Semaphore,
+    /// Whether the config tells an empty node to found a cluster without other nodes.
     founds_alone: bool,
     /// Whether [`CLIENT_DATA`] names this cluster, or is being written.
     noted_client_data: AtomicBool,
@@ -98,16 +102,16 @@ fn refused<T>(why: impl Into<String>) -> Result<T, MembershipError> {
 }
 
 impl Node {
-    fn write_fence(&self) -> WriteFence {
+    fn current_fence(&self) -> WriteFence {
         self.shared.stray.fence.read().clone()
     }
 
     /// Why this node is fenced, and what to do.
     pub fn fenced(&self) -> Option<Obstacle> {
-        self.explain(&self.write_fence())
+        self.fence_obstacle(&self.current_fence())
     }
 
-    fn explain(&self, fence: &WriteFence) -> Option<Obstacle> {
+    fn fence_obstacle(&self, fence: &WriteFence) -> Option<Obstacle> {
         let WriteFence::Fenced { home_cluster_id } = fence else { return None };
         Some(Reason::Fenced.because(format!(
             "this node runs a cluster of its own, but is a member of cluster {home_cluster_id} (to read or back up what it accepted, add ?consistency=stray; to return it: {}; to keep it apart: {})",
@@ -127,7 +131,8 @@ impl Node {
         }
 
         let path = self.shared.data_dir.join(CLIENT_DATA);
-        let saving = self.on_disk(move || program::durable::replace(&path, cluster_id.as_bytes()));
+        let saving =
+            self.write_on_blocking_thread(move || program::durable::replace(&path, cluster_id.as_bytes()));
         if let Ok(Err(error)) = tokio::time::timeout(NOTE_LIMIT, saving).await {
             program::passing!(warn, %error, "can't save that this cluster has held client data");
         }
@@ -141,7 +146,7 @@ impl Node {
         queue: impl FnOnce() -> Result<(), NodeError>,
     ) -> Result<(), NodeError> {
         let fence = self.shared.stray.fence.read();
-        match self.explain(&fence) {
+        match self.fence_obstacle(&fence) {
             Some(obstacle) if !matches!(command, Command::Checkpoint) => Err(NodeError::Refusing(obstacle)),
             _ => queue(),
         }
@@ -151,14 +156,14 @@ impl Node {
     async fn set_fence(&self, fence: WriteFence) -> Result<(), MembershipError> {
         *self.shared.stray.fence.write() = fence.clone();
         let node = self.clone();
-        self.on_disk(move || {
+        self.write_on_blocking_thread(move || {
             let bytes = serde_json::to_vec(&(node.founded_cluster(), fence))?;
             program::durable::replace(&node.shared.data_dir.join(WRITE_FENCE), &bytes)
         })
         .await
     }
 
-    async fn on_disk(
+    async fn write_on_blocking_thread(
         &self,
         write: impl FnOnce() -> std::io::Result<()> + Send + 'static,
     ) -> Result<(), MembershipError> {
@@ -180,7 +185,7 @@ impl Node {
             && !self.shared.bootstrap.rejoins()
         {
             let asked = join_all(config.peers.iter().map(|peer| self.inquire(peer.address())));
-            tokio::join!(asked, tokio::time::sleep(LISTEN));
+            tokio::join!(asked, tokio::time::sleep(LISTEN_FOR));
             // Taking every permit waits for the inquiries that calls have started.
             drop(self.shared.stray.inquiries.acquire_many(MAX_INQUIRIES).await);
         }
@@ -190,11 +195,11 @@ impl Node {
     /// if this node is about to found a cluster alone, or may be a stray and is in another cluster than the peer.
     pub fn called_by(&self, headers: &HeaderMap) {
         let Some((cluster_id, address)) = handshake::caller(headers) else { return };
-        let matters = match self.cluster_id() {
+        let should_inquire = match self.cluster_id() {
             Some(own) => own != cluster_id && self.may_be_stray(),
             None => self.shared.stray.founds_alone,
         };
-        if matters {
+        if should_inquire {
             let node = self.clone();
             tokio::spawn(async move {
                 if let Ok(_permit) = node.shared.stray.inquiries.try_acquire() {
@@ -212,7 +217,7 @@ impl Node {
         founded_empty
             && self.leads()
             && self.membership().voters.len() == 1
-            && self.write_fence() == WriteFence::Open
+            && self.current_fence() == WriteFence::Open
     }
 
     /// Acts if the cluster of the node at `address` lists this node as a member. A possible stray fences itself, and
@@ -231,7 +236,7 @@ impl Node {
             saved
         } else {
             let bootstrap = self.shared.bootstrap.clone();
-            self.on_disk(move || {
+            self.write_on_blocking_thread(move || {
                 bootstrap.belongs_to(&home_cluster_id, member).map_err(std::io::Error::other)
             })
             .await
@@ -249,9 +254,9 @@ impl Node {
         let listed = status.voters.iter().chain(&status.learners).any(|id| id == self.node_id());
         // A cluster that was restored from this cluster's backup is not this node's home, even if it lists the node
         // id.
-        let ours =
+        let is_this_cluster_or_its_restore =
             self.cluster_id().is_some_and(|own| own == cluster_id || status.restored_from == Some(own));
-        (listed && !ours).then_some((cluster_id, member))
+        (listed && !is_this_cluster_or_its_restore).then_some((cluster_id, member))
     }
 
     /// The other node at `address`, with its cluster.
@@ -270,7 +275,7 @@ impl Node {
     pub async fn fence_writes(&self, call: &StrayCall) -> Result<(), MembershipError> {
         let _deciding = self.shared.stray.deciding.lock().await;
         self.check_stray(call)?;
-        let before = self.write_fence();
+        let before = self.current_fence();
         self.set_fence(WriteFence::Fenced { home_cluster_id: call.home_cluster_id.clone() }).await?;
         let checked = self.check_behind_fence(call).await;
         match checked {
@@ -304,7 +309,7 @@ impl Node {
         self.check_stray(call)?;
         let home = call.home_cluster_id.clone();
         let fence = WriteFence::Fenced { home_cluster_id: home.clone() };
-        if !call.by_hand && self.write_fence() != fence {
+        if !call.by_hand && self.current_fence() != fence {
             return refused(format!("this node must first be fenced as a member of cluster {home}"));
         }
         self.check_behind_fence(call).await?;
@@ -322,7 +327,10 @@ impl Node {
         self.set_fence(fence).await?;
         let node = self.clone();
         let why = format!("cluster {} was set aside for cluster {home}", call.cluster_id);
-        self.on_disk(move || node.start_over(home, members, why).map_err(std::io::Error::other)).await
+        self.write_on_blocking_thread(move || {
+            node.start_over(home, members, why).map_err(std::io::Error::other)
+        })
+        .await
     }
 
     /// Fails unless the call names this node's cluster. An automatic call also fails if an operator has lifted the
@@ -331,11 +339,17 @@ impl Node {
         if self.founded_cluster().as_ref() != Some(&call.cluster_id) {
             return refused(format!("this node is not in cluster {}; nothing was done", call.cluster_id));
         }
-        let why = match self.write_fence() {
-            _ if call.by_hand => return Ok(()),
-            WriteFence::Lifted => "an operator has lifted this node's fence",
-            _ if self.held_client_data() => "this node's cluster has held client data",
-            _ => return Ok(()),
+        let fence = self.current_fence();
+        if call.by_hand {
+            return Ok(());
+        }
+
+        let why = if fence == WriteFence::Lifted {
+            "an operator has lifted this node's fence"
+        } else if self.held_client_data() {
+            "this node's cluster has held client data"
+        } else {
+            return Ok(());
         };
         refused(format!("{why}, so only an operator may set it aside: {}", self.command("set-aside")))
     }

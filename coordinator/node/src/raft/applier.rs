@@ -66,18 +66,21 @@ const SNAPSHOT_PAUSE: Duration = Duration::from_secs(10);
 const TASKS_AT_ONCE: usize = 256;
 
 /// A caller that was refused because another snapshot is being written retries within this time.
-const ASKS_AGAIN: Duration = Duration::from_millis(500);
+const CALLER_RETRIES_WITHIN: Duration = Duration::from_millis(500);
 
 /// What the applier remembers of snapshots.
 struct LastSnapshot {
+    /// The log index of the last snapshot.
     index: u64,
-    at: Instant,
+    began_at: Instant,
+    /// The bytes of the entries that were applied since the last snapshot.
     log_bytes: u64,
+    /// True while a snapshot thread runs.
     writing: Arc<AtomicBool>,
     /// The size of the newest snapshot, or 0 if there is none.
     state_bytes: Arc<AtomicU64>,
     /// When a caller was last told to retry.
-    put_off: Option<Instant>,
+    caller_refused_at: Option<Instant>,
 }
 
 /// A committed entry with the waiters of its commands, in their order.
@@ -172,25 +175,25 @@ impl Applier {
     fn last_snapshot_at_start(&self) -> LastSnapshot {
         LastSnapshot {
             index: self.snapshot_index,
-            at: Instant::now(),
+            began_at: Instant::now(),
             log_bytes: 0,
             writing: Arc::default(),
             state_bytes: Arc::new(AtomicU64::new(self.snapshots.newest().map_or(0, |name| name.bytes))),
-            put_off: None,
+            caller_refused_at: None,
         }
     }
 
     /// Takes an automatic snapshot if one is due. A caller that was just told to retry has priority: under heavy
     /// writes, the next snapshot is due as soon as the last one is done, and the caller would never get a turn.
     fn snapshot_if_due(&self, last: &mut LastSnapshot) -> Result<(), String> {
-        if last.put_off.is_some_and(|at| at.elapsed() < ASKS_AGAIN) {
+        if last.caller_refused_at.is_some_and(|at| at.elapsed() < CALLER_RETRIES_WITHIN) {
             return Ok(());
         }
 
-        let since = self.machine.read().applied_index().saturating_sub(last.index);
+        let new_entries = self.machine.read().applied_index().saturating_sub(last.index);
         let limits = (self.limits.snapshot_threshold_entries(), self.limits.max_log_entries());
         let state_bytes = last.state_bytes.load(Ordering::Relaxed);
-        if due(since, limits, last.at.elapsed(), last.log_bytes, state_bytes) {
+        if is_snapshot_due(new_entries, limits, last.began_at.elapsed(), last.log_bytes, state_bytes) {
             self.snapshot(last, None)
         } else {
             Ok(())
@@ -202,19 +205,19 @@ impl Applier {
     fn snapshot(&self, last: &mut LastSnapshot, waiter: Option<SnapshotWaiter>) -> Result<(), String> {
         if last.writing.swap(true, Ordering::AcqRel) {
             if let Some(waiter) = waiter {
-                last.put_off = Some(Instant::now());
+                last.caller_refused_at = Some(Instant::now());
                 let _ = waiter.send(Err(SnapshotRefused::Busy));
             }
             return Ok(());
         }
         if waiter.is_some() {
-            last.put_off = None;
+            last.caller_refused_at = None;
         }
 
         let cut = self.machine.write().begin_cut();
         self.limits.note_growth(cut.index().saturating_sub(last.index), last.log_bytes);
         last.index = cut.index();
-        last.at = Instant::now();
+        last.began_at = Instant::now();
         last.log_bytes = 0;
 
         let writer = SnapshotThread {
@@ -234,6 +237,7 @@ impl Applier {
         thread.map(drop).map_err(|e| format!("can't start a thread: {e}"))
     }
 
+    /// Replaces the state machine with a snapshot from the leader, and fills the database from it.
     fn install(&self, name: &SnapshotName) -> Result<(), String> {
         let machine = self.snapshots.read(name).map_err(|e| e.to_string())?;
         let effects = machine.effects_for_rebuild();
@@ -256,6 +260,7 @@ impl Applier {
         Ok(())
     }
 
+    /// Applies a batch of entries under the machine's lock, and then answers the waiting callers.
     fn apply(&self, batch: Vec<ToApply>) -> Result<(), String> {
         coordinator_store::failpoint!("apply_before");
         let started = Instant::now();
@@ -315,8 +320,13 @@ impl Applier {
         Ok(())
     }
 
-    /// Applies the commands of one entry and returns their replies. `own` is true if this node proposed it.
-    fn apply_entry(&self, machine: &mut Machine, entry: &Entry, own: bool) -> Result<Vec<Reply>, String> {
+    /// Applies the commands of one entry and returns their replies.
+    fn apply_entry(
+        &self,
+        machine: &mut Machine,
+        entry: &Entry,
+        proposed_here: bool,
+    ) -> Result<Vec<Reply>, String> {
         let index = entry.index;
         let term = entry.term;
         let traces = self.telemetry.traces();
@@ -342,7 +352,7 @@ impl Applier {
         // A replayed entry was already counted and reported before the restart.
         if index > self.replay_until {
             self.telemetry.effects(&effects);
-            traces.tell(index, term, &effects, applying, own);
+            traces.tell(index, term, &effects, applying, proposed_here);
             self.events.applied(index, term, &effects);
         } else {
             traces.remember(&effects, &applying);
@@ -360,9 +370,10 @@ impl Applier {
         conf: Option<&ConfOutcome>,
     ) -> Result<Reply, String> {
         let index = entry.index;
-        let unread = |why: String| format!("entry {index} changes the membership and can't be read: {why}");
-        let conf = conf.ok_or_else(|| unread("Raft does not know its form".into()))?;
-        let change = MemberChange::decode(&entry.data).map_err(unread)?;
+        let unreadable =
+            |why: String| format!("entry {index} changes the membership and can't be read: {why}");
+        let conf = conf.ok_or_else(|| unreadable("Raft does not know its form".into()))?;
+        let change = MemberChange::decode(&entry.data).map_err(unreadable)?;
 
         let mut effects = Vec::new();
         let reply = match &conf.refused {
@@ -391,7 +402,7 @@ impl Applier {
 /// - The entries have reached `threshold`, or their bytes have reached `THRESHOLD_BYTES`.
 /// - `SNAPSHOT_PAUSE` has passed since the last snapshot.
 /// - The log has grown by at least a quarter of `state_bytes`, the size of the last snapshot.
-fn due(
+fn is_snapshot_due(
     entries: u64,
     (threshold, most): (u64, u64),
     since_last: Duration,
@@ -418,7 +429,7 @@ struct SnapshotThread {
 }
 
 impl SnapshotThread {
-    fn tell(&self, term: u64, kind: &'static str, detail: String) {
+    fn publish_event(&self, term: u64, kind: &'static str, detail: String) {
         self.events.noticed(term, NewEvent::new(kind, self.events.node_id(), detail));
     }
 
@@ -435,6 +446,7 @@ impl SnapshotThread {
         {}
     }
 
+    /// Writes the snapshot, and reports the outcome to the driver and to the caller that asked for it, if any.
     fn run(self, cut: Cut, waiter: Option<SnapshotWaiter>) {
         coordinator_store::background::yield_to_others();
         let began = Instant::now();
@@ -458,7 +470,11 @@ impl SnapshotThread {
                 self.machine.write().finish_migration();
                 Reason::CannotTidy.about("snapshot").clear();
                 self.telemetry.snapshot_written(began.elapsed(), name.bytes);
-                self.tell(cut.term(), "snapshot_written", format!("index {index}, {} bytes", name.bytes));
+                self.publish_event(
+                    cut.term(),
+                    "snapshot_written",
+                    format!("index {index}, {} bytes", name.bytes),
+                );
                 self.state_bytes.store(name.bytes, Ordering::Relaxed);
                 self.inbox.tell(Input::SnapshotWritten(name.clone(), cut.conf_state()));
                 if let Some(named) = (self.named_snapshot)() {
@@ -474,7 +490,7 @@ impl SnapshotThread {
                     "Fix what the error names. The log grows until a snapshot succeeds.",
                 );
                 self.telemetry.snapshot_failed();
-                self.tell(cut.term(), "snapshot_failed", error.to_string());
+                self.publish_event(cut.term(), "snapshot_failed", error.to_string());
                 Err(SnapshotRefused::Failed(error.to_string()))
             }
         };
@@ -576,7 +592,7 @@ mod tests {
 
         // Who was put off and does not come again holds nothing up for long.
         entries(11);
-        last.put_off = Instant::now().checked_sub(ASKS_AGAIN);
+        last.caller_refused_at = Instant::now().checked_sub(CALLER_RETRIES_WITHIN);
         applier.snapshot_if_due(&mut last).unwrap();
         assert_eq!(last.index, 11);
         written(&last);
@@ -586,14 +602,21 @@ mod tests {
     #[test]
     fn a_snapshot_is_due_when_it_is_worth_its_bytes_or_the_log_is_full() {
         let limits = (1_000, 10_000);
-        let after =
-            |entries, log_bytes, state_bytes| due(entries, limits, SNAPSHOT_PAUSE, log_bytes, state_bytes);
+        let after = |entries, log_bytes, state_bytes| {
+            is_snapshot_due(entries, limits, SNAPSHOT_PAUSE, log_bytes, state_bytes)
+        };
         assert!(!after(999, 1 << 20, 0), "below the threshold");
         assert!(after(20, THRESHOLD_BYTES, 0), "few entries, but large ones");
         assert!(after(1_000, 0, 0), "an empty state costs nothing");
         assert!(!after(9_999, 249, 1_000), "too little was written for so large a state");
         assert!(after(1_000, 250, 1_000));
-        assert!(!due(9_999, limits, SNAPSHOT_PAUSE - Duration::from_millis(1), 1 << 20, 0), "too soon");
-        assert!(due(10_000, limits, Duration::ZERO, 0, 1 << 40), "the log is as long as it may be");
+        assert!(
+            !is_snapshot_due(9_999, limits, SNAPSHOT_PAUSE - Duration::from_millis(1), 1 << 20, 0),
+            "too soon"
+        );
+        assert!(
+            is_snapshot_due(10_000, limits, Duration::ZERO, 0, 1 << 40),
+            "the log is as long as it may be"
+        );
     }
 }

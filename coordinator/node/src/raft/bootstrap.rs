@@ -6,6 +6,8 @@
 //! one record in its life. Only when every member has accepted does Raft start, everywhere from
 //! the same voters.
 //!
+//! A *card* ([`IdentityCard`]) is a node's answer to the question who it is.
+//!
 //! Invariants:
 //! - No node founds a cluster while any configured peer is silent, has data, or names other nodes.
 //! - A node that finds its peers in a cluster never founds a second one: it joins that one
@@ -77,8 +79,10 @@ pub struct IdentityCard {
 pub struct Bootstrap {
     identity: Mutex<Identity>,
     address: String,
+    /// The ids of all configured nodes. Empty until all of them have answered.
     node_ids: Mutex<BTreeSet<String>>,
-    detail: Mutex<Waiting>,
+    waiting: Mutex<Waiting>,
+    /// Counts the rounds of a rejoin, so that each round asks another member.
     rounds: AtomicUsize,
 }
 
@@ -98,17 +102,19 @@ impl Bootstrap {
             address: config.address(),
             node_ids: Mutex::default(),
             rounds: AtomicUsize::new(0),
-            detail: Mutex::new(Waiting { joining: false, why: api::start::STARTING.into() }),
+            waiting: Mutex::new(Waiting { joining: false, why: api::start::STARTING.into() }),
         })
     }
 
     /// What this node tells about itself.
     pub fn card(&self) -> IdentityCard {
         let identity = self.identity.lock();
-        let stage = match (identity.founding(), identity.founded()) {
-            (_, true) => Stage::Founded,
-            (Some(_), false) => Stage::Accepted,
-            (None, _) => Stage::Uninitialised,
+        let stage = if identity.founded() {
+            Stage::Founded
+        } else if identity.founding().is_some() {
+            Stage::Accepted
+        } else {
+            Stage::Uninitialised
         };
         IdentityCard {
             node_id: identity.node_id().into(),
@@ -154,7 +160,7 @@ impl Bootstrap {
 
     /// Why the node does not serve yet.
     pub fn waiting(&self) -> Waiting {
-        self.detail.lock().clone()
+        self.waiting.lock().clone()
     }
 
     /// Answers a founder: durably accepts its record, or says why not.
@@ -164,8 +170,8 @@ impl Bootstrap {
             return Err(format!("the bootstrap record names an invalid member: {why}"));
         }
         let mut identity = self.identity.lock();
-        let own = founding.members.iter().find(|m| m.node_id == identity.node_id());
-        match own {
+        let listed = founding.members.iter().find(|m| m.node_id == identity.node_id());
+        match listed {
             Some(member) if member.incarnation == identity.incarnation() => identity.accept(founding),
             Some(_) => {
                 Err(format!("the bootstrap record names another incarnation of node {}", identity.node_id()))
@@ -175,19 +181,23 @@ impl Bootstrap {
     }
 
     /// Works until the cluster is founded and this node is a member of it.
-    pub async fn found(&self, config: &Config, peers: &Outbound) -> Result<Founding, crate::raft::DataError> {
+    pub async fn found(
+        &self,
+        config: &Config,
+        outbound: &Outbound,
+    ) -> Result<Founding, crate::raft::DataError> {
         let was_founded = self.identity.lock().founded();
         if was_founded {
-            self.wait_for_the_original(peers).await?;
+            self.wait_for_the_original(outbound).await?;
         }
 
-        let founding = self.found_or_join(config, peers).await?;
+        let founding = self.found_or_join(config, outbound).await?;
 
         if let Some(warning) = self.home().and_then(|(_, members)| redundancy_warning(config, &members)) {
             program::passing!(warn, "{warning}");
         }
-        let own = self.identity.lock().incarnation().to_owned();
-        if !was_founded && founding.members.iter().any(|m| m.incarnation == own) {
+        let incarnation = self.identity.lock().incarnation().to_owned();
+        if !was_founded && founding.members.iter().any(|m| m.incarnation == incarnation) {
             program::passing!(warn,
                 cluster_id = %founding.cluster_id,
                 nodes = founding.members.iter().map(|m| m.node_id.as_str()).collect::<Vec<_>>().join(", "),
@@ -199,14 +209,14 @@ impl Bootstrap {
 
     /// Retries `refuse_a_copy` for a few seconds, because a node that has moved may start while its process at the
     /// old address is still ending.
-    async fn wait_for_the_original(&self, peers: &Outbound) -> Result<(), crate::raft::DataError> {
+    async fn wait_for_the_original(&self, outbound: &Outbound) -> Result<(), crate::raft::DataError> {
         for _ in 0..ORIGINAL_CHECKS {
-            if self.refuse_a_copy(peers).await.is_ok() {
+            if self.refuse_a_copy(outbound).await.is_ok() {
                 return Ok(());
             }
             tokio::time::sleep(ORIGINAL_CHECK_INTERVAL).await;
         }
-        self.refuse_a_copy(peers).await
+        self.refuse_a_copy(outbound).await
     }
 
     /// Fails if another process with this node's incarnation answers at the node's former address.
@@ -214,16 +224,19 @@ impl Bootstrap {
     /// This node then runs on a copy of a data directory or of a whole machine. A copy must not run beside the
     /// original, because each would lead its own cluster and run every task. A node that has really moved finds no
     /// such process.
-    async fn refuse_a_copy(&self, peers: &Outbound) -> Result<(), crate::raft::DataError> {
-        let own = self.card();
+    async fn refuse_a_copy(&self, outbound: &Outbound) -> Result<(), crate::raft::DataError> {
+        let own_card = self.card();
         let known =
-            self.known().members.into_iter().chain(own.founding.iter().flat_map(|f| f.members.clone()));
-        let mut was = known.filter(|m| m.incarnation == own.incarnation && m.address != own.address);
-        let Some(Member { address, .. }) = was.next() else { return Ok(()) };
-        match card_at(peers, &address).await {
-            Ok(card) if card.incarnation == own.incarnation && card.boot_nonce != own.boot_nonce => {
+            self.known().members.into_iter().chain(own_card.founding.iter().flat_map(|f| f.members.clone()));
+        let mut at_former_address =
+            known.filter(|m| m.incarnation == own_card.incarnation && m.address != own_card.address);
+        let Some(Member { address, .. }) = at_former_address.next() else { return Ok(()) };
+        match card_at(outbound, &address).await {
+            Ok(card)
+                if card.incarnation == own_card.incarnation && card.boot_nonce != own_card.boot_nonce =>
+            {
                 Err(crate::raft::DataError::Damaged {
-                    path: config_path(),
+                    path: identity_path(),
                     why: format!(
                         "is a copy: the node at {address} is running on the original, and both would run every task. To start a second cluster, restore a backup (coordinator restore)"
                     ),
@@ -233,17 +246,18 @@ impl Bootstrap {
         }
     }
 
+    /// Repeats rounds of asking the peers until this node is in a cluster. A single node founds one at once.
     async fn found_or_join(
         &self,
         config: &Config,
-        peers: &Outbound,
+        outbound: &Outbound,
     ) -> Result<Founding, crate::raft::DataError> {
         if !config.enable_redundancy && self.identity.lock().rejoins().is_none() {
             return self.found_alone();
         }
         let not_joined = Reason::NotJoined.about("");
         loop {
-            match self.round(config, peers).await {
+            match self.round(config, outbound).await {
                 Ok(founding) => {
                     not_joined.clear();
                     self.identity.lock().set_founded()?;
@@ -254,17 +268,18 @@ impl Bootstrap {
                         format!("not a member of a cluster yet: {}", waiting.why),
                         "Start the other nodes. If they run, check this node's config with --check-peers.",
                     );
-                    *self.detail.lock() = waiting;
+                    *self.waiting.lock() = waiting;
                 }
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
 
+    /// Founds a cluster with this node as its only member, unless the node already has a founding record.
     fn found_alone(&self) -> Result<Founding, crate::raft::DataError> {
         let mut identity = self.identity.lock();
         let founding = match identity.founding() {
-            Some(had) => had.clone(),
+            Some(accepted) => accepted.clone(),
             None => {
                 let member = Member {
                     node_id: identity.node_id().into(),
@@ -279,7 +294,7 @@ impl Bootstrap {
                 };
                 identity
                     .accept(&founding)
-                    .map_err(|why| crate::raft::DataError::Damaged { path: config_path(), why })?;
+                    .map_err(|why| crate::raft::DataError::Damaged { path: identity_path(), why })?;
                 founding
             }
         };
@@ -288,28 +303,29 @@ impl Bootstrap {
     }
 
     /// One round of asking; returns the founding record once every node has it.
-    async fn round(&self, config: &Config, peers: &Outbound) -> Result<Founding, Waiting> {
-        let own = self.card();
-        if own.stage == Stage::Founded
-            && let Some(founding) = own.founding
+    async fn round(&self, config: &Config, outbound: &Outbound) -> Result<Founding, Waiting> {
+        let own_card = self.card();
+        if own_card.stage == Stage::Founded
+            && let Some(founding) = own_card.founding
         {
             return Ok(founding);
         }
 
         // A node that remembers a cluster asks its members first, because the config may name none of them.
-        if let Some((cluster_id, address, card)) = self.remembered_member(&own, peers).await {
-            return match own.founding.clone().filter(|accepted| Some(accepted) == card.founding.as_ref()) {
+        if let Some((cluster_id, address, card)) = self.remembered_member(&own_card, outbound).await {
+            return match own_card.founding.clone().filter(|accepted| Some(accepted) == card.founding.as_ref())
+            {
                 Some(accepted) => Ok(accepted),
-                None => self.join(&cluster_id, &address, &own, peers).await,
+                None => self.join(&cluster_id, &address, &own_card, outbound).await,
             };
         }
 
-        let (cards, silent) = ask_all(config, &own, peers).await?;
-        if let Some(founding) = &own.founding {
-            return self.complete_founding(founding, &own, &cards, peers).await;
+        let (cards, silent) = ask_all(config, &own_card, outbound).await?;
+        if let Some(founding) = &own_card.founding {
+            return self.complete_founding(founding, &own_card, &cards, outbound).await;
         }
-        if let Some((cluster_id, address)) = cluster_of_the_others(&own, &cards)? {
-            return self.join(&cluster_id, &address, &own, peers).await;
+        if let Some((cluster_id, address)) = cluster_of_the_others(&own_card, &cards)? {
+            return self.join(&cluster_id, &address, &own_card, outbound).await;
         }
         if let Some(cluster_id) = self.identity.lock().rejoins() {
             return Err(Waiting {
@@ -325,7 +341,7 @@ impl Bootstrap {
             return Err(wait(format!("waiting for {}", silent.join(", "))));
         }
         let node_ids: BTreeSet<String> =
-            cards.values().map(|(_, c)| c.node_id.clone()).chain([own.node_id.clone()]).collect();
+            cards.values().map(|(_, c)| c.node_id.clone()).chain([own_card.node_id.clone()]).collect();
         *self.node_ids.lock() = node_ids.clone();
         for (address, card) in cards.values() {
             if !card.node_ids.is_empty() && card.node_ids != node_ids {
@@ -337,7 +353,7 @@ impl Bootstrap {
         }
 
         // Only the node with the lowest id writes the founding record, so there can't be two.
-        if node_ids.first() != Some(&own.node_id) {
+        if node_ids.first() != Some(&own_card.node_id) {
             return Err(wait(format!(
                 "waiting for node {} to bootstrap the cluster",
                 node_ids.first().cloned().unwrap_or_default()
@@ -350,7 +366,7 @@ impl Bootstrap {
         let mut members: Vec<Member> = cards
             .values()
             .map(|(_, c)| c)
-            .chain([&own])
+            .chain([&own_card])
             .map(|c| Member {
                 node_id: c.node_id.clone(),
                 incarnation: c.incarnation.clone(),
@@ -365,7 +381,7 @@ impl Bootstrap {
 
         self.identity.lock().accept(&founding).map_err(wait)?;
         tracing::info!(cluster_id = %founding.cluster_id, members = founding.members.len(), "bootstrapping a cluster");
-        self.complete_founding(&founding, &self.card(), &cards, peers).await
+        self.complete_founding(&founding, &self.card(), &cards, outbound).await
     }
 
     /// Asks to be taken into the cluster that the peers are in.
@@ -373,8 +389,8 @@ impl Bootstrap {
         &self,
         cluster_id: &str,
         address: &str,
-        own: &IdentityCard,
-        peers: &Outbound,
+        own_card: &IdentityCard,
+        outbound: &Outbound,
     ) -> Result<Founding, Waiting> {
         let waiting = |why: String| Waiting { joining: true, why };
         if let Some(before) = self.identity.lock().rejoins()
@@ -385,7 +401,7 @@ impl Bootstrap {
             )));
         }
 
-        let asked = crate::raft::join::ask(peers, address, &own_request(own)).await;
+        let asked = crate::raft::join::ask(outbound, address, &own_request(own_card)).await;
         let welcome = asked.map_err(|why| waiting(format!("waiting to join cluster {cluster_id}: {why}")))?;
         if welcome.founding.cluster_id != cluster_id {
             return Err(waiting(format!("{address} belongs to cluster {}", welcome.founding.cluster_id)));
@@ -438,7 +454,7 @@ impl Bootstrap {
         let mut identity = self.identity.lock();
         let mut members = identity.known().members.clone();
         if identity.founding().is_some()
-            || identity.rejoins().is_some_and(|own| own != cluster_id)
+            || identity.rejoins().is_some_and(|rejoining| rejoining != cluster_id)
             || members.contains(&member)
         {
             return Ok(());
@@ -458,16 +474,17 @@ impl Bootstrap {
     /// cluster's id, and the member's address and card.
     async fn remembered_member(
         &self,
-        own: &IdentityCard,
-        peers: &Outbound,
+        own_card: &IdentityCard,
+        outbound: &Outbound,
     ) -> Option<(String, String, IdentityCard)> {
         let (cluster_id, members) = self.home()?;
         if !self.rejoins() {
             return None;
         }
 
-        let others = members.into_iter().filter(|member| member.node_id != own.node_id);
-        let asked = others.map(|m| async move { Some((card_at(peers, &m.address).await.ok()?, m.address)) });
+        let others = members.into_iter().filter(|member| member.node_id != own_card.node_id);
+        let asked =
+            others.map(|m| async move { Some((card_at(outbound, &m.address).await.ok()?, m.address)) });
         let mut found: Vec<_> = futures_util::future::join_all(asked).await.into_iter().flatten().collect();
         found.retain(|(card, _)| {
             card.stage == Stage::Founded && card.founding.as_ref().is_some_and(|f| f.cluster_id == cluster_id)
@@ -490,30 +507,30 @@ impl Bootstrap {
     async fn complete_founding(
         &self,
         founding: &Founding,
-        own: &IdentityCard,
+        own_card: &IdentityCard,
         cards: &BTreeMap<String, (String, IdentityCard)>,
-        peers: &Outbound,
+        outbound: &Outbound,
     ) -> Result<Founding, Waiting> {
-        let same = |card: &IdentityCard| card.founding.as_ref() == Some(founding);
-        if cards.values().any(|(_, c)| c.stage == Stage::Founded && same(c)) {
+        let has_this_record = |card: &IdentityCard| card.founding.as_ref() == Some(founding);
+        if cards.values().any(|(_, c)| c.stage == Stage::Founded && has_this_record(c)) {
             return Ok(founding.clone());
         }
-        if founding.members.first().map(|m| &m.node_id) != Some(&own.node_id) {
+        if founding.members.first().map(|m| &m.node_id) != Some(&own_card.node_id) {
             return Err(wait("waiting for every member to accept the bootstrap record"));
         }
 
-        for member in founding.members.iter().filter(|m| m.node_id != own.node_id) {
+        for member in founding.members.iter().filter(|m| m.node_id != own_card.node_id) {
             let Some((address, card)) = cards.get(&member.node_id) else {
                 return Err(wait(format!(
                     "waiting for node {} to accept the bootstrap record",
                     member.node_id
                 )));
             };
-            if same(card) {
+            if has_this_record(card) {
                 continue;
             }
 
-            let answer = peers.post(address, FOUND_PATH, founding, Some(ANSWER_LIMIT)).await;
+            let answer = outbound.post(address, FOUND_PATH, founding, Some(ANSWER_LIMIT)).await;
             let refused = match answer {
                 Ok(answer) if answer.status().is_success() => continue,
                 Ok(answer) => client::body::json::<api::Problem>(answer)
@@ -531,8 +548,8 @@ impl Bootstrap {
 }
 
 /// Asks the node at `address` who it is.
-pub async fn card_at(peers: &Outbound, address: &str) -> Result<IdentityCard, PeerError> {
-    let answer = peers.get(address, IDENTITY_PATH, Some(ANSWER_LIMIT)).await?;
+pub async fn card_at(outbound: &Outbound, address: &str) -> Result<IdentityCard, PeerError> {
+    let answer = outbound.get(address, IDENTITY_PATH, Some(ANSWER_LIMIT)).await?;
     Ok(client::body::json(answer.error_for_status()?).await?)
 }
 
@@ -545,10 +562,11 @@ pub fn redundancy_warning(config: &Config, members: &[Member]) -> Option<String>
 others.len() + 1, Vec::from_iter(others.iter().copied()).join(",")))
 }
 
-fn config_path() -> std::path::PathBuf {
+fn identity_path() -> std::path::PathBuf {
     "identity.json".into()
 }
 
+/// A reason to keep waiting for a cluster to be founded.
 fn wait(why: impl Into<String>) -> Waiting {
     Waiting { joining: false, why: why.into() }
 }
@@ -565,11 +583,11 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let object = serde_json::json!({"node_id": "n1", "host": "a", "data_dir": folder.path()});
         let config: Config = serde_json::from_value(object).unwrap();
-        let own = Bootstrap::new(Identity::open(folder.path(), "n1").unwrap(), &config).card();
+        let own_card = Bootstrap::new(Identity::open(folder.path(), "n1").unwrap(), &config).card();
         let sound = |itself: &[(&str, bool)], is_alone| {
             let itself =
                 itself.iter().map(|(address, is_meant)| ((*address).to_owned(), *is_meant)).collect();
-            misled(&own, itself, is_alone).is_none()
+            misled(&own_card, itself, is_alone).is_none()
         };
         assert!(sound(&[], false) && sound(&[("a:8080", true)], true), "the list names the node");
         assert!(sound(&[("a.example:8080", true)], false), "by another name");

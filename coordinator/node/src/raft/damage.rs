@@ -4,6 +4,8 @@
 //! Invariant: only this module writes that instruction. The text names nodes by id, so it is the same on every node,
 //! and the monitor, `doctor` and the recovery daemon quote it. Two different instructions could make an operator
 //! restart two nodes at once.
+//!
+//! The `Driver` is the thread that runs Raft, and `Waiting` is the state that it keeps between its turns.
 
 mod durability;
 
@@ -78,14 +80,15 @@ impl<O: OlderEntries> Driver<O> {
         }
 
         program::diagnosed!("log_damaged", error, "the other voters form a quorum: this node stops voting");
-        (self.fail)(kept_out(damage, &self.argument(&[self.raft_id])));
+        (self.fail)(kept_out(damage, &self.addresses_argument(&[self.raft_id])));
         true
     }
 
     /// Notes why the node still votes with a damaged log, and logs each new instruction.
     pub(super) fn explain_damage(&self, waiting: &mut Waiting) {
-        let obstacle = waiting.damage.as_ref().zip(self.replica.release_obstacle());
-        let explained = obstacle.map(|(damage, held)| self.explain(damage, held, waiting));
+        let still_voting = waiting.damage.as_ref().zip(self.replica.release_obstacle());
+        let explained =
+            still_voting.map(|(damage, obstacle)| self.describe_lost_log(damage, obstacle, waiting));
 
         if explained != waiting.lost_log
             && let Some(LostLog { detail: why, instruction: Some(_) }) = &explained
@@ -100,15 +103,15 @@ impl<O: OlderEntries> Driver<O> {
         waiting.lost_log = explained;
     }
 
-    fn explain(&self, damage: &str, held: ReleaseObstacle, waiting: &Waiting) -> LostLog {
-        let Some(step) = self.next_step(held) else {
+    fn describe_lost_log(&self, damage: &str, obstacle: ReleaseObstacle, waiting: &Waiting) -> LostLog {
+        let Some(step) = self.operator_step(obstacle) else {
             let detail = format!("{damage}. The node is asking the leader whether it may stop voting");
             return LostLog { detail, instruction: None };
         };
 
         let instruction = format!(
             "{BACK_UP_FIRST}: `coordinator backup --coordinators {} --out holdfast-rescue.tar`. Then {step}.",
-            self.argument(&self.backup_sources(waiting))
+            self.addresses_argument(&self.backup_sources(waiting))
         );
         let detail = format!(
             "{damage}. The node still votes, because the sound voters are no majority. {instruction}"
@@ -117,10 +120,11 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// What the operator should do after taking a backup. `None` while the node is still asking the leader.
-    fn next_step(&self, held: ReleaseObstacle) -> Option<String> {
-        let rejoin =
-            |id| format!("if its role is failed, run `holdfast node rejoin {}`", self.argument(&[id]));
-        Some(match held {
+    fn operator_step(&self, obstacle: ReleaseObstacle) -> Option<String> {
+        let rejoin = |id| {
+            format!("if its role is failed, run `holdfast node rejoin {}`", self.addresses_argument(&[id]))
+        };
+        Some(match obstacle {
             ReleaseObstacle::Asking => return None,
             ReleaseObstacle::Missing(id) => format!(
                 "bring {} back; {}. Leave the other nodes running until it votes again",
@@ -151,7 +155,7 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// The addresses of these members, as one word of a command line.
-    fn argument(&self, members: &[u64]) -> String {
+    fn addresses_argument(&self, members: &[u64]) -> String {
         let scheme = if self.limits.uses_tls { "https://" } else { "" };
         let urls: Vec<_> =
             members.iter().map(|id| format!("{scheme}{}", self.publisher.address_of(*id))).collect();

@@ -14,7 +14,7 @@ use program::owner::refusal;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// Whether the node is fenced against writes.
+/// The file that says whether the node is fenced against writes.
 pub const WRITE_FENCE: &str = "write_fence.json";
 /// Holds a cluster's id once this node has accepted a write there that leaves no trace in the state machine.
 pub const CLIENT_DATA: &str = "client_data";
@@ -22,7 +22,7 @@ pub const CLIENT_DATA: &str = "client_data";
 pub const REVOKED_TOKENS: &str = "revoked_tokens.json";
 /// Exists while the node runs. If it is left behind, the process has crashed.
 pub const RUNNING: &str = "running";
-/// When the node has crashed lately.
+/// The file with the times of the node's recent crashes.
 pub const CRASHES: &str = "crashes.json";
 /// The files and folders of a node's state. The identity comes first, because no node can start on the rest alone.
 const STATE: [&str; 13] = [
@@ -98,6 +98,7 @@ pub fn create_volume(volume: &Path) -> std::io::Result<()> {
     }
 }
 
+/// The paths in a folder. Whatever can't be read is left out.
 fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     folder.read_dir().into_iter().flatten().flatten().map(|entry| entry.path())
 }
@@ -130,8 +131,8 @@ pub fn tidy(config: &Config) {
     quarantines(config).iter().for_each(|root| quarantine::prune_and_log(root));
     for path in entries(&config.data_dir) {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let of_restore = name.strip_prefix(".restore-").is_some_and(|pid| pid.parse::<u32>().is_ok());
-        if of_restore || [STAGE, "recover-copy"].contains(&&*name) {
+        let is_restore_scratch = name.strip_prefix(".restore-").is_some_and(|pid| pid.parse::<u32>().is_ok());
+        if is_restore_scratch || [STAGE, "recover-copy"].contains(&&*name) {
             let _ = std::fs::remove_dir_all(&path);
         }
     }
@@ -145,12 +146,12 @@ pub fn names(config: &Config) -> Vec<PathBuf> {
 
 /// Whether the path is a file, or a folder that holds anything but `lost+found` and hidden files.
 fn holds_state(path: &Path) -> bool {
-    let of_a_node = |entry: std::fs::DirEntry| {
+    let may_be_state = |entry: std::fs::DirEntry| {
         let name = entry.file_name();
         name != "lost+found" && !name.as_encoded_bytes().starts_with(b".")
     };
     match path.read_dir() {
-        Ok(entries) => entries.flatten().any(of_a_node),
+        Ok(entries) => entries.flatten().any(may_be_state),
         Err(_) => path.symlink_metadata().is_ok(),
     }
 }

@@ -18,10 +18,10 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// Opens a connection to a peer, through TLS if the cluster has it.
-async fn open(outbound: &Outbound, dial: &Greeting<'_>) -> std::io::Result<Box<dyn Stream>> {
-    let address = dial.address;
-    let places = names::lookup(address, dial.lookup_limit).await?;
-    let tcp = tokio::net::TcpStream::connect(&places[..]).await?;
+async fn open(outbound: &Outbound, greeting: &Greeting<'_>) -> std::io::Result<Box<dyn Stream>> {
+    let address = greeting.address;
+    let socket_addresses = names::lookup(address, greeting.lookup_limit).await?;
+    let tcp = tokio::net::TcpStream::connect(&socket_addresses[..]).await?;
     tcp.set_nodelay(true)?;
     let Some(tls) = outbound.tls() else { return Ok(Box::new(tcp)) };
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
@@ -38,6 +38,7 @@ pub struct Greeting<'a> {
     pub path: &'a str,
     /// The protocol to change to.
     pub protocol: &'a str,
+    /// The value of the handshake header, in which this node says who it is.
     pub handshake: &'a str,
     /// How long the name server may take.
     pub lookup_limit: std::time::Duration,
@@ -47,16 +48,16 @@ pub struct Greeting<'a> {
 ///
 /// If there is a cluster secret, the peer first responds with a challenge, and the request is sent again with a proof.
 /// The second response must carry the peer's own proof, even if it is a refusal.
-pub async fn send(outbound: &Outbound, dial: &Greeting<'_>) -> std::io::Result<Response<Incoming>> {
-    let stream = open(outbound, dial).await?;
+pub async fn send(outbound: &Outbound, greeting: &Greeting<'_>) -> std::io::Result<Response<Incoming>> {
+    let stream = open(outbound, greeting).await?;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(std::io::Error::other)?;
     tokio::spawn(connection.with_upgrades());
 
-    let first = ask(&mut sender, dial, None).await?;
+    let first = send_upgrade_request(&mut sender, greeting, None).await?;
     let Some(secret) = outbound.secret() else { return Ok(first) };
     let asks_for_proof = first.status() == StatusCode::UNAUTHORIZED;
-    let challenge = if asks_for_proof { text_of(first.headers(), CHALLENGE) } else { None };
+    let challenge = if asks_for_proof { header_text(first.headers(), CHALLENGE) } else { None };
     let Some(challenge) = challenge else {
         return Err(denied("the peer asked for no proof, so it has no cluster secret"));
     };
@@ -65,11 +66,11 @@ pub async fn send(outbound: &Outbound, dial: &Greeting<'_>) -> std::io::Result<R
     let limited = http_body_util::Limited::new(first.into_body(), 64 * 1024);
     http_body_util::BodyExt::collect(limited).await.map_err(std::io::Error::other)?;
 
-    let signed: [&[u8]; 2] = [b"", dial.handshake.as_bytes()];
+    let signed: [&[u8]; 2] = [b"", greeting.handshake.as_bytes()];
     let (proof, number) =
-        secret.prove(&challenge, "GET", dial.path, &signed).map_err(std::io::Error::other)?;
-    let answer = ask(&mut sender, dial, Some(proof)).await?;
-    match text_of(answer.headers(), ANSWER_PROOF) {
+        secret.prove(&challenge, "GET", greeting.path, &signed).map_err(std::io::Error::other)?;
+    let answer = send_upgrade_request(&mut sender, greeting, Some(proof)).await?;
+    match header_text(answer.headers(), ANSWER_PROOF) {
         Some(proof) if secret.is_answer(&challenge, &number, &proof) => Ok(answer),
         _ if answer.status() == StatusCode::UNAUTHORIZED => {
             Err(denied("the peer rejected our proof: the cluster secrets differ"))
@@ -78,18 +79,18 @@ pub async fn send(outbound: &Outbound, dial: &Greeting<'_>) -> std::io::Result<R
     }
 }
 
-async fn ask(
+async fn send_upgrade_request(
     sender: &mut SendRequest<Body>,
-    dial: &Greeting<'_>,
+    greeting: &Greeting<'_>,
     proof: Option<String>,
 ) -> std::io::Result<Response<Incoming>> {
     let mut request = Request::builder()
-        .uri(dial.path)
-        .header(header::HOST, dial.address)
+        .uri(greeting.path)
+        .header(header::HOST, greeting.address)
         .header(BY_PROGRAM, "1")
-        .header(HANDSHAKE, dial.handshake)
+        .header(HANDSHAKE, greeting.handshake)
         .header(header::CONNECTION, "upgrade")
-        .header(header::UPGRADE, dial.protocol);
+        .header(header::UPGRADE, greeting.protocol);
     if let Some(proof) = proof {
         request = request.header(PROOF, proof);
     }
@@ -98,7 +99,7 @@ async fn ask(
     sender.send_request(request).await.map_err(std::io::Error::other)
 }
 
-fn text_of(headers: &HeaderMap, name: &str) -> Option<String> {
+fn header_text(headers: &HeaderMap, name: &str) -> Option<String> {
     headers.get(name).and_then(|v| v.to_str().ok()).map(str::to_owned)
 }
 
@@ -137,6 +138,7 @@ pub(super) fn fault_of(error: &std::io::Error) -> Option<LinkFault> {
 #[error("{0}")]
 struct OtherSecret(&'static str);
 
+/// An error that says that the two nodes do not share a cluster secret.
 fn denied(why: &'static str) -> std::io::Error {
     std::io::Error::new(std::io::ErrorKind::PermissionDenied, OtherSecret(why))
 }

@@ -53,6 +53,7 @@ use trouble::{FREE_DISK_SPACE, RAISE_THE_LIMIT, warn_of_small_cache};
 
 /// How long a tree counts as wanted after a worker has asked in vain for one of its pieces.
 const WANTED_FOR: Duration = Duration::from_secs(3);
+/// The most trees whose last miss is remembered.
 const MAX_WANTED_TREES: usize = 1024;
 /// The time between two checks of the cache's bounds.
 const TRIM_INTERVAL: Duration = Duration::from_secs(1);
@@ -140,13 +141,14 @@ impl PieceCache {
         Ok(())
     }
 
+    /// Checks a piece against its hash and stores it. Warns the operator if the piece can't be stored.
     async fn check_and_store(&self, piece: PieceId, packed: Bytes) -> Result<(), CacheError> {
         let config = self.live.config();
-        let stored = self.in_folder(move |folder| {
+        let storing = self.in_folder(move |folder| {
             pieces::unpack(piece, &packed)?;
             folder.store(piece, &packed, Room::measure(&config, folder.path()), Eviction::Any)
         });
-        let stored = stored.await?;
+        let stored = storing.await?;
 
         match &stored {
             Ok(()) => {}
@@ -167,11 +169,12 @@ impl PieceCache {
     /// Marks these pieces as just used on every node, and returns the pieces that no node has.
     pub async fn missing(&self, tree: PieceId, pieces: Vec<PieceId>) -> Result<MissingPieces, CacheError> {
         let survey = Arc::new(Survey { tree, pieces });
-        let (own, of_peers) =
+        let (local_answer, peer_answers) =
             tokio::join!(self.answer_survey(Arc::clone(&survey)), self.peers.survey(&survey));
-        let SurveyAnswer { mut absent, mut is_wanted } = own?;
+        let SurveyAnswer { mut absent, mut is_wanted } = local_answer?;
 
-        for answer in of_peers {
+        // A piece is missing only if every node that answered lacks it.
+        for answer in peer_answers {
             absent.retain(|position| answer.absent.binary_search(position).is_ok());
             is_wanted |= answer.is_wanted;
         }
@@ -199,14 +202,14 @@ impl PieceCache {
     pub async fn run(self: Arc<Self>) {
         let mut scanned_at = Instant::now();
         loop {
-            let rescans = scanned_at.elapsed() >= RESCAN_INTERVAL;
-            if rescans {
+            let is_rescan_due = scanned_at.elapsed() >= RESCAN_INTERVAL;
+            if is_rescan_due {
                 scanned_at = Instant::now();
             }
 
             let config = self.live.config();
             let upkeep = self.in_folder(move |folder| {
-                if rescans {
+                if is_rescan_due {
                     folder.rescan();
                 }
                 folder.trim(Room::measure(&config, folder.path()));

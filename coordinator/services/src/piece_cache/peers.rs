@@ -46,6 +46,7 @@ pub struct SurveyAnswer {
     pub is_wanted: bool,
 }
 
+/// Sends the cache's requests to the other nodes.
 pub(super) struct Peers {
     node: Node,
     outbound: Outbound,
@@ -61,7 +62,7 @@ impl Peers {
     /// Copies a piece to one peer. Returns whether any took it.
     pub(super) async fn copy(&self, piece: PieceId, packed: &[u8]) -> bool {
         let path = format!("{PIECE_PATHS}/{piece}");
-        for address in self.in_turn(piece) {
+        for address in self.addresses_to_try(piece) {
             let request = self.outbound.put(&address, &path, packed, None);
             if self.call(&address, PIECE_LIMIT, request).await.is_some() {
                 return true;
@@ -72,7 +73,7 @@ impl Peers {
 
     /// Returns the packed piece from the first peer that has an intact copy.
     pub(super) async fn fetch(&self, piece: PieceId, counters: &Counters) -> Option<Bytes> {
-        for address in self.in_turn(piece) {
+        for address in self.addresses_to_try(piece) {
             // If the piece arrives damaged, ask again with `damaged=true`, which makes the peer check its file. The
             // peer would otherwise keep telling the client that it has the piece, so the client would never resend it.
             for was_damaged in [false, true] {
@@ -97,7 +98,7 @@ impl Peers {
             let answer = self.call(&address, SURVEY_LIMIT, request).await?;
             serde_json::from_slice::<SurveyAnswer>(&answer).ok()
         };
-        join_all(self.usable().into_iter().map(ask)).await.into_iter().flatten().collect()
+        join_all(self.usable_addresses().into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 
     /// Returns the body of a successful answer. A peer that fails is avoided from now on.
@@ -125,29 +126,30 @@ impl Peers {
     async fn until_unreachable(&self, address: &str) {
         loop {
             tokio::time::sleep(WATCH_INTERVAL).await;
-            if !self.reachable().iter().any(|reachable| reachable == address) {
+            if !self.reachable_addresses().iter().any(|reachable| reachable == address) {
                 return;
             }
         }
     }
 
     /// The usable peers, beginning with one that the piece's hash chooses.
-    fn in_turn(&self, piece: PieceId) -> Vec<String> {
-        let mut addresses = self.usable();
+    fn addresses_to_try(&self, piece: PieceId) -> Vec<String> {
+        let mut addresses = self.usable_addresses();
         let first = usize::from(piece.0[1]).checked_rem(addresses.len()).unwrap_or(0);
         addresses.rotate_left(first);
         addresses
     }
 
-    fn usable(&self) -> Vec<String> {
-        let mut addresses = self.reachable();
+    /// The addresses of the reachable peers that have not failed within [`AVOID_FOR`].
+    fn usable_addresses(&self) -> Vec<String> {
+        let mut addresses = self.reachable_addresses();
         let mut failed_at = self.failed_at.lock();
         failed_at.retain(|_, at| at.elapsed() < AVOID_FOR);
         addresses.retain(|address| !failed_at.contains_key(address));
         addresses
     }
 
-    fn reachable(&self) -> Vec<String> {
+    fn reachable_addresses(&self) -> Vec<String> {
         let members = self.node.member_standings().into_iter();
         members.filter(|member| member.reachable && !member.own).map(|member| member.address).collect()
     }

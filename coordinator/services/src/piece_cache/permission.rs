@@ -12,6 +12,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The most leases whose tree is remembered.
 const MAX_LEASES: usize = 4096;
 /// The most pieces of all remembered trees together: 8 MiB.
 const MAX_LISTED_PIECES: usize = 256 * 1024;
@@ -26,18 +27,19 @@ struct LeaseKey {
     task_id: String,
 }
 
+/// Caches the tree of each lease, and the pieces of each tree.
 pub(super) struct Permissions {
     node: Node,
-    trees: Mutex<Memo<LeaseKey, Option<PieceId>>>,
-    listed: Mutex<Memo<PieceId, Arc<[PieceId]>>>,
+    tree_by_lease: Mutex<Memo<LeaseKey, Option<PieceId>>>,
+    pieces_by_tree: Mutex<Memo<PieceId, Arc<[PieceId]>>>,
 }
 
 impl Permissions {
     pub(super) fn new(node: Node) -> Permissions {
         Permissions {
             node,
-            trees: Mutex::new(Memo::new(MAX_LEASES)),
-            listed: Mutex::new(Memo::new(MAX_LISTED_PIECES)),
+            tree_by_lease: Mutex::new(Memo::new(MAX_LEASES)),
+            pieces_by_tree: Mutex::new(Memo::new(MAX_LISTED_PIECES)),
         }
     }
 
@@ -50,25 +52,26 @@ impl Permissions {
         }
 
         let key = LeaseKey { token, task_id: lease.task_id };
-        if let Some(tree) = self.trees.lock().get(&key) {
+        if let Some(tree) = self.tree_by_lease.lock().get(&key) {
             return Ok(tree);
         }
 
         let any_expiry = jiff::Timestamp::UNIX_EPOCH;
         let task = self.node.machine().leased_task(token, any_expiry).ok_or_else(no_lease)?;
         let tree = tree_in_config(task.config.get());
-        self.trees.lock().insert(key, tree, 1);
+        self.tree_by_lease.lock().insert(key, tree, 1);
         Ok(tree)
     }
 
     /// The sorted pieces of a tree, if it is remembered.
     pub(super) fn pieces_of(&self, tree: PieceId) -> Option<Arc<[PieceId]>> {
-        self.listed.lock().get(&tree)
+        self.pieces_by_tree.lock().get(&tree)
     }
 
+    /// Caches the sorted pieces of a tree.
     pub(super) fn remember(&self, tree: PieceId, listed: Arc<[PieceId]>) {
         let weight = listed.len().max(MIN_TREE_WEIGHT);
-        self.listed.lock().insert(tree, listed, weight);
+        self.pieces_by_tree.lock().insert(tree, listed, weight);
     }
 }
 
@@ -79,6 +82,7 @@ pub(super) fn sorted_pieces(tree: PieceId, content: &[u8]) -> Arc<[PieceId]> {
     listed.into()
 }
 
+/// The tree that a task's JSON config names in its environment variables.
 fn tree_in_config(config: &str) -> Option<PieceId> {
     #[derive(Deserialize)]
     struct WithEnv {

@@ -14,10 +14,12 @@ use std::path::Path;
 const KEEP_FREE_PERCENT: u64 = 20;
 const KEEP_FREE_BYTES: u64 = DISK_PLENTY_BYTES + DISK_PLENTY_BYTES / 4;
 
+/// The limits on the cache's size at one moment.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Room {
-    /// `piece_cache_mb`.
+    /// The configured size of the cache (`piece_cache_mb`).
     pub(super) limit_bytes: u64,
+    /// The free space on the cache's disk.
     pub(super) free_bytes: u64,
     /// How much of the disk the cache must leave free.
     pub(super) keep_free_bytes: u64,
@@ -52,7 +54,8 @@ pub(super) fn limit_bytes(config: &Config) -> u64 {
     config.piece_cache_mb.saturating_mul(1 << 20)
 }
 
-/// `floor_bytes` is the free space that the node needs to keep accepting tasks.
+/// How much of the disk the cache must leave free. `floor_bytes` is the free space that the node needs to
+/// keep accepting tasks.
 fn keep_free_bytes(usable_bytes: u64, floor_bytes: u64) -> u64 {
     let clear_of_warnings = (usable_bytes / 100 * KEEP_FREE_PERCENT).min(KEEP_FREE_BYTES);
     let clear_of_floor = floor_bytes + floor_bytes / 4;

@@ -13,10 +13,11 @@ pub struct Slot {
     _permit: OwnedSemaphorePermit,
 }
 
+/// A fixed number of slots.
 pub(super) struct Pool(Arc<Semaphore>);
 
 impl Pool {
-    fn of(slots: usize) -> Pool {
+    fn new(slots: usize) -> Pool {
         Pool(Arc::new(Semaphore::new(slots)))
     }
 
@@ -26,6 +27,7 @@ impl Pool {
     }
 }
 
+/// One pool for each kind of transfer.
 pub(super) struct Slots {
     /// Pieces from clients, each whole in memory.
     pub(super) uploads: Pool,
@@ -39,7 +41,7 @@ pub(super) struct Slots {
 
 impl Default for Slots {
     fn default() -> Slots {
-        Slots { uploads: Pool::of(6), fetches: Pool::of(4), downloads: Pool::of(48), lists: Pool::of(2) }
+        Slots { uploads: Pool::new(6), fetches: Pool::new(4), downloads: Pool::new(48), lists: Pool::new(2) }
     }
 }
 

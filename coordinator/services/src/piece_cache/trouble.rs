@@ -41,6 +41,7 @@ pub(super) const RAISE_THE_LIMIT: &str =
 pub(super) const FREE_DISK_SPACE: &str =
     "Free space on the node's disk, or enlarge it. A higher `piece_cache_mb` does not help.";
 
+/// Raises the warning that the cache is too small, or extends it by [`WARNING_LASTS`].
 pub(super) fn warn_of_small_cache(message: impl std::fmt::Display, remedy: &str) {
     Reason::CacheTooSmall.about("piece cache").recur(WARNING_LASTS, message, remedy);
 }

@@ -13,26 +13,27 @@ const FORGET_AFTER: Duration = Duration::from_secs(3600);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Attempts {
     made: u32,
-    last: Option<Duration>,
+    /// When the last attempt began.
+    last_began_at: Option<Duration>,
 }
 
 impl Attempts {
     /// Whether another attempt may be made.
     pub fn due(&self, now: Duration) -> bool {
         let pause = FIRST_PAUSE * 2u32.pow(self.made.saturating_sub(1).min(16));
-        self.made < MAX_ATTEMPTS && self.last.is_none_or(|last| now >= last + pause)
+        self.made < MAX_ATTEMPTS && self.last_began_at.is_none_or(|last| now >= last + pause)
     }
 
     /// Records an attempt and returns its number, from 1.
     pub fn begin(&mut self, now: Duration) -> u32 {
         self.made += 1;
-        self.last = Some(now);
+        self.last_began_at = Some(now);
         self.made
     }
 
     /// Records that the part is healthy. All attempts are forgotten if the last one is older than [`FORGET_AFTER`].
-    pub fn record_sound(&mut self, now: Duration) {
-        if self.last.is_some_and(|last| now >= last + FORGET_AFTER) {
+    pub fn record_healthy(&mut self, now: Duration) {
+        if self.last_began_at.is_some_and(|last| now >= last + FORGET_AFTER) {
             *self = Attempts::default();
         }
     }
@@ -71,10 +72,10 @@ mod tests {
         for at in 0..MAX_ATTEMPTS {
             attempts.begin(s(at.into()));
         }
-        attempts.record_sound(s(60));
+        attempts.record_healthy(s(60));
         assert!(attempts.given_up(), "sound for a minute: it may be the same fault again");
         assert!(!attempts.due(s(10_000)), "it was never sound");
-        attempts.record_sound(s(3700));
+        attempts.record_healthy(s(3700));
         assert!(attempts.due(s(3700)));
     }
 }

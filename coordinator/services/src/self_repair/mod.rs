@@ -11,8 +11,7 @@
 //!   ([`coordinator_node::repair::force_sync`]).
 //! - A replaced file goes into quarantine, and a new snapshot is durable before the log refers to it.
 //! - The pause between attempts grows, and their number is limited (`Attempts`). After the last attempt, an operator
-//!   or the recovery daemon is notified.
-//!   is notified, and the node stops retrying.
+//!   or the recovery daemon is notified, and the node stops retrying.
 
 mod attempts;
 
@@ -51,6 +50,7 @@ const NAME_POLL: Duration = Duration::from_millis(50);
 /// Tasks copied out of the machine under one lock.
 const TASKS_AT_ONCE: usize = 256;
 
+/// A part that the node can repair. Its number is its index in `Repairer::attempts` and in [`REPAIRED_PARTS`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RepairTarget {
     Db,
@@ -69,6 +69,7 @@ struct Repairer {
     integrity: Integrity,
     telemetry: Telemetry,
     data_dir: PathBuf,
+    /// The start of the clock on which attempts are timed.
     began: Instant,
     /// The attempts so far, indexed by [`RepairTarget`].
     attempts: Mutex<[Attempts; 2]>,
@@ -113,11 +114,12 @@ impl SelfRepair {
 
         let health = self.inner.store.health();
         if health.needs_rebuild || health.damaged {
-            if !health.not_ours && node.applied_index() > 0 && self.is_due(RepairTarget::Db) {
+            let may_rebuild = !health.not_ours && node.applied_index() > 0;
+            if may_rebuild && self.is_due(RepairTarget::Db) {
                 self.repair_db(health.detail, health.unusable).await;
             }
         } else {
-            self.record_sound(RepairTarget::Db);
+            self.record_healthy(RepairTarget::Db);
         }
     }
 
@@ -130,7 +132,7 @@ impl SelfRepair {
         }
         let snapshots = node.snapshots().clone();
         let Some(damaged) = snapshots.damaged() else {
-            self.record_sound(RepairTarget::Snapshot);
+            self.record_healthy(RepairTarget::Snapshot);
             let _ = tokio::task::spawn_blocking(move || snapshots.check_if_touched()).await;
             return;
         };
@@ -173,8 +175,8 @@ impl SelfRepair {
                 None => Ok(None),
             }
         };
-        let late = |_| Err(format!("it took longer than {} s", STOP_LIMIT.as_secs()));
-        match tokio::time::timeout(STOP_LIMIT, secured).await.unwrap_or_else(late) {
+        let timeout_error = |_| Err(format!("it took longer than {} s", STOP_LIMIT.as_secs()));
+        match tokio::time::timeout(STOP_LIMIT, secured).await.unwrap_or_else(timeout_error) {
             Ok(None) => {}
             Ok(Some(done)) => {
                 program::passing!(warn, done, "this node repaired its snapshot before stopping")
@@ -196,14 +198,16 @@ impl SelfRepair {
         self.inner.attempts.lock()[target as usize].due(self.inner.began.elapsed())
     }
 
-    fn record_sound(&self, target: RepairTarget) {
-        self.inner.attempts.lock()[target as usize].record_sound(self.inner.began.elapsed());
+    fn record_healthy(&self, target: RepairTarget) {
+        self.inner.attempts.lock()[target as usize].record_healthy(self.inner.began.elapsed());
     }
 
     fn begin_attempt(&self, target: RepairTarget) -> u32 {
         self.inner.attempts.lock()[target as usize].begin(self.inner.began.elapsed())
     }
 
+    /// Counts and logs the outcome of an attempt. `damaged` is true if the part was damaged, and false if it was only
+    /// incomplete or unavailable.
     fn end_attempt(
         &self,
         target: RepairTarget,
@@ -244,8 +248,8 @@ impl SelfRepair {
     /// Rebuilds the database from memory. Normally this keeps the file and adds the missing rows, because the file may
     /// be the only copy of tasks that have left memory.
     ///
-    /// If the file is `unusable`, it goes into quarantine and a new file is started. A file that turns out to be damaged
-    /// when it is opened goes into quarantine too.
+    /// If the file is `unusable`, it goes into quarantine and a new file is started. A file that turns out to be
+    /// damaged when it is opened goes into quarantine too.
     async fn repair_db(&self, why: String, unusable: bool) {
         let Ok(operation) = self.begin_rebuild() else { return };
         let damaged = self.inner.store.health_in_memory().damaged;
@@ -276,7 +280,7 @@ impl SelfRepair {
     pub fn rebuild(&self, mode: Rebuild, operation: &Operation) -> Result<Rebuilt, String> {
         let Repairer { node, store, .. } = &*self.inner;
         let is_fresh = mode != Rebuild::Merge;
-        let before = store.health_in_memory();
+        let health_before = store.health_in_memory();
         let hold = store.hold();
 
         // Read a cut, which is a view of the state machine at one log index. It is read a few tasks at a time, so that
@@ -285,13 +289,13 @@ impl SelfRepair {
         let mut effects = cut.effects();
         let mut tasks = 0;
         loop {
-            let piece = node.with_machine_mut(|machine| machine.read_cut(&cut, TASKS_AT_ONCE));
-            let piece = piece.ok_or("a snapshot was started while the records were being read; try again")?;
-            if piece.is_empty() {
+            let read = node.with_machine_mut(|machine| machine.read_cut(&cut, TASKS_AT_ONCE));
+            let chunk = read.ok_or("a snapshot was started while the records were being read; try again")?;
+            if chunk.is_empty() {
                 break;
             }
-            tasks += piece.len() as u64;
-            piece.effects(&mut effects);
+            tasks += chunk.len() as u64;
+            chunk.effects(&mut effects);
         }
         node.with_machine_mut(|machine| machine.end_cut(&cut));
 
@@ -311,7 +315,7 @@ impl SelfRepair {
 
         // Forget the last check's result only if the file was replaced, or had been marked as damaged. A plain merge
         // does not remove damage that a check has found.
-        if is_fresh || health.quarantined != before.quarantined || before.damaged {
+        if is_fresh || health.quarantined != health_before.quarantined || health_before.damaged {
             self.inner.integrity.forget(Part::Db);
         }
         tracing::info!(index, tasks, "the database was rebuilt from memory");
@@ -329,7 +333,8 @@ impl SelfRepair {
         let attempt = self.begin_attempt(RepairTarget::Snapshot);
         let outcome = self.replace_snapshot(damaged).await;
         let replaced = outcome.is_ok();
-        self.end_attempt(RepairTarget::Snapshot, attempt, true, outcome);
+        let was_damaged = true;
+        self.end_attempt(RepairTarget::Snapshot, attempt, was_damaged, outcome);
         if replaced {
             // The repair has cleared the log check's result, so check again in case the log has other damage.
             let integrity = self.inner.integrity.clone();
@@ -339,6 +344,8 @@ impl SelfRepair {
         }
     }
 
+    /// Takes a new snapshot, waits until the log refers to it, and moves the damaged file into quarantine. Returns a
+    /// sentence that says what was done.
     async fn replace_snapshot(&self, damaged: &SnapshotName) -> Result<String, String> {
         let Repairer { node, integrity, data_dir, .. } = &*self.inner;
         let new = node.snapshot_now(SNAPSHOT_LIMIT).await?;

@@ -11,16 +11,16 @@ use std::collections::BTreeMap;
 pub(super) async fn ask_all(
     config: &Config,
     own: &IdentityCard,
-    peers: &Outbound,
+    outbound: &Outbound,
 ) -> Result<(BTreeMap<String, (String, IdentityCard)>, Vec<String>), Waiting> {
     let asked = config.peers.iter().map(|peer| async move {
         let address = peer.address();
-        (peer, address.clone(), card_at(peers, &address).await)
+        (peer, address.clone(), card_at(outbound, &address).await)
     });
 
     let mut cards = BTreeMap::new();
     let mut silent = Vec::new();
-    let mut itself = Vec::new();
+    let mut leading_here = Vec::new();
     for (peer, address, card) in futures_util::future::join_all(asked).await {
         let card = match card {
             Ok(card) => card,
@@ -42,8 +42,8 @@ pub(super) async fn ask_all(
         // The peer list may name this node too. The boot nonce tells this process from another with the same id.
         if card.node_id == own.node_id {
             if card.boot_nonce == own.boot_nonce {
-                let is_meant = peer.id.as_ref().is_none_or(|id| *id == own.node_id);
-                itself.push((address, is_meant));
+                let may_mean_this_node = peer.id.as_ref().is_none_or(|id| *id == own.node_id);
+                leading_here.push((address, may_mean_this_node));
                 continue;
             }
             return Err(wait(format!(
@@ -66,8 +66,8 @@ pub(super) async fn ask_all(
                 card.node_id
             )));
         }
-        if let Some((other, had)) = cards.get(&card.node_id) as Option<&(String, IdentityCard)>
-            && had.boot_nonce != card.boot_nonce
+        if let Some((other, other_card)) = cards.get(&card.node_id) as Option<&(String, IdentityCard)>
+            && other_card.boot_nonce != card.boot_nonce
         {
             return Err(wait(format!(
                 "the peers at {other} and {address} have the same node id, `{}`",
@@ -77,7 +77,7 @@ pub(super) async fn ask_all(
         cards.insert(card.node_id.clone(), (address, card));
     }
 
-    match misled(own, itself, cards.is_empty() && silent.is_empty()) {
+    match misled(own, leading_here, cards.is_empty() && silent.is_empty()) {
         Some(why) => Err(wait(why)),
         None => Ok((cards, silent)),
     }
@@ -94,19 +94,23 @@ fn describe_silence(address: String, error: PeerError) -> String {
     }
 }
 
-/// Returns an error message if peers' addresses wrongly lead to this node. `itself` lists the addresses that led
+/// Returns an error message if peers' addresses wrongly lead to this node. `leading_here` lists the addresses that led
 /// here, each with whether its entry in the config may mean this node. `is_alone` says that the config has no others.
 ///
 /// At most one address may lead here, and its entry must not name another node. If it is the only entry, it must also
 /// be the address that this node advertises. Otherwise a wrong hosts file could make this node take its peers for
 /// itself, and found a cluster without them.
-pub(super) fn misled(own: &IdentityCard, itself: Vec<(String, bool)>, is_alone: bool) -> Option<String> {
-    let is_valid = match &itself[..] {
+pub(super) fn misled(
+    own: &IdentityCard,
+    leading_here: Vec<(String, bool)>,
+    is_alone: bool,
+) -> Option<String> {
+    let is_valid = match &leading_here[..] {
         [] => true,
-        [(address, is_meant)] => *is_meant && (!is_alone || *address == own.address),
+        [(address, may_mean_this_node)] => *may_mean_this_node && (!is_alone || *address == own.address),
         _ => false,
     };
-    let addresses: Vec<String> = itself.into_iter().map(|(address, _)| address).collect();
+    let addresses: Vec<String> = leading_here.into_iter().map(|(address, _)| address).collect();
     (!is_valid).then(|| {
         format!(
             "the addresses of peers lead to this node itself ({}): correct `peers`, /etc/hosts or DNS on this machine; for a cluster of one node, set enable_redundancy to false",
@@ -125,8 +129,8 @@ pub(super) fn cluster_of_the_others(
     let mut found: Option<(String, String)> = None;
     for (address, card) in cards.values() {
         let Some(founding) = &card.founding else { continue };
-        let itself = |m: &Member| m.node_id == own.node_id && m.incarnation == own.incarnation;
-        if founding.members.iter().any(itself) {
+        let is_this_node = |m: &Member| m.node_id == own.node_id && m.incarnation == own.incarnation;
+        if founding.members.iter().any(is_this_node) {
             return Ok(None);
         }
         if card.stage != Stage::Founded {

@@ -15,7 +15,7 @@ use raft::StateRole;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
-/// What the owner thread tells requests about lost logs.
+/// What the driver thread tells requests about lost logs.
 #[derive(Debug, Default)]
 pub(crate) struct Durability {
     /// Whether any voter's log is lost. While this is false, requests skip `progress`.
@@ -46,17 +46,20 @@ impl Durability {
             return Ok(());
         }
         let mut progress = self.progress.subscribe();
-        let settled = progress.wait_for(|now| now.durable_index >= index || !now.advances);
+        let settled = progress.wait_for(|latest| latest.durable_index >= index || !latest.advances);
         match Box::pin(settled).await {
-            Ok(now) if now.durable_index >= index => Ok(()),
+            Ok(latest) if latest.durable_index >= index => Ok(()),
             _ => Err(NodeError::NotDurable),
         }
     }
 
-    /// Called when the owner thread ends. Wakes the waiting requests, and clears the refusal, because from then on the
+    /// Called when the driver thread ends. Wakes the waiting requests, and clears the refusal, because from then on the
     /// node's role explains why writes fail.
     pub(crate) fn end(&self) {
-        self.progress.send_modify(|progress| (progress.advances, progress.refusal) = (false, None));
+        self.progress.send_modify(|progress| {
+            progress.advances = false;
+            progress.refusal = None;
+        });
     }
 }
 
@@ -70,6 +73,7 @@ impl<O: OlderEntries> Driver<O> {
         }
     }
 
+    /// Whether the member is this node, or its pulses are arriving.
     pub(super) fn answers(&self, raft_id: u64) -> bool {
         raft_id == self.raft_id || self.replica.hears_pulses_of(raft_id)
     }
@@ -100,23 +104,24 @@ impl<O: OlderEntries> Driver<O> {
             matched.iter().find(|(member, _)| *member == id && !is_lost(&id)).map_or(0, |(_, index)| *index)
         };
 
-        let before = if was_impaired { progress.borrow().durable_index } else { waiting.applied };
+        let durable_before = if was_impaired { progress.borrow().durable_index } else { waiting.applied };
         let refusal = self.lack_of_majority(&sets, waiting);
         self.publish_progress(SoundProgress {
-            durable_index: majority_index(&sets, intact_end).min(standing.commit).max(before),
+            durable_index: majority_index(&sets, intact_end).min(standing.commit).max(durable_before),
             advances: standing.role == StateRole::Leader && refusal.is_none(),
             refusal,
         });
         is_impaired.store(true, Ordering::Release);
     }
 
-    fn publish_progress(&self, now: SoundProgress) {
+    /// Wakes the waiting requests if the progress has changed, and logs when a refusal begins or ends.
+    fn publish_progress(&self, latest: SoundProgress) {
         let progress = &self.fitness.settings.durability.progress;
-        if *progress.borrow() == now {
+        if *progress.borrow() == latest {
             return;
         }
-        let before = progress.send_replace(now.clone());
-        match (before.refusal, now.refusal) {
+        let before = progress.send_replace(latest.clone());
+        match (before.refusal, latest.refusal) {
             (None, Some(why)) => program::diagnosed!("log_damaged", error, why, "refusing clients' writes"),
             (Some(_), None) => tracing::info!("a majority has sound logs again; accepting clients' writes"),
             _ => {}
