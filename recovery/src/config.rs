@@ -43,7 +43,7 @@ pub struct Config {
     /// The guide's options; without them, and without a policy, the daemon only observes.
     #[serde(default)]
     pub recovery_options: Option<RecoveryOptions>,
-    /// Rules by failure; what it does not name follows from `recovery_options`.
+    /// The rules, by kind of failure. A setting that is left out follows from `recovery_options`.
     #[serde(default)]
     pub policy: Option<BTreeMap<String, PolicyConfig>>,
     /// The nodes serve TLS.
@@ -67,6 +67,7 @@ pub struct Config {
     /// The certificate (PEM) with which the daemon's own API serves TLS.
     #[serde(default)]
     pub cert_path: Option<PathBuf>,
+    /// The private key of `cert_path`.
     #[serde(default)]
     pub key_path: Option<PathBuf>,
     /// Where the daemon's own API listens, `host:port`.
@@ -82,11 +83,12 @@ pub struct Config {
     /// Names under which the API is reached, beside those of the machine, the nodes and the certificate.
     #[serde(default)]
     pub host_names: Vec<String>,
-    /// Where "too much" begins, as in the monitor's config.
+    /// The thresholds of the detectors, as in the monitor's config.
     #[serde(default)]
     pub limits: Limits,
 }
 
+/// One entry of `nodes`.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
@@ -108,7 +110,7 @@ pub struct NodeConfig {
     /// The node's location: a rack, a zone, a region.
     #[serde(default)]
     pub zone: Option<String>,
-    /// It is a learner that may take the place of a voter that stays unreachable.
+    /// True if the node is a learner that may replace a voter that stays unreachable.
     #[serde(default)]
     pub spare: bool,
 }
@@ -195,7 +197,7 @@ pub struct PolicyConfig {
 #[derive(Debug, Clone)]
 pub struct LoadedConfig {
     pub config: Config,
-    /// The rules that follow from it.
+    /// The rules for repairs that follow from the config.
     pub policy: Policy,
     /// How each node's process is started, by node id.
     pub actuators: BTreeMap<String, Option<ProcessSpec>>,
@@ -203,7 +205,7 @@ pub struct LoadedConfig {
     pub engines: BTreeMap<String, Engine>,
     /// Warnings that do not stop the start.
     pub warnings: Vec<String>,
-    /// The file's keys that are read only at the start.
+    /// The keys of the file that only a restart applies, with their values. A reload compares them to warn of changes.
     pub fixed: serde_json::Map<String, serde_json::Value>,
 }
 
@@ -215,8 +217,8 @@ impl LoadedConfig {
         fixed.retain(|key, _| !matches!(key.as_str(), "policy" | "recovery_options"));
 
         let is_used = |folder: &Path| folder.join(crate::cli::LOCK_FILE).exists();
-        if let Some(fault) = program::config::misplaced("recovery_dir", &config.recovery_dir, path, is_used) {
-            return Err(fault);
+        if let Some(error) = program::config::misplaced("recovery_dir", &config.recovery_dir, path, is_used) {
+            return Err(error);
         }
         let mut loaded = LoadedConfig { fixed, ..config.check()? };
 
@@ -267,7 +269,7 @@ impl Config {
 
     /// Checks the config, and derives the policy and the actuators from it.
     pub fn check(mut self) -> Result<LoadedConfig, ConfigError> {
-        let mut faults = Vec::new();
+        let mut errors = Vec::new();
         let mut warnings = Vec::new();
 
         self.recovery_dir = absolute(&self.recovery_dir);
@@ -276,23 +278,23 @@ impl Config {
             node.config = node.config.as_deref().map(absolute);
         }
 
-        self.check_nodes(&mut faults);
-        self.check_services(&mut faults);
-        self.alerts.check(&mut faults);
-        let of_limits = self.limits.faults().into_iter();
-        faults.extend(of_limits.map(|(key, why)| ConfigError::invalid(format!("limits.{key}"), why)));
+        self.check_nodes(&mut errors);
+        self.check_api_and_monitor(&mut errors);
+        self.alerts.check(&mut errors);
+        let limit_errors = self.limits.faults().into_iter();
+        errors.extend(limit_errors.map(|(key, why)| ConfigError::invalid(format!("limits.{key}"), why)));
         warnings.extend(self.alerts.doubtful_labels());
 
-        let policy = self.policy(&mut faults, &mut warnings);
+        let policy = self.build_policy(&mut errors, &mut warnings);
         let mut actuators = BTreeMap::new();
         let mut engines = BTreeMap::new();
         for (i, node) in self.nodes.iter().enumerate() {
-            engines.extend(node.engine(i, &mut faults).map(|engine| (node.id.clone(), engine)));
-            let spec = node.process_spec(i, &self.recovery_dir, &mut faults, &mut warnings);
+            engines.extend(node.engine(i, &mut errors).map(|engine| (node.id.clone(), engine)));
+            let spec = node.process_spec(i, &self.recovery_dir, &mut errors, &mut warnings);
             actuators.insert(node.id.clone(), spec);
         }
 
-        match faults.len() {
+        match errors.len() {
             0 => Ok(LoadedConfig {
                 config: self,
                 policy,
@@ -301,14 +303,14 @@ impl Config {
                 warnings,
                 fixed: serde_json::Map::new(),
             }),
-            1 => Err(faults.remove(0)),
-            _ => Err(ConfigError::Many(faults)),
+            1 => Err(errors.remove(0)),
+            _ => Err(ConfigError::Many(errors)),
         }
     }
 
-    fn check_nodes(&self, faults: &mut Vec<ConfigError>) {
+    fn check_nodes(&self, errors: &mut Vec<ConfigError>) {
         if self.nodes.is_empty() || self.nodes.len() > MAX_NODES {
-            faults.push(ConfigError::invalid("nodes", format!("must name 1 to {MAX_NODES} nodes")));
+            errors.push(ConfigError::invalid("nodes", format!("must name 1 to {MAX_NODES} nodes")));
         }
 
         let mut ids = BTreeSet::new();
@@ -317,67 +319,68 @@ impl Config {
         for (i, node) in self.nodes.iter().enumerate() {
             let key = |name: &str| format!("nodes[{i}].{name}");
             if let Some(why) = api::name::fault_of_node_id(&node.id) {
-                faults.push(ConfigError::invalid(key("id"), why));
+                errors.push(ConfigError::invalid(key("id"), why));
             }
             if let Some(why) = api::name::fault_of_host(&node.host) {
-                faults.push(ConfigError::invalid(
+                errors.push(ConfigError::invalid(
                     key("host"),
                     format!("`{}`: {why}", program::secrets::without_login(&node.host)),
                 ));
             } else if node.host == "0.0.0.0" || node.host == "::" {
                 let why =
                     format!("`{}` is no host that can be asked; name the one that peers use", node.host);
-                faults.push(ConfigError::invalid(key("host"), why));
+                errors.push(ConfigError::invalid(key("host"), why));
             }
             if node.port == 0 {
-                faults.push(ConfigError::invalid(key("port"), "must not be 0"));
+                errors.push(ConfigError::invalid(key("port"), "must not be 0"));
             }
 
             if !ids.insert(&node.id) {
-                faults.push(ConfigError::invalid(key("id"), format!("`{}` is named twice", node.id)));
+                errors.push(ConfigError::invalid(key("id"), format!("`{}` is named twice", node.id)));
             }
             if !addresses.insert(node.address()) {
                 let why = format!("{} is the address of another node", node.address());
-                faults.push(ConfigError::invalid(key("port"), why));
+                errors.push(ConfigError::invalid(key("port"), why));
             }
             if !folders.insert((&node.host, &node.data_dir)) {
                 let why = format!("{} is the folder of another node", node.data_dir.display());
-                faults.push(ConfigError::invalid(key("data_dir"), why));
+                errors.push(ConfigError::invalid(key("data_dir"), why));
             }
         }
     }
 
-    fn check_services(&self, faults: &mut Vec<ConfigError>) {
+    /// Checks the keys for the daemon's own API and for reaching the monitor.
+    fn check_api_and_monitor(&self, errors: &mut Vec<ConfigError>) {
         match (&self.cert_path, &self.key_path) {
-            (Some(_), None) => faults.push(ConfigError::invalid("key_path", "is required with `cert_path`")),
-            (None, Some(_)) => faults.push(ConfigError::invalid("cert_path", "is required with `key_path`")),
+            (Some(_), None) => errors.push(ConfigError::invalid("key_path", "is required with `cert_path`")),
+            (None, Some(_)) => errors.push(ConfigError::invalid("cert_path", "is required with `key_path`")),
             _ => {}
         }
 
         if let Some(listen) = &self.listen
             && listen.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_err())
         {
-            faults.push(ConfigError::invalid("listen", format!("`{listen}` is not host:port")));
+            errors.push(ConfigError::invalid("listen", format!("`{listen}` is not host:port")));
         }
 
         if let Some(url) = &self.monitor_url
             && !url.starts_with("http://")
             && !url.starts_with("https://")
         {
-            faults.push(ConfigError::invalid("monitor_url", "must start with http:// or https://"));
+            errors.push(ConfigError::invalid("monitor_url", "must start with http:// or https://"));
         }
         if let Some(Err(why)) = self.monitor_url.as_deref().map(client::http::base_url) {
-            faults.push(ConfigError::invalid("monitor_url", why));
+            errors.push(ConfigError::invalid("monitor_url", why));
         }
 
         if let Some(path) = &self.webhook_token_file {
             match program::input::read_text(path) {
                 Ok(text) if text.trim().is_empty() => {
-                    faults.push(ConfigError::invalid("webhook_token_file", "the file is empty"));
+                    errors.push(ConfigError::invalid("webhook_token_file", "the file is empty"));
                 }
                 Ok(_) => {}
                 Err(e) if e.kind() == ErrorKind::NotFound => {}
-                Err(e) => faults.push(ConfigError::invalid(
+                Err(e) => errors.push(ConfigError::invalid(
                     "webhook_token_file",
                     format!("can't read {}: {e}", path.display()),
                 )),
@@ -387,13 +390,13 @@ impl Config {
 
     /// The policy alone, or what is wrong with it.
     pub fn rules(&self) -> Result<Policy, ConfigError> {
-        let mut faults = Vec::new();
-        let policy = self.policy(&mut faults, &mut Vec::new());
-        if faults.is_empty() { Ok(policy) } else { Err(ConfigError::Many(faults)) }
+        let mut errors = Vec::new();
+        let policy = self.build_policy(&mut errors, &mut Vec::new());
+        if errors.is_empty() { Ok(policy) } else { Err(ConfigError::Many(errors)) }
     }
 
     /// The policy: what `recovery_options` imply, overlaid by `policy`.
-    fn policy(&self, faults: &mut Vec<ConfigError>, warnings: &mut Vec<String>) -> Policy {
+    fn build_policy(&self, errors: &mut Vec<ConfigError>, warnings: &mut Vec<String>) -> Policy {
         let options = self.recovery_options.clone().unwrap_or(RecoveryOptions {
             auto_restart: false,
             backup_before_recovery: true,
@@ -402,36 +405,36 @@ impl Config {
             stop_grace_seconds: default_stop_grace(),
             dead_node_seconds: default_dead_node(),
         });
-        let cooldown = seconds("recovery_options.restart_cooldown", options.restart_cooldown, faults)
+        let cooldown_ms = checked_ms("recovery_options.restart_cooldown", options.restart_cooldown, errors)
             .unwrap_or_default();
         if options.max_restart_attempts == 0 || options.max_restart_attempts > 1000 {
-            faults.push(ConfigError::invalid(
+            errors.push(ConfigError::invalid(
                 "recovery_options.max_restart_attempts",
                 "must be 1 to 1000; to restart nothing, set auto_restart to false",
             ));
         }
 
-        let base = Rule { cooldown_ms: cooldown, ..Rule::default() };
+        let base = Rule { cooldown_ms, ..Rule::default() };
         let mut policy = Policy::observe_only(base.clone(), options.max_restart_attempts);
         for kind in FaultKind::ALL {
             policy.rule_mut(kind).enabled = options.auto_restart;
         }
         policy.backup = options.backup_before_recovery;
-        let grace = seconds("recovery_options.stop_grace_seconds", options.stop_grace_seconds, faults);
-        policy.stop_grace_ms = grace.unwrap_or_default();
+        let grace_ms = checked_ms("recovery_options.stop_grace_seconds", options.stop_grace_seconds, errors);
+        policy.stop_grace_ms = grace_ms.unwrap_or_default();
         policy.dead_node_ms =
-            seconds("recovery_options.dead_node_seconds", options.dead_node_seconds, faults)
+            checked_ms("recovery_options.dead_node_seconds", options.dead_node_seconds, errors)
                 .unwrap_or(u64::MAX);
         policy.spares = self.nodes.iter().filter(|node| node.spare).map(|node| node.id.clone()).collect();
 
-        for (name, wish) in self.policy.iter().flatten() {
+        for (name, configured) in self.policy.iter().flatten() {
             let Some(kind) = FaultKind::parse(name) else {
                 let known: Vec<String> = FaultKind::ALL.iter().map(|k| k.as_str().to_owned()).collect();
                 let key = format!("policy.{name}");
-                faults.push(ConfigError::UnknownKey { key, nearest: nearest(name, &known) });
+                errors.push(ConfigError::UnknownKey { key, nearest: nearest(name, &known) });
                 continue;
             };
-            overlay(policy.rule_mut(kind), kind, wish, faults);
+            overlay(policy.rule_mut(kind), kind, configured, errors);
         }
 
         if policy.only_watches() {
@@ -445,23 +448,23 @@ impl Config {
 }
 
 /// Overrides `rule` with the settings that the config gives for this kind of failure.
-fn overlay(rule: &mut Rule, kind: FaultKind, wish: &PolicyConfig, faults: &mut Vec<ConfigError>) {
+fn overlay(rule: &mut Rule, kind: FaultKind, configured: &PolicyConfig, errors: &mut Vec<ConfigError>) {
     let key = |field: &str| format!("policy.{}.{field}", kind.as_str());
-    rule.enabled = wish.enabled.unwrap_or(rule.enabled);
-    match wish.confirmations {
+    rule.enabled = configured.enabled.unwrap_or(rule.enabled);
+    match configured.confirmations {
         Some(n) if !(1..=100).contains(&n) => {
-            faults.push(ConfigError::invalid(key("confirmations"), "must be 1 to 100 rounds"));
+            errors.push(ConfigError::invalid(key("confirmations"), "must be 1 to 100 rounds"));
         }
         Some(n) => rule.confirmations_rounds = n,
         None => {}
     }
-    if let Some(value) = wish.cooldown_seconds
-        && let Some(ms) = seconds(&key("cooldown_seconds"), value, faults)
+    if let Some(value) = configured.cooldown_seconds
+        && let Some(ms) = checked_ms(&key("cooldown_seconds"), value, errors)
     {
         rule.cooldown_ms = ms;
     }
 
-    if let Some(names) = &wish.actions {
+    if let Some(names) = &configured.actions {
         let known: Vec<String> = Action::ALL.iter().map(|action| action.as_str().to_owned()).collect();
         let mut actions = BTreeSet::new();
         for name in names {
@@ -471,24 +474,24 @@ fn overlay(rule: &mut Rule, kind: FaultKind, wish: &PolicyConfig, faults: &mut V
                 None if name == "restart" => actions.extend([Action::StartProcess, Action::RestartProcess]),
                 None => {
                     let why = format!("`{name}` is no action; there are `restart` and {}", known.join(", "));
-                    faults.push(ConfigError::invalid(key("actions"), why));
+                    errors.push(ConfigError::invalid(key("actions"), why));
                 }
             }
         }
         rule.actions = Some(actions);
     }
 
-    if let Some(escalate) = wish.escalate {
+    if let Some(escalate) = configured.escalate {
         rule.escalate = escalate;
     }
 }
 
-/// Converts seconds from the config to milliseconds. Adds an error to `faults` unless the value is between 0 and one week.
-fn seconds(key: &str, value: f64, faults: &mut Vec<ConfigError>) -> Option<u64> {
+/// Converts seconds from the config to milliseconds. Adds an error to `errors` unless the value is between 0 and one week.
+fn checked_ms(key: &str, value: f64, errors: &mut Vec<ConfigError>) -> Option<u64> {
     match Duration::try_from_secs_f64(value) {
         Ok(d) if d <= Duration::from_secs(7 * 24 * 3600) => Some(d.as_millis() as u64),
         _ => {
-            faults.push(ConfigError::invalid(key, format!("{value} must be 0 to 604800 seconds")));
+            errors.push(ConfigError::invalid(key, format!("{value} must be 0 to 604800 seconds")));
             None
         }
     }

@@ -57,7 +57,7 @@ const ONE_PASS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the daemon waits for running steps when it shuts down.
 const FINISH_LIMIT: Duration = Duration::from_secs(20);
 /// How long the daemon observes every second after a hint of trouble. Some detectors need 10 s to report a finding.
-const SUSPICION: Duration = Duration::from_secs(15);
+const WATCH_AFTER_HINT: Duration = Duration::from_secs(15);
 /// The most audit records that the daemon keeps in memory for its API.
 pub const MAX_PUBLISHED: usize = 1_000;
 
@@ -88,12 +88,12 @@ pub struct Summary {
 impl Summary {
     /// 0 healthy, 1 repaired, 2 needs an operator.
     pub fn exit_code(&self) -> u8 {
-        let all_report = self.reporting.0 == self.reporting.1;
-        match (self.open.is_empty() && !self.blind && all_report, self.repaired.is_empty()) {
-            (false, _) => 2,
-            (true, false) => 1,
-            (true, true) => 0,
+        let (reporting_nodes, expected_nodes) = self.reporting;
+        let needs_operator = !self.open.is_empty() || self.blind || reporting_nodes != expected_nodes;
+        if needs_operator {
+            return 2;
         }
+        if self.repaired.is_empty() { 0 } else { 1 }
     }
 }
 
@@ -111,16 +111,20 @@ pub struct Driver {
     options: Options,
     clock: Clock,
     observer: Observer,
+    /// Checks in at the nodes, which pass the holds on to the other daemons.
     relay: Relay,
     actuators: Actuators,
     executor: Executor,
     /// Cancelled by a pause, a take-over or maintenance, so that a restart that is still in its checks kills no
     /// process.
     called_off: CancellationToken,
-    secure: bool,
+    nodes_use_tls: bool,
+    /// The steps that run in the background.
     running: JoinSet<StepResult>,
     audit: Audit,
+    /// Decides each round, and remembers faults and repairs between rounds.
     tracker: Tracker,
+    /// Groups the tracker's plans into incidents.
     ledger: Ledger,
     traces: RepairTraces,
     policy: Policy,
@@ -128,6 +132,7 @@ pub struct Driver {
     fixed: serde_json::Map<String, serde_json::Value>,
     /// The detectors' limits that the config sets to other values than the defaults.
     changed_limits: BTreeMap<String, f64>,
+    /// Keeps the cluster-wide lease that lets one daemon repair at a time.
     lease: Option<LeaseKeeper>,
     /// The drill that the nodes announced in the last round.
     drill: Option<api::drill::Drill>,
@@ -136,6 +141,7 @@ pub struct Driver {
     /// By node, the pid whose exit wakes the loop, and the task that waits for that exit. `None` if exits are not
     /// watched.
     exits: Option<BTreeMap<String, (u32, AbortHandle)>>,
+    /// The status, metrics and wake-up signals that the loop shares with the daemon's other tasks.
     shared: Arc<Shared>,
 }
 
@@ -182,7 +188,7 @@ impl Driver {
             actuators,
             executor,
             called_off: CancellationToken::new(),
-            secure: loaded.config.enable_tls,
+            nodes_use_tls: loaded.config.enable_tls,
             running: JoinSet::new(),
             ledger: Ledger::new(Role::Daemon, 1),
             audit,
@@ -265,21 +271,21 @@ impl Driver {
             let pace = if is_watching { pace.max(CheckUrgency::Watching) } else { pace };
 
             // Orders and reloads are served during the pause, and neither end nor restart it.
-            let pause = tokio::time::sleep(self.pause(pace));
+            let pause = tokio::time::sleep(self.time_to_next_round(pace));
             tokio::pin!(pause);
             loop {
                 tokio::select! {
                     () = &mut pause => break,
                     Some(ended) = self.running.join_next() => {
-                        self.take_end(ended);
+                        self.record_step_result(ended);
                         break;
                     }
                     () = self.shared.wake.notified() => {
-                        watch_until = Instant::now() + SUSPICION;
+                        watch_until = Instant::now() + WATCH_AFTER_HINT;
                         break;
                     }
                     () = self.shared.suspicion.notified() => {
-                        watch_until = Instant::now() + SUSPICION;
+                        watch_until = Instant::now() + WATCH_AFTER_HINT;
                         if pace == CheckUrgency::Calm {
                             break;
                         }
@@ -292,7 +298,7 @@ impl Driver {
                         return;
                     }
                     () = reload.notified() => self.reload().await,
-                    Some(command) = commands.recv() => self.obey(command),
+                    Some(command) = commands.recv() => self.execute_command(command),
                 }
             }
         }
@@ -313,7 +319,7 @@ impl Driver {
                 return Summary { open: decision.plans, repaired, reporting, blind: decision.blind };
             }
 
-            tokio::time::sleep(self.pause(decision.pace).min(MAX_UNSETTLED_PAUSE)).await;
+            tokio::time::sleep(self.time_to_next_round(decision.pace).min(MAX_UNSETTLED_PAUSE)).await;
         }
     }
 
@@ -324,7 +330,7 @@ impl Driver {
         (published.nodes_reporting, members.max(published.nodes_reporting))
     }
 
-    fn pause(&self, pace: CheckUrgency) -> Duration {
+    fn time_to_next_round(&self, pace: CheckUrgency) -> Duration {
         self.timing().look_interval(pace)
     }
 
@@ -336,15 +342,16 @@ impl Driver {
     pub async fn round(&mut self) -> Decision {
         let tracer = otlp::Export::installed().tracer();
         match tracer.begin("recovery.round", otlp::SpanKind::Internal) {
-            None => self.go_round().await,
-            Some(span) => otlp::context::within(&span, self.go_round()).await,
+            None => self.run_round().await,
+            Some(span) => otlp::context::within(&span, self.run_round()).await,
         }
     }
 
     /// Observes the cluster, and at the same time checks in at the nodes that answered the last check-in.
-    async fn look_and_check_in(&mut self) -> (Observation, Vec<CheckInAnswer>) {
+    async fn observe_and_check_in(&mut self) -> (Observation, Vec<CheckInAnswer>) {
         let check_in = self.shared.published.read().next_check_in();
-        let own = HeardDaemon::new(check_in.id.clone(), 0, self.facts(&self.shared.published.read(), &[]));
+        let this_daemon =
+            HeardDaemon::new(check_in.id.clone(), 0, self.facts(&self.shared.published.read(), &[]));
         let silent: Vec<String> = {
             let published = self.shared.published.read();
             published
@@ -359,18 +366,19 @@ impl Driver {
         self.observer.clock_skew.is_pinned =
             history.brake.is_some() || history.paused_nodes().next().is_some();
         tokio::join!(
-            self.observer.look(&self.clock, own, !silent.is_empty()),
+            self.observer.look(&self.clock, this_daemon, !silent.is_empty()),
             self.relay.check_in_everywhere(&check_in, &silent)
         )
     }
 
-    async fn go_round(&mut self) -> Decision {
+    /// The work of [`Driver::round`], without its trace span.
+    async fn run_round(&mut self) -> Decision {
         let began = self.clock.now();
         while let Some(ended) = self.running.try_join_next() {
-            self.take_end(ended);
+            self.record_step_result(ended);
         }
 
-        let (observation, answers) = self.look_and_check_in().await;
+        let (observation, answers) = self.observe_and_check_in().await;
         self.watch_exits(&observation);
         self.follow_drill(&observation.cluster);
         let adopted = self.adopt_holds(&observation, &answers).await.and_then(|()| self.serve_retries());
@@ -419,7 +427,7 @@ impl Driver {
             self.shared.check_in_now.notify_waiters();
         }
 
-        let halted = self.shared.published.read().halted.is_some();
+        let is_halted = self.shared.published.read().halted.is_some();
         self.carry_out(&decision.start, &observation);
         decision.unsettled |= self.follow_members(&observation);
 
@@ -427,7 +435,7 @@ impl Driver {
         // A node that was just stopped on purpose is no fault.
         let open = decision.plans.iter().filter(|plan| plan.gate != Some(Gate::Stopped));
         let open: Vec<_> = open.map(|plan| plan.kind).collect();
-        self.shared.metrics.round_ended(took, &open, halted);
+        self.shared.metrics.round_ended(took, &open, is_halted);
         decision
     }
 
@@ -482,6 +490,7 @@ impl Driver {
         has_missed
     }
 
+    /// What this daemon tells the other daemons about itself.
     fn own_state(&self) -> DaemonState {
         DaemonState {
             guards: self.actuators.guarded(),
@@ -501,7 +510,9 @@ impl Driver {
             let pid = report.status.pid;
             if exits.get(node).is_none_or(|(known, _)| *known != pid) {
                 let watcher = tokio::spawn(check_ins::wake_on_exit(pid, self.shared.clone())).abort_handle();
-                exits.insert(node.clone(), (pid, watcher)).into_iter().for_each(|(_, old)| old.abort());
+                if let Some((_, old_watcher)) = exits.insert(node.clone(), (pid, watcher)) {
+                    old_watcher.abort();
+                }
             }
         }
     }
@@ -533,11 +544,11 @@ impl Driver {
             let Some(step) = plan.step().cloned() else { continue };
             let mut trusted = observation.healthy_voters();
             trusted.retain(|node| {
-                !plan.incident.nodes.contains(node) && *node != step.node && !self.tracker.doubts(node)
+                !plan.incident.nodes.contains(node) && *node != step.node && !self.tracker.is_disputed(node)
             });
-            let sources = Executor::sources(&trusted, &observation.cluster, self.secure);
+            let sources = Executor::sources(&trusted, &observation.cluster, self.nodes_use_tls);
 
-            let by = Authority {
+            let authority = Authority {
                 epoch: self.lease.as_ref().and_then(|lease| lease.lease().epoch()),
                 cluster_id: self.audit.history().cluster_id.clone(),
                 why: format!("recovery daemon: {} ({})", plan.incident.kind, plan.id),
@@ -551,7 +562,7 @@ impl Driver {
             let cluster = observation.cluster.clone();
             self.running.spawn(async move {
                 let scope = IncidentScope::new(incident.as_ref().unwrap_or(&plan.id), span.as_ref());
-                let result = scope.run(executor.take(&step, &by, &sources, &cluster)).await;
+                let result = scope.run(executor.take(&step, &authority, &sources, &cluster)).await;
                 if let (Some(span), Err(error)) = (&mut span, &result) {
                     span.fail(error.to_string());
                 }
@@ -561,7 +572,7 @@ impl Driver {
     }
 
     /// Passes the result of a step to the tracker, and writes it to the audit.
-    fn take_end(&mut self, ended: Result<StepResult, tokio::task::JoinError>) {
+    fn record_step_result(&mut self, ended: Result<StepResult, tokio::task::JoinError>) {
         let Ok(StepResult { plan, step, result }) = ended else { return };
         if let Some(record) = self.tracker.take_answer(&plan, &step, result, self.clock.now())
             && let Err(e) = self.write_all(&[record])
@@ -575,16 +586,16 @@ impl Driver {
     async fn finish(&mut self) {
         let deadline = tokio::time::Instant::now() + FINISH_LIMIT;
         while let Ok(Some(ended)) = tokio::time::timeout_at(deadline, self.running.join_next()).await {
-            self.take_end(ended);
+            self.record_step_result(ended);
         }
     }
 
     /// Writes the records in order, and stops at the first failure. The tracker keeps unwritten outcomes for the next
     /// round.
     fn write_all(&mut self, records: &[Record]) -> Result<(), RecoveryError> {
-        for (at, record) in records.iter().enumerate() {
+        for (index, record) in records.iter().enumerate() {
             if let Err(e) = self.write(record.clone()) {
-                self.tracker.keep_outcomes(&records[at..]);
+                self.tracker.keep_outcomes(&records[index..]);
                 return Err(e);
             }
         }
@@ -599,7 +610,7 @@ impl Driver {
         record.trace_id = self.traces.trace_id(&record, self.audit.history());
 
         self.audit.write(record.clone())?;
-        self.shared.metrics.take(&record);
+        self.shared.metrics.count_record(&record);
         self.traces.log(&record, || log(&record));
         self.traces.take(&record, self.audit.history());
 
@@ -625,7 +636,7 @@ impl Driver {
         Ok(())
     }
 
-    fn record(&self, id: &str, phase: Phase, detail: String) -> Record {
+    fn new_record(&self, id: &str, phase: Phase, detail: String) -> Record {
         Record::new(self.clock.now(), id, phase, self.shared.published.read().generation, detail)
     }
 
@@ -644,7 +655,7 @@ impl Driver {
 
         let detail = match read {
             Ok(LoadedConfig { policy, fixed, .. }) => {
-                let news =
+                let policy_change =
                     if policy == self.policy { "the policy is unchanged" } else { "the new policy applies" };
                 self.shared.published.write().policy = Some(policy.clone());
                 self.policy = policy;
@@ -654,15 +665,15 @@ impl Driver {
                 let changed = keys.into_iter().filter(|key| fixed.get(*key) != self.fixed.get(*key));
                 let waiting = Vec::from_iter(changed).join(", ");
                 if waiting.is_empty() {
-                    format!("reloaded the config: {news}")
+                    format!("reloaded the config: {policy_change}")
                 } else {
-                    format!("reloaded the config: {news}; these keys need a restart: {waiting}")
+                    format!("reloaded the config: {policy_change}; these keys need a restart: {waiting}")
                 }
             }
             Err(e) => format!("refused, the last good policy stays: {e}"),
         };
 
-        let record = self.record(DAEMON, Phase::Config, detail);
+        let record = self.new_record(DAEMON, Phase::Config, detail);
         if let Err(e) = self.write(record) {
             program::passing!(error, error = %e, "the audit can't be written");
         }

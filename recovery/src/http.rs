@@ -53,10 +53,15 @@ const MAX_KNOWN_ALERTS: usize = 4_096;
 pub struct Api {
     shared: Arc<Shared>,
     commands: mpsc::Sender<Command>,
+    /// The daemon's own token, which authorizes orders.
     access: Access,
+    /// Verifies the tokens of the cluster's operators.
     verifier: Option<TokenVerifier>,
+    /// The host of the address on which the API listens.
     own_host: Arc<str>,
+    /// The host names to which a request may be addressed.
     own_names: Arc<Names>,
+    /// Remembers recent orders, so that each takes effect once and never late.
     orders: Arc<OrderBook>,
     /// Hashes of the alerts that arrived most recently, oldest first.
     known_alerts: Arc<Mutex<VecDeque<u64>>>,
@@ -100,12 +105,12 @@ impl Api {
             .method_not_allowed_fallback(|method: Method| async move {
                 refuse(ErrorCode::MethodNotAllowed, format!("this endpoint does not take {method}"))
             })
-            .layer(from_fn_with_state(self.clone(), once_and_in_time))
+            .layer(from_fn_with_state(self.clone(), reject_stale_orders))
             .layer(from_fn_with_state(MAX_BODY_BYTES, listener::body::whole))
-            .layer(from_fn_with_state(self.clone(), check))
+            .layer(from_fn_with_state(self.clone(), authorize))
             .layer(listener::compress::layer())
-.layer(axum::middleware::from_fn(listener::scrapes::note))
-.layer(axum::middleware::from_fn(note_alertmanager))
+            .layer(axum::middleware::from_fn(listener::scrapes::note))
+            .layer(axum::middleware::from_fn(note_alertmanager))
             .with_state(self)
     }
 }
@@ -117,7 +122,7 @@ fn routes() -> Vec<Route<Api>> {
     let done = "The order is carried out here. The answer names the daemons that have not confirmed it.";
 
     vec![
-        Route::get("/", "Lists the endpoints.", front).answers(
+        Route::get("/", "Lists the endpoints.", list_endpoints).answers(
             200,
             "One line.",
             Content::Other("text/plain"),
@@ -130,7 +135,7 @@ fn routes() -> Vec<Route<Api>> {
             .answers(200, records, Content::AnyJson)
             .refuses(&[UnknownFault]),
         Route::get("/api/plans", "What the daemon would do now.", plans).gives::<Plans>(200, "Its plans."),
-        Route::get("/api/brake", "Whether repairs are paused.", brake_position)
+        Route::get("/api/brake", "Whether repairs are paused.", pause_state)
             .gives::<PauseState>(200, "The pause."),
         Route::get("/api/health", "The daemon's health, and what it sees of the cluster.", health)
             .gives::<DaemonHealth>(200, "It works.")
@@ -163,7 +168,7 @@ fn routes() -> Vec<Route<Api>> {
         .takes_json()
         .answers(200, "How many alerts were `accepted`, and how many are `new`.", Content::AnyJson)
         .refuses(&[MalformedJson, Validation]),
-        Route::post("/api/brake", "Pauses or resumes repairs on all daemons.", brake)
+        Route::post("/api/brake", "Pauses or resumes repairs on all daemons.", pause_or_resume)
             .takes::<PauseRequest>()
             .gives::<OrderAnswer>(200, done)
             .refuses(&[MalformedJson, Validation, InvalidState]),
@@ -185,7 +190,7 @@ fn refuse(code: ErrorCode, detail: impl Into<String>) -> Response {
 
 /// Refuses a request that is not addressed to this daemon, or whose caller may not give orders. Otherwise it attaches
 /// the [`Caller`] to the request.
-async fn check(State(api): State<Api>, mut request: Request, next: Next) -> Response {
+async fn authorize(State(api): State<Api>, mut request: Request, next: Next) -> Response {
     let source = listener::guard::check_source(&request, |name| api.own_names.has(name));
     if let Err(refusal) = source.and_then(|()| listener::guard::check_content_type(&request)) {
         return listener::answer::refuse(&refusal);
@@ -210,20 +215,21 @@ async fn check(State(api): State<Api>, mut request: Request, next: Next) -> Resp
 
 /// Records the status of each response to Alertmanager, even if another middleware has refused the request.
 async fn note_alertmanager(request: Request, next: Next) -> Response {
-    let counts = listener::scrapes::is_from("Alertmanager/", request.headers());
+    let is_alertmanager = listener::scrapes::is_from("Alertmanager/", request.headers());
     let response = next.run(request).await;
-    if counts {
+    if is_alertmanager {
         WATCHDOG.answered(response.status().as_u16(), Instant::now());
     }
     response
 }
 
+/// Answers with a reading of the daemon's clock, from which a client computes when its order expires.
 async fn ticket(State(api): State<Api>) -> Response {
     api.orders.ticket(0, 0)
 }
 
 /// Keeps a late or repeated copy of an order from undoing a newer one.
-async fn once_and_in_time(State(api): State<Api>, request: Request, next: Next) -> Response {
+async fn reject_stale_orders(State(api): State<Api>, request: Request, next: Next) -> Response {
     match api.orders.admit(request.headers(), || 0) {
         Ok(Some(order)) => api.orders.once(order, &request.uri().clone(), next.run(request)).await,
         Ok(None) => next.run(request).await,
@@ -236,11 +242,11 @@ async fn once_and_in_time(State(api): State<Api>, request: Request, next: Next) 
 fn unverified_name(headers: &HeaderMap, has_token: bool) -> String {
     let claimed =
         headers.get(OPERATOR_HEADER).map(|name| one_line(&String::from_utf8_lossy(name.as_bytes()), 32));
-    match (claimed.filter(|name| !name.is_empty()), has_token) {
-        (Some(name), true) => format!("{name} (with the daemon's token)"),
-        (Some(name), false) => format!("{name} (not logged in)"),
-        (None, true) => "the holder of the daemon's token".to_owned(),
-        (None, false) => "a local user".to_owned(),
+    match claimed.filter(|name| !name.is_empty()) {
+        Some(name) if has_token => format!("{name} (with the daemon's token)"),
+        Some(name) => format!("{name} (not logged in)"),
+        None if has_token => "the holder of the daemon's token".to_owned(),
+        None => "a local user".to_owned(),
     }
 }
 
@@ -252,13 +258,13 @@ fn bearer(request: &Request) -> Option<&str> {
     request.headers().get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix("Bearer ")
 }
 
-fn body<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, Refusal> {
+fn parse_body<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, Refusal> {
     let value: serde_json::Value = serde_json::from_slice(bytes)
         .map_err(|e| Box::new(refuse(ErrorCode::MalformedJson, e.to_string())))?;
     serde_json::from_value(value).map_err(|e| Box::new(refuse(ErrorCode::Validation, e.to_string())))
 }
 
-async fn front() -> String {
+async fn list_endpoints() -> String {
     let routes = routes();
     let paths = |method: &str| {
         Vec::from_iter(routes.iter().filter(|it| it.method == method && it.path != "/").map(|it| it.path))
@@ -311,13 +317,17 @@ async fn plans(State(api): State<Api>) -> Response {
     Json(Plans { plans, generation: published.generation }).into_response()
 }
 
-async fn brake_position(State(api): State<Api>) -> Response {
+async fn pause_state(State(api): State<Api>) -> Response {
     let published = api.shared.published.read();
     Json(PauseState::new(published.brake.clone())).into_response()
 }
 
-async fn brake(State(api): State<Api>, Extension(Caller(by)): Extension<Caller>, bytes: Bytes) -> Response {
-    let request: PauseRequest = match body(&bytes) {
+async fn pause_or_resume(
+    State(api): State<Api>,
+    Extension(Caller(by)): Extension<Caller>,
+    bytes: Bytes,
+) -> Response {
+    let request: PauseRequest = match parse_body(&bytes) {
         Ok(request) => request,
         Err(refusal) => return *refusal,
     };
@@ -374,10 +384,12 @@ async fn send<T>(
 
 async fn health(State(api): State<Api>) -> Response {
     let published = api.shared.published.read();
-    let status = match (&published.halted, published.blind) {
-        (Some(_), _) => "failing",
-        (None, true) => "degraded",
-        (None, false) => "ok",
+    let status = if published.halted.is_some() {
+        "failing"
+    } else if published.blind {
+        "degraded"
+    } else {
+        "ok"
     };
     let code = if published.halted.is_some() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
 
@@ -452,8 +464,9 @@ impl Alert {
     }
 }
 
+/// Receives Alertmanager's webhook, and wakes the loop if an alert is new.
 async fn alertmanager(State(api): State<Api>, bytes: Bytes) -> Response {
-    let webhook: Webhook = match body(&bytes) {
+    let webhook: Webhook = match parse_body(&bytes) {
         Ok(webhook) => webhook,
         Err(refusal) => return *refusal,
     };
@@ -463,11 +476,11 @@ async fn alertmanager(State(api): State<Api>, bytes: Bytes) -> Response {
     }
     api.note_watchdog(&webhook);
     webhook.alerts.iter().for_each(|alert| api.shared.test_alert.hear(&alert.labels));
-    let fresh = api.count_news(&webhook);
-    if fresh > 0 {
+    let new_alerts = api.remember_and_count_new_alerts(&webhook);
+    if new_alerts > 0 {
         api.shared.wake.notify_one();
     }
-    Json(json!({ "accepted": webhook.alerts.len(), "new": fresh })).into_response()
+    Json(json!({ "accepted": webhook.alerts.len(), "new": new_alerts })).into_response()
 }
 
 impl Api {
@@ -513,23 +526,23 @@ impl Api {
 
     /// Counts the alerts whose start or end is new to this daemon; Alertmanager may deliver one several times.
     /// Alerts that it has truncated from the message count as new.
-    fn count_news(&self, webhook: &Webhook) -> u64 {
+    fn remember_and_count_new_alerts(&self, webhook: &Webhook) -> u64 {
         let mut known = self.known_alerts.lock();
-        let mut fresh = webhook.truncated_alerts;
+        let mut new_alerts = webhook.truncated_alerts;
         for alert in webhook.alerts.iter().filter(|alert| !alert.is_watchdog()) {
             let mut hasher = DefaultHasher::new();
             (&alert.fingerprint, &alert.starts_at, &alert.status).hash(&mut hasher);
-            let name = hasher.finish();
-            if known.contains(&name) {
+            let hash = hasher.finish();
+            if known.contains(&hash) {
                 continue;
             }
             if known.len() >= MAX_KNOWN_ALERTS {
                 known.pop_front();
             }
-            known.push_back(name);
-            fresh = fresh.saturating_add(1);
+            known.push_back(hash);
+            new_alerts = new_alerts.saturating_add(1);
         }
-        fresh
+        new_alerts
     }
 }
 

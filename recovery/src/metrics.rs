@@ -74,12 +74,12 @@ impl Metrics {
         }
     }
 
-    /// Whether automatic repair is paused for all nodes.
+    /// Sets the gauge that says whether automatic repair is paused for all nodes.
     pub fn show_brake(&self, on: bool) {
         self.brake.record(u64::from(on), &[]);
     }
 
-    /// Which of these nodes have a pause of their own.
+    /// Sets the gauges that say which of these nodes have a pause of their own.
     pub fn show_node_pauses<'a>(&self, nodes: impl Iterator<Item = &'a String>, history: &IncidentHistory) {
         for node in nodes {
             let is_paused = history.paused_nodes().any(|(paused, _)| paused == node);
@@ -87,17 +87,17 @@ impl Metrics {
         }
     }
 
-    /// Whether the daemon's own failure keeps it from repairing.
+    /// Sets the gauge that says whether the daemon's own failure keeps it from repairing.
     pub fn show_halted(&self, is_halted: bool) {
         self.halted.record(u64::from(is_halted), &[]);
     }
 
-    /// Whether the last reload was refused.
+    /// Sets the gauge that says whether the last reload was refused.
     pub fn show_start_blocked(&self, is_blocked: bool) {
         self.start_blocked.record(u64::from(is_blocked), &[]);
     }
 
-    /// When a step was last taken, Unix milliseconds; 0 before any.
+    /// Sets the gauge for the time of the last step. `at_ms` is in Unix milliseconds, and is 0 before any step.
     pub fn show_last_action(&self, at_ms: u64) {
         self.last_action.record(at_ms as f64 / 1000.0, &[]);
     }
@@ -119,7 +119,7 @@ impl Metrics {
     }
 
     /// Updates the metrics from one audit record.
-    pub fn take(&self, record: &Record) {
+    pub fn count_record(&self, record: &Record) {
         let kind = record.kind.map_or("none", |kind| kind.as_str());
         match record.phase {
             Phase::Intent => {

@@ -27,10 +27,10 @@ pub struct ActuatorConfig {
     /// `process`, `systemd`, `docker`, `kubernetes`, `command` or `none`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Of `systemd`: the unit; the node's own `unit` by default.
+    /// For the type `systemd`: the unit; the node's own `unit` by default.
     #[serde(default)]
     pub unit: Option<String>,
-    /// Of `process`: program and arguments; `coordinator --config <config>` by default.
+    /// For the type `process`: program and arguments; `coordinator --config <config>` by default.
     #[serde(default)]
     pub command: Vec<String>,
     /// Working directory; the daemon's own by default.
@@ -42,25 +42,25 @@ pub struct ActuatorConfig {
     /// Receives its standard output and error; `{recovery_dir}/logs/<id>.log` by default.
     #[serde(default)]
     pub log_file: Option<PathBuf>,
-    /// Of `docker`: the container; the first part of the node's host name by default.
+    /// For the type `docker`: the container; the first part of the node's host name by default.
     #[serde(default)]
     pub container: Option<String>,
-    /// Of `docker`: the engine's socket.
+    /// For the type `docker`: the engine's socket.
     #[serde(default)]
     pub socket: Option<PathBuf>,
-    /// Of `kubernetes`: the pod; the first part of the node's host name by default.
+    /// For the type `kubernetes`: the pod; the first part of the node's host name by default.
     #[serde(default)]
     pub pod: Option<String>,
-    /// Of `kubernetes`: the pod's namespace; the daemon's own by default.
+    /// For the type `kubernetes`: the pod's namespace; the daemon's own by default.
     #[serde(default)]
     pub namespace: Option<String>,
-    /// Of `command`: says how the process is.
+    /// For the type `command`: the command that reports the state of the node's process.
     #[serde(default)]
     pub probe: Vec<String>,
-    /// Of `command`: starts it.
+    /// For the type `command`: the command that starts the process.
     #[serde(default)]
     pub start: Vec<String>,
-    /// Of `command`: ends it and starts it again.
+    /// For the type `command`: the command that ends the process and starts it again.
     #[serde(default)]
     pub restart: Vec<String>,
 }
@@ -86,9 +86,9 @@ pub struct ProcessSpec {
     pub inspects_process: bool,
     /// Why this daemon can't start the node, if something else runs its process, such as a container.
     pub run_by_other: Option<String>,
-    /// The file system that held its data while it ran, if that was learned.
+    /// The file system that held the node's data, if the daemon has read that from a running process.
     pub file_system: Option<FileSystem>,
-    /// Who its process ran as, if that was learned.
+    /// The user and groups of the node's process, if the daemon has read them from a running process.
     pub identity: Option<Identity>,
     /// The users who can change the daemon's own program or config. They control the daemon anyway, so it trusts other
     /// files that they can write.
@@ -141,17 +141,17 @@ impl NodeConfig {
         &self,
         position: usize,
         recovery_dir: &Path,
-        faults: &mut Vec<ConfigError>,
+        errors: &mut Vec<ConfigError>,
         warnings: &mut Vec<String>,
     ) -> Option<ProcessSpec> {
         let key = |name: &str| format!("nodes[{position}].actuator.{name}");
-        let wish = self.actuator.clone().unwrap_or_default();
+        let configured = self.actuator.clone().unwrap_or_default();
         let mut spec = ProcessSpec {
             node: self.id.clone(),
             address: self.address(),
             data_dir: self.data_dir.clone(),
             config: self.config.clone(),
-            unit: wish.unit.clone().or_else(|| self.unit.clone()),
+            unit: configured.unit.clone().or_else(|| self.unit.clone()),
             only_if_here: false,
             by_unit: false,
             inspects_process: false,
@@ -159,10 +159,10 @@ impl NodeConfig {
             file_system: None,
             identity: None,
             trusted: Writers::new(),
-            command: if wish.command.is_empty() { self.default_command() } else { wish.command },
-            cwd: wish.cwd.as_deref().map(absolute),
-            env: wish.env,
-            log_file: match wish.log_file {
+            command: if configured.command.is_empty() { self.default_command() } else { configured.command },
+            cwd: configured.cwd.as_deref().map(absolute),
+            env: configured.env,
+            log_file: match configured.log_file {
                 Some(file) => absolute(&file),
                 None => crate::paths::logs(recovery_dir).join(format!("{}.log", self.id)),
             },
@@ -173,14 +173,14 @@ impl NodeConfig {
             Some("process") => {
                 if spec.command.first().is_none_or(String::is_empty) {
                     let why = "is required: program and arguments (or give the node's `config`)";
-                    faults.push(ConfigError::invalid(key("command"), why));
+                    errors.push(ConfigError::invalid(key("command"), why));
                     return None;
                 }
             }
             Some("systemd") => {
                 spec.by_unit = true;
                 if spec.unit.as_ref().is_none_or(String::is_empty) {
-                    faults
+                    errors
                         .push(ConfigError::invalid(key("unit"), "is required: the unit that runs the node"));
                     return None;
                 }
@@ -189,10 +189,11 @@ impl NodeConfig {
                 let why = format!(
                     "`{other}` is unknown; use `process`, `systemd`, `docker`, `kubernetes`, `command` or `none`"
                 );
-                faults.push(ConfigError::invalid(key("type"), why));
+                errors.push(ConfigError::invalid(key("type"), why));
                 return None;
             }
             None => {
+                // Without an `actuator`, the node is started through its unit if it has one, and directly if not.
                 spec.by_unit = spec.unit.is_some();
                 spec.inspects_process = spec.unit.is_none();
 
@@ -210,7 +211,7 @@ impl NodeConfig {
         }
 
         if let Err(why) = self.check_node_config(&spec.env) {
-            faults.push(ConfigError::invalid(format!("nodes[{position}].config"), why));
+            errors.push(ConfigError::invalid(format!("nodes[{position}].config"), why));
         }
         Some(spec)
     }
@@ -218,8 +219,8 @@ impl NodeConfig {
     /// Whether the node is on this host. Resolving a remote name may be slow, so a host name is resolved only if the node's
     /// data directory exists here or its `config` is given. Otherwise the answer is unknown, which is an error.
     fn is_here(&self) -> Result<bool, String> {
-        let is_plain = self.host == "localhost" || self.host.parse::<IpAddr>().is_ok();
-        if is_plain || self.config.is_some() || self.data_dir.exists() {
+        let needs_no_name_server = self.host == "localhost" || self.host.parse::<IpAddr>().is_ok();
+        if needs_no_name_server || self.config.is_some() || self.data_dir.exists() {
             is_this_host(&self.address())
         } else {
             Err(format!("{} does not exist here", self.data_dir.display()))
@@ -238,21 +239,21 @@ impl NodeConfig {
     fn check_node_config(&self, env: &BTreeMap<String, String>) -> Result<(), String> {
         let Some(path) = &self.config else { return Ok(()) };
         let object = read_object(path).map_err(|e| e.to_string())?;
-        let text = |key: &str| {
-            let set = env.get(&format!("HOLDFAST_{}", key.to_uppercase())).map(String::as_str);
-            set.or_else(|| object.get(key)?.as_str())
+        let setting = |key: &str| {
+            let from_env = env.get(&format!("HOLDFAST_{}", key.to_uppercase())).map(String::as_str);
+            from_env.or_else(|| object.get(key)?.as_str())
         };
-        if let Some(id) = text("node_id")
+        if let Some(id) = setting("node_id")
             && id != self.id
         {
             return Err(format!("{} is the config of node `{id}`", path.display()));
         }
-        if let Some(folder) = text("data_dir")
+        if let Some(folder) = setting("data_dir")
             && Path::new(folder).is_absolute()
             && normal(Path::new(folder)) != normal(&self.data_dir)
         {
-            let here = self.data_dir.display();
-            return Err(format!("{} says data_dir {folder}, this file says {here}", path.display()));
+            let expected = self.data_dir.display();
+            return Err(format!("{} says data_dir {folder}, this file says {expected}", path.display()));
         }
         Ok(())
     }
@@ -262,7 +263,7 @@ pub(super) fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
-/// The path with links resolved if it exists, otherwise unchanged.
+/// The path with its links resolved. A path that does not exist is only made absolute.
 pub fn normal(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| absolute(path))
 }

@@ -7,6 +7,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+/// The `alerts` section of the config.
 #[derive(Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AlertsConfig {
@@ -42,6 +43,7 @@ pub struct AlertsConfig {
     pub cluster_view: Option<String>,
 }
 
+/// The form of the messages that the daemon posts to the webhook.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum WebhookFormat {
@@ -69,6 +71,7 @@ impl AlertsConfig {
         }
     }
 
+    /// The webhook's URL, from the config or from its file. `None` if no webhook is configured.
     pub fn webhook(&self) -> Result<Option<reqwest::Url>, String> {
         let text = match (&self.webhook_url, &self.webhook_url_file) {
             (Some(url), _) => url.clone(),
@@ -78,12 +81,13 @@ impl AlertsConfig {
             }
             (None, None) => return Ok(None),
         };
-        parse(&text).map(Some)
+        parse_http_url(&text).map(Some)
     }
 
     /// Where each Alertmanager takes alerts.
     pub fn alertmanagers(&self) -> Result<Vec<reqwest::Url>, String> {
-        let alerts_url = |url: &String| parse(&format!("{}/api/v2/alerts", url.trim().trim_end_matches('/')));
+        let alerts_url =
+            |url: &String| parse_http_url(&format!("{}/api/v2/alerts", url.trim().trim_end_matches('/')));
         self.alertmanager_urls.iter().map(alerts_url).collect()
     }
 
@@ -93,27 +97,29 @@ impl AlertsConfig {
             name.starts_with(|c: char| !c.is_ascii_digit())
                 && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
         };
-        self.labels.keys().filter(move |name| !self.alertmanager_urls.is_empty() && !is_classic(name)).map(|name| {
-format!("`alerts.labels`: Alertmanager before 0.27 refuses every alert with the label {name:?}; use letters, digits and _, and no digit first")
-})
+        let has_alertmanager = !self.alertmanager_urls.is_empty();
+        let doubtful = self.labels.keys().filter(move |name| has_alertmanager && !is_classic(name));
+        doubtful.map(|name| {
+            format!("`alerts.labels`: Alertmanager before 0.27 refuses every alert with the label {name:?}; use letters, digits and _, and no digit first")
+        })
     }
 
-    pub(super) fn check(&self, faults: &mut Vec<ConfigError>) {
+    pub(super) fn check(&self, errors: &mut Vec<ConfigError>) {
         if self.webhook_url.is_some() && self.webhook_url_file.is_some() {
             let why = "has no effect beside `alerts.webhook_url`; name one of them";
-            faults.push(ConfigError::invalid("alerts.webhook_url_file", why));
+            errors.push(ConfigError::invalid("alerts.webhook_url_file", why));
         }
-        if let Some(Err(why)) = self.webhook_url.as_deref().map(parse) {
-            faults.push(ConfigError::invalid("alerts.webhook_url", why));
+        if let Some(Err(why)) = self.webhook_url.as_deref().map(parse_http_url) {
+            errors.push(ConfigError::invalid("alerts.webhook_url", why));
         }
         if let Err(why) = self.alertmanagers() {
-            faults.push(ConfigError::invalid("alerts.alertmanager_urls", why));
+            errors.push(ConfigError::invalid("alerts.alertmanager_urls", why));
         }
     }
 }
 
 /// Parses an HTTP or HTTPS URL. The error does not include the URL, which may be a secret.
-fn parse(text: &str) -> Result<reqwest::Url, String> {
+fn parse_http_url(text: &str) -> Result<reqwest::Url, String> {
     let url = reqwest::Url::parse(text.trim()).map_err(|e| format!("is no address: {e}"))?;
     match url.scheme() {
         "http" | "https" if url.has_host() => Ok(url),

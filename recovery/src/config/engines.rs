@@ -9,33 +9,35 @@ const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 
 impl NodeConfig {
     /// The engine that runs this node's process, unless this host runs it directly.
-    pub(super) fn engine(&self, position: usize, faults: &mut Vec<ConfigError>) -> Option<Engine> {
-        let wish = self.actuator.as_ref()?;
+    pub(super) fn engine(&self, position: usize, errors: &mut Vec<ConfigError>) -> Option<Engine> {
+        let configured = self.actuator.as_ref()?;
 
         // In a compose file or a StatefulSet, a node's container or pod is named like its host.
-        let name = || self.host.split('.').next().unwrap_or(&self.host).to_owned();
-        match wish.kind.as_str() {
+        let short_host = || self.host.split('.').next().unwrap_or(&self.host).to_owned();
+        match configured.kind.as_str() {
             "docker" => Some(Engine::Docker(Docker {
-                socket: wish.socket.clone().unwrap_or_else(|| PathBuf::from(DOCKER_SOCKET)),
-                container: wish.container.clone().unwrap_or_else(name),
+                socket: configured.socket.clone().unwrap_or_else(|| PathBuf::from(DOCKER_SOCKET)),
+                container: configured.container.clone().unwrap_or_else(short_host),
             })),
             "kubernetes" => Some(Engine::Kubernetes(Pod {
-                name: wish.pod.clone().unwrap_or_else(name),
-                namespace: wish.namespace.clone(),
+                name: configured.pod.clone().unwrap_or_else(short_host),
+                namespace: configured.namespace.clone(),
                 account: kubernetes_account(),
                 server: Pod::server_of_this_pod(),
             })),
             "command" => {
-                if [&wish.probe, &wish.start, &wish.restart].into_iter().any(Vec::is_empty) {
+                if [&configured.probe, &configured.start, &configured.restart].into_iter().any(Vec::is_empty)
+                {
                     let why = "of type `command` needs `probe`, `start` and `restart`: lists of a program and its arguments";
-                    faults.push(ConfigError::invalid(format!("nodes[{position}].actuator"), why));
+                    errors.push(ConfigError::invalid(format!("nodes[{position}].actuator"), why));
                     return None;
                 }
-                let filled = |command: &[String]| command.iter().map(|word| self.filled(word)).collect();
+                let filled =
+                    |command: &[String]| command.iter().map(|word| self.fill_placeholders(word)).collect();
                 Some(Engine::Command(Commands {
-                    probe: filled(&wish.probe),
-                    start: filled(&wish.start),
-                    restart: filled(&wish.restart),
+                    probe: filled(&configured.probe),
+                    start: filled(&configured.start),
+                    restart: filled(&configured.restart),
                 }))
             }
             _ => None,
@@ -43,7 +45,7 @@ impl NodeConfig {
     }
 
     /// Replaces `{id}`, `{host}` and `{port}` in one word of a command with this node's values.
-    fn filled(&self, word: &str) -> String {
+    fn fill_placeholders(&self, word: &str) -> String {
         word.replace("{id}", &self.id).replace("{host}", &self.host).replace("{port}", &self.port.to_string())
     }
 }

@@ -1,4 +1,7 @@
 //! PURE. What the gates need to know of the cluster around an incident.
+//!
+//! A *fault* is one kind of failure on one set of nodes. A plan's *patient* is the node under repair. An *exclusive*
+//! repair must not run beside another exclusive one, anywhere in the cluster.
 
 use super::disputed_nodes::DisputedNodes;
 use super::plan::Plan;
@@ -22,13 +25,15 @@ const CAUGHT_UP_ENTRIES: u64 = 1_000;
 
 impl Tracker {
     /// Remembers the facts that a later observation may no longer show.
-    pub(super) fn remember(&mut self, observation: &Observation) {
-        self.doubts.learn(observation);
-        self.moves.learn(observation);
+    pub(super) fn update_from(&mut self, observation: &Observation) {
+        self.disputed.update(observation);
+        self.moves.update(observation);
 
-        let since = |is_so: bool, before: Option<u64>| is_so.then(|| before.unwrap_or(observation.at_ms));
-        self.leaderless_since_ms = since(!observation.has_leader(), self.leaderless_since_ms);
-        self.outage_since_ms = since(observation.cluster.service.is_out(), self.outage_since_ms);
+        let start_of_state = |applies: bool, earlier_start_ms: Option<u64>| {
+            applies.then(|| earlier_start_ms.unwrap_or(observation.at_ms))
+        };
+        self.leaderless_since_ms = start_of_state(!observation.has_leader(), self.leaderless_since_ms);
+        self.outage_since_ms = start_of_state(observation.cluster.service.is_out(), self.outage_since_ms);
 
         for (node, _) in observation.cluster.reporting() {
             if node.persists() {
@@ -62,6 +67,9 @@ impl Tracker {
     }
 
     /// Why the plan's step could permanently lose a voter or data. `first_ms` is when the fault was first seen.
+    ///
+    /// Two steps have such a risk: a restart without a quorum (`NoHarmYet`), and a step against a second cluster
+    /// (`HomeLeads`), which could hit the wrong one.
     pub(super) fn hazard(&self, round: &Round<'_>, plan: &Plan, first_ms: u64) -> Option<String> {
         let cluster = &round.observation.cluster;
         let step = plan.step()?;
@@ -71,15 +79,16 @@ impl Tracker {
                 "{node} was not restarted, because its log or disk was not healthy when it last answered, and it would not vote again"
             )),
             Certainty::NoHarmYet => {
+                // Only restarts during this fault count. An operator's retry excuses the restarts before it.
                 let open = round.history.open.get(&plan.id);
                 let since_ms =
                     open.map_or(first_ms, |open| open.retried_ms.unwrap_or(open.seen_ms.min(first_ms)));
-                let other = self.harmed(round, since_ms)?;
+                let other = self.node_harmed_by_restart(round, since_ms)?;
                 Some(format!("{node} was not restarted, because {other} did not recover from its restart"))
             }
             Certainty::HomeLeads => {
-                let leads = cluster.acting_leader().map(|(_, leader)| &leader.status.cluster_id);
-                (leads != Some(&round.history.cluster_id)).then(|| {
+                let leaders_cluster_id = cluster.acting_leader().map(|(_, leader)| &leader.status.cluster_id);
+                (leaders_cluster_id != Some(&round.history.cluster_id)).then(|| {
                     "the cluster that this daemon remembers does not have the majority: nothing is touched".into()
                 })
             }
@@ -89,7 +98,7 @@ impl Tracker {
 
     /// Finds a node that a restart after `since_ms` has left worse off. Either the node came back in the role `Failed`,
     /// whoever restarted it, or this daemon killed the node and it did not come back.
-    fn harmed<'a>(&self, round: &Round<'a>, since_ms: u64) -> Option<&'a String> {
+    fn node_harmed_by_restart<'a>(&self, round: &Round<'a>, since_ms: u64) -> Option<&'a String> {
         let observation = round.observation;
         let history = round.history;
 
@@ -98,6 +107,7 @@ impl Tracker {
             report.status.role == Role::Failed && report.status.uptime_seconds <= since_seconds
         });
 
+        // A killed node has not come back if a start of it failed, or if it refuses connections after its restart.
         let is_down = |node: &&String| {
             let is_refused = |view: &NodeView| matches!(view.report, Err(ScrapeFailure::Refused));
             let starts = history.fault(&fault_key(FaultKind::ProcessCrash, std::slice::from_ref(node)));
@@ -127,8 +137,8 @@ impl Tracker {
         let startable =
             |step: &Step| round.observation.nodes.get(&step.node).is_some_and(|view| view.startable);
         let busy_with = self.busy_with(plan, round.observation);
-        let ambiguity = ambiguity(plan, incidents, round.observation, &self.doubts);
-        let tried = open.is_some_and(|open| !open.taken.is_empty());
+        let ambiguity = ambiguity(plan, incidents, round.observation, &self.disputed);
+        let has_taken_step = open.is_some_and(|open| !open.taken.is_empty());
         let paused = holds::why_paused(round.history, plan);
 
         let circumstances = Circumstances {
@@ -145,7 +155,8 @@ impl Tracker {
             hazard: hazard.as_deref(),
             ambiguity: ambiguity.as_deref(),
             lease: round.lease,
-            continues_repair: tried && plan.step().is_some_and(|step| step.action != Action::StartProcess),
+            continues_repair: has_taken_step
+                && plan.step().is_some_and(|step| step.action != Action::StartProcess),
             quorum: QuorumView { voters: &voters, healthy: &healthy },
             history: &history,
             has_needed_actuator: plan
@@ -157,8 +168,8 @@ impl Tracker {
     }
 
     /// Whether the node's data may differ from the majority's.
-    pub fn doubts(&self, node: &str) -> bool {
-        self.doubts.concern(node)
+    pub fn is_disputed(&self, node: &str) -> bool {
+        self.disputed.contains(node)
     }
 
     /// The healthy voters, except those that are damaged, under an exclusive repair, or in another cluster.
@@ -167,12 +178,12 @@ impl Tracker {
     /// suspicion must not make that node easier to take out of service.
     fn dependable_voters(&self, round: &Round<'_>, incidents: &[Incident], patient: &str) -> Vec<String> {
         use FaultKind::{Deadlock, LogCorruption, StateDivergence};
-        let in_doubt = |node: &String| {
+        let is_undependable = |node: &String| {
             let named = |incident: &&Incident| incident.nodes.contains(node);
             let damaged =
                 |incident: &Incident| matches!(incident.kind, Deadlock | LogCorruption | StateDivergence);
             incidents.iter().filter(named).any(damaged)
-                || (node != patient && self.doubts.concern(node))
+                || (node != patient && self.disputed.contains(node))
                 || self.under_way.get(node).is_some_and(Repair::is_exclusive)
         };
         let is_foreign = |node: &String| {
@@ -185,7 +196,7 @@ impl Tracker {
             .observation
             .healthy_voters()
             .into_iter()
-            .filter(|node| !in_doubt(node) && !is_foreign(node))
+            .filter(|node| !is_undependable(node) && !is_foreign(node))
             .collect()
     }
 
@@ -195,17 +206,23 @@ impl Tracker {
     /// exclusive repairs and, unless it is a restart without a quorum, for any other node that is replacing its data.
     fn busy_with(&self, plan: &Plan, observation: &Observation) -> Option<String> {
         // Without a quorum no restart can be verified, so a restart counts as over as soon as its node answers.
-        let is_urgent = plan.step()?.restart == Some(Restart::WithoutQuorum);
+        let is_restart_without_quorum = plan.step()?.restart == Some(Restart::WithoutQuorum);
         let is_over = |repair: &Repair| {
-            is_urgent && repair.step.action == Action::RestartProcess && repair.is_back(observation)
+            is_restart_without_quorum
+                && repair.step.action == Action::RestartProcess
+                && repair.is_back(observation)
         };
         let alone = Preconditions::of(plan.step()?).alone;
         let in_the_way = |(node, repair): &(&String, &Repair)| {
             *node == plan.patient() || (alone && repair.is_exclusive() && !is_over(repair))
         };
-        let own = self.under_way.iter().find(in_the_way).map(|(_, repair)| repair.step.to_string());
+        let local_repair = self.under_way.iter().find(in_the_way).map(|(_, repair)| repair.step.to_string());
 
-        if alone && !is_urgent { own.or_else(|| replacing_data(observation, plan.patient())) } else { own }
+        if alone && !is_restart_without_quorum {
+            local_repair.or_else(|| replacing_data(observation, plan.patient()))
+        } else {
+            local_repair
+        }
     }
 }
 
@@ -227,9 +244,9 @@ fn ambiguity(
     plan: &Plan,
     incidents: &[Incident],
     observation: &Observation,
-    doubts: &DisputedNodes,
+    disputed: &DisputedNodes,
 ) -> Option<String> {
-    let replaces = match Preconditions::of(plan.step()?).certainty {
+    let replaces_data = match Preconditions::of(plan.step()?).certainty {
         Certainty::Agreement => true,
         Certainty::NoDispute | Certainty::NoHarmYet => false,
         Certainty::Host | Certainty::Contact | Certainty::HomeLeads => return None,
@@ -237,27 +254,27 @@ fn ambiguity(
 
     let voters = observation.voters();
     let answering = voters.iter().filter(|voter| observation.report_of(voter).is_some()).count();
-    if replaces && answering < voters.len() / 2 + 1 {
+    if replaces_data && answering < voters.len() / 2 + 1 {
         return Some("no majority that answers".to_owned());
     }
 
     // A split brain, a partition or a clock offset blocks only a step that replaces data. A difference in data that
     // names no culprit blocks a restart too.
-    let unsure = |incident: &&Incident| match incident.kind {
-        FaultKind::SplitBrain | FaultKind::NetworkPartition | FaultKind::ClockOffset => replaces,
+    let blocks_step = |incident: &&Incident| match incident.kind {
+        FaultKind::SplitBrain | FaultKind::NetworkPartition | FaultKind::ClockOffset => replaces_data,
         FaultKind::StateDivergence | FaultKind::LogCorruption => incident.nodes.is_empty(),
         _ => false,
     };
-    let of_nobody = |kind| format!("{kind} and no majority that agrees");
-    match incidents.iter().filter(|incident| incident.key() != plan.incident.key()).find(unsure) {
-        Some(other) if other.nodes.is_empty() => Some(of_nobody(other.kind)),
+    let without_culprit = |kind| format!("{kind} and no majority that agrees");
+    match incidents.iter().filter(|incident| incident.key() != plan.incident.key()).find(blocks_step) {
+        Some(other) if other.nodes.is_empty() => Some(without_culprit(other.kind)),
         Some(other) => Some(format!("{} on {}", other.cause.title(), other.nodes.join(", "))),
         // Check the raw findings too: a real clock offset gets no incident of its own if a slow link seems to explain it.
-        None if replaces
+        None if replaces_data
             && observation.findings.iter().any(|finding| finding.kind == FaultKind::ClockOffset) =>
         {
             Some(FaultKind::ClockOffset.to_string())
         }
-        None => doubts.undecided().map(of_nobody),
+        None => disputed.undecided().map(without_culprit),
     }
 }

@@ -21,21 +21,21 @@ const TIMER_MARGIN: u32 = 4;
 
 /// Whether the node needs a new or renewed containment. It needs none if its present containment `suffices` and has more
 /// than half of the maximum time left, or if the node does not support containment.
-fn lacks(observation: &Observation, node: &str, suffices: impl Fn(Containment) -> bool) -> bool {
-    let holds = |found: Containment| found.ttl_ms > MAX_CONTAINMENT_MS / 2 && suffices(found);
-    observation.cluster.service_of(node).is_some_and(|service| !service.containment.is_some_and(holds))
+fn needs_containment(observation: &Observation, node: &str, suffices: impl Fn(Containment) -> bool) -> bool {
+    let is_adequate = |found: Containment| found.ttl_ms > MAX_CONTAINMENT_MS / 2 && suffices(found);
+    observation.cluster.service_of(node).is_some_and(|service| !service.containment.is_some_and(is_adequate))
 }
 
 /// The best candidate for leader: the healthy voter with the most working links. A tie goes to the voter with the fewest
 /// stalls and isolations. A candidate must pass `may_lead`, accept new tasks, and have no `AuthenticationOff` notice.
 fn best_voter(observation: &Observation, may_lead: impl Fn(&str) -> bool) -> Option<String> {
-    let unrest = |voter: &str| {
+    let disruptions = |voter: &str| {
         observation.cluster.service_of(voter).map_or(0, |service| service.stalls + service.isolations)
     };
-    let accepts = |voter: &String| {
+    let accepts_tasks = |voter: &String| {
         observation.cluster.service_of(voter).is_none_or(|service| service.refuses.is_none())
     };
-    let is_guarded = |voter: &String| {
+    let requires_login = |voter: &String| {
         !observation
             .notices
             .iter()
@@ -43,20 +43,20 @@ fn best_voter(observation: &Observation, may_lead: impl Fn(&str) -> bool) -> Opt
     };
 
     let voters = observation.healthy_voters().into_iter().filter(|voter| may_lead(voter));
-    let voters = voters.filter(accepts).filter(is_guarded);
-    voters.max_by_key(|voter| (links(observation, voter), std::cmp::Reverse(unrest(voter))))
+    let voters = voters.filter(accepts_tasks).filter(requires_login);
+    voters.max_by_key(|voter| (working_links(observation, voter), std::cmp::Reverse(disruptions(voter))))
 }
 
 /// The voter that should replace `leader`: the best voter that no finding names, provided that it reaches a majority.
 pub(super) fn successor(observation: &Observation, leader: &str) -> Option<String> {
-    let is_spared =
+    let is_untroubled =
         |voter: &str| voter != leader && observation.findings.iter().all(|finding| !finding.names(voter));
-    best_voter(observation, is_spared)
-        .filter(|voter| links(observation, voter) + 1 >= observation.cluster.quorum.majority)
+    best_voter(observation, is_untroubled)
+        .filter(|voter| working_links(observation, voter) + 1 >= observation.cluster.quorum.majority)
 }
 
 /// The number of voters that this voter hears and is heard by.
-fn links(observation: &Observation, voter: &str) -> usize {
+fn working_links(observation: &Observation, voter: &str) -> usize {
     let hears = |from: &str, to: &str| {
         observation.cluster.link(from, to).is_some_and(|link| link.hearing == Hearing::Hears)
     };
@@ -70,8 +70,8 @@ pub(super) fn sideline(node: &str, observation: &Observation) -> Vec<Step> {
         return Vec::new();
     }
 
-    let contain =
-        lacks(observation, node, |found| found.avoid_leadership).then(|| Step::new(Action::Contain, node));
+    let contain = needs_containment(observation, node, |found| found.avoid_leadership)
+        .then(|| Step::new(Action::Contain, node));
     let is_leader = observation.leader().or(observation.cluster.leader.as_deref()) == Some(node);
     let successor = if is_leader { successor(observation, node) } else { None };
     contain.into_iter().chain(successor.map(|to| Step::new(Action::TransferLeadership, &to))).collect()
@@ -84,7 +84,7 @@ pub(super) fn partition(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     let Some(leader) = observation.leader() else { return Remedy::contain(steps) };
 
     let better = best_voter(observation, |voter| voter != leader)
-        .filter(|best| links(observation, best) > links(observation, leader));
+        .filter(|best| working_links(observation, best) > working_links(observation, leader));
     steps.extend(better.map(|to| Step::new(Action::TransferLeadership, &to)));
     steps.extend(replacement(incident, input));
     Remedy::contain(steps)
@@ -95,6 +95,7 @@ pub(super) fn replacement(incident: &Incident, input: &PlanInput<'_>) -> Option<
     incident.nodes.iter().find_map(|node| replacement_of(node, input))
 }
 
+/// The step that gives the vote of `node` to a healthy spare. There must be a leader, and no peer may hear `node`.
 fn replacement_of(node: &str, input: &PlanInput<'_>) -> Option<Step> {
     let observation = input.observation;
     let is_ready = |spare: &&String| {
@@ -109,6 +110,7 @@ fn replacement_of(node: &str, input: &PlanInput<'_>) -> Option<Step> {
     (is_lost && !super::plan::is_spent(&step, input)).then_some(step)
 }
 
+/// Moves leadership and reads away from the nodes that have a faulty link.
 pub(super) fn faulty_link(incident: &Incident, observation: &Observation) -> Remedy {
     // Take no step if most nodes seem to be affected, because the faulty link may be that of this daemon's own host.
     if incident.nodes.len() >= observation.cluster.quorum.majority {
@@ -117,7 +119,7 @@ pub(super) fn faulty_link(incident: &Incident, observation: &Observation) -> Rem
     Remedy::contain(incident.nodes.iter().flat_map(|node| sideline(node, observation)).collect())
 }
 
-/// Against repeated elections: sidelines the node that causes them, or stretches the timers if no node is to blame.
+/// The remedy for repeated elections: sideline the node that causes them, or stretch the timers if no node is to blame.
 pub(super) fn elections(incident: &Incident, observation: &Observation) -> Remedy {
     if let Some(disturber) = incident.nodes.first() {
         return Remedy::contain(sideline(disturber, observation));
@@ -125,6 +127,7 @@ pub(super) fn elections(incident: &Incident, observation: &Observation) -> Remed
     stretch_timers(observation)
 }
 
+/// Lengthens the election timeouts of all nodes, so that elections can finish on a slow network or slow disks.
 pub(super) fn stretch_timers(observation: &Observation) -> Remedy {
     // A vote costs one round trip and one sync of the log. The node for which that takes longest, measured in
     // election timeouts, sets the factor for all nodes.
@@ -141,12 +144,13 @@ pub(super) fn stretch_timers(observation: &Observation) -> Remedy {
         .nodes
         .keys()
         .map(String::as_str)
-        .filter(|node| lacks(observation, node, |found| found.timer_factor >= factor));
+        .filter(|node| needs_containment(observation, node, |found| found.timer_factor >= factor));
     let stretch =
         Step::at_all(Action::StretchTimers, nodes).map(|step| Step { timer_factor: Some(factor), ..step });
     Remedy::contain(Vec::from_iter(stretch))
 }
 
+/// Moves leadership and reads away from a slow node. If the node is far behind, the leader also takes a snapshot.
 pub(super) fn slow_node(node: &str, cause: Cause, input: &PlanInput<'_>) -> Remedy {
     let observation = input.observation;
     let mut steps = sideline(node, observation);
@@ -198,7 +202,7 @@ pub(super) fn lingering(
     history: &IncidentHistory,
     present: &[Incident],
 ) -> Vec<Incident> {
-    let over = |open: &OpenIncident| {
+    let if_lingering = |open: &OpenIncident| {
         let is_present = present.iter().any(|incident| incident.key() == open.key());
         if is_present || open.intent_ms.is_some() {
             return None;
@@ -213,5 +217,5 @@ pub(super) fn lingering(
             Proof::Over,
         ))
     };
-    history.open.values().filter_map(over).collect()
+    history.open.values().filter_map(if_lingering).collect()
 }

@@ -1,5 +1,6 @@
 //! PURE. How a plan ends once its fault is no longer seen.
 //!
+//! A *fault* is one kind of failure on one set of nodes.
 //! A node's *history* is its database of finished tasks and runs. (`round.history` is the daemon's own memory.)
 //!
 //! Invariant: "repaired" means that the node's history is complete. While the node copies history from its peers, the
@@ -24,17 +25,28 @@ const HEALING_MS: u64 = 30_000;
 
 impl Tracker {
     /// Ends the faults that this observation no longer shows, provided that it could have shown them.
-    pub(super) fn forget(&mut self, round: &Round<'_>, seen: &BTreeSet<String>, decision: &mut Decision) {
+    pub(super) fn end_vanished_faults(
+        &mut self,
+        round: &Round<'_>,
+        present_keys: &BTreeSet<String>,
+        decision: &mut Decision,
+    ) {
         let repairing: BTreeSet<String> = self.under_way.values().map(|repair| repair.id.clone()).collect();
         let unfinished = &self.unfinished;
         let under_way = &self.under_way;
         let observation = round.observation;
 
+        // The closure returns true for a fault that stays open.
         self.faults.retain(|key, tracked| {
-            if seen.contains(key) || repairing.contains(&tracked.id) || unfinished.contains_key(&tracked.id) {
+            if present_keys.contains(key)
+                || repairing.contains(&tracked.id)
+                || unfinished.contains_key(&tracked.id)
+            {
                 return true;
             }
             let Some(open) = round.history.open.get(&tracked.id) else { return false };
+
+            // A node has left the cluster if it is a known non-member, or is neither a voter nor observed any more.
             let is_removed = open.nodes.iter().any(|node| {
                 let is_unlisted = observation.leader().is_some() && !observation.cluster.is_voter(node);
                 round.history.non_members.contains(node)
@@ -76,10 +88,11 @@ impl Tracker {
                 None if is_removed && open.awaits_history() => {
                     (Outcome::Gone, "the node was removed before its history was complete".to_owned())
                 }
+                // A step has worked, but the fault stays open until the nodes can say that their history is complete.
                 None if has_worked(open) && holders.iter().any(|node| is_history_unknown(round, node)) => {
                     return true;
                 }
-                None => ending(round, open),
+                None => outcome_of_vanished_fault(round, open),
             };
             decision.records.push(end_record(round, tracked, open, outcome, &detail));
             false
@@ -99,7 +112,7 @@ impl Tracker {
 }
 
 /// The last step, if it succeeded in replacing the node with a spare.
-fn replacement(open: &OpenIncident) -> Option<&PastStep> {
+fn completed_replacement(open: &OpenIncident) -> Option<&PastStep> {
     open.taken
         .last()
         .filter(|last| last.step.action == Action::ReplaceMember && last.outcome == Some(Outcome::Done))
@@ -107,12 +120,12 @@ fn replacement(open: &OpenIncident) -> Option<&PastStep> {
 
 /// Whether a step has ended the fault, however long ago.
 fn has_worked(open: &OpenIncident) -> bool {
-    open.awaits_history() || replacement(open).is_some()
+    open.awaits_history() || completed_replacement(open).is_some()
 }
 
 /// The nodes whose history has to be complete before the incident ends.
 fn history_holders(open: &OpenIncident) -> &[String] {
-    match replacement(open) {
+    match completed_replacement(open) {
         Some(past) => &past.step.others,
         // A planned stop, as for an upgrade, is over when the node answers.
         None if open.awaits_history() || (open.kind.endangers_history() && !open.was_stopped) => &open.nodes,
@@ -133,7 +146,7 @@ fn is_history_unknown(round: &Round<'_>, node: &String) -> bool {
 
 /// The outcome of a fault that is gone, and its description. The last step other than a backup gets the credit if it
 /// succeeded, and is either recent or known to have worked. A containment or a move of leadership is no repair.
-fn ending(round: &Round<'_>, open: &OpenIncident) -> (Outcome, String) {
+fn outcome_of_vanished_fault(round: &Round<'_>, open: &OpenIncident) -> (Outcome, String) {
     let last = open.taken.iter().rfind(|taken| taken.step.action != Action::Backup);
     let last =
         last.filter(|taken| has_worked(open) || round.now_ms().saturating_sub(taken.at_ms) < EFFECT_MS);
@@ -149,6 +162,7 @@ fn ending(round: &Round<'_>, open: &OpenIncident) -> (Outcome, String) {
     }
 }
 
+/// The audit record that closes a plan.
 fn end_record(
     round: &Round<'_>,
     tracked: &TrackedPlan,
@@ -164,6 +178,7 @@ fn end_record(
     }
 }
 
+/// The plan that operators see while a node copies its history.
 fn waiting_view(round: &Round<'_>, tracked: &TrackedPlan, open: &OpenIncident, progress: String) -> PlanView {
     PlanView {
         id: tracked.id.clone(),

@@ -1,4 +1,4 @@
-//! PURE. When a denied plan needs an operator.
+//! PURE. Decides whether a plan that a gate has denied needs an operator, and what to tell that operator.
 
 use super::plan::Plan;
 use super::step::{Action, Gate, Lease};
@@ -27,6 +27,7 @@ impl Tracker {
         first_ms: u64,
     ) -> Option<Explanation> {
         let why = match (gate, plan.step()) {
+            // No step is left. The audit says whether the checks before an earlier restart refused it.
             (Gate::Policy, None) => round.history.open.get(&plan.id)?.refusal.clone()?,
             (Gate::Evidence, Some(step)) if step.action == Action::RestartProcess => {
                 self.hazard(round, plan, first_ms)?
@@ -43,7 +44,9 @@ impl Tracker {
         Some(Explanation::new(why).advise(advice))
     }
 
-    /// Adds what to do to the reason why a plan is denied, and says whether that needs an operator.
+    /// Returns the reason for a denial with advice added, and whether the denial needs an operator.
+    ///
+    /// By default, a denial needs an operator unless it ends by itself. The arms are the exceptions, and the first match decides.
     pub(super) fn escalation(
         &self,
         round: &Round<'_>,
@@ -52,7 +55,7 @@ impl Tracker {
         mut why: Explanation,
         age_ms: u64,
     ) -> (Explanation, bool) {
-        let lasts = |since: Option<u64>, ms| {
+        let has_lasted = |since: Option<u64>, ms| {
             since.is_some_and(|since| round.observation.at_ms.saturating_sub(since) >= ms)
         };
         let incident = &plan.incident;
@@ -60,7 +63,9 @@ impl Tracker {
 
         let needs_operator = match gate {
             _ if incident.proof == Proof::Over => false,
-            Gate::Maintenance if lasts(self.leaderless_since_ms.or(self.outage_since_ms), LEADERLESS_MS) => {
+            Gate::Maintenance
+                if has_lasted(self.leaderless_since_ms.or(self.outage_since_ms), LEADERLESS_MS) =>
+            {
                 why.reason +=
                     ", which only a leader can end, and there is none: bring a majority of its voters back";
                 true
@@ -69,9 +74,11 @@ impl Tracker {
                 why.reason += ", which only a leader can end, and the leader is stuck: restart its process";
                 true
             }
+            // A containment is no cure. Alert when it has gone on for long, or sooner if clients are not served.
             Gate::Contained => {
-                age_ms >= CONTAINED_MS || (age_ms >= OUTAGE_MS && lasts(self.outage_since_ms, OUTAGE_MS))
+                age_ms >= CONTAINED_MS || (age_ms >= OUTAGE_MS && has_lasted(self.outage_since_ms, OUTAGE_MS))
             }
+            // A cooldown ends by itself, so it alerts only in a crash loop. A spent budget always alerts.
             Gate::Budget | Gate::Cooldown if last_error.is_some() => {
                 why.last_error = last_error;
                 gate == Gate::Budget || incident.cause == Cause::CrashLoop
@@ -86,8 +93,9 @@ impl Tracker {
             }
             // Enough voters are there for an election, so alert only if the cluster stays without a leader.
             Gate::Quorum if self.leaderless_since_ms.is_some() && !round.observation.lacks_quorum() => {
-                lasts(self.leaderless_since_ms, OUTAGE_MS)
+                has_lasted(self.leaderless_since_ms, OUTAGE_MS)
             }
+            // A step exists, but this daemon may not or can't take it.
             Gate::Policy | Gate::Actuator if plan.step().is_some() => {
                 why = why.advise(&incident.instruction);
                 true

@@ -16,11 +16,13 @@ use jiff::Timestamp;
 use triage::{Cause, FaultKind};
 
 /// How long a daemon waits before it ends the take-over of an incident that it never saw. Its detectors may still find it.
-const UNSEEN_MS: u64 = 120_000;
+const UNSEEN_GRACE_MS: u64 = 120_000;
 
+/// The audit's text for a take-over.
 const TAKEN_OVER: &str = "an operator has taken over this fault";
 
-pub(super) fn note(
+/// An audit record that concerns the daemon as a whole, and no single plan.
+pub(super) fn daemon_record(
     history: &IncidentHistory,
     at: Timestamp,
     phase: Phase,
@@ -33,37 +35,39 @@ pub(super) fn note(
 pub fn adopt(history: &IncidentHistory, relayed: &Holds, at: Timestamp) -> Vec<Record> {
     let own = history.holds();
     let mut newest = own.clone();
-    newest.merge(&relayed.clone().liftable(note(history, at, Phase::Config, "").at_ms()));
+    let now_ms = daemon_record(history, at, Phase::Config, "").at_ms();
+    newest.merge(&relayed.clone().liftable(now_ms));
 
     let pause = (newest.pause != own.pause).then(|| {
         let detail = newest.pause.why.clone().unwrap_or_else(|| "resumed at another daemon".into());
         let on = Some(newest.pause.why.is_some());
         let pause_version = Some(newest.pause.version);
-        Record { on, pause_version, ..note(history, at, Phase::Brake, detail) }
+        Record { on, pause_version, ..daemon_record(history, at, Phase::Brake, detail) }
     });
-    let news = newest.take_overs.into_iter().filter(|take_over| !own.take_overs.contains(take_over));
-    pause.into_iter().chain(news.map(|take_over| change(history, at, take_over))).collect()
+    let changed = newest.take_overs.into_iter().filter(|take_over| !own.take_overs.contains(take_over));
+    pause.into_iter().chain(changed.map(|take_over| take_over_record(history, at, take_over))).collect()
 }
 
 /// The record of a take-over's new state. Node pauses and requests for a retry are stored as take-overs too.
-pub(super) fn change(history: &IncidentHistory, at: Timestamp, take_over: TakeOver) -> Record {
+pub(super) fn take_over_record(history: &IncidentHistory, at: Timestamp, take_over: TakeOver) -> Record {
     let TakeOver { kind, nodes, by, state, .. } = &take_over;
     let nodes = nodes.join(", ");
     let is_retry = requested_kind(&take_over).is_some();
-    let detail = match (state, kind == NODE_PAUSE) {
-        (TakeOverState::Withdrawn, _) if is_retry => {
+    let is_node_pause = kind == NODE_PAUSE;
+    let detail = match state {
+        TakeOverState::Withdrawn if is_retry => {
             format!("{by} asks the daemon of {nodes} for another attempt")
         }
         _ if is_retry && by.is_empty() => format!("the daemon of {nodes} is trying again"),
         _ if is_retry => format!("the daemon of {nodes} does not try again: {by}"),
-        (TakeOverState::Held, true) => format!("automatic repair of {nodes} is paused by {by}"),
-        (TakeOverState::Withdrawn, true) => format!("{by} has resumed automatic repair of {nodes}"),
-        (TakeOverState::Over, true) => format!("the pause of {nodes} has expired"),
-        (TakeOverState::Held, false) => format!("{by} has taken over: {kind} {nodes}"),
-        (TakeOverState::Withdrawn, false) => format!("{by} has handed back: {kind} {nodes}"),
-        (TakeOverState::Over, false) => format!("the take-over has ended with its incident: {kind} {nodes}"),
+        TakeOverState::Held if is_node_pause => format!("automatic repair of {nodes} is paused by {by}"),
+        TakeOverState::Withdrawn if is_node_pause => format!("{by} has resumed automatic repair of {nodes}"),
+        TakeOverState::Over if is_node_pause => format!("the pause of {nodes} has expired"),
+        TakeOverState::Held => format!("{by} has taken over: {kind} {nodes}"),
+        TakeOverState::Withdrawn => format!("{by} has handed back: {kind} {nodes}"),
+        TakeOverState::Over => format!("the take-over has ended with its incident: {kind} {nodes}"),
     };
-    Record { take_over: Some(take_over), ..note(history, at, Phase::Config, detail) }
+    Record { take_over: Some(take_over), ..daemon_record(history, at, Phase::Config, detail) }
 }
 
 /// The current entry in `holds` for the same kind and nodes as `written`.
@@ -95,16 +99,18 @@ pub(super) fn why_paused(history: &IncidentHistory, plan: &Plan) -> Option<Strin
 
 /// A pause or resume that outranks every earlier one.
 pub fn pause(history: &IncidentHistory, at: Timestamp, on: bool, why: String, by: Option<String>) -> Record {
-    let record = note(history, at, Phase::Brake, why);
+    let record = daemon_record(history, at, Phase::Brake, why);
     let pause_version = Some(history.pause_version.saturating_add(1).max(record.at_ms()));
     Record { on: Some(on), pause_version, by, ..record }
 }
 
 /// The next version of the take-over of an incident.
-fn next(history: &IncidentHistory, record: &Record, state: TakeOverState) -> Option<TakeOver> {
+fn next_for_incident(history: &IncidentHistory, record: &Record, state: TakeOverState) -> Option<TakeOver> {
     Some(next_version(history, record, state, record.kind?.as_str(), record.nodes.clone()))
 }
 
+/// A take-over whose version is higher than every known one, so that it wins when daemons merge their holds.
+/// The operator and the time come from `record`.
 pub(super) fn next_version(
     history: &IncidentHistory,
     record: &Record,
@@ -135,9 +141,9 @@ pub fn take_over(
         nodes,
         by: Some(by.to_owned()),
         id: id.to_owned(),
-        ..note(history, at, Phase::Acknowledged, TAKEN_OVER)
+        ..daemon_record(history, at, Phase::Acknowledged, TAKEN_OVER)
     };
-    let seen =
+    let opening =
         (!history.open.contains_key(id)).then(|| Record { phase: Phase::Seen, cause, ..record.clone() });
 
     // Taking over a replaced cluster accepts the new one. An operator must do that at each daemon, so the order
@@ -145,9 +151,9 @@ pub fn take_over(
     let take_over = if cause == Some(Cause::ClusterReplaced) {
         None
     } else {
-        next(history, &record, TakeOverState::Held)
+        next_for_incident(history, &record, TakeOverState::Held)
     };
-    seen.into_iter().chain([Record { take_over, ..record }]).collect()
+    opening.into_iter().chain([Record { take_over, ..record }]).collect()
 }
 
 /// The records of an operator who asks for another attempt, and so hands the incident back. None if it is not open.
@@ -157,11 +163,11 @@ pub fn retry(history: &IncidentHistory, at: Timestamp, id: &str, by: &str) -> Op
     let fresh = fresh_budget(at, DAEMON, history.generation, open.kind, open.nodes.clone(), detail);
     let fresh = Record { by: Some(by.to_owned()), ..fresh };
 
-    let withdrawn = next(history, &fresh, TakeOverState::Withdrawn)?;
+    let withdrawn = next_for_incident(history, &fresh, TakeOverState::Withdrawn)?;
     let held = history.held().filter(|held| covers(held, open.kind, &open.nodes));
-    let held =
+    let handed_back =
         held.map(|held| TakeOver { kind: held.kind.clone(), nodes: held.nodes.clone(), ..withdrawn.clone() });
-    Some(held.map(|take_over| change(history, at, take_over)).chain([fresh]).collect())
+    Some(handed_back.map(|take_over| take_over_record(history, at, take_over)).chain([fresh]).collect())
 }
 
 /// The take-over, at any daemon, that this incident falls under.
@@ -183,6 +189,9 @@ pub(super) fn follow_take_over(round: &Round<'_>, plan: &Plan) -> Option<Record>
     Some(Record { by, ..cause_record(round, plan, Phase::Acknowledged, TAKEN_OVER.into()) })
 }
 
+/// The value in `Tracker::unseen_since_ms` for an incident that this daemon has seen. Its take-over ends without a wait.
+const WAS_SEEN: u64 = 0;
+
 impl Tracker {
     /// Ends the take-overs whose incident is over.
     pub(super) fn end_take_overs(&mut self, round: &Round<'_>, decision: &mut Decision) {
@@ -198,21 +207,20 @@ impl Tracker {
                     || history.non_members.contains(node)
             };
             if tracked.any(|(kind, nodes)| covers(held, kind, &nodes)) {
-                // A time of 0 marks an incident that this daemon has seen. Its take-over ends without the
-                // wait of `UNSEEN_MS`.
-                self.unseen_since_ms.insert(held.clone(), 0);
+                self.unseen_since_ms.insert(held.clone(), WAS_SEEN);
                 continue;
             }
 
             let was_open = history.open.values().any(|open| covers(held, open.kind, &open.nodes));
-            let since_ms = if was_open { 0 } else { before.get(held).copied().unwrap_or(observation.at_ms) };
+            let since_ms =
+                if was_open { WAS_SEEN } else { before.get(held).copied().unwrap_or(observation.at_ms) };
             // While a node is still down, or no node reports, keep the take-over and restart the wait. Otherwise end the
-            // take-over: at once if this daemon saw the incident, and after `UNSEEN_MS` if it did not.
+            // take-over: at once if this daemon saw the incident, and after `UNSEEN_GRACE_MS` if it did not.
             if !held.nodes.iter().all(is_back) || observation.reports().next().is_none() {
-                self.unseen_since_ms.extend((since_ms == 0).then(|| (held.clone(), 0)));
-            } else if since_ms == 0 || observation.at_ms.saturating_sub(since_ms) >= UNSEEN_MS {
+                self.unseen_since_ms.extend((since_ms == WAS_SEEN).then(|| (held.clone(), WAS_SEEN)));
+            } else if since_ms == WAS_SEEN || observation.at_ms.saturating_sub(since_ms) >= UNSEEN_GRACE_MS {
                 let over = TakeOver { version: held.version + 1, state: TakeOverState::Over, ..held.clone() };
-                decision.records.push(change(history, round.at, over));
+                decision.records.push(take_over_record(history, round.at, over));
             } else {
                 self.unseen_since_ms.insert(held.clone(), since_ms);
             }

@@ -23,20 +23,20 @@ const FAILING_MS: u64 = 1_500;
 #[derive(Debug, Default)]
 pub(super) struct MoveBudget {
     /// The highest term by cluster id: a restored cluster may count from a lower one.
-    terms: BTreeMap<Option<String>, u64>,
+    highest_terms: BTreeMap<Option<String>, u64>,
     /// When this daemon last saw a new term.
-    new_term_ms: u64,
+    new_term_at_ms: u64,
     /// When this daemon last saw the cluster accept tasks.
     served_at_ms: u64,
 }
 
 impl MoveBudget {
-    pub(super) fn learn(&mut self, observation: &Observation) {
+    pub(super) fn update(&mut self, observation: &Observation) {
         for (_, report) in observation.reports() {
-            let highest = self.terms.entry(report.status.cluster_id.clone()).or_default();
+            let highest = self.highest_terms.entry(report.status.cluster_id.clone()).or_default();
             if report.status.term > *highest {
                 *highest = report.status.term;
-                self.new_term_ms = observation.at_ms;
+                self.new_term_at_ms = observation.at_ms;
             }
         }
         if observation.cluster.service.state.accepts_tasks() {
@@ -53,7 +53,7 @@ impl MoveBudget {
         let has_served_since = self.served_at_ms > moved_at_ms;
         let has_had_time_to_show = age_ms >= SETTLING_MS;
         // The time of another daemon's move is only an estimate, so a term seen shortly before it counts as its effect.
-        let began_no_term = self.new_term_ms + SETTLING_MS < moved_at_ms;
+        let began_no_term = self.new_term_at_ms + SETTLING_MS < moved_at_ms;
         has_served_since || (has_had_time_to_show && began_no_term) || age_ms >= MOVE_COOLDOWN_MS
     }
 }

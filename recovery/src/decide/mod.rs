@@ -6,7 +6,8 @@
 //! A *fault* is one kind of failure on one set of nodes. It is *confirmed* once enough rounds in a row have shown it. Its
 //! *budget* is the number of repair attempts that it may use.
 //!
-//! Invariant: the tracker begins and ends plans, never incidents. The ledger, which runs after the tracker, does that.
+//! Invariant: the tracker begins and ends plans, never incidents. That is the job of the *ledger*, which runs after
+//! the tracker and groups the plans into incidents.
 //!
 //! Invariant: a node has at most one repair under way, and the symptoms of that repair do not become new faults. The
 //! whole cluster has at most one repair that replaces data or restarts a node.
@@ -65,6 +66,7 @@ pub struct Round<'a> {
     pub observation: &'a Observation,
     pub policy: &'a Policy,
     pub history: &'a IncidentHistory,
+    /// The time at which the round decides.
     pub at: Timestamp,
     /// Counts up with every round.
     pub generation: u64,
@@ -127,29 +129,31 @@ pub struct PlanView {
     pub kind: FaultKind,
     pub cause: Option<Cause>,
     pub nodes: Vec<String>,
-    /// What would be done.
+    /// The next step. The list is empty if there is none.
     pub steps: Vec<Step>,
     /// The next step, described for operators.
     pub next_step: Option<String>,
-    /// Whether the daemon has given it up. The ledger decides what that means for its incident.
+    /// Whether the daemon has given the repair up. The ledger decides what that means for the incident.
     pub needs_operator: bool,
     /// Whether `holdfast repair retry` makes the daemon act.
     pub can_retry: bool,
     /// Whether the node must be left running, because it might not start again.
     pub must_not_restart: bool,
-    /// Whether an operator has taken it over.
+    /// Whether an operator has taken the fault over.
     pub acknowledged: bool,
-    /// The operator who has taken it over.
+    /// The operator who has taken the fault over.
     pub taken_over_by: Option<String>,
+    /// The state of the plan.
     pub standing: PlanState,
-    /// The gate that denies it.
+    /// The gate that denies the plan.
     pub gate: Option<Gate>,
     /// What that gate means to other programs.
     pub blocker: Option<Blocker>,
-    /// Why it is in that state: the text of `explanation`.
+    /// The text of `explanation`.
     pub why: String,
+    /// Why the plan is in its state, and what an operator can do about that.
     pub explanation: Explanation,
-    /// What an operator should do about the cause.
+    /// The diagnosis's general advice for this cause, whatever the state of the plan.
     pub instruction: String,
     /// Whether the cause is gone, and only its containment or the copy of a history is left.
     pub is_over: bool,
@@ -157,7 +161,7 @@ pub struct PlanView {
     pub evidence: Vec<String>,
     /// The observation it rests on.
     pub generation: u64,
-    /// Milliseconds since first sight.
+    /// How long ago the fault was first seen.
     pub age_ms: u64,
 }
 
@@ -207,10 +211,12 @@ impl Decision {
 pub(crate) struct TrackedPlan {
     /// The plan's id in the audit. The ledger decides which incident the plan belongs to, and names that.
     id: String,
+    /// When the fault was first seen.
     first_ms: u64,
+    /// When the fault was last seen.
     last_ms: u64,
     /// When the last observation that counted towards `rounds` was made.
-    counted_ms: Option<u64>,
+    counted_at_ms: Option<u64>,
     /// How many rounds in a row have shown the fault.
     rounds: u32,
     /// Whether the node was stopped on purpose, as of the last observation.
@@ -218,24 +224,31 @@ pub(crate) struct TrackedPlan {
     /// The process that hangs.
     pid: Option<i32>,
     /// What kind of proof the last observation had.
-    shown_by: Option<Discriminant<Proof>>,
+    proof_kind: Option<Discriminant<Proof>>,
 }
 
+/// The daemon's memory between rounds: the faults that it sees, and the repairs under way.
 #[derive(Debug, Default)]
 pub struct Tracker {
+    /// The faults that have a plan, by the key of their incident.
     pub(crate) faults: BTreeMap<String, TrackedPlan>,
-    /// By the node that is repaired.
+    /// The repairs that have begun and have no outcome yet, by the node under repair.
     pub(crate) under_way: BTreeMap<String, Repair>,
     /// By plan id, the faults for which an earlier daemon began a step and recorded no outcome.
     pub(crate) unfinished: BTreeMap<String, OpenIncident>,
+    /// Since when each healthy node has been healthy.
     healthy_since_ms: BTreeMap<String, u64>,
+    /// Since when the cluster has had no leader. `None` while it has one.
     leaderless_since_ms: Option<u64>,
+    /// Since when clients have not been served. `None` while they are.
     outage_since_ms: Option<u64>,
     /// Since when the incident of each take-over has not been seen; 0 if this daemon has seen it.
     unseen_since_ms: BTreeMap<TakeOver, u64>,
     /// Nodes whose last report said that their log would not survive a restart.
     fragile: BTreeSet<String>,
-    doubts: DisputedNodes,
+    /// The nodes whose data may differ from the majority's.
+    disputed: DisputedNodes,
+    /// Decides whether leadership may be moved again.
     moves: leadership::MoveBudget,
     /// Records of outcomes that could not be written to the audit yet.
     unwritten: Vec<Record>,
@@ -245,17 +258,17 @@ impl Tracker {
     /// A tracker that knows what an earlier daemon left open: faults to confirm again, and steps with no
     /// recorded outcome.
     pub fn restore(history: &IncidentHistory) -> Self {
-        let mut tracker = Tracker { doubts: DisputedNodes::restore(history), ..Tracker::default() };
+        let mut tracker = Tracker { disputed: DisputedNodes::restore(history), ..Tracker::default() };
         for (id, open) in &history.open {
             let tracked = TrackedPlan {
                 id: id.clone(),
                 first_ms: open.seen_ms,
                 last_ms: 0,
-                counted_ms: None,
+                counted_at_ms: None,
                 rounds: 0,
                 stopped: false,
                 pid: None,
-                shown_by: None,
+                proof_kind: None,
             };
             tracker.faults.insert(open.key(), tracked);
             if open.intent_ms.is_some() {
@@ -277,7 +290,7 @@ impl Tracker {
     pub(crate) fn restart_confirmation(&mut self, id: &str) {
         if let Some(tracked) = self.faults.values_mut().find(|tracked| tracked.id == id) {
             tracked.rounds = 0;
-            tracked.counted_ms = None;
+            tracked.counted_at_ms = None;
         }
     }
 
@@ -305,19 +318,20 @@ impl Tracker {
         let round = &Round { history: &history, ..*round };
 
         let incidents = self.find_incidents(round, &mut decision);
-        self.remember(round.observation);
+        self.update_from(round.observation);
 
-        let mut seen = BTreeSet::new();
+        let mut present_keys = BTreeSet::new();
         // A symptom of a repair under way gets no plan. It stays in `incidents`, because it shows which node may be wrong.
-        let new: Vec<&Incident> = incidents.iter().filter(|incident| !self.is_busy_with(incident)).collect();
-        for incident in new {
-            seen.insert(incident.key());
+        let to_plan: Vec<&Incident> =
+            incidents.iter().filter(|incident| !self.is_covered_by_repair(incident)).collect();
+        for incident in to_plan {
+            present_keys.insert(incident.key());
             self.end_if_relapsed(round, &incident.key(), &mut decision);
             self.track(round, incident, new_plan_id);
             self.decide(round, incident, &incidents, &mut decision);
         }
 
-        self.forget(round, &seen, &mut decision);
+        self.end_vanished_faults(round, &present_keys, &mut decision);
         self.end_take_overs(round, &mut decision);
         self.renew_budgets(round, &mut decision);
 
@@ -338,7 +352,7 @@ impl Tracker {
 
         if let Comparison::Adopt { id, why } = comparison {
             // Indexes of another cluster say nothing about this one.
-            self.doubts = DisputedNodes::default();
+            self.disputed = DisputedNodes::default();
             let mut record = Record::new(round.at, DAEMON, Phase::Cluster, round.generation, why);
             if round.history.cluster_id.as_ref() == Some(&id) {
                 record.nodes.clone_from(&round.history.non_members);
@@ -354,7 +368,7 @@ impl Tracker {
     }
 
     /// Whether the incident is already being repaired, or is a symptom of a repair under way.
-    fn is_busy_with(&self, incident: &Incident) -> bool {
+    fn is_covered_by_repair(&self, incident: &Incident) -> bool {
         let busy = |node: &String| {
             self.under_way.contains_key(node)
                 || self.unfinished.values().any(|open| open.nodes.contains(node))
@@ -383,25 +397,28 @@ impl Tracker {
             id: new_plan_id(),
             first_ms: seen_ms,
             last_ms: seen_ms,
-            counted_ms: None,
+            counted_at_ms: None,
             rounds: 0,
             stopped: false,
             pid: None,
-            shown_by: None,
+            proof_kind: None,
         });
 
+        // A new process does not inherit the time for which the last one hung.
         if incident.cause == Cause::Hung
             && let Some(view) = incident.nodes.first().and_then(|node| round.observation.nodes.get(node))
             && let ProcessState::Paused { pid } | ProcessState::Running { pid: Some(pid) } = &view.process
-            && tracked.pid.replace(*pid).is_some_and(|before| before != *pid)
         {
-            // A new process does not inherit the time for which the last one hung.
-            tracked.first_ms = seen_ms;
-            tracked.shown_by = None;
+            if tracked.pid.is_some_and(|before| before != *pid) {
+                tracked.first_ms = seen_ms;
+                tracked.proof_kind = None;
+            }
+            tracked.pid = Some(*pid);
         }
 
         let stopped = matches!(incident.proof, Proof::Stopped { .. });
-        if std::mem::replace(&mut tracked.stopped, stopped) != stopped {
+        if tracked.stopped != stopped {
+            tracked.stopped = stopped;
             // How long a node was stopped says nothing about the start or the crash that follows.
             tracked.first_ms = seen_ms;
         }
@@ -409,19 +426,20 @@ impl Tracker {
         // The count restarts when the kind of proof changes: a process that was starting in one round and is
         // dead in the next has been seen dead only once.
         let proof = Some(std::mem::discriminant(&incident.proof));
-        let is_new = std::mem::replace(&mut tracked.shown_by, proof) != proof;
-        if is_new || seen_ms.saturating_sub(tracked.last_ms) > round.max_evidence_age_ms {
+        let has_proof_changed = tracked.proof_kind != proof;
+        tracked.proof_kind = proof;
+        if has_proof_changed || seen_ms.saturating_sub(tracked.last_ms) > round.max_evidence_age_ms {
             tracked.rounds = 0;
-            tracked.counted_ms = None;
+            tracked.counted_at_ms = None;
         }
         tracked.last_ms = seen_ms;
 
         // Use the shorter gap if the process is proven dead, or if the repair has already taken a step.
         let has_taken_step = round.history.open.get(&tracked.id).is_some_and(|open| !open.taken.is_empty());
-        let soon = incident.proof == Proof::Dead || has_taken_step;
-        let gap_ms = if soon { round.proven_gap_ms } else { round.round_gap_ms };
-        if tracked.counted_ms.is_none_or(|at| seen_ms.saturating_sub(at) >= gap_ms) {
-            tracked.counted_ms = Some(seen_ms);
+        let uses_short_gap = incident.proof == Proof::Dead || has_taken_step;
+        let gap_ms = if uses_short_gap { round.proven_gap_ms } else { round.round_gap_ms };
+        if tracked.counted_at_ms.is_none_or(|at| seen_ms.saturating_sub(at) >= gap_ms) {
+            tracked.counted_at_ms = Some(seen_ms);
             tracked.rounds = tracked.rounds.saturating_add(1);
         }
     }
@@ -449,6 +467,7 @@ impl Tracker {
             _ => self.ask_policy(round, &plan, &tracked, incidents),
         };
 
+        // A fault enters the audit when it is confirmed.
         let confirmed = !matches!(plan.next, Next::Wait(_)) && tracked.rounds >= rule.confirmations_rounds;
         if confirmed && !round.history.open.contains_key(&tracked.id) {
             let detail =
@@ -456,10 +475,11 @@ impl Tracker {
             decision.records.push(cause_record(round, &plan, Phase::Seen, detail));
         }
 
+        // An operator may have taken the fault over at another daemon. Note that, once the fault is in the audit.
         let is_on_record = confirmed || open.is_some();
-        let followed = if is_on_record { holds::follow_take_over(round, &plan) } else { None };
-        let acknowledged = followed.is_some() || open.is_some_and(|open| open.acknowledged);
-        decision.records.extend(followed);
+        let take_over_record = if is_on_record { holds::follow_take_over(round, &plan) } else { None };
+        let acknowledged = take_over_record.is_some() || open.is_some_and(|open| open.acknowledged);
+        decision.records.extend(take_over_record);
 
         match (verdict, plan.step()) {
             (PolicyDecision::Allow, Some(step)) => {
@@ -476,8 +496,10 @@ impl Tracker {
             (PolicyDecision::Deny { gate, why }, _) => {
                 let warning = self.must_not_restart(round, &plan, gate, tracked.first_ms);
                 let must_not_restart = warning.is_some();
-                let (mut why, escalates) = warning
-                    .map_or_else(|| self.escalation(round, &plan, gate, why, age_ms), |why| (why, true));
+                let (mut why, escalates) = match warning {
+                    Some(warning) => (warning, true),
+                    None => self.escalation(round, &plan, gate, why, age_ms),
+                };
                 why.watchdog = escalation::watchdog(round, &plan, gate, tracked.first_ms);
                 let record = denial(round, &plan, gate, &why, rule.escalate && escalates);
 
@@ -519,6 +541,7 @@ impl Tracker {
         }
     }
 
+    /// Collects what the choice of the incident's next step depends on.
     fn plan_input<'a>(
         &self,
         round: &Round<'a>,
@@ -529,7 +552,7 @@ impl Tracker {
         let open = round.history.open.get(&tracked.id);
         let age_ms = round.now_ms().saturating_sub(tracked.first_ms);
         let attempts = round.history.fault(&incident.key());
-        let lately = attempts.steps_since(tracked.first_ms.saturating_sub(START_WINDOW_MS));
+        let steps_with_earlier = attempts.steps_since(tracked.first_ms.saturating_sub(START_WINDOW_MS));
 
         PlanInput {
             observation: round.observation,
@@ -541,7 +564,7 @@ impl Tracker {
             may_move_leadership: self.moves.allows(round),
             spares: if age_ms >= round.policy.dead_node_ms { &round.policy.spares } else { &[] },
             dead_node_ms: round.policy.dead_node_ms,
-            earlier_steps: (lately - attempts.steps_since(tracked.first_ms)) as u64,
+            earlier_steps: (steps_with_earlier - attempts.steps_since(tracked.first_ms)) as u64,
         }
     }
 
@@ -562,12 +585,12 @@ impl Tracker {
             let Some((kind, nodes)) = parse_key(key) else { continue };
 
             let hold_ms = round.policy.rule(kind).cooldown_ms.max(MIN_HEALTHY_HOLD_MS);
-            let is_well = |node: &String| {
+            let has_stayed_healthy = |node: &String| {
                 self.healthy_since_ms
                     .get(node)
                     .is_some_and(|since| round.observation.at_ms.saturating_sub(*since) >= hold_ms)
             };
-            if nodes.iter().all(is_well) {
+            if nodes.iter().all(has_stayed_healthy) {
                 let detail = format!("healthy for {} s: the count of attempts is reset", hold_ms / 1000);
                 decision.records.push(fresh_budget(round.at, DAEMON, round.generation, kind, nodes, detail));
             }
@@ -618,6 +641,7 @@ fn gate_of_stop(round: &Round<'_>, incident: &Incident, first_ms: u64) -> Gate {
     if (overdue && !is_planned) || stops_service { Gate::Policy } else { Gate::Stopped }
 }
 
+/// The plan as operators see it. The caller fills in take-overs and the need for an operator.
 fn plan_view(
     plan: &Plan,
     standing: PlanState,

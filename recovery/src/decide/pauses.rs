@@ -13,7 +13,7 @@
 
 mod shares;
 
-use super::holds::{change, next_version, note, pause};
+use super::holds::{daemon_record, next_version, pause, take_over_record};
 use crate::audit::incident_history::{IncidentHistory, NODE_PAUSE, paused_nodes};
 use crate::audit::record::{Phase, Record};
 use api::check_in::PauseEnds;
@@ -24,12 +24,15 @@ use shares::{Scope, Share};
 /// An operator's order to pause or resume repairs.
 #[derive(Debug, Clone, Default)]
 pub struct PauseOrder {
-    /// True for a pause.
+    /// True for a pause, and false for a resume.
     pub on: bool,
-    /// None for all nodes.
+    /// The node whose repairs the order concerns. `None` means all nodes.
     pub node: Option<String>,
+    /// How long the pause lasts. `None` means until it is resumed.
     pub lasts: Option<SignedDuration>,
+    /// The operator's reason.
     pub why: String,
+    /// The operator's name.
     pub by: String,
     /// The nodes' time minus this daemon's.
     pub clock_skew: SignedDuration,
@@ -51,6 +54,14 @@ pub struct PauseReceipt {
 enum Effect {
     Added(Share),
     Removed(Vec<Share>),
+}
+
+/// The shares of a pause after an order.
+struct SharesAfter {
+    /// The shares that are in force.
+    kept: Vec<Share>,
+    /// The shares of other operators that the order has ended.
+    ended: Vec<Share>,
 }
 
 impl PauseReceipt {
@@ -82,14 +93,15 @@ impl PauseOrder {
         if self.node.is_some() { Scope::Node } else { Scope::All }
     }
 
-    fn share(&self, at: Timestamp) -> Share {
+    /// The share that this order's operator would have. Its end is given by the nodes' clocks.
+    fn own_share(&self, at: Timestamp) -> Share {
         let lasts = if self.on { self.lasts } else { None };
         let until = lasts.and_then(|lasts| at.checked_add(lasts + self.clock_skew).ok());
         Share::new(&self.by, &self.why, until)
     }
 
     /// The pauses that are in force for what this order names.
-    fn present(&self, history: &IncidentHistory) -> Vec<Share> {
+    fn shares_in_force(&self, history: &IncidentHistory) -> Vec<Share> {
         let Some(node) = &self.node else {
             let mut all = history.brake.as_ref().map(|text| Scope::All.read(text)).unwrap_or_default();
             if let (Some(first), Some(by)) = (all.first_mut(), &history.paused_by) {
@@ -104,8 +116,8 @@ impl PauseOrder {
     /// Why the order is refused, if it is. Either the new share would end before a share that is in force, or the text of
     /// all shares would be too long for the nodes to relay.
     pub fn conflict(&self, history: &IncidentHistory, at: Timestamp) -> Option<String> {
-        let own = self.share(at);
-        let present = self.present(history);
+        let own = self.own_share(at);
+        let present = self.shares_in_force(history);
 
         let longer = present.iter().find(|share| own.until.is_some_and(|until| !share.is_over(until)));
         let (other, advice) = match longer {
@@ -113,10 +125,14 @@ impl PauseOrder {
                 (longer, "That pause lasts longer; to replace it, resume first")
             }
             Some(longer) => (longer, "That pause lasts longer; to share it, pause without --for"),
-            None if self.on && self.scope().fitted(&self.apply(history, &own).0).is_none() => (
-                present.last()?,
-                "There is no room for yours beside that pause; ask its owner to keep it for you",
-            ),
+            None if self.on
+                && self.scope().shorten_to_fit(&self.shares_after(history, &own).kept).is_none() =>
+            {
+                (
+                    present.last()?,
+                    "There is no room for yours beside that pause; ask its owner to keep it for you",
+                )
+            }
             None => return None,
         };
 
@@ -128,8 +144,8 @@ impl PauseOrder {
     ///
     /// A pause replaces the caller's own share, and a resume removes it. If the caller has no share, a resume ends the
     /// shares without a name, or all shares if every share has a name.
-    fn apply(&self, history: &IncidentHistory, own: &Share) -> (Vec<Share>, Vec<Share>) {
-        let mut kept = self.present(history);
+    fn shares_after(&self, history: &IncidentHistory, own: &Share) -> SharesAfter {
+        let mut kept = self.shares_in_force(history);
         let had_own = kept.iter().any(|share| share.by == own.by);
         kept.retain(|share| share.by != own.by);
         let mut ended = Vec::new();
@@ -137,38 +153,41 @@ impl PauseOrder {
             // Replace a nameless share with the same reason: it is probably this order, given before at another daemon.
             ended.extend(kept.extract_if(.., |share| share.by.is_none() && share.why == own.why));
             kept.push(own.clone());
-            kept = self.scope().fitted(&kept).unwrap_or(kept);
+            kept = self.scope().shorten_to_fit(&kept).unwrap_or(kept);
         } else if !had_own {
             // A pause without a name may be the caller's, ordered at another daemon.
             let has_nameless = kept.iter().any(|share| share.by.is_none());
             ended.extend(kept.extract_if(.., |share| !has_nameless || share.by.is_none()));
         }
-        (kept, ended)
+        SharesAfter { kept, ended }
     }
 
     /// What the operator is told, given the history before the order.
     pub fn receipt(&self, history: &IncidentHistory, at: Timestamp) -> PauseReceipt {
-        let own = self.share(at);
-        let (kept, ended) = self.apply(history, &own);
+        let own = self.own_share(at);
+        let SharesAfter { kept, ended } = self.shares_after(history, &own);
         let (verb, adverb) = if self.on { ("replaces", "already") } else { ("has ended", "still") };
-        let ended = ended.iter().map(|share| format!("this {verb} the pause{share}"));
+        let ended_notes = ended.iter().map(|share| format!("this {verb} the pause{share}"));
         let others = kept.iter().filter(|share| share.by != own.by);
-        let notes = ended.chain(others.map(|share| format!("repair is {adverb} paused{share}"))).collect();
+        let notes =
+            ended_notes.chain(others.map(|share| format!("repair is {adverb} paused{share}"))).collect();
 
         let effect = if self.on {
             // Its reason may have been shortened to fit.
             Effect::Added(kept.last().cloned().unwrap_or(own))
         } else {
-            Effect::Removed(self.present(history).into_iter().filter(|it| !kept.contains(it)).collect())
+            Effect::Removed(
+                self.shares_in_force(history).into_iter().filter(|it| !kept.contains(it)).collect(),
+            )
         };
         PauseReceipt { is_paused: !kept.is_empty(), notes, node: self.node.clone(), effect }
     }
 
     /// The record that carries the order out.
     pub fn record(&self, history: &IncidentHistory, at: Timestamp) -> Record {
-        let own = self.share(at);
-        let (mut kept, ended) = self.apply(history, &own);
-        let ended: String = ended.iter().map(|share| format!("; this ends the pause{share}")).collect();
+        let own = self.own_share(at);
+        let SharesAfter { mut kept, ended } = self.shares_after(history, &own);
+        let ended_text: String = ended.iter().map(|share| format!("; this ends the pause{share}")).collect();
         let is_paused = !kept.is_empty();
         let by = Some(self.by.clone());
         let until = own.until;
@@ -182,23 +201,24 @@ impl PauseOrder {
             {
                 lone.by = None;
             }
-            let detail = if is_paused { Scope::All.write(&kept) } else { format!("{}{ended}", self.why) };
+            let detail =
+                if is_paused { Scope::All.write(&kept) } else { format!("{}{ended_text}", self.why) };
             return Record { until, ..pause(history, at, is_paused, detail, by) };
         };
 
         let text = Scope::Node.write(&kept);
         let detail = if self.on {
-            format!("paused automatic repair of {node}: {}{ended}", own.reason())
+            format!("paused automatic repair of {node}: {}{ended_text}", own.reason())
         } else if is_paused {
             format!("ended one pause of {node}, which is still paused by {text}")
-        } else if self.present(history).is_empty() {
+        } else if self.shares_in_force(history).is_empty() {
             // It is recorded all the same: another daemon may hold a pause that this one has not heard of.
             format!("asked to resume automatic repair of {node}, which was not paused")
         } else {
-            format!("resumed automatic repair of {node}{ended}")
+            format!("resumed automatic repair of {node}{ended_text}")
         };
 
-        let record = Record { by, until, ..note(history, at, Phase::Config, detail) };
+        let record = Record { by, until, ..daemon_record(history, at, Phase::Config, detail) };
         let mut pause =
             next_version(history, &record, TakeOverState::Withdrawn, NODE_PAUSE, vec![node.clone()]);
         if is_paused {
@@ -226,25 +246,26 @@ pub fn ends(holds: &Holds) -> PauseEnds {
 /// a later pause that this daemon has not heard of yet.
 pub(super) fn expire(history: &IncidentHistory, at: Timestamp, clock_skew: SignedDuration) -> Vec<Record> {
     let now = at.checked_add(clock_skew).unwrap_or(at);
-    let rest = |scope: Scope, text: &str| {
+    // The shares that remain of a pause, or `None` if none of its shares has expired.
+    let remaining_shares = |scope: Scope, text: &str| {
         let (over, rest): (Vec<_>, _) = scope.read(text).into_iter().partition(|share| share.is_over(now));
         (!over.is_empty()).then_some(rest)
     };
 
-    let of_all = history.brake.as_ref().and_then(|text| rest(Scope::All, text)).map(|rest| {
+    let of_all = history.brake.as_ref().and_then(|text| remaining_shares(Scope::All, text)).map(|rest| {
         let detail = if rest.is_empty() { "the pause has expired".into() } else { Scope::All.write(&rest) };
         let on = Some(!rest.is_empty());
         let pause_version = Some(history.pause_version + 1);
-        Record { on, pause_version, ..note(history, at, Phase::Brake, detail) }
+        Record { on, pause_version, ..daemon_record(history, at, Phase::Brake, detail) }
     });
 
     let of_nodes = history.paused_nodes().filter_map(|(_, pause)| {
         let mut next = TakeOver { version: pause.version + 1, ..pause.clone() };
-        match &rest(Scope::Node, &pause.by)?[..] {
+        match &remaining_shares(Scope::Node, &pause.by)?[..] {
             [] => next.state = TakeOverState::Over,
             rest => next.by = Scope::Node.write(rest),
         }
-        Some(change(history, at, next))
+        Some(take_over_record(history, at, next))
     });
     of_all.into_iter().chain(of_nodes).collect()
 }

@@ -21,6 +21,7 @@ const MAX_INTERRUPTIONS: usize = 2;
 /// The minimum time before a repeatable step is repeated. The reports take a moment to show a step's effect.
 const REPEAT_AFTER_MS: u64 = 5_000;
 
+/// What a plan does next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Next {
     Take(Step),
@@ -72,7 +73,7 @@ pub fn plan(id: &str, incident: &Incident, input: PlanInput<'_>, generation: u64
         Remedy::Steps { steps, contained } => match steps.into_iter().find(|step| !is_spent(step, &input)) {
             Some(step) => with_backup(step, &input),
             None if contained => Next::Contained(instruct("the daemon can't fix the cause".into())),
-            None => Next::Operator(instruct(tried(input.taken))),
+            None => Next::Operator(instruct(describe_attempts(input.taken))),
         },
     };
     Plan { id: id.to_owned(), incident: incident.clone(), next, generation }
@@ -85,18 +86,20 @@ pub fn plan(id: &str, incident: &Incident, input: PlanInput<'_>, generation: u64
 pub(super) fn is_spent(step: &Step, input: &PlanInput<'_>) -> bool {
     let same = |past: &&PastStep| past.step.action == step.action && past.step.node == step.node;
     let interrupted = |past: &&PastStep| matches!(past.outcome, None | Some(Outcome::Interrupted));
-    let past: Vec<&PastStep> = input.taken.iter().filter(same).collect();
+    let attempts: Vec<&PastStep> = input.taken.iter().filter(same).collect();
 
     if step.action.moves_leadership() && !input.may_move_leadership {
         return true;
     }
     if step.action.is_repeatable() {
-        return past
+        return attempts
             .last()
             .is_some_and(|last| input.observation.at_ms.saturating_sub(last.at_ms) < REPEAT_AFTER_MS);
     }
+
+    // The start of a dead process is never used up: the policy limits it instead.
     step.action != Action::StartProcess
-        && (past.iter().any(|past| !interrupted(past)) || past.len() >= MAX_INTERRUPTIONS)
+        && (attempts.iter().any(|past| !interrupted(past)) || attempts.len() >= MAX_INTERRUPTIONS)
 }
 
 /// Puts a backup before a step that replaces data. If the backup fails, only damaged data may be replaced.
@@ -122,7 +125,8 @@ fn with_backup(step: Step, input: &PlanInput<'_>) -> Next {
     }
 }
 
-fn tried(taken: &[PastStep]) -> String {
+/// Tells an operator which steps were tried, each of them once. Backups are left out.
+fn describe_attempts(taken: &[PastStep]) -> String {
     let mut tried: Vec<String> = Vec::new();
     for past in taken.iter().filter(|past| past.step.action != Action::Backup) {
         let text = past.step.to_string();

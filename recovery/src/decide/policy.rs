@@ -2,6 +2,8 @@
 //!
 //! The gates stand between a diagnosis that may be wrong and an action that can't be taken back.
 //! [`judge`] is asked again right before each step, with fresh circumstances.
+//!
+//! A *fault* is one kind of failure on one set of nodes, and its *budget* is the number of repair attempts that it may use.
 
 use crate::audit::incident_history::{AttemptHistory, START_WINDOW_MS};
 use crate::decide::plan::{Next, Plan, Risk, risk};
@@ -22,9 +24,9 @@ const MAX_DOUBLINGS: u32 = 4;
 /// The rule for one failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
-    /// May it be repaired?
+    /// Whether this kind of failure may be repaired.
     pub enabled: bool,
-    /// Rounds in a row that have to show it.
+    /// How many rounds in a row must show the failure before it is repaired.
     pub confirmations_rounds: u32,
     /// Milliseconds after a failed repair before the next, doubled for each further one.
     pub cooldown_ms: u64,
@@ -53,6 +55,7 @@ impl Rule {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Policy {
     rules: BTreeMap<FaultKind, Rule>,
+    /// The rule for a kind of failure that `rules` lacks.
     fallback: Rule,
     /// Failed repairs in a row before the daemon stops and pages.
     pub max_attempts: u32,
@@ -108,6 +111,7 @@ impl Policy {
     }
 }
 
+/// Whether a plan's step may be taken.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PolicyDecision {
     Allow,
@@ -176,17 +180,20 @@ pub fn check_quorum(view: QuorumView<'_>, node: &str, risk: Risk) -> Result<(), 
         return Ok(());
     }
     let quorum = view.voters.len() / 2 + 1;
-    let left =
+    let remaining =
         view.voters.iter().filter(|voter| voter.as_str() != node && view.healthy.contains(voter)).count();
     let needed = match risk {
         Risk::TakesWorking => quorum + 1,
         Risk::Orderly => quorum.max(view.voters.len().saturating_sub(1)),
         _ => quorum,
     };
-    if left >= needed {
+    if remaining >= needed {
         return Ok(());
     }
-    Err(format!("without {node} {left} of {} voters would serve; {needed} are needed", view.voters.len()))
+    Err(format!(
+        "without {node} {remaining} of {} voters would serve; {needed} are needed",
+        view.voters.len()
+    ))
 }
 
 /// The back-off after `failures` failed attempts.

@@ -5,7 +5,7 @@
 
 use super::step::{Action, Lease, Restart, Step};
 
-/// What a step needs of the lease `recovery`.
+/// What a step needs of the lease `recovery`, the cluster-wide lock that lets one daemon repair at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseNeed {
     None,
@@ -87,6 +87,7 @@ impl Preconditions {
         use QuorumNeed::{AllOthers, Majority, OfNextStep};
         use {BackupNeed as B, LeaseNeed as L, QuorumNeed as Q, StartProof as S};
 
+        // One row for each step. The boolean column is `alone`: whether the step must be the only such step in the cluster.
         let (lease, quorum, certainty, alone, backup, start) = match (step.action, step.restart) {
             (Action::StartProcess, _) => (L::None, Q::None, Host, false, B::None, S::None),
             (Action::RestartProcess, None) => (Held, Majority, NoDispute, true, B::None, S::Launch),

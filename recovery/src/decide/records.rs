@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use triage::FaultKind;
 
 /// The most incidents of the monitor that one record quotes.
-const MAX_WITNESSED: usize = 20;
+const MAX_QUOTED_INCIDENTS: usize = 20;
 
 /// A record that resets a fault's count of attempts.
 pub(super) fn fresh_budget(
@@ -39,11 +39,16 @@ pub(super) fn cause_record(round: &Round<'_>, plan: &Plan, phase: Phase, detail:
 
     if matches!(phase, Phase::Seen | Phase::Intent | Phase::NeedsPerson) {
         record.evidence = plan.incident.evidence.clone();
-        let of_monitor =
-            round.observation.monitor.iter().flat_map(|verdict| &verdict.incidents).take(MAX_WITNESSED);
-        record
-            .evidence
-            .extend(of_monitor.map(|seen| one_line(&format!("the monitor sees {}", seen.summary), 300)));
+        let monitor_incidents = round
+            .observation
+            .monitor
+            .iter()
+            .flat_map(|verdict| &verdict.incidents)
+            .take(MAX_QUOTED_INCIDENTS);
+        record.evidence.extend(
+            monitor_incidents
+                .map(|incident| one_line(&format!("the monitor sees {}", incident.summary), 300)),
+        );
     }
     record
 }

@@ -47,14 +47,17 @@ pub enum Remedy {
 }
 
 impl Remedy {
+    /// Steps that should end the incident. If they do not, an operator is needed.
     pub(super) fn repair(steps: Vec<Step>) -> Self {
         Remedy::Steps { steps, contained: false }
     }
 
+    /// A repair with a single step.
     pub(super) fn one(action: Action, node: &str) -> Self {
         Remedy::repair(vec![Step::new(action, node)])
     }
 
+    /// Steps that keep clients served while the cause lasts.
     pub(super) fn contain(steps: Vec<Step>) -> Self {
         Remedy::Steps { steps, contained: true }
     }

@@ -52,10 +52,12 @@ const LONG_OPERATIONS: [&str; 12] = [
     "import_history",
 ];
 
-fn operator(why: impl Into<String>) -> Remedy {
+/// No step is possible. The plan adds the diagnosis's instruction to `why`.
+fn needs_operator(why: impl Into<String>) -> Remedy {
     Remedy::Operator(why.into())
 }
 
+/// No step is possible, and the diagnosis's instruction would not fit. The operator gets only `why`.
 fn blocked(why: impl Into<String>) -> Remedy {
     Remedy::Blocked(Explanation::new(why))
 }
@@ -83,6 +85,7 @@ pub fn remedy(id: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     // The causes that are not repaired like the others of their kind.
     match (incident.cause, incident.nodes.first()) {
         _ if incident.proof == Proof::Over => {
+            // The cause is gone. Release the containment, but later if the cause has returned before.
             let is_due = input.age_ms >= input.earlier_steps.min(4) * RELAPSE_HOLD_MS;
             if is_due {
                 Remedy::contain(Vec::from_iter(containment::release(input.taken, observation)))
@@ -91,19 +94,19 @@ pub fn remedy(id: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
             }
         }
         (LogDiffers | StateDiffers, None) => {
-            operator("no majority agrees, so nobody can say which node is wrong")
+            needs_operator("no majority agrees, so nobody can say which node is wrong")
         }
         (LogDiffers, Some(node)) => {
-            operator(format!("the log of {node} has forked, and only an operator may give up one side"))
+            needs_operator(format!("the log of {node} has forked, and only an operator may give up one side"))
         }
-        (OperationOverdue, Some(node)) if observation.start_of(node).is_some() => operator(format!(
+        (OperationOverdue, Some(node)) if observation.start_of(node).is_some() => needs_operator(format!(
             "{node} is stuck in its start, and a restart does not help if the disk is the cause"
         )),
-        (Hung, Some(node)) => hung(node, input),
+        (Hung, Some(node)) => hang_remedy(node, input),
         (Cpu, Some(node)) => containment::slow_node(node, Cpu, input),
         (FaultyLink, _) => containment::faulty_link(incident, observation),
         (SlowDisks | SlowNetwork, _) => containment::stretch_timers(observation),
-        (StrayCluster, Some(node)) => stray(node, input),
+        (StrayCluster, Some(node)) => stray_cluster_remedy(node, input),
         (Unknown, _) => Remedy::repair(Vec::from_iter(leadership::transfer_for_outage(observation))),
         (StrayCluster | ClusterReplaced | TaskLimit | NoLeader, _) => Remedy::repair(Vec::new()),
         (cause, _) if cause.is(Property::HasSteps) => remedy_of_kind(incident, input),
@@ -115,16 +118,16 @@ pub fn remedy(id: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
 fn remedy_of_kind(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     let observation = input.observation;
     match (incident.cause.kind(), incident.nodes.first()) {
-        (FaultKind::ProcessCrash, Some(node)) => crash(node, incident, input),
-        (FaultKind::DatabaseCorruption, Some(node)) => database(node, input),
-        (FaultKind::LogCorruption, Some(_)) => log(incident, input),
+        (FaultKind::ProcessCrash, Some(node)) => crash_remedy(node, incident, input),
+        (FaultKind::DatabaseCorruption, Some(node)) => database_remedy(node, input),
+        (FaultKind::LogCorruption, Some(_)) => log_remedy(incident, input),
         (FaultKind::StateDivergence, Some(node)) => replace_data(Action::ForceSync, node, observation),
-        (FaultKind::Deadlock, Some(node)) => deadlock(node, incident, observation),
-        (FaultKind::ResourceExhaustion, Some(node)) => exhaustion(node, incident, input),
+        (FaultKind::Deadlock, Some(node)) => deadlock_remedy(node, incident, observation),
+        (FaultKind::ResourceExhaustion, Some(node)) => exhaustion_remedy(node, incident, input),
         (FaultKind::SlowFollower, Some(node)) => containment::slow_node(node, incident.cause, input),
         (FaultKind::NetworkPartition, _) => containment::partition(incident, input),
         (FaultKind::TermDivergence, _) => containment::elections(incident, observation),
-        (FaultKind::SplitBrain, _) => split_brain(incident, observation),
+        (FaultKind::SplitBrain, _) => split_brain_remedy(incident, observation),
         _ => Remedy::repair(Vec::new()),
     }
 }
@@ -153,12 +156,13 @@ fn stays_down(node: &str, incident: &Incident, input: &PlanInput<'_>) -> bool {
     is_beyond_restart && !was_stopped
 }
 
-fn crash(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
+/// The remedy for a node whose process does not answer. It is started only if its host proves that the process is gone.
+fn crash_remedy(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     match &incident.proof {
         Proof::Dead | Proof::Unclear(_) | Proof::NoActuator
             if input.observation.cluster.has_ended_on_failed_disk(node) =>
         {
-            operator(format!("{node} is not started while its disk can't be written"))
+            needs_operator(format!("{node} is not started while its disk can't be written"))
         }
         Proof::Dead => Remedy::one(Action::StartProcess, node),
         // A node that was stopped on purpose stays down. `was_stopped` comes from the audit, because the peers may have
@@ -166,7 +170,7 @@ fn crash(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
         Proof::Emptied if input.was_stopped => blocked(format!(
             "{node} was stopped on purpose, and its data directory is empty now; it stays down until you start it"
         )),
-        Proof::Emptied => emptied(node, input.observation),
+        Proof::Emptied => emptied_remedy(node, input.observation),
         Proof::Alive { .. } if input.age_ms < STARTING_GRACE_MS => {
             Remedy::Wait("the process is alive and may be starting".into())
         }
@@ -187,7 +191,7 @@ fn crash(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
 
 /// Starts a node whose data directory is empty, but only if a majority of the voters is healthy without it. The node
 /// then joins them as a new member. Without that majority, it might found a new, empty cluster.
-fn emptied(node: &str, observation: &Observation) -> Remedy {
+fn emptied_remedy(node: &str, observation: &Observation) -> Remedy {
     let voters = observation.voters();
     let healthy = observation.healthy_voters();
     let others = voters.iter().filter(|voter| *voter != node && healthy.contains(voter)).count();
@@ -201,9 +205,9 @@ fn emptied(node: &str, observation: &Observation) -> Remedy {
 
 /// The remedy for a damaged database. The node keeps serving and tries to rebuild the database by itself, so the daemon
 /// waits briefly before it orders a rebuild. It does not wait if the node has given up, or a step was taken.
-fn database(node: &str, input: &PlanInput<'_>) -> Remedy {
+fn database_remedy(node: &str, input: &PlanInput<'_>) -> Remedy {
     let Some(report) = input.observation.report_of(node) else {
-        return operator(format!("{node} gives no report"));
+        return needs_operator(format!("{node} gives no report"));
     };
     let given_up = report.db.details.get("mending_given_up").and_then(serde_json::Value::as_bool);
     if given_up != Some(true) && input.age_ms < SELF_REPAIR_GRACE_MS && input.taken.is_empty() {
@@ -215,14 +219,14 @@ fn database(node: &str, input: &PlanInput<'_>) -> Remedy {
 /// A step that replaces the node's database, unless that database may hold the last copy of the history.
 fn replace_data(action: Action, node: &str, observation: &Observation) -> Remedy {
     if observation.cluster.repair_would_lose_history(node) {
-        return operator(format!("{node} may hold the last copy of the history"));
+        return needs_operator(format!("{node} may hold the last copy of the history"));
     }
     Remedy::one(action, node)
 }
 
 /// The remedy for a damaged log. Only a node that has stopped taking part (`Role::Failed`) is made to rejoin. Any other
 /// node gets time to catch up or to give up its vote, and then needs an operator.
-fn log(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
+fn log_remedy(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     let reports =
         || incident.nodes.iter().filter_map(|node| Some((node, input.observation.report_of(node)?)));
     if let Some((node, _)) = reports().find(|(_, report)| report.status.role == Role::Failed) {
@@ -235,7 +239,7 @@ fn log(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
         if input.age_ms < grace_ms {
             return Remedy::Wait("the node lost the end of its log in a crash, and catches up".into());
         }
-        return operator(format!(
+        return needs_operator(format!(
             "{node} lost the end of its log in a crash, and neither votes nor leads before it has caught up"
         ));
     }
@@ -244,30 +248,35 @@ fn log(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
         Some(_) if input.age_ms < RELEASE_GRACE_MS => {
             Remedy::Wait("the node asks the leader whether it may stop voting".into())
         }
-        Some((node, _)) => {
-            operator(format!("{node} still votes with a damaged log, because the others can't do without it"))
-        }
-        None => operator("the node with the damaged log does not report that damage now"),
+        Some((node, _)) => needs_operator(format!(
+            "{node} still votes with a damaged log, because the others can't do without it"
+        )),
+        None => needs_operator("the node with the damaged log does not report that damage now"),
     }
 }
 
 /// The node's operation that has gone longest without progress, if that is at least `limit` seconds.
-fn overdue<'a>(node: &str, observation: &'a Observation, limit: f64) -> Option<&'a Operation> {
-    let still = |operation: &Operation| observation.cluster.seconds_without_progress(node, operation);
-    let over = observation.report_of(node)?.operations.operations.iter().filter(|o| still(o) >= limit);
-    over.max_by(|a, b| still(a).total_cmp(&still(b)))
+fn most_overdue_operation<'a>(node: &str, observation: &'a Observation, limit: f64) -> Option<&'a Operation> {
+    let stalled_seconds =
+        |operation: &Operation| observation.cluster.seconds_without_progress(node, operation);
+    let overdue =
+        observation.report_of(node)?.operations.operations.iter().filter(|o| stalled_seconds(o) >= limit);
+    overdue.max_by(|a, b| stalled_seconds(a).total_cmp(&stalled_seconds(b)))
 }
 
 /// The remedy for a stuck node: cancel the overdue operation, move leadership away, and restart the process. If the
 /// only finding is an overdue operation, the node otherwise works, and at most that operation is cancelled.
-fn deadlock(node: &str, incident: &Incident, observation: &Observation) -> Remedy {
+fn deadlock_remedy(node: &str, incident: &Incident, observation: &Observation) -> Remedy {
     let only_slow = incident.cause == OperationOverdue;
     let mut steps = Vec::new();
     // If the finding is an overdue operation, the detector has already applied a limit, so none is needed here.
     let limit = if only_slow { 0.0 } else { observation.limits.operation_seconds };
-    if let Some(operation) = overdue(node, observation, limit) {
+    if let Some(operation) = most_overdue_operation(node, observation, limit) {
         if only_slow && LONG_OPERATIONS.contains(&operation.kind.as_str()) {
-            return operator(format!("{node} is taking long over {}, but otherwise works", operation.kind));
+            return needs_operator(format!(
+                "{node} is taking long over {}, but otherwise works",
+                operation.kind
+            ));
         }
         let operation = Some(operation.id.clone());
         steps.push(Step { operation, ..Step::new(Action::CancelOperation, node) });
@@ -286,10 +295,10 @@ fn deadlock(node: &str, incident: &Incident, observation: &Observation) -> Remed
 ///
 /// A restart normally needs the lease, which a cluster without a quorum can't grant. In that case the daemon restarts
 /// the node without the lease, but only if the node's own host proves the hang.
-fn hung(node: &str, input: &PlanInput<'_>) -> Remedy {
+fn hang_remedy(node: &str, input: &PlanInput<'_>) -> Remedy {
     let observation = input.observation;
     let process = observation.nodes.get(node).map(|view| &view.process);
-    let is_reached = observation.host_of(node).route != Route::Proxied
+    let accepts_without_answering = observation.host_of(node).route != Route::Proxied
         && observation
             .nodes
             .get(node)
@@ -301,7 +310,10 @@ fn hung(node: &str, input: &PlanInput<'_>) -> Remedy {
     let (grace_ms, is_proven) = match process {
         Some(ProcessState::Paused { .. }) => (PAUSED_GRACE_MS, true),
         _ if is_heard => (BUSY_GRACE_MS, false),
-        _ => (SILENT_GRACE_MS, is_reached && matches!(process, Some(ProcessState::Running { pid: Some(_) }))),
+        _ => (
+            SILENT_GRACE_MS,
+            accepts_without_answering && matches!(process, Some(ProcessState::Running { pid: Some(_) })),
+        ),
     };
     if input.age_ms < grace_ms {
         return Remedy::Wait("it may answer again in a moment".into());
@@ -322,7 +334,7 @@ const MAX_STEP_DOWNS: usize = 2;
 ///
 /// Leadership moves first, because that ends the outage. Then the node cleans up. A restart comes last, and only for
 /// memory and descriptors: a new process frees those, but its disk is as full as before.
-fn exhaustion(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
+fn exhaustion_remedy(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     let observation = input.observation;
     let has_room = |other: &String| !observation.shows(FaultKind::ResourceExhaustion, other);
     let others_have_room = observation.healthy_voters().iter().any(has_room);
@@ -374,7 +386,7 @@ fn exhaustion(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy 
 
 /// Fences a node of an accidental second cluster, then sets its data aside. Once fenced, the node checks again that its
 /// cluster never stored anything.
-fn stray(node: &str, input: &PlanInput<'_>) -> Remedy {
+fn stray_cluster_remedy(node: &str, input: &PlanInput<'_>) -> Remedy {
     let is_fenced = input
         .taken
         .iter()
@@ -384,8 +396,8 @@ fn stray(node: &str, input: &PlanInput<'_>) -> Remedy {
 
 /// Repairs the only clear case: a single cluster with a leader that should have stepped down. In any other case,
 /// a repair could destroy acknowledged writes.
-fn split_brain(incident: &Incident, observation: &Observation) -> Remedy {
-    let nothing = || operator("nothing is touched and nothing merged");
+fn split_brain_remedy(incident: &Incident, observation: &Observation) -> Remedy {
+    let hands_off = || needs_operator("nothing is touched and nothing merged");
     let clusters: BTreeSet<_> =
         observation.reports().filter_map(|(_, r)| r.status.cluster_id.as_deref()).collect();
     let ids: BTreeSet<_> = observation.reports().map(|(_, report)| report.status.node_id.as_str()).collect();
@@ -396,19 +408,19 @@ fn split_brain(incident: &Incident, observation: &Observation) -> Remedy {
         .collect();
     let distinct: BTreeSet<u64> = terms.iter().copied().collect();
 
-    let [node] = &incident.nodes[..] else { return nothing() };
-    let Some(report) = observation.report_of(node) else { return nothing() };
+    let [node] = &incident.nodes[..] else { return hands_off() };
+    let Some(report) = observation.report_of(node) else { return hands_off() };
     let has_successor = terms.iter().any(|term| *term > report.status.term);
-    let heard = report.status.peers.iter().filter(|peer| peer.reachable).map(|peer| &peer.node_id);
-    let heard = heard.filter(|peer| report.status.voters.contains(peer)).count() + 1;
-    let lacks_majority = heard < report.status.voters.len() / 2 + 1;
+    let reachable_peers = report.status.peers.iter().filter(|peer| peer.reachable).map(|peer| &peer.node_id);
+    let voters_in_reach = reachable_peers.filter(|peer| report.status.voters.contains(peer)).count() + 1;
+    let lacks_majority = voters_in_reach < report.status.voters.len() / 2 + 1;
     let is_stale_leader = report.status.role == Role::Leader && (has_successor || lacks_majority);
 
     // The nodes form one cluster, no two share an id, and no two lead in the same term.
     let is_consistent =
         clusters.len() == 1 && ids.len() == observation.reports().count() && distinct.len() == terms.len();
     if !is_consistent || !is_stale_leader {
-        return nothing();
+        return hands_off();
     }
     Remedy::repair(vec![Step::new(Action::StepDown, node), Step::new(Action::RestartProcess, node)])
 }

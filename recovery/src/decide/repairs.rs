@@ -25,17 +25,20 @@ use jiff::Timestamp;
 use triage::{Cause, FaultKind};
 
 /// How long a fault has to stay away before a repair counts.
-const HOLD_MS: u64 = 2_000;
+const STAY_AWAY_MS: u64 = 2_000;
 
 /// A repair whose step was announced and whose outcome is awaited.
 #[derive(Debug, Clone)]
 pub(crate) struct Repair {
+    /// The id of the repair's plan.
     pub(crate) id: String,
     pub(crate) kind: FaultKind,
     pub(crate) nodes: Vec<String>,
     pub(crate) step: Step,
+    /// What the patient must reach for the repair to count as verified.
     target: Target,
     cause: Option<Cause>,
+    /// When the fault was first seen.
     first_ms: u64,
     evidence: Vec<String>,
     /// The step is being carried out.
@@ -49,7 +52,14 @@ pub(crate) struct Repair {
 }
 
 impl Repair {
-    fn new(round: &Round<'_>, id: &str, open: (FaultKind, &[String]), patient: &str, step: Step) -> Self {
+    fn new(
+        round: &Round<'_>,
+        id: &str,
+        kind: FaultKind,
+        nodes: &[String],
+        patient: &str,
+        step: Step,
+    ) -> Self {
         let votes = round.observation.voters().iter().any(|voter| voter == patient);
         let target = Target {
             node: patient.to_owned(),
@@ -61,8 +71,8 @@ impl Repair {
         };
         Repair {
             id: id.to_owned(),
-            kind: open.0,
-            nodes: open.1.to_vec(),
+            kind,
+            nodes: nodes.to_vec(),
             step,
             target,
             first_ms: round.now_ms(),
@@ -89,11 +99,12 @@ impl Repair {
         Preconditions::of(&self.step).alone
     }
 
+    /// Judges from this round's observation whether the step has helped.
     fn judge(&mut self, round: &Round<'_>) -> Judgement {
         if self.is_running {
             return Judgement::Wait(format!("in progress: {}", self.step));
         }
-        if let Some(why) = self.other_failure(round.observation) {
+        if let Some(why) = self.watch_for_other_failure(round.observation) {
             return Judgement::Interrupted(why);
         }
 
@@ -107,7 +118,7 @@ impl Repair {
             return Judgement::Repaired(why);
         }
 
-        // The node is healthy. The fault must also be gone, and stay away for `HOLD_MS`.
+        // The node is healthy. The fault must also be gone, and stay away for `STAY_AWAY_MS`.
         if round.observation.shows(self.kind, &self.target.node) {
             self.well_since_ms = None;
             let still_seen = format!("{} is still seen", self.kind);
@@ -115,7 +126,7 @@ impl Repair {
             return if is_overdue { Judgement::Failed(still_seen) } else { Judgement::Wait(still_seen) };
         }
         let since_ms = *self.well_since_ms.get_or_insert(round.observation.at_ms);
-        if round.observation.at_ms.saturating_sub(since_ms) >= HOLD_MS {
+        if round.observation.at_ms.saturating_sub(since_ms) >= STAY_AWAY_MS {
             Judgement::Repaired(why)
         } else {
             Judgement::Wait("the node is healthy; waiting to see if it stays so".into())
@@ -128,7 +139,7 @@ impl Repair {
     }
 
     /// Describes a new failure of the node since the step, if waiting would not end it.
-    fn other_failure(&mut self, observation: &Observation) -> Option<String> {
+    fn watch_for_other_failure(&mut self, observation: &Observation) -> Option<String> {
         let view = observation.nodes.get(&self.target.node)?;
         let Ok(report) = &view.report else {
             return match &view.process {
@@ -143,14 +154,14 @@ impl Repair {
             };
         };
 
-        let out = matches!(report.status.role, Role::Failed | Role::Removed);
-        self.took_part |= !out;
+        let has_dropped_out = matches!(report.status.role, Role::Failed | Role::Removed);
+        self.took_part |= !has_dropped_out;
         // The roles `Failed` and `Removed` are a new failure, unless the step explains them. A node that is set aside
         // may have them at any time. A node that rejoins keeps such a role until it has put its old log aside.
         let is_expected =
             self.step.action == Action::SetAside || (self.step.action == Action::Rejoin && !self.took_part);
         let detail = report.status.role_detail.as_deref().map(|why| format!(" ({why})")).unwrap_or_default();
-        (out && !is_expected).then(|| format!("its role is {} now{detail}", report.status.role))
+        (has_dropped_out && !is_expected).then(|| format!("its role is {} now{detail}", report.status.role))
     }
 
     fn view(&self, round: &Round<'_>, why: String) -> PlanView {
@@ -181,7 +192,7 @@ impl Repair {
         }
     }
 
-    fn ended(&self, round: &Round<'_>, outcome: Outcome, why: String) -> Record {
+    fn outcome_record(&self, round: &Round<'_>, outcome: Outcome, why: String) -> Record {
         let mut record = Record::new(round.at, &self.id, Phase::Outcome, round.generation, why);
         record.kind = Some(self.kind);
         record.nodes = self.nodes.clone();
@@ -249,17 +260,18 @@ impl Tracker {
         Some(record)
     }
 
+    /// Registers the plan's step as a repair under way.
     pub(crate) fn begin(&mut self, round: &Round<'_>, plan: &Plan, step: &Step, first_ms: u64) {
         let incident = &plan.incident;
         let patient = plan.patient();
-        let mut repair =
-            Repair::new(round, &plan.id, (incident.kind, &incident.nodes), patient, step.clone());
+        let mut repair = Repair::new(round, &plan.id, incident.kind, &incident.nodes, patient, step.clone());
         repair.evidence = incident.evidence.clone();
         repair.first_ms = first_ms;
         repair.cause = Some(incident.cause);
         self.under_way.insert(patient.to_owned(), repair);
     }
 
+    /// Judges every repair under way, and records the outcome of each one that has ended.
     pub(crate) fn judge_repairs(&mut self, round: &Round<'_>, decision: &mut Decision) {
         for (node, mut repair) in std::mem::take(&mut self.under_way) {
             let (outcome, why) = match repair.judge(round) {
@@ -280,7 +292,7 @@ impl Tracker {
                 Judgement::Stopped(why) => (Outcome::Gone, why),
             };
 
-            decision.records.push(repair.ended(round, outcome, why));
+            decision.records.push(repair.outcome_record(round, outcome, why));
             match outcome {
                 Outcome::Repaired | Outcome::Gone => {
                     self.faults.remove(&repair.key());
@@ -293,6 +305,7 @@ impl Tracker {
     /// Finds out what became of the steps that an earlier daemon announced and did not finish.
     pub(crate) fn examine_unfinished(&mut self, round: &Round<'_>, decision: &mut Decision) {
         for (id, open) in std::mem::take(&mut self.unfinished) {
+            // The patient is the step's node if the fault names it, and otherwise the fault's first node.
             let step = open.taken.last().map(|taken| taken.step.clone());
             let Some(node) = open.nodes.first().or(step.as_ref().map(|step| &step.node)).cloned() else {
                 continue;
@@ -300,27 +313,29 @@ impl Tracker {
             let step = step.unwrap_or_else(|| Step::new(Action::StartProcess, &node));
             let patient = if open.nodes.contains(&step.node) { step.node.clone() } else { node };
 
-            // The boolean in the pair is true if the node answers.
-            let process =
-                round.observation.nodes.get(&patient).map(|view| (&view.process, view.report.is_ok()));
+            let view = round.observation.nodes.get(&patient);
+            let answers = view.is_some_and(|view| view.report.is_ok());
+            let process = view.map(|view| &view.process);
+            let is_alive = answers
+                || matches!(process, Some(ProcessState::Running { .. } | ProcessState::Paused { .. }));
             let (outcome, detail) = match process {
                 // The host can't tell yet whether the process runs, so the next round checks again.
-                Some((ProcessState::Unclear { .. } | ProcessState::Pending { .. }, false)) => {
+                Some(ProcessState::Unclear { .. } | ProcessState::Pending { .. }) if !answers => {
                     self.unfinished.insert(id, open);
                     continue;
                 }
                 _ if step.action.ends_with_its_answer() => {
                     (Outcome::Interrupted, "the daemon ended in the middle of this")
                 }
-                Some((ProcessState::Stopped { .. }, false)) => {
+                Some(ProcessState::Stopped { .. }) if !answers => {
                     // A node that was stopped on purpose has not failed.
                     (Outcome::Gone, "the daemon ended in the middle of this; the node was stopped on purpose")
                 }
-                Some((ProcessState::Paused { .. }, false)) if step.action == Action::RestartProcess => (
+                Some(ProcessState::Paused { .. }) if !answers && step.action == Action::RestartProcess => (
                     Outcome::Interrupted,
                     "the daemon ended in the middle of this; the process is still paused",
                 ),
-                Some((ProcessState::Running { .. } | ProcessState::Paused { .. }, _) | (_, true)) => {
+                _ if is_alive => {
                     self.adopt(round, &id, &open, &patient, step, decision);
                     continue;
                 }
@@ -350,7 +365,7 @@ impl Tracker {
         let detail = "the daemon ended in the middle of this; the process runs, and is verified now";
         decision.records.push(fault_record(round, id, open, Phase::Planned, detail));
 
-        let mut repair = Repair::new(round, id, (open.kind, &open.nodes), patient, step);
+        let mut repair = Repair::new(round, id, open.kind, &open.nodes, patient, step);
         repair.first_ms = open.seen_ms;
         repair.cause = open.cause;
         repair.evidence = vec![detail.to_owned()];

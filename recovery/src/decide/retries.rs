@@ -10,9 +10,11 @@
 //!
 //! Invariant: every request is closed, by its answer or by the requesting daemon. A request that stayed open would let
 //! a later incident skip the checks that only an operator may override.
+//!
+//! An *obstacle* is a reason why a daemon takes no step even after such an order.
 
 use super::PlanView;
-use super::holds::{self, change, next_version, note};
+use super::holds::{self, daemon_record, next_version, take_over_record};
 use super::step::Gate;
 use crate::audit::incident_history::{IncidentHistory, covers};
 use crate::audit::record::{Phase, Record};
@@ -59,10 +61,10 @@ pub fn obstacle(history: &IncidentHistory, plan: &PlanView) -> Option<String> {
 
 /// The record that asks the daemon which guards `node` for another attempt at its fault of this kind.
 pub fn request(history: &IncidentHistory, at: Timestamp, kind: FaultKind, node: &str, by: &str) -> Record {
-    let order = Record { by: Some(by.to_owned()), ..note(history, at, Phase::Config, "") };
+    let order = Record { by: Some(by.to_owned()), ..daemon_record(history, at, Phase::Config, "") };
     let kind = format!("{RETRY}{kind}");
     let request = next_version(history, &order, TakeOverState::Withdrawn, &kind, vec![node.to_owned()]);
-    change(history, at, request)
+    take_over_record(history, at, request)
 }
 
 /// The record that closes a request. `obstacle` is why nothing is tried.
@@ -73,13 +75,18 @@ pub fn close(history: &IncidentHistory, at: Timestamp, request: &TakeOver, obsta
         by: one_line(obstacle.unwrap_or_default(), MAX_NODE_ID_BYTES),
         ..request.clone()
     };
-    change(history, at, answer)
+    take_over_record(history, at, answer)
 }
 
-/// The records with which a daemon carries out and answers the open requests for the nodes that it `guards`.
-pub fn serve(history: &IncidentHistory, at: Timestamp, guards: &[String], plans: &[PlanView]) -> Vec<Record> {
+/// The records with which a daemon carries out and answers the open requests for the nodes that it guards.
+pub fn serve(
+    history: &IncidentHistory,
+    at: Timestamp,
+    guarded_nodes: &[String],
+    plans: &[PlanView],
+) -> Vec<Record> {
     let is_open = |entry: &&TakeOver| entry.state == TakeOverState::Withdrawn;
-    let is_ours = |request: &&TakeOver| request.nodes.iter().all(|node| guards.contains(node));
+    let is_ours = |request: &&TakeOver| request.nodes.iter().all(|node| guarded_nodes.contains(node));
 
     let mut records = Vec::new();
     for request in history.take_overs.iter().filter(is_open).filter(is_ours) {

@@ -262,7 +262,7 @@ impl Outcome {
     }
 }
 
-/// A step that was announced for a fault.
+/// A step whose intent is in the audit. It may still be running.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastStep {
     pub step: Step,
@@ -282,6 +282,7 @@ pub enum Gate {
     Policy,
     /// The node was stopped on purpose, not long ago.
     Stopped,
+    /// The cluster is in maintenance.
     Maintenance,
     /// An operator acknowledged the fault.
     Acknowledged,
@@ -293,6 +294,7 @@ pub enum Gate {
     Quorum,
     /// Too soon after a failed repair.
     Cooldown,
+    /// The fault has used up its repair attempts.
     Budget,
     /// The fault has not been seen in enough rounds yet.
     Confirmation,
@@ -347,7 +349,7 @@ impl Gate {
     }
 }
 
-/// The state of the lease.
+/// The state of the lease `recovery`, the cluster-wide lock that lets one daemon repair at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lease {
     /// This daemon holds it, in this epoch.

@@ -11,7 +11,7 @@ use triage::diagnosis::last_words::describe_exit;
 /// The extra time for a node that reports that it is still working on the repair.
 const WORK_LIMIT_MS: u64 = 600_000;
 /// The names under which a node reports the operations that repair steps start.
-const OUR_OPERATIONS: [&str; 5] = ["force_sync", "rejoin", "rebuild_db", "cleanup_resources", "snapshot"];
+const REPAIR_OPERATIONS: [&str; 5] = ["force_sync", "rejoin", "rebuild_db", "cleanup_resources", "snapshot"];
 
 /// How long the outcome of a step is waited for.
 pub const fn limit_ms(action: Action) -> u64 {
@@ -39,6 +39,7 @@ pub struct Target {
     pub deadline_ms: u64,
 }
 
+/// What one observation says about a repair. Each variant has a reason for the audit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Judgement {
     /// Not there yet.
@@ -61,9 +62,9 @@ pub fn judge(target: &Target, observation: &Observation) -> Judgement {
     let Some(view) = observation.nodes.get(&target.node) else {
         return Judgement::Failed("it is no longer in the config".into());
     };
-    let more_ms = if view.reported().is_some_and(|r| is_at_work(target, r)) { WORK_LIMIT_MS } else { 0 };
-    let expired = observation.at_ms >= target.deadline_ms + more_ms;
-    let wait = |why: String| {
+    let extra_ms = if view.reported().is_some_and(|r| is_at_work(target, r)) { WORK_LIMIT_MS } else { 0 };
+    let expired = observation.at_ms >= target.deadline_ms + extra_ms;
+    let wait_or_fail = |why: String| {
         if expired { Judgement::Failed(format!("not verified in time: {why}")) } else { Judgement::Wait(why) }
     };
 
@@ -84,13 +85,13 @@ pub fn judge(target: &Target, observation: &Observation) -> Judgement {
                 ProcessState::Stopped { .. } => {
                     Judgement::Stopped("it was stopped on purpose while it was being repaired".into())
                 }
-                _ => wait(format!("no report: {failure}")),
+                _ => wait_or_fail(format!("no report: {failure}")),
             };
         }
     };
 
     if let Some(why) = not_ready(report).or_else(|| not_restored(target, report)) {
-        return wait(why);
+        return wait_or_fail(why);
     }
 
     let applied = report.status.applied_index;
@@ -98,7 +99,7 @@ pub fn judge(target: &Target, observation: &Observation) -> Judgement {
     let cluster = if target.action == Action::SetAside { None } else { report.status.cluster_id.as_ref() };
     let committed = *cluster.and_then(|id| target.by_cluster.get(id)).unwrap_or(&target.commit_index);
     if applied < committed {
-        return wait(format!("applied {applied} of {committed}"));
+        return wait_or_fail(format!("applied {applied} of {committed}"));
     }
 
     match compare(&target.node, report, observation) {
@@ -110,7 +111,7 @@ pub fn judge(target: &Target, observation: &Observation) -> Judgement {
         }
         Comparison::Differs { index, with, what } => {
             let why = format!("its {what} differs from {with}'s at {index}");
-            if target.action == Action::StartProcess { Judgement::Failed(why) } else { wait(why) }
+            if target.action == Action::StartProcess { Judgement::Failed(why) } else { wait_or_fail(why) }
         }
         Comparison::NotYet if expired => {
             Judgement::Repaired("caught up, but its data could not be compared yet".to_owned())
@@ -134,7 +135,7 @@ pub fn extend_for_progress(target: &mut Target, observation: &Observation) {
     }
 
     let work = observation.report_of(&target.node).into_iter().flat_map(triage::evidence::storage::long_work);
-    for operation in work.filter(|operation| OUR_OPERATIONS.contains(&operation.kind.as_str())) {
+    for operation in work.filter(|operation| REPAIR_OPERATIONS.contains(&operation.kind.as_str())) {
         let still_ms = (observation.cluster.seconds_without_progress(&target.node, operation) * 1e3) as u64;
         let progress_ms = observation.at_ms.saturating_sub(still_ms);
         target.deadline_ms = target.deadline_ms.max(progress_ms + limit_ms(target.action));
@@ -143,7 +144,7 @@ pub fn extend_for_progress(target: &mut Target, observation: &Observation) {
 
 /// Whether the node reports that it is still carrying out the step, or is on its way back into the cluster.
 fn is_at_work(target: &Target, report: &Report) -> bool {
-    let works = report.operations.operations.iter().any(|o| OUR_OPERATIONS.contains(&o.kind.as_str()));
+    let works = report.operations.operations.iter().any(|o| REPAIR_OPERATIONS.contains(&o.kind.as_str()));
     let returns = matches!(report.status.role, Role::Joining | Role::Learner | Role::Suspect);
     returns || (works && target.action != Action::StartProcess)
 }
@@ -165,32 +166,41 @@ fn not_restored(target: &Target, report: &Report) -> Option<String> {
     }
 }
 
+/// How the repaired node's data compares with the other nodes' data.
 enum Comparison {
-    Equal { with: String },
-    Differs { index: u64, with: String, what: &'static str },
+    Equal {
+        with: String,
+    },
+    Differs {
+        index: u64,
+        with: String,
+        what: &'static str,
+    },
+    /// No other node reports an index that the repaired node reports too.
     NotYet,
+    /// There is no ready, undamaged node to compare with.
     Alone,
 }
 
 /// Compares the node's data with that of each other ready node of its cluster, at the newest index that both report.
 fn compare(node: &str, report: &Report, observation: &Observation) -> Comparison {
-    let mine = marks(&report.state_checksum);
+    let mine = hashes_by_index(&report.state_checksum);
     let mut result = Comparison::Alone;
 
     // A node that is damaged itself can't vouch for another.
-    let suspect = |id: &String| {
+    let is_damaged = |id: &String| {
         [FaultKind::StateDivergence, FaultKind::LogCorruption].iter().any(|kind| observation.shows(*kind, id))
     };
     let others = observation.reports().filter(|(id, other)| {
         *id != node
-            && !suspect(id)
+            && !is_damaged(id)
             && not_ready(other).is_none()
             && other.status.cluster_id == report.status.cluster_id
     });
 
     for (id, other) in others {
-        let theirs = marks(&other.state_checksum);
-        let shared = mine.iter().rev().find_map(|(index, mark)| Some((*index, mark, theirs.get(index)?)));
+        let theirs = hashes_by_index(&other.state_checksum);
+        let shared = mine.iter().rev().find_map(|(index, hashes)| Some((*index, hashes, theirs.get(index)?)));
         match shared {
             Some((index, (_, chain), (_, their_chain))) if chain != their_chain => {
                 return Comparison::Differs { index, with: id.clone(), what: "log chain" };
@@ -207,7 +217,7 @@ fn compare(node: &str, report: &Report, observation: &Observation) -> Comparison
 }
 
 /// The state's checksum and the log's chained hash, by log index: at each checkpoint, and at the applied index.
-pub(crate) fn marks(state: &StateChecksum) -> BTreeMap<u64, (&str, &str)> {
+pub(crate) fn hashes_by_index(state: &StateChecksum) -> BTreeMap<u64, (&str, &str)> {
     state
         .checkpoints
         .iter()

@@ -17,8 +17,10 @@ impl Driver {
         let Some(drill) = &self.drill else { return };
 
         // The record uses `Phase::Config`, because an older daemon would take a new phase for a damaged audit.
-        let record =
-            Record { drill: Some(drill.id.clone()), ..self.record(DAEMON, Phase::Config, drill.to_string()) };
+        let record = Record {
+            drill: Some(drill.id.clone()),
+            ..self.new_record(DAEMON, Phase::Config, drill.to_string())
+        };
         if let Err(error) = self.write(record) {
             program::passing!(error, %error, "the audit can't be written");
         }

@@ -1,4 +1,6 @@
 //! The operators' orders, which the loop carries out between two rounds.
+//!
+//! A daemon *guards* the nodes that it can start. A *request* passes an order to retry on to the guarding daemon.
 
 use super::Driver;
 use crate::audit::record::Record;
@@ -8,7 +10,7 @@ use crate::error::RecoveryError;
 use api::holds::TakeOver;
 use tokio::sync::oneshot;
 
-/// What an operator asks of the daemon.
+/// What an operator asks of the daemon. The outer error of each reply says why the audit can't be written.
 #[derive(Debug)]
 pub enum Command {
     /// Pause or resume repairs. The inner error is why the order is refused.
@@ -40,7 +42,8 @@ fn take_overs_in(records: &[Record]) -> Vec<TakeOver> {
 }
 
 impl Driver {
-    pub(super) fn obey(&mut self, command: Command) {
+    /// Carries out one command, and sends its reply.
+    pub(super) fn execute_command(&mut self, command: Command) {
         let now = self.clock.now();
         match command {
             // Drop a resume whose caller has hung up, because that operator believes that repairs are still paused.
@@ -50,17 +53,17 @@ impl Driver {
                 let history = self.audit.history();
 
                 // A node that has left the cluster still counts as known while it is paused.
-                let unknown = order.node.as_ref().filter(|node| {
+                let unknown_node = order.node.as_ref().filter(|node| {
                     !self.relay.nodes.borrow().contains_key(*node)
                         && history.paused_nodes().all(|(paused, _)| paused != *node)
                 });
-                let unknown = unknown.map(|node| {
+                let unknown_node_refusal = unknown_node.map(|node| {
                     let known = Vec::from_iter(self.relay.nodes.borrow().keys().cloned()).join(", ");
                     format!("this daemon knows no node with the id `{node}`; the nodes are {known}")
                 });
 
                 let receipt = order.receipt(history, now);
-                let answer = match unknown.or_else(|| order.conflict(history, now)) {
+                let answer = match unknown_node_refusal.or_else(|| order.conflict(history, now)) {
                     None => self.write(order.record(history, now)).map(|()| Ok(receipt)),
                     Some(refusal) => Ok(Err(refusal)),
                 };
@@ -68,14 +71,17 @@ impl Driver {
             }
             Command::Acknowledge { id, by, reply } => {
                 let history = self.audit.history();
-                let open = history.open.get(&id).map(|open| (open.kind, open.cause, open.nodes.clone()));
-                let seen = || {
+                // A confirmed fault is in the audit. An unconfirmed one is only among the last round's plans.
+                let confirmed = history.open.get(&id).map(|open| (open.kind, open.cause, open.nodes.clone()));
+                let unconfirmed = || {
                     let published = self.shared.published.read();
                     let plan = published.plans.iter().find(|plan| plan.id == id)?;
                     Some((plan.kind, plan.cause, plan.nodes.clone()))
                 };
 
-                let records = open.or_else(seen).map(|fault| holds::take_over(history, now, &id, fault, &by));
+                let records = confirmed
+                    .or_else(unconfirmed)
+                    .map(|fault| holds::take_over(history, now, &id, fault, &by));
                 let written =
                     records.map(|records| self.write_all(&records).map(|()| take_overs_in(&records)));
                 let _ = reply.send(written.transpose().map_err(|e| e.to_string()));

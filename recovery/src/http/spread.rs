@@ -2,6 +2,8 @@
 //!
 //! Invariant: an answer names every daemon that has not confirmed the order. An order is refused if it has no effect,
 //! or if another order has overwritten it.
+//!
+//! A daemon *guards* the nodes that it can start. An *obstacle* is a reason why a daemon takes no step after a retry.
 
 use super::{Api, Refusal, refuse, send};
 use crate::decide::holds::overruled_by;
@@ -29,13 +31,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 struct Spread {
     /// Whether some node has stored the order, and so relays it to the other daemons.
     relayed: bool,
+    /// Which of the other daemons have confirmed the order.
     daemons: Confirmations,
     /// Whether waiting would change nothing.
     is_final: bool,
 }
 
 impl Spread {
-    fn of(published: &PublishedStatus, part: HoldsPart) -> Spread {
+    fn from_status(published: &PublishedStatus, part: HoldsPart) -> Spread {
         let relayed = published.relaying(part).next().is_some();
         let mut daemons = published.other_daemons(part);
 
@@ -50,6 +53,7 @@ impl Spread {
         Spread { relayed, daemons, is_final }
     }
 
+    /// Adds to `answer` which daemons have confirmed the order, and which have not.
     fn added_to(self, mut answer: OrderAnswer) -> OrderAnswer {
         let excuse = |name| format!("the daemon on {name} is silent, and no node depends on it");
         answer.notes.get_or_insert_default().extend(self.daemons.excused.iter().map(excuse));
@@ -71,7 +75,7 @@ fn unknown_fault(id: &str) -> Refusal {
 
 /// Waits until the other daemons have confirmed the holds, or until `deadline`. Returns `None` as soon as `is_in_force`
 /// says that another order has overwritten this one.
-async fn follow(
+async fn wait_for_spread(
     api: &Api,
     part: HoldsPart,
     deadline: Instant,
@@ -80,7 +84,7 @@ async fn follow(
     loop {
         let spread = {
             let published = api.shared.published.read();
-            is_in_force(&published.holds).then(|| Spread::of(&published, part))?
+            is_in_force(&published.holds).then(|| Spread::from_status(&published, part))?
         };
         if spread.is_final || Instant::now() >= deadline {
             return Some(spread);
@@ -99,7 +103,7 @@ pub(super) async fn pause(api: &Api, order: PauseOrder) -> Result<OrderAnswer, R
     loop {
         let receipt = give_pause(api, order.clone()).await?;
         let is_in_force = |holds: &Holds| receipt.is_in_force(holds) || has_expired();
-        if let Some(spread) = follow(api, part, deadline, is_in_force).await {
+        if let Some(spread) = wait_for_spread(api, part, deadline, is_in_force).await {
             let is_paused = order.on || receipt.is_paused_in(&api.shared.published.read().holds);
             let mut answer = OrderAnswer::default();
             answer.on = Some(is_paused);
@@ -119,24 +123,25 @@ pub(super) async fn pause(api: &Api, order: PauseOrder) -> Result<OrderAnswer, R
     }
 }
 
+/// Gives the order to this daemon's loop, once.
 async fn give_pause(api: &Api, order: PauseOrder) -> Result<PauseReceipt, Refusal> {
-    let (reply, answer) = oneshot::channel();
-    let receipt = send(api, Command::Pause { order, reply }, answer).await?;
+    let (reply, receiver) = oneshot::channel();
+    let receipt = send(api, Command::Pause { order, reply }, receiver).await?;
     receipt.map_err(|why| Box::new(refuse(ErrorCode::Validation, one_line(&why, 2 * MAX_REASON_CHARS))))
 }
 
 /// Takes a fault over on all daemons.
 pub(super) async fn acknowledge(api: &Api, id: String, by: String) -> Result<OrderAnswer, Refusal> {
     let deadline = Instant::now() + SPREAD_LIMIT;
-    let (reply, answer) = oneshot::channel();
-    let written = send(api, Command::Acknowledge { id: id.clone(), by, reply }, answer).await?;
+    let (reply, receiver) = oneshot::channel();
+    let written = send(api, Command::Acknowledge { id: id.clone(), by, reply }, receiver).await?;
     let written = written.ok_or_else(|| unknown_fault(&id))?;
 
     let answer = answer_about(id, "acknowledged");
     if written.is_empty() {
         return Ok(answer);
     }
-    Ok(follow_take_overs(api, &written, deadline).await?.added_to(answer))
+    Ok(wait_for_take_overs(api, &written, deadline).await?.added_to(answer))
 }
 
 fn answer_about(id: String, result: &str) -> OrderAnswer {
@@ -146,13 +151,16 @@ fn answer_about(id: String, result: &str) -> OrderAnswer {
     answer
 }
 
-async fn follow_take_overs(api: &Api, written: &[TakeOver], deadline: Instant) -> Result<Spread, Refusal> {
-    let rival = |holds: &Holds| written.iter().find_map(|own| overruled_by(holds, own)).cloned();
-    if let Some(spread) = follow(api, HoldsPart::TakeOvers, deadline, |holds| rival(holds).is_none()).await {
+/// Waits for the `written` take-overs to reach the other daemons. Refuses if another operator's order overrules one.
+async fn wait_for_take_overs(api: &Api, written: &[TakeOver], deadline: Instant) -> Result<Spread, Refusal> {
+    let overruling_order = |holds: &Holds| written.iter().find_map(|own| overruled_by(holds, own)).cloned();
+    if let Some(spread) =
+        wait_for_spread(api, HoldsPart::TakeOvers, deadline, |holds| overruling_order(holds).is_none()).await
+    {
         return Ok(spread);
     }
 
-    let what = match rival(&api.shared.published.read().holds) {
+    let what = match overruling_order(&api.shared.published.read().holds) {
         Some(TakeOver { state: TakeOverState::Held, by, .. }) => format!("{by} has taken this fault over"),
         Some(TakeOver { by, .. }) => format!("{by} has handed this fault back"),
         None => "another operator has given an order about this fault".to_owned(),
@@ -163,8 +171,8 @@ async fn follow_take_overs(api: &Api, written: &[TakeOver], deadline: Instant) -
 /// Ends the take-over of a fault on all daemons, and makes the daemon that can repair the fault try again.
 pub(super) async fn retry(api: &Api, id: String, by: String) -> Result<OrderAnswer, Refusal> {
     let deadline = Instant::now() + SPREAD_LIMIT;
-    let (reply, answer) = oneshot::channel();
-    let receipt = send(api, Command::Retry { id: id.clone(), by, reply }, answer).await?;
+    let (reply, receiver) = oneshot::channel();
+    let receipt = send(api, Command::Retry { id: id.clone(), by, reply }, receiver).await?;
     let RetryReceipt { handed_back, mut obstacle, had_given_up, request } =
         receipt.ok_or_else(|| unknown_fault(&id))?;
     api.shared.wake.notify_one();
@@ -172,10 +180,12 @@ pub(super) async fn retry(api: &Api, id: String, by: String) -> Result<OrderAnsw
     let mut answer = answer_about(id, "retried");
     if let Some(request) = request {
         // In a separate task, so that the request is closed even if the caller hangs up.
-        let asking = tokio::spawn(obstacle_at_guard(api.clone(), request, deadline));
-        let at_guard = asking.await.map_err(|e| Box::new(refuse(ErrorCode::Internal, e.to_string())))?;
+        let asking = tokio::spawn(ask_guarding_daemon(api.clone(), request, deadline));
+        let remote_obstacle =
+            asking.await.map_err(|e| Box::new(refuse(ErrorCode::Internal, e.to_string())))?;
+        // If this daemon had given up, its own new attempt is the answer. Otherwise the guarding daemon's answer counts.
         if !had_given_up {
-            obstacle = at_guard;
+            obstacle = remote_obstacle;
             answer.relayed = Some(true);
         }
     }
@@ -187,13 +197,13 @@ pub(super) async fn retry(api: &Api, id: String, by: String) -> Result<OrderAnsw
         obstacle => {
             answer.notes =
                 Some(obstacle.iter().map(|why| format!("nothing is tried for now: {why}")).collect());
-            Ok(follow_take_overs(api, &handed_back, deadline).await?.added_to(answer))
+            Ok(wait_for_take_overs(api, &handed_back, deadline).await?.added_to(answer))
         }
     }
 }
 
 /// Waits for the answer of the daemon that guards the node. Returns why that daemon does not try again.
-async fn obstacle_at_guard(api: Api, request: TakeOver, deadline: Instant) -> Option<String> {
+async fn ask_guarding_daemon(api: Api, request: TakeOver, deadline: Instant) -> Option<String> {
     let node = request.nodes.concat();
     while Instant::now() < deadline {
         let answer = retries::answer(&api.shared.published.read().holds, &request);

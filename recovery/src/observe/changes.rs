@@ -2,7 +2,8 @@
 //!
 //! A node can't report a change that keeps it from starting, but the daemon still sees the node's files.
 //!
-//! The journal of changes files each reading under a *place*: the id of a node, or a name for this daemon.
+//! A *reading* describes one program or config as it is at present. The *journal* compares each reading with the last
+//! one, and keeps the changes. It stores them by *place*: the id of a node, or a name for this daemon.
 //!
 //! Invariant: a daemon that runs as root reads for a node only what the node's user could read.
 
@@ -23,8 +24,9 @@ use std::time::Duration;
 
 /// The time between two passes.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The permission to read a file, and to enter a folder.
+/// The permission bit for reading a file.
 const READ: u32 = 0o4;
+/// The permission bit for entering a folder.
 const ENTER: u32 = 0o1;
 
 /// Keeps `recent` current for as long as the daemon runs. The work has its own thread, because a disk may hang.
@@ -59,6 +61,7 @@ pub fn start(config_path: &Path, recovery_dir: &Path, actuators: Actuators, rece
     }
 }
 
+/// Reads the daemon's own config, program and version.
 fn own_readings(program: Option<&Path>, config_path: &Path) -> Vec<Reading> {
     let source = ConfigSource {
         file: Some(config_path),
@@ -72,6 +75,7 @@ fn own_readings(program: Option<&Path>, config_path: &Path) -> Vec<Reading> {
     readings
 }
 
+/// Reads a node's config and program, and has the journal record what has changed.
 fn compare_node(journal: &mut Journal, spec: &ProcessSpec) {
     let folder = spec.cwd.clone().unwrap_or_default();
     let program = spec.command.first().filter(|name| name.contains('/')).map(|name| folder.join(name));

@@ -15,7 +15,7 @@ use api::service::MAX_NOTE_CHARS;
 use jiff::{RoundMode, Timestamp, TimestampRound, Unit, civil::DateTime, tz::Offset};
 
 /// Begins the pause of all nodes if its first share has a name.
-const NAMED: &str = "ordered by ";
+const NAME_PREFIX: &str = "ordered by ";
 const SEPARATOR: &str = "; and by ";
 const UNTIL: &str = " (until ";
 const END_FORMAT: &str = "%Y-%m-%d %H:%M:%S UTC)";
@@ -26,7 +26,7 @@ const MIN_REASON_CHARS: usize = 12;
 /// One operator's part in a pause.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Share {
-    /// None if only the daemon that took the order knows the operator.
+    /// The operator's name. `None` if only the daemon that took the order knows it.
     pub by: Option<String>,
     pub why: String,
     pub until: Option<Timestamp>,
@@ -41,7 +41,7 @@ impl Share {
     /// Rounds the end up to a second, and rewords whatever in the reason would read as a name or an end.
     pub fn new(by: &str, why: &str, until: Option<Timestamp>) -> Share {
         let mut why = one_line(why, MAX_REASON_CHARS).replace(SEPARATOR.trim_end(), ", and by");
-        if why.starts_with(NAMED.trim_end()) {
+        if why.starts_with(NAME_PREFIX.trim_end()) {
             why = program::capital(&why);
         }
         if why.is_empty() {
@@ -85,6 +85,7 @@ impl std::fmt::Display for Share {
     }
 }
 
+/// Splits a trailing ` (until ...)` off the text, and returns the rest with that time.
 fn split_end(text: &str) -> Option<(&str, Timestamp)> {
     let (why, end) = text.rsplit_once(UNTIL)?;
     Some((why, Offset::UTC.to_timestamp(DateTime::strptime(END_FORMAT, end).ok()?).ok()?))
@@ -93,16 +94,16 @@ fn split_end(text: &str) -> Option<(&str, Timestamp)> {
 /// What is paused, which decides the field that the text travels in.
 #[derive(Debug, Clone, Copy)]
 pub enum Scope {
-    /// The `why` of the pause.
+    /// All nodes are paused. The text is stored in the field `why` of the pause.
     All,
-    /// The `by` of a take-over.
+    /// One node is paused. The text is stored in the field `by` of a take-over.
     Node,
 }
 
 impl Scope {
     fn prefix(self) -> &'static str {
         match self {
-            Scope::All => NAMED,
+            Scope::All => NAME_PREFIX,
             Scope::Node => "",
         }
     }
@@ -117,14 +118,22 @@ impl Scope {
     /// Parses the text of a pause. Any text yields at least one share.
     pub fn read(self, text: &str) -> Vec<Share> {
         let share = |(index, part): (usize, &str)| {
-            let (part, until) = split_end(part).map_or((part, None), |(part, until)| (part, Some(until)));
-            let named = if index == 0 { part.strip_prefix(self.prefix()) } else { Some(part) };
-            let (by, why) = named.and_then(|named| named.split_once(": ")).unzip();
-            Share { by: by.map(str::to_owned), why: why.unwrap_or(part).to_owned(), until }
+            let (body, until) = match split_end(part) {
+                Some((body, until)) => (body, Some(until)),
+                None => (part, None),
+            };
+
+            // A named share reads `NAME: REASON`. The first one also has the scope's prefix.
+            let named = if index == 0 { body.strip_prefix(self.prefix()) } else { Some(body) };
+            match named.and_then(|named| named.split_once(": ")) {
+                Some((by, why)) => Share { by: Some(by.to_owned()), why: why.to_owned(), until },
+                None => Share { by: None, why: body.to_owned(), until },
+            }
         };
         text.split(SEPARATOR).enumerate().map(share).collect()
     }
 
+    /// Writes the shares as the text of a pause, which [`Scope::read`] parses.
     pub fn write(self, shares: &[Share]) -> String {
         let part = |(index, share): (usize, &Share)| match &share.by {
             Some(by) => format!("{}{by}: {}", if index == 0 { self.prefix() } else { "" }, share.reason()),
@@ -134,12 +143,12 @@ impl Scope {
     }
 
     /// Shortens the reasons until a node relays the whole text. None if that is not enough; one share always fits.
-    pub fn fitted(self, shares: &[Share]) -> Option<Vec<Share>> {
-        let cut = |chars| {
+    pub fn shorten_to_fit(self, shares: &[Share]) -> Option<Vec<Share>> {
+        let shortened_to = |chars| {
             Vec::from_iter(shares.iter().map(|one| Share { why: one_line(&one.why, chars), ..one.clone() }))
         };
-        let mut candidates = (MIN_REASON_CHARS..=MAX_REASON_CHARS + 1).rev().map(cut);
-        candidates.find(|cut| self.write(cut).chars().count() <= self.max_chars())
+        let mut candidates = (MIN_REASON_CHARS..=MAX_REASON_CHARS + 1).rev().map(shortened_to);
+        candidates.find(|candidate| self.write(candidate).chars().count() <= self.max_chars())
     }
 }
 
@@ -164,7 +173,7 @@ mod tests {
             for (scope, is_named) in [(Scope::All, false), (Scope::All, true), (Scope::Node, true)] {
                 let mut shares: Vec<Share> = orders.iter().map(share).collect();
                 shares[0].by.take_if(|_| !is_named);
-                let shares = scope.fitted(&shares).or_else(|| scope.fitted(&shares[..1])).unwrap();
+                let shares = scope.shorten_to_fit(&shares).or_else(|| scope.shorten_to_fit(&shares[..1])).unwrap();
                 prop_assert_eq!(scope.read(&one_line(&scope.write(&shares), scope.max_chars())), shares);
             }
         }
