@@ -15,7 +15,7 @@ labels:
 images:
   - name: holdfast
     newName: registry.example/holdfast
-    newTag: 0.2.0
+    newTag: 0.3.0
 configMapGenerator:
   - name: recovery
     files:
