@@ -35,7 +35,8 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
 
     // If only one pair of nodes is affected and another link of theirs stalls, report nothing for `SPREAD_SECONDS`.
     // One of the two may be losing packets on all its links, and a finding now would blame the healthy one too.
-    let ends = [confirmed[0].0.from.as_str(), confirmed[0].0.to.as_str()];
+    let (first_link, _) = confirmed[0];
+    let ends = [first_link.from.as_str(), first_link.to.as_str()];
     let is_one_pair = broken_now.iter().all(|link| ends.contains(&&*link.from) && ends.contains(&&*link.to));
     let may_still_spread = longest_streak.seconds < SPREAD_SECONDS;
     if is_one_pair && may_still_spread && measures::has_interrupted_neighbour(now, window, ends) {
@@ -124,6 +125,7 @@ fn nodes_to_blame(view: &ClusterView, broken: &[&Link]) -> Vec<String> {
     view.nodes.iter().map(NodeView::name).filter(|name| blamed.contains(name)).map(str::to_owned).collect()
 }
 
+/// The line of evidence for a broken link. It says so if the opposite direction works.
 fn describe(now: &ClusterView, link: &Link) -> String {
     let back = now.link(&link.to, &link.from);
     let is_heard = back.is_some_and(|l| l.hearing == Hearing::Hears) && link.hearing == Hearing::Silent;

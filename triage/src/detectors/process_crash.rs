@@ -10,9 +10,10 @@
 
 use super::{Cause, Finding, Limits, Window};
 use crate::detectors::finding::Severity;
-use crate::evidence::cluster_view::{ClusterView, NodeState, NodeView};
+use crate::evidence::cluster_view::{ClusterView, Hearing, NodeState, NodeView};
 use crate::evidence::report::{Span, seconds_between};
 
+/// Whether the node's process has ended: its port is closed, or it announced its stop and no peer hears it.
 fn is_down(view: &ClusterView, address: &str) -> bool {
     let has_gone = |node: &NodeView| match node.state {
         NodeState::Reporting => false,
@@ -24,20 +25,22 @@ fn is_down(view: &ClusterView, address: &str) -> bool {
 
 /// A finding for each node that was down in `confirmations` rounds.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
-    now.nodes
-        .iter()
-        .filter_map(|node| {
-            let held = window.held(now, |s| is_down(s, &node.address));
-            held.at_least(limits.confirmations, 0.0).then(|| {
-                let severity = if now.quorum.is_met() { Severity::Warning } else { Severity::Critical };
-                let nodes = vec![node.name().to_owned()];
-                let cause = if node.stopped_at.is_some() { Cause::Stopped } else { Cause::Crashed };
-                Finding::new(cause, severity, held, nodes, evidence(now, node))
-            })
-        })
-        .collect()
+    let mut findings = Vec::new();
+    for node in &now.nodes {
+        let streak = window.held(now, |then| is_down(then, &node.address));
+        if !streak.at_least(limits.confirmations, 0.0) {
+            continue;
+        }
+
+        let severity = if now.quorum.is_met() { Severity::Warning } else { Severity::Critical };
+        let nodes = vec![node.name().to_owned()];
+        let cause = if node.stopped_at.is_some() { Cause::Stopped } else { Cause::Crashed };
+        findings.push(Finding::new(cause, severity, streak, nodes, evidence(now, node)));
+    }
+    findings
 }
 
+/// Says what shows that the node is down, which peers confirm it, and when the node last reported.
 fn evidence(now: &ClusterView, node: &NodeView) -> Vec<String> {
     let failure = node.failure.as_ref().map(ToString::to_string);
     let mut evidence = match node.stopped_at {
@@ -51,7 +54,7 @@ fn evidence(now: &ClusterView, node: &NodeView) -> Vec<String> {
     let silent: Vec<&str> = now
         .links
         .iter()
-        .filter(|l| l.to == node.name() && l.hearing == crate::evidence::cluster_view::Hearing::Silent)
+        .filter(|l| l.to == node.name() && l.hearing == Hearing::Silent)
         .map(|l| l.from.as_str())
         .collect();
     evidence.push(if silent.is_empty() {

@@ -1,6 +1,7 @@
-//! Protection: a safeguard is set up and would not work, and no single program can tell.
+//! Protection: a safeguard is set up but would not work, and only a comparison of several programs shows that.
 //!
-//! What a program finds broken by itself is one of its conditions.
+//! A program that finds a broken safeguard by itself reports it as a condition, which this detector leaves alone.
+//! In a `Check`, the answer `No` means that the safeguard would not work.
 
 use super::{Cause, Finding, Limits, Window};
 use crate::detectors::finding::StatedCondition;
@@ -19,7 +20,7 @@ pub fn detect(now: &ClusterView, _: &Window, _: &Limits) -> Vec<Finding> {
     // Leave out credentials that have already expired: they are refused, which other detectors report.
     expiring.retain(|check| check.at > Some(now.at));
     // Leave out credentials that are short-lived on purpose, or a job with a daily token would notify a person every day.
-    expiring.retain(|check| !is_planned(check, now));
+    expiring.retain(|check| !is_short_lived_on_purpose(check, now));
 
     let checks = [
         (Cause::RestartAtRisk, omissions::lasting(&site, Safeguard::Restart)),
@@ -32,7 +33,7 @@ pub fn detect(now: &ClusterView, _: &Window, _: &Limits) -> Vec<Finding> {
 
 /// Whether this credential is short-lived on purpose. A node marks such a credential by answering its expiry check with
 /// `No` itself, instead of leaving the answer to the observer.
-fn is_planned(credential: &Check, now: &ClusterView) -> bool {
+fn is_short_lived_on_purpose(credential: &Check, now: &ClusterView) -> bool {
     let of_nodes = now.statements().into_iter().filter(|statement| statement.program == Program::Node);
     let mut stated = of_nodes.flat_map(|statement| &statement.checks);
     stated.any(|check| {
@@ -42,6 +43,7 @@ fn is_planned(credential: &Check, now: &ClusterView) -> bool {
     })
 }
 
+/// One finding for all checks that failed, with the remedy of the first. Returns `None` if no check failed.
 fn finding(cause: Cause, mut checks: Vec<Check>, now: &ClusterView) -> Option<Finding> {
     checks.retain(|check| check.answer == Answer::No);
     let remedy = &checks.first()?.remedy;

@@ -24,6 +24,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     findings
 }
 
+/// The line of evidence that says when the daemon last checked in.
 fn last_seen(daemon: &CheckIn, age_ms: u64) -> String {
     let CheckIn { host, listen, .. } = daemon;
     let is_wildcard = listen.contains("[::]") || listen.trim_start_matches("https://").starts_with("0.0.0.0");
@@ -35,9 +36,11 @@ fn token_expiry(view: &ClusterView, daemon: &CheckIn) -> Option<Timestamp> {
     view.state_of(daemon)?.token_expires_at
 }
 
+/// Finds that no daemon is running. Either all daemons that the nodes know have stopped checking in, or none checks in
+/// and the observer can't reach the daemon in its own config.
 fn all_silent(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
-    let silent = window.held(now, |s| s.live_daemons().is_empty() && !s.daemons().is_empty());
-    let unreached = window.held(now, |s| s.daemon_error.is_some() && s.live_daemons().is_empty());
+    let silent = window.held(now, |then| then.live_daemons().is_empty() && !then.daemons().is_empty());
+    let unreached = window.held(now, |then| then.daemon_error.is_some() && then.live_daemons().is_empty());
     let held = if silent.at_least(limits.confirmations, CHECK_IN_SECONDS) {
         silent
     } else if unreached.at_least(limits.confirmations, DAEMON_SILENCE_MS as f64 / 1e3) {
@@ -67,26 +70,29 @@ fn unguarded(name: &str, now: &ClusterView, window: &Window, limits: &Limits) ->
         return None;
     }
 
-    let silent_guard = |view: &ClusterView| {
-        // Report the daemon only if the node's host shows a sign of life. A host that is off explains a silent daemon.
-        view.node(name).filter(|node| {
-            let answers = node
-                .failure
-                .as_ref()
-                .is_none_or(|why| why.answered() || *why == crate::ScrapeFailure::Refused);
-            answers || node.is_heard || node.is_unresponsive()
-        })?;
-        let guards = view.daemons().into_iter().filter(|(daemon, _)| view.guards(daemon, name));
-        let (guard, age_ms) = guards.min_by_key(|(_, age_ms)| *age_ms)?;
-        (age_ms >= DAEMON_SILENCE_MS && !view.live_daemons().is_empty()).then(|| last_seen(guard, age_ms))
-    };
-
-    let evidence = vec![silent_guard(now)?];
-    let held = window.held(now, |view| silent_guard(view).is_some());
+    let evidence = vec![describe_silent_guard(now, name)?];
+    let held = window.held(now, |view| describe_silent_guard(view, name).is_some());
     held.at_least(limits.confirmations, CHECK_IN_SECONDS)
         .then(|| Finding::new(Cause::Unguarded, Severity::Warning, held, vec![name.to_owned()], evidence))
 }
 
+/// The line of evidence about the node's guarding daemon, if even the most recent one is silent while others run.
+fn describe_silent_guard(view: &ClusterView, name: &str) -> Option<String> {
+    // Report the daemon only if the node's host shows a sign of life. A host that is off explains a silent daemon.
+    let node = view.node(name)?;
+    let host_answers =
+        node.failure.as_ref().is_none_or(|why| why.answered() || *why == crate::ScrapeFailure::Refused);
+    let is_host_up = host_answers || node.is_heard || node.is_unresponsive();
+    if !is_host_up {
+        return None;
+    }
+
+    let guards = view.daemons().into_iter().filter(|(daemon, _)| view.guards(daemon, name));
+    let (guard, age_ms) = guards.min_by_key(|(_, age_ms)| *age_ms)?;
+    (age_ms >= DAEMON_SILENCE_MS && !view.live_daemons().is_empty()).then(|| last_seen(guard, age_ms))
+}
+
+/// Finds the watchers' tokens that expire soon. The expiry check of such a token has the answer `No`.
 fn expiring_tokens(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let notices = |view: &ClusterView| -> Vec<String> {
         let soon = watchers_tokens(view).into_iter().filter(|token| token.answer == Answer::No);
@@ -97,14 +103,16 @@ fn expiring_tokens(now: &ClusterView, window: &Window, limits: &Limits) -> Optio
         .then(|| Finding::new(Cause::TokenExpiring, Severity::Warning, held, Vec::new(), notices(now)))
 }
 
+/// Finds the running daemons whose limits differ from this observer's, and names one differing limit for each.
 fn other_limits(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
-    let own = limits.changed();
+    // Both sides list only the limits that differ from the defaults.
+    let ours = limits.changed();
     let differences = |view: &ClusterView| -> Vec<String> {
         let of_daemon = |daemon: &CheckIn| {
             let theirs = &view.state_of(daemon)?.limits;
-            let key = own.keys().chain(theirs.keys()).find(|key| own.get(*key) != theirs.get(*key))?;
+            let key = ours.keys().chain(theirs.keys()).find(|key| ours.get(*key) != theirs.get(*key))?;
             let [here, there] =
-                [&own, theirs].map(|set| set.get(key).map_or("the default".into(), f64::to_string));
+                [&ours, theirs].map(|set| set.get(key).map_or("the default".into(), f64::to_string));
             Some(format!(
                 "limits.{key} is {here} in the monitor, and {there} in the recovery daemon on {}",
                 daemon.host

@@ -16,7 +16,7 @@ const COUNTING_SECONDS: f64 = 6.0;
 
 /// A finding for each such node, and one for all such workers.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
-    let mut findings = Vec::from_iter(workers(now, window, limits));
+    let mut findings = Vec::from_iter(crashing_workers(now, window, limits));
 
     for node in &now.nodes {
         // Each crash silences the node that does the counting, so use its last count until it is back.
@@ -47,7 +47,8 @@ fn can_count(node: &NodeView) -> bool {
     has_settled || node.facts.repeated_crashes.is_some()
 }
 
-fn workers(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
+/// One finding for all workers that keep crashing.
+fn crashing_workers(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let held = window.held(now, |view| !view.crashing_workers().is_empty());
     if !held.at_least(limits.confirmations, 0.0) {
         return None;

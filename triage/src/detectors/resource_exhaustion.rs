@@ -2,6 +2,9 @@
 //!
 //! A node that refuses tasks reports which resource it lacks, and that report is believed. The observer's own limits
 //! give a warning before the node gets that far.
+//!
+//! Each limit has a *low-water mark* somewhat below it. A shortage begins above the limit and ends only below the mark,
+//! so that a value near the limit does not start and end a finding in every round.
 
 use super::detail::{Detail, Usage, permille};
 use super::measures::{dropouts, lacks_descriptors};
@@ -15,7 +18,7 @@ use api::service::Reason;
 /// How long a node has to wait for CPU before that is more than a burst.
 const CPU_HOLD_SECONDS: f64 = 3.0;
 /// A starved node misses rounds. Its last report is used for this long.
-const CPU_MEMORY_SECONDS: f64 = 15.0;
+const CPU_LOOKBACK_SECONDS: f64 = 15.0;
 /// Whether a restart has freed memory shows only once the new process has loaded its state.
 const RESTART_SECONDS: f64 = 5.0;
 /// A disk that was full is reported as full for this much longer before it counts as low. Otherwise a disk that is being
@@ -35,9 +38,9 @@ struct Shortage {
 enum Sign {
     /// The node says so.
     Reported { words: String, detail: Detail },
-    /// It uses more than this limit allows.
+    /// The node uses more than this limit allows.
     AboveLimit { usage: Usage, limit_percent: f64 },
-    /// It has been above the limit, and is not yet below this low-water mark.
+    /// The usage has been above the limit, and is not yet below this low-water mark.
     Receding { usage: Usage, mark_percent: f64 },
 }
 
@@ -74,33 +77,35 @@ impl Shortage {
 
 /// How one resource is judged.
 struct Gauge {
+    /// Finds the shortage in one report of a node.
     read: fn(&NodeView, &Limits) -> Option<Shortage>,
     /// How long a shortage has to last.
     hold_seconds: f64,
     /// For how long an earlier report stands in while the node is silent, or has only just started.
-    memory_seconds: f64,
+    lookback_seconds: f64,
 }
 
 const GAUGES: [Gauge; 5] = [
-    Gauge { read: disk, hold_seconds: 0.0, memory_seconds: 0.0 },
-    Gauge { read: memory, hold_seconds: 0.0, memory_seconds: RESTART_SECONDS },
-    Gauge { read: descriptors, hold_seconds: 0.0, memory_seconds: 0.0 },
-    Gauge { read: connections, hold_seconds: 0.0, memory_seconds: 0.0 },
-    Gauge { read: cpu, hold_seconds: CPU_HOLD_SECONDS, memory_seconds: CPU_MEMORY_SECONDS },
+    Gauge { read: disk, hold_seconds: 0.0, lookback_seconds: 0.0 },
+    Gauge { read: memory, hold_seconds: 0.0, lookback_seconds: RESTART_SECONDS },
+    Gauge { read: descriptors, hold_seconds: 0.0, lookback_seconds: 0.0 },
+    Gauge { read: connections, hold_seconds: 0.0, lookback_seconds: 0.0 },
+    Gauge { read: cpu, hold_seconds: CPU_HOLD_SECONDS, lookback_seconds: CPU_LOOKBACK_SECONDS },
 ];
 
 impl Gauge {
-    /// The node's shortage in the round `at`. The newest report decides, except that a process which has only
+    /// The node's shortage in the round of `view`. The newest report decides, except that a process which has only
     /// just started can't show that a shortage is over.
-    fn shortage(&self, name: &str, at: &ClusterView, window: &Window, limits: &Limits) -> Option<Shortage> {
+    fn shortage(&self, name: &str, view: &ClusterView, window: &Window, limits: &Limits) -> Option<Shortage> {
         let is_settled = |node: &NodeView| {
             node.report.as_ref().is_some_and(|report| report.status.uptime_seconds >= RESTART_SECONDS / 2.0)
         };
-        let mut views = window.recent(at, self.memory_seconds).filter_map(|view| view.node(name));
-        let node = views.find(|node| is_settled(node) || (self.read)(node, limits).is_some())?;
+        let mut newest_first = window.recent(view, self.lookback_seconds).filter_map(|then| then.node(name));
+        let node = newest_first.find(|node| is_settled(node) || (self.read)(node, limits).is_some())?;
         (self.read)(node, limits)
     }
 
+    /// The finding about this resource on the named node, once its shortage has lasted long enough.
     fn detect(&self, name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
         let low_water = limits.low_water();
         let above_limit = |view: &ClusterView| self.shortage(name, view, window, limits);
@@ -119,7 +124,7 @@ impl Gauge {
             shortage = earlier.find(|earlier| earlier.cause == Cause::DiskFull).unwrap_or(shortage);
         }
 
-        if shortage.cause == Cause::Cpu && !is_held_up(name, now, window) {
+        if shortage.cause == Cause::Cpu && !keeps_stalling(name, now, window) {
             return None;
         }
 
@@ -144,8 +149,9 @@ fn add_disk_use(finding: &mut Finding, name: &str, now: &ClusterView) {
 
 /// A finding for each resource of each node that was above a limit and is not below its low-water mark again.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
-    let mut findings =
-        Vec::from_iter(task_limit(now, window, limits).or_else(|| limit_for_some(now, window, limits)));
+    let mut findings = Vec::from_iter(
+        task_limit(now, window, limits).or_else(|| limit_on_some_submissions(now, window, limits)),
+    );
     for node in &now.nodes {
         findings.extend(GAUGES.iter().filter_map(|gauge| gauge.detect(node.name(), now, window, limits)));
     }
@@ -154,14 +160,15 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
 
 /// Whether the node keeps stalling or missing rounds. Only then is waiting for CPU a failure, since every process on a
 /// busy host waits.
-fn is_held_up(name: &str, now: &ClusterView, window: &Window) -> bool {
-    let missed = window
-        .recent(now, CPU_MEMORY_SECONDS)
-        .filter_map(|s| s.node(name))
+fn keeps_stalling(name: &str, now: &ClusterView, window: &Window) -> bool {
+    let missed_rounds = window
+        .recent(now, CPU_LOOKBACK_SECONDS)
+        .filter_map(|then| then.node(name))
         .filter(|node| node.accepts_silently());
-    missed.count() as u64 + dropouts(now, window, name, CPU_MEMORY_SECONDS) >= 3
+    missed_rounds.count() as u64 + dropouts(now, window, name, CPU_LOOKBACK_SECONDS) >= 3
 }
 
+/// The shortage that the node reports itself, if it refuses tasks or can't store entries for this `reason`.
 fn reported(node: &NodeView, reason: Reason, cause: Cause, severity: Severity) -> Option<Shortage> {
     let words = shorten(&node.obstacle(reason)?.detail, 300);
     let is_quota = reason == Reason::DiskFull && node.facts.exceeds_quota;
@@ -258,24 +265,25 @@ fn task_limit(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Fin
     )
 }
 
+/// The cluster's report of a *flood*: submissions keep the queue near its limit, and some are refused.
 fn flood(view: &ClusterView) -> Option<&api::work::Flood> {
     view.work_health()?.flood.as_ref()
 }
 
 /// A limit that refuses runs, or requests with a key, while other submissions succeed.
-fn limit_for_some(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
-    let leader = now.acting_leader()?.0;
+fn limit_on_some_submissions(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
+    let (leader, _) = now.acting_leader()?;
     let limit = leader.facts.last_error_limit.as_ref()?;
     let error = leader.service.as_ref()?.last_error.as_ref()?;
 
-    let refusals = |s: &ClusterView| {
-        Some(s.service_of(leader.name())?.refusals.get(Reason::TaskLimit.as_str()).copied().unwrap_or(0))
+    let refusal_count = |view: &ClusterView| {
+        Some(view.service_of(leader.name())?.refusals.get(Reason::TaskLimit.as_str()).copied().unwrap_or(0))
     };
     // A round counts if the leader's count of refusals has grown lately. The round before it is always
     // compared, because rounds may be further apart than the break that is allowed.
-    let held = window.held(now, |s| {
-        let earlier = window.recent(s, REFUSING_SECONDS / 2.0).chain(window.back_from(s).take(1));
-        s.task_limit().is_none() && earlier.filter_map(refusals).min() < refusals(s)
+    let held = window.held(now, |then| {
+        let earlier = window.recent(then, REFUSING_SECONDS / 2.0).chain(window.back_from(then).take(1));
+        then.task_limit().is_none() && earlier.filter_map(refusal_count).min() < refusal_count(then)
     });
 
     held.at_least(limits.confirmations, REFUSING_SECONDS).then(|| {

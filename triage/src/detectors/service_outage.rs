@@ -24,8 +24,9 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
 /// An outage of the whole cluster that has lasted, and that is neither ending nor about to get a cause.
 fn of_cluster(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     // Leave out rounds in which a quorum is up but elects no leader: `term_divergence` reports those.
-    let held = window.held(now, |s| {
-        s.service.is_out() && !(s.quorum.is_met() && s.leaders.is_empty() && s.leader.is_none())
+    let held = window.held(now, |then| {
+        let elects_nobody = then.quorum.is_met() && then.leaders.is_empty() && then.leader.is_none();
+        then.service.is_out() && !elects_nobody
     });
 
     // A cluster that has had no leader lately may be starting, so its outage must last longer.
@@ -69,13 +70,14 @@ fn of_node(node: &NodeView, now: &ClusterView, window: &Window, limits: &Limits)
 
     let name = node.name();
     let has_failed = |node: &NodeView| node.role() == Some(api::cluster::Role::Failed);
-    let held = window.held(now, |s| {
-        let Some(then) = s.node(name) else { return false };
+    let held = window.held(now, |then| {
+        let Some(node_then) = then.node(name) else { return false };
+
         // The streak starts again when the node leaves the role `failed`, or begins or ceases to take part in the cluster.
-        let has_left_failed = has_failed(then) && !has_failed(node);
-        let is_same_phase = !has_left_failed && then.takes_part() == node.takes_part();
-        let is_starting = then.facts.start.is_some();
-        is_same_phase && error_of(then).is_some() && !is_starting && s.is_voter(name) && !s.service.is_out()
+        let has_left_failed = has_failed(node_then) && !has_failed(node);
+        let is_same_phase = !has_left_failed && node_then.takes_part() == node.takes_part();
+        let fails_clients = error_of(node_then).is_some() && node_then.facts.start.is_none();
+        is_same_phase && fails_clients && then.is_voter(name) && !then.service.is_out()
     });
 
     // A voter's process that runs on the data of a removed member is not on its way back.
@@ -95,26 +97,29 @@ fn has_just_started(node: &NodeView) -> bool {
 
 /// Whether the leader reports a reason to refuse tasks. An outage outlasts that reason by a moment, because submissions
 /// count as failing until the first one succeeds.
-fn leader_refuses_tasks(at: &ClusterView) -> bool {
-    at.acting_leader()
+fn leader_refuses_tasks(view: &ClusterView) -> bool {
+    view.acting_leader()
         .and_then(|(leader, _)| leader.service.as_ref())
         .is_some_and(|service| service.refuses.is_some())
 }
 
 /// Whether a voter has gone down since `then`.
 fn has_lost_voter(then: &ClusterView, now: &ClusterView) -> bool {
-    let is_down = |at: &ClusterView, voter: &str| {
-        at.node(voter).is_some_and(|node| matches!(node.state, NodeState::Down { .. }))
+    let is_down = |view: &ClusterView, voter: &str| {
+        view.node(voter).is_some_and(|node| matches!(node.state, NodeState::Down { .. }))
     };
     now.quorum.voters.iter().any(|voter| is_down(now, voter) && !is_down(then, voter))
 }
 
 /// Whether a voter has come back since `then`, or one that the quorum lacked is on its way.
 fn has_improved(then: &ClusterView, now: &ClusterView) -> bool {
-    let down =
-        |s: &ClusterView| s.nodes.iter().filter(|node| matches!(node.state, NodeState::Down { .. })).count();
-    let is_starting = down(now) < down(then) || now.reporting().count() > then.reporting().count();
-    now.quorum.copies.len() > then.quorum.copies.len() || !then.quorum.is_met() && is_starting
+    let nodes_down = |view: &ClusterView| {
+        view.nodes.iter().filter(|node| matches!(node.state, NodeState::Down { .. })).count()
+    };
+    let is_node_returning =
+        nodes_down(now) < nodes_down(then) || now.reporting().count() > then.reporting().count();
+    let more_voters_store_writes = now.quorum.copies.len() > then.quorum.copies.len();
+    more_voters_store_writes || (!then.quorum.is_met() && is_node_returning)
 }
 
 /// What clients of this node are told, if it fails them.

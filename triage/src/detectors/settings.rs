@@ -31,6 +31,7 @@ pub fn detect(now: &ClusterView, _: &Window, _: &Limits) -> Vec<Finding> {
     vec![Finding { severity, ..Finding::first_seen(Cause::SettingsDiffer, nodes, evidence, now.at) }]
 }
 
+/// Whether the node was restarted, or applied a changed config, within the last [`ROLL_OUT_SECONDS`].
 fn has_just_changed(node: &NodeView) -> bool {
     node.report.as_ref().is_some_and(|report| {
         let reload = report.config.last_reload.as_ref().filter(|reload| !reload.applied.is_empty());

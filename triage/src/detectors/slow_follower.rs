@@ -15,6 +15,14 @@ use crate::evidence::cluster_view::{ClusterView, Hearing};
 /// A node that will have caught up within this time at its present speed is not slow.
 const CATCHING_UP_SECONDS: f64 = 30.0;
 
+/// How long a write waits for one voter's acknowledgement.
+struct AckDelay {
+    /// The round trip over the network.
+    rtt_ms: f64,
+    /// The 99th percentile of the voter's recent log syncs.
+    sync_ms: f64,
+}
+
 /// Whether the node is a voting follower that the leader hears. False unless a quorum reports, because the end of the log
 /// is then unknown.
 fn is_linked(view: &ClusterView, name: &str) -> bool {
@@ -38,10 +46,12 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     now.reporting()
         .filter_map(|(node, _)| {
             let name = node.name();
-            let lag = lags(name, now, window, limits);
-            let ack = acknowledges_late(name, now, window, limits);
-            let cause = match ack.as_ref().and_then(|_| ack_ms(now, window, name)) {
-                Some((rtt_ms, sync_ms)) if rtt_ms > sync_ms => Cause::SlowLink,
+            let lag = lasting_lag(name, now, window, limits);
+            let ack = lasting_ack_delay(name, now, window, limits);
+
+            // Late acknowledgements are blamed on the larger part of their delay. Lag alone shows no exact cause.
+            let cause = match ack.as_ref().and_then(|_| ack_delay(now, window, name)) {
+                Some(delay) if delay.rtt_ms > delay.sync_ms => Cause::SlowLink,
                 Some(_) => Cause::SlowDisk,
                 None => Cause::Lagging,
             };
@@ -57,7 +67,13 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
         .collect()
 }
 
-fn lags(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<(Streak, Vec<String>)> {
+/// The streak and the evidence of a voter that has stayed too far behind.
+fn lasting_lag(
+    name: &str,
+    now: &ClusterView,
+    window: &Window,
+    limits: &Limits,
+) -> Option<(Streak, Vec<String>)> {
     let held = window.latched(
         now,
         limits.confirmations,
@@ -68,8 +84,8 @@ fn lags(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Opti
 
     // A node that will soon have caught up is not slow.
     let lag = now.lag_entries(name)?;
-    let first = window.back_from(now).take(held.rounds as usize - 1).last()?.lag_entries(name)?;
-    let gained_per_second = first.saturating_sub(lag) as f64 / held.seconds.max(0.001);
+    let first_lag = window.back_from(now).take(held.rounds as usize - 1).last()?.lag_entries(name)?;
+    let gained_per_second = first_lag.saturating_sub(lag) as f64 / held.seconds.max(0.001);
     if gained_per_second > 0.0 && lag as f64 / gained_per_second < CATCHING_UP_SECONDS {
         return None;
     }
@@ -83,38 +99,41 @@ fn lags(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Opti
     Some((held, evidence))
 }
 
-/// The shortest round trip of a node that hears several peers: a delay that all its links share is its own.
-fn own_delay_ms(at: &ClusterView, name: &str) -> f64 {
-    let peers = at.report_of(name).into_iter().flat_map(|report| &report.status.peers);
+/// The network delay that all links of the node share, which is its shortest round trip. It is zero unless the node
+/// hears several peers, because one link does not show which of its ends is slow.
+fn shared_link_delay_ms(view: &ClusterView, name: &str) -> f64 {
+    let peers = view.report_of(name).into_iter().flat_map(|report| &report.status.peers);
     let trips: Vec<f64> = peers.filter(|peer| peer.reachable).filter_map(|peer| peer.rtt_ms).collect();
     if trips.len() < 2 { 0.0 } else { trips.into_iter().fold(f64::MAX, f64::min) }
 }
 
-/// How long a write waits for this voter, in milliseconds: the round trip, and the 99th percentile of its recent log syncs.
+/// How long a write waits for this voter, which may be the leader itself.
 ///
-/// The voter may be the leader itself. For a follower, the leader's own delay is subtracted from the round trip.
-fn ack_ms(at: &ClusterView, window: &Window, name: &str) -> Option<(f64, f64)> {
-    let from_leader = match at.leader.as_deref().filter(|leader| *leader != name) {
-        Some(_) if !is_linked(at, name) => return None,
-        Some(leader) => at.link(leader, name)?.rtt_ms? - own_delay_ms(at, leader),
+/// For a follower, the delay that all the leader's links share is subtracted, because it is not the follower's fault.
+fn ack_delay(view: &ClusterView, window: &Window, name: &str) -> Option<AckDelay> {
+    let from_leader_ms = match view.leader.as_deref().filter(|leader| *leader != name) {
+        Some(_) if !is_linked(view, name) => return None,
+        Some(leader) => view.link(leader, name)?.rtt_ms? - shared_link_delay_ms(view, leader),
         None => 0.0,
     };
-    Some((
-        from_leader.max(own_delay_ms(at, name)),
-        sync_ms(at, window, name, 0.99, SYNC_SECONDS).unwrap_or(0.0),
-    ))
+    Some(AckDelay {
+        rtt_ms: from_leader_ms.max(shared_link_delay_ms(view, name)),
+        sync_ms: sync_ms(view, window, name, 0.99, SYNC_SECONDS).unwrap_or(0.0),
+    })
 }
 
-fn acknowledges_late(
+/// The streak and the evidence of a voter that has kept acknowledging too late.
+fn lasting_ack_delay(
     name: &str,
     now: &ClusterView,
     window: &Window,
     limits: &Limits,
 ) -> Option<(Streak, Vec<String>)> {
-    let later_than = |s: &ClusterView, limit_ms: f64| {
-        s.is_voter(name) && ack_ms(s, window, name).is_some_and(|(rtt, sync)| rtt + sync > limit_ms)
+    let later_than = |view: &ClusterView, limit_ms: f64| {
+        view.is_voter(name)
+            && ack_delay(view, window, name).is_some_and(|delay| delay.rtt_ms + delay.sync_ms > limit_ms)
     };
-    // Costly, so checked only if it holds now.
+    // Computing the delay of earlier rounds is costly, so skip it if the voter is fast enough in this round.
     if !later_than(now, limits.ack_low_ms) {
         return None;
     }
@@ -136,7 +155,7 @@ fn acknowledges_late(
         )
         .or(always.at_least(limits.confirmations, limits.lag_hold_seconds / 4.0).then_some(always))?;
 
-    let (rtt_ms, sync_ms) = ack_ms(now, window, name)?;
+    let AckDelay { rtt_ms, sync_ms } = ack_delay(now, window, name)?;
     let text = format!(
         "{name} acknowledges after {:.0} ms (round trip {rtt_ms:.1} ms, p99 of its log's syncs {sync_ms:.0} ms), \
          limit {:.0} ms, for {}",

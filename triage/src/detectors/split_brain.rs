@@ -19,7 +19,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     let mut findings = Vec::new();
     findings.extend(two_in_one_term(now, window));
     findings.extend(two_clusters(now, window, limits));
-    findings.extend(twins(now, window, limits));
+    findings.extend(cloned_nodes(now, window, limits));
     findings.extend(now.leaders.iter().filter_map(|claim| stale_leader(claim, now, window, limits)));
     findings
 }
@@ -30,28 +30,31 @@ type FirstSeen<'a> = (&'a LeaderClaim, &'a ClusterView);
 /// Two node ids that led the same term of the same cluster, now or in the window. No confirmation
 /// is wanted: that it was seen once, in whichever rounds, is the proof.
 fn two_in_one_term(now: &ClusterView, window: &Window) -> Vec<Finding> {
+    // Collect the distinct leaders of each cluster id and term, in the order in which they appeared.
     let mut led: BTreeMap<(Option<&str>, u64), Vec<FirstSeen>> = BTreeMap::new();
     for view in window.back_from(now).rev().chain([now]) {
         for claim in &view.leaders {
-            let heads = led.entry((claim.cluster_id.as_deref(), claim.term)).or_default();
-            if !heads.iter().any(|(known, _)| known.node_id == claim.node_id) {
-                heads.push((claim, view));
+            let leaders = led.entry((claim.cluster_id.as_deref(), claim.term)).or_default();
+            if !leaders.iter().any(|(known, _)| known.node_id == claim.node_id) {
+                leaders.push((claim, view));
             }
         }
     }
 
     led.into_iter()
-        .filter(|((cluster, _), heads)| cluster.is_some() && heads.len() > 1)
-        .map(|((_, term), heads)| {
-            let second = heads[1].1;
-            let mut held = window.held(now, |s| s.round >= second.round);
+        .filter(|((cluster, _), leaders)| cluster.is_some() && leaders.len() > 1)
+        .map(|((_, term), leaders)| {
+            // The fault began in the round in which the second leader appeared.
+            let (_, second_appeared) = leaders[1];
+            let mut held = window.held(now, |then| then.round >= second_appeared.round);
             held.rounds = held.rounds.max(1);
-            let mut nodes: Vec<String> = heads.iter().map(|(claim, _)| claim.node_id.clone()).collect();
+
+            let mut nodes: Vec<String> = leaders.iter().map(|(claim, _)| claim.node_id.clone()).collect();
             nodes.sort();
-            let evidence = heads
+            let evidence = leaders
                 .iter()
-                .map(|(claim, seen)| {
-                    format!("{} led term {term} at {}", claim.node_id, seen.at.strftime("%H:%M:%S%.3f"))
+                .map(|(claim, view)| {
+                    format!("{} led term {term} at {}", claim.node_id, view.at.strftime("%H:%M:%S%.3f"))
                 })
                 .collect();
             Finding::new(Cause::TwoLeaders, Severity::Critical, held, nodes, evidence)
@@ -66,6 +69,7 @@ fn two_clusters(now: &ClusterView, window: &Window, limits: &Limits) -> Option<F
         return None;
     }
 
+    // A *defector* is a node that the leader lists as a member, but that reports another cluster id.
     let defectors = now.defectors();
     let is_empty = |node: &&NodeView| node.service.as_ref().is_some_and(|service| !service.held_client_data);
     let is_stray = !defectors.is_empty() && defectors.iter().all(is_empty);
@@ -93,11 +97,11 @@ fn two_clusters(now: &ClusterView, window: &Window, limits: &Limits) -> Option<F
 }
 
 /// Node ids that two processes answer to at once.
-fn twins(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
-    twin_ids(now)
+fn cloned_nodes(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
+    duplicate_ids(now)
         .into_iter()
         .filter_map(|(node_id, addresses)| {
-            let held = window.held(now, |s| twin_ids(s).iter().any(|(id, _)| *id == node_id));
+            let held = window.held(now, |then| duplicate_ids(then).iter().any(|(id, _)| *id == node_id));
             held.at_least(limits.confirmations, 0.0).then(|| {
                 let evidence =
                     vec![format!("two processes answer as {node_id}: {}", addresses.join(" and "))];
@@ -110,7 +114,9 @@ fn twins(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
 /// Boot nonce and address of a process.
 type Process<'a> = (&'a str, &'a str);
 
-fn twin_ids(view: &ClusterView) -> Vec<(String, Vec<String>)> {
+/// Each node id that several processes of one cluster report, with the addresses of those processes. The processes are
+/// told apart by their boot nonce, a random value that a node picks at each start.
+fn duplicate_ids(view: &ClusterView) -> Vec<(String, Vec<String>)> {
     let mut by_id: BTreeMap<(Option<&str>, &str), Vec<Process>> = BTreeMap::new();
     for (node, report) in view.reporting() {
         let id = (report.status.cluster_id.as_deref(), report.status.node_id.as_str());
@@ -134,10 +140,10 @@ fn stale_leader(claim: &LeaderClaim, now: &ClusterView, window: &Window, limits:
         window.held(now, |s| still_claims(s) && s.highest_term > claim.term && s.cluster_ids.len() <= 1);
     let alone = window.held(now, |s| still_claims(s) && hears_no_majority(s, &claim.node_id));
 
-    let long = |held: &super::Streak| held.at_least(limits.confirmations, limits.stale_leader_seconds);
-    let (held, why) = if long(&outdated) {
+    let has_lasted = |held: &super::Streak| held.at_least(limits.confirmations, limits.stale_leader_seconds);
+    let (held, why) = if has_lasted(&outdated) {
         (outdated, format!("still leads term {} while term {} is known", claim.term, now.highest_term))
-    } else if long(&alone) {
+    } else if has_lasted(&alone) {
         (alone, format!("still leads term {} without a majority of its voters", claim.term))
     } else {
         return None;

@@ -42,6 +42,7 @@ fn of_node(node: &NodeView, now: &ClusterView, window: &Window, limits: &Limits)
     Some(finding.with_detail(Detail::StalledStart(start.stage)))
 }
 
+/// The progress of the node's start, if that start stands still or has taken longer than [`LONGEST_START_SECONDS`].
 fn stalled_start(node: &NodeView, limits: &Limits) -> Option<StartProgress> {
     let start = node.facts.start?;
     let report = node.report.as_ref()?;

@@ -16,18 +16,19 @@ use api::cluster::Report;
 
 /// Findings for nodes that report damage to their own state, and for states that have differed for long enough.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
-    let mut findings = contradict_themselves(now, window, limits);
+    let mut findings = self_reported_damage(now, window, limits);
 
-    let shows = |s: &ClusterView| {
-        s.checksums.iter().any(|pair| matches!(pair.agreement, Agreement::StateUnequal { .. }))
+    let has_unequal_states = |view: &ClusterView| {
+        view.checksums.iter().any(|pair| matches!(pair.agreement, Agreement::StateUnequal { .. }))
     };
-    let held = window.held(now, shows);
+    let held = window.held(now, has_unequal_states);
     if !held.at_least(limits.confirmations, 0.0) {
         return findings;
     }
 
-    for found in dissents(now, DissentIn::State) {
-        let (nodes, evidence) = blame(&found, "equal logs, different states");
+    // A dissent is one disagreement about the checksums. It joins an earlier finding that blames the same nodes.
+    for dissent in dissents(now, DissentIn::State) {
+        let (nodes, evidence) = blame(&dissent, "equal logs, different states");
         match findings.iter_mut().find(|known| known.nodes == nodes) {
             Some(same) => same.evidence.extend(evidence),
             None => {
@@ -39,16 +40,18 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
 }
 
 /// The last check of a node's own records, if it found damage.
-fn own_damage(report: &Report) -> Option<&IntegrityCheck> {
+fn failed_integrity_check(report: &Report) -> Option<&IntegrityCheck> {
     report.state_checksum.integrity.as_ref().filter(|check| !check.sound)
 }
 
-fn contradict_themselves(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
+/// A finding for each node which reports that its records do not match their hashes.
+fn self_reported_damage(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     now.reporting()
         .filter_map(|(node, report)| {
             let name = node.name();
-            let check = own_damage(report)?;
-            let held = window.held(now, |s| s.report_of(name).is_some_and(|r| own_damage(r).is_some()));
+            let check = failed_integrity_check(report)?;
+            let held =
+                window.held(now, |then| then.report_of(name).and_then(failed_integrity_check).is_some());
             held.at_least(limits.confirmations, 0.0).then(|| {
                 let evidence = vec![
                     format!("{name} reports that its records in memory do not match their hashes"),

@@ -7,14 +7,14 @@ use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
 use api::past::FailingTasks;
 
-fn failing(view: &ClusterView) -> Option<&FailingTasks> {
+fn failing_tasks(view: &ClusterView) -> Option<&FailingTasks> {
     view.trends()?.failing_tasks.as_ref()
 }
 
-/// One finding. Its first line has the common error, since some surfaces show no more.
+/// One finding. Its first line has the common error, because some displays show only that line.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
-    let held = window.held(now, |view| failing(view).is_some());
-    let Some(failing) = failing(now) else { return Vec::new() };
+    let held = window.held(now, |view| failing_tasks(view).is_some());
+    let Some(failing) = failing_tasks(now) else { return Vec::new() };
     if !held.at_least(limits.confirmations, 0.0) {
         return Vec::new();
     }

@@ -53,10 +53,15 @@ fn short_timers(now: &ClusterView, window: &Window, limits: &Limits) -> Option<F
         .then(|| Finding::new(cause, Severity::Warning, held, slow_disks, evidence))
 }
 
-/// The voter that dropped out far more often than any other in the last minute, and how often.
-fn disturber<'a>(at: &'a ClusterView, window: &Window) -> Option<(&'a String, u64)> {
-    let mut counts: Vec<_> =
-        at.quorum.voters.iter().map(|voter| (voter, dropouts(at, window, voter, MINUTE_SECONDS))).collect();
+/// The voter that dropped out far more often than any other in the last minute, and how often. A voter *drops out* when
+/// it stalls or loses all its peers.
+fn least_stable_voter<'a>(view: &'a ClusterView, window: &Window) -> Option<(&'a String, u64)> {
+    let mut counts: Vec<_> = view
+        .quorum
+        .voters
+        .iter()
+        .map(|voter| (voter, dropouts(view, window, voter, MINUTE_SECONDS)))
+        .collect();
     counts.sort_by_key(|(_, count)| *count);
     let (voter, most) = counts.pop()?;
     let (_, second_most) = counts.pop()?;
@@ -64,43 +69,51 @@ fn disturber<'a>(at: &'a ClusterView, window: &Window) -> Option<(&'a String, u6
 }
 
 /// Whether one voter keeps dropping out, or the leader changes too often.
-fn is_unstable(at: &ClusterView, window: &Window, limits: &Limits) -> bool {
-    let limit = limits.leader_changes_per_minute;
-    let keeps_dropping = |(name, count): (&String, u64)| {
-        let is_starved = |s: &ClusterView| {
-            s.service_of(name).is_some_and(|service| service.cpu_wait_percent >= limits.cpu_wait_percent)
-        };
-        let earlier = window.back_from(at).find(|s| seconds_between(s.at, at.at) >= CPU_AVERAGE_SECONDS);
-        // The voter must drop out too often, and must have done so recently. CPU starvation has its own cause, so the
-        // voter must not be starved, and must have begun to drop out long enough ago for starvation to show.
-        count > limit
-            && earlier.is_some_and(|then| dropouts(then, window, name, MINUTE_SECONDS) > 0)
-            && !window.recent(at, MINUTE_SECONDS).any(is_starved)
-            && dropouts(at, window, name, CALM_SECONDS) > 0
-    };
-    if disturber(at, window).is_some_and(keeps_dropping) {
-        return true;
-    }
-
-    let counted = changes_within(MINUTE_SECONDS, at, window).counted();
-    // Too many changes in the last minute count only if one of them was within `CALM_SECONDS`. An observer with a long
-    // interval may have no earlier round in that period, and then goes by the minute alone.
-    counted > limit
-        && (window.recent(at, CALM_SECONDS).nth(1).is_none()
-            || changes_within(CALM_SECONDS, at, window).counted() > 0)
+fn is_unstable(view: &ClusterView, window: &Window, limits: &Limits) -> bool {
+    one_voter_keeps_dropping_out(view, window, limits) || leader_changes_too_often(view, window, limits)
 }
 
+/// Whether one voter drops out too often, and has done so recently.
+///
+/// CPU starvation has its own cause. So the voter must not be starved, and must have begun to drop out long enough ago
+/// for starvation to show.
+fn one_voter_keeps_dropping_out(view: &ClusterView, window: &Window, limits: &Limits) -> bool {
+    let Some((name, count)) = least_stable_voter(view, window) else { return false };
+    let is_starved = |then: &ClusterView| {
+        then.service_of(name).is_some_and(|service| service.cpu_wait_percent >= limits.cpu_wait_percent)
+    };
+    let earlier =
+        window.back_from(view).find(|then| seconds_between(then.at, view.at) >= CPU_AVERAGE_SECONDS);
+
+    count > limits.leader_changes_per_minute
+        && earlier.is_some_and(|then| dropouts(then, window, name, MINUTE_SECONDS) > 0)
+        && !window.recent(view, MINUTE_SECONDS).any(is_starved)
+        && dropouts(view, window, name, CALM_SECONDS) > 0
+}
+
+/// Whether the leader changed too often in the last minute, and at least once within [`CALM_SECONDS`].
+fn leader_changes_too_often(view: &ClusterView, window: &Window, limits: &Limits) -> bool {
+    if changes_within(MINUTE_SECONDS, view, window).counted() <= limits.leader_changes_per_minute {
+        return false;
+    }
+
+    // An observer with a long interval may have no earlier round in that period, and then goes by the minute alone.
+    let lacks_recent_round = window.recent(view, CALM_SECONDS).nth(1).is_none();
+    lacks_recent_round || changes_within(CALM_SECONDS, view, window).counted() > 0
+}
+
+/// The finding for a cluster that [`is_unstable`]: a faulty link, or else repeated elections.
 fn unstable_leadership(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let held = window.held(now, |s| is_unstable(s, window, limits));
     if !held.at_least(limits.confirmations, 0.0) {
         return None;
     }
 
-    let Changes { changes, how, unasked } = changes_within(MINUTE_SECONDS, now, window);
+    let Changes { changes, source, unasked } = changes_within(MINUTE_SECONDS, now, window);
     let limit = limits.leader_changes_per_minute;
 
     // A node that keeps losing its peers while it runs, and causes no elections, has a faulty link.
-    if let Some((name, count)) = disturber(now, window)
+    if let Some((name, count)) = least_stable_voter(now, window)
         && changes <= limit
         && growth(now, window, name, MINUTE_SECONDS, |service| service.stalls) * 2 < count
     {
@@ -108,7 +121,7 @@ fn unstable_leadership(now: &ClusterView, window: &Window, limits: &Limits) -> O
         return Some(Finding::new(Cause::FaultyLink, Severity::Warning, held, vec![name.clone()], evidence));
     }
 
-    let mut evidence = vec![format!("{changes} leader changes in the last minute ({how}), limit {limit}")];
+    let mut evidence = vec![format!("{changes} leader changes in the last minute ({source}), limit {limit}")];
     if let Some(unasked) = unasked {
         evidence.push(format!(
             "{unasked} elections or forced leadership transfers in that time that no operator requested"
@@ -125,7 +138,7 @@ fn unstable_leadership(now: &ClusterView, window: &Window, limits: &Limits) -> O
     }
 
     let mut nodes = Vec::new();
-    if let Some((name, count)) = disturber(now, window) {
+    if let Some((name, count)) = least_stable_voter(now, window) {
         evidence.insert(0, format!("{name} stalled or lost all its peers {count} times in the last minute"));
         nodes.push(name.clone());
     }
@@ -149,11 +162,12 @@ fn elects_nobody(now: &ClusterView, window: &Window, limits: &Limits) -> Option<
     Some(Finding::new(Cause::NoLeader, Severity::Critical, held, Vec::new(), evidence))
 }
 
-/// Leader changes within a minute.
+/// The leader changes within some period.
 struct Changes {
+    /// How often the leader changed, without the changes that a crash explains.
     changes: u64,
-    /// Whose count that is.
-    how: String,
+    /// Who counted the changes, in words for the evidence.
+    source: String,
     /// Unrequested elections, and hand-overs by failed leaders; none if a node does not report them.
     unasked: Option<u64>,
 }
@@ -167,19 +181,19 @@ impl Changes {
 
 /// Leader changes in the `seconds` before `now`.
 fn changes_within(seconds: f64, now: &ClusterView, window: &Window) -> Changes {
-    let mut minute: Vec<&ClusterView> = window.recent(now, seconds).collect();
-    minute.reverse();
+    let mut rounds: Vec<&ClusterView> = window.recent(now, seconds).collect();
+    rounds.reverse();
 
     // Take the highest count: this observer's, or that of a node, which includes changes between two rounds.
-    let mut seen: Vec<(&str, u64)> =
-        minute.iter().filter_map(|s| Some((s.leader.as_deref()?, s.highest_term))).collect();
-    seen.dedup();
-    let mut changes = seen.len().saturating_sub(1) as u64;
-    let mut how = "as seen from here".to_owned();
+    let mut leaders_and_terms: Vec<(&str, u64)> =
+        rounds.iter().filter_map(|then| Some((then.leader.as_deref()?, then.highest_term))).collect();
+    leaders_and_terms.dedup();
+    let mut changes = leaders_and_terms.len().saturating_sub(1) as u64;
+    let mut source = "as seen from here".to_owned();
     for (node, report) in now.reporting() {
         // Count from the first report in which this process knew a leader: finding one after a start is no change.
-        let oldest_of_this_process = minute.iter().find_map(|s| {
-            s.report_of(node.name()).filter(|r| {
+        let oldest_of_this_process = rounds.iter().find_map(|then| {
+            then.report_of(node.name()).filter(|r| {
                 r.status.boot_nonce == report.status.boot_nonce && r.status.current_leader.is_some()
             })
         });
@@ -187,26 +201,26 @@ fn changes_within(seconds: f64, now: &ClusterView, window: &Window) -> Changes {
             .map_or(0, |old| report.status.leader_changes.saturating_sub(old.status.leader_changes));
         if counted > changes {
             changes = counted;
-            how = format!("counted by {}", node.name());
+            source = format!("counted by {}", node.name());
         }
     }
 
     // Subtract one change for each crash of a leader, because the crash is reported by itself.
-    let crashed = |pair: &&[&ClusterView]| {
-        pair[0]
-            .leader
-            .as_ref()
-            .and_then(|leader| pair[1].node(leader))
-            .is_some_and(|node| node.failure == Some(ScrapeFailure::Refused) && node.stopped_at.is_none())
-    };
-    let crashes = minute.windows(2).filter(crashed).count() as u64;
-    Changes { changes: changes.saturating_sub(crashes), how, unasked: unasked_in(&minute) }
+    let crashes = rounds.windows(2).filter(|pair| has_leader_crashed(pair[0], pair[1])).count() as u64;
+    Changes { changes: changes.saturating_sub(crashes), source, unasked: unasked_in(&rounds) }
+}
+
+/// Whether the leader of `before` refuses connections in `after`, without having announced a stop.
+fn has_leader_crashed(before: &ClusterView, after: &ClusterView) -> bool {
+    let old_leader = before.leader.as_ref().and_then(|leader| after.node(leader));
+    old_leader.is_some_and(|node| node.failure == Some(ScrapeFailure::Refused) && node.stopped_at.is_none())
 }
 
 /// Elections that nodes began by themselves in these rounds, and forced hand-overs.
 ///
 /// A process's count is taken relative to its first report in these rounds, or to zero if it started during them.
 fn unasked_in(rounds: &[&ClusterView]) -> Option<u64> {
+    // The first and the last count of each process, by its boot nonce.
     let mut processes: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
     let began = rounds.first()?.at;
     for view in rounds {
@@ -214,18 +228,21 @@ fn unasked_in(rounds: &[&ClusterView]) -> Option<u64> {
             let count = report.status.elections? + report.status.forced_handovers;
             let is_new = report.status.uptime_seconds < seconds_between(began, view.at);
             let first = if is_new { 0 } else { count };
-            processes.entry(&report.status.boot_nonce).or_insert((first, count)).1 = count;
+            let (_, last) = processes.entry(&report.status.boot_nonce).or_insert((first, count));
+            *last = count;
         }
     }
     Some(processes.values().map(|(first, last)| last.saturating_sub(*first)).sum())
 }
 
+/// Whether the node's term is higher than that of every leader in its cluster.
 fn is_ahead(view: &ClusterView, name: &str) -> bool {
     let Some(report) = view.report_of(name) else { return false };
     let led = view.leaders.iter().filter(|c| c.cluster_id == report.status.cluster_id).map(|c| c.term).max();
     report.status.cluster_id.is_some() && led.is_some_and(|term| report.status.term > term)
 }
 
+/// The finding for a node whose term has stayed ahead of the leader's.
 fn runs_ahead(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let held = window.held(now, |s| is_ahead(s, name));
     if !held.at_least(limits.confirmations, limits.term_ahead_seconds) {

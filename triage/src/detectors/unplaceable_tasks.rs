@@ -33,21 +33,22 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     let evidence = unplaceable(now).iter().map(|some| format!("{} waiting: {}", some.tasks, some.why));
     // The finding is critical if a worker used to meet the requirement, because a changed worker stops everyone's work.
     // Otherwise the likely cause is a typo in one submission, which can wait.
-    let change = mismatch.and_then(|it| {
-        Some(format!("worker {} had {} before", it.formerly_met_by.as_ref()?, it.requirement))
+    let worker_change = mismatch.and_then(|mismatch| {
+        Some(format!("worker {} had {} before", mismatch.formerly_met_by.as_ref()?, mismatch.requirement))
     });
-    let severity = if change.is_some() { Severity::Critical } else { Severity::Warning };
+    let severity = if worker_change.is_some() { Severity::Critical } else { Severity::Warning };
 
-    let spokesman = now.work.as_ref().and_then(|work| now.node(&work.from));
-    let lacks_any_worker = change.is_none() && spokesman.is_some_and(|node| node.facts.lacks_any_worker);
+    let reporter = now.work.as_ref().and_then(|work| now.node(&work.from));
+    let lacks_any_worker =
+        worker_change.is_none() && reporter.is_some_and(|node| node.facts.lacks_any_worker);
     let detail = if lacks_any_worker { Detail::NoWorker } else { Detail::None };
 
-    let evidence = evidence.chain(change).collect();
+    let evidence = evidence.chain(worker_change).collect();
     vec![Finding::new(Cause::UnplaceableTasks, severity, held, Vec::new(), evidence).with_detail(detail)]
 }
 
-/// The tasks that no worker can take, according to the node that speaks for the cluster.
-fn unplaceable(at: &ClusterView) -> &[Unplaceable] {
-    let report = at.work.as_ref().and_then(|work| at.report_of(&work.from));
+/// The tasks that no worker can take, according to the leader, or else to the node that is furthest ahead.
+fn unplaceable(view: &ClusterView) -> &[Unplaceable] {
+    let report = view.work.as_ref().and_then(|work| view.report_of(&work.from));
     report.map_or(&[], |report| &report.unplaceable)
 }

@@ -118,44 +118,44 @@ impl Window {
 
     /// The streak of a condition with hysteresis: it begins at a limit and ends at a low-water mark.
     ///
-    /// `is_high` says whether a round is above the limit, and `is_low` whether it is still above the low-water mark. So
-    /// `is_low` must be true whenever `is_high` is.
+    /// `is_above_limit` and `is_above_mark` say how high a round is. The mark is below the limit, so `is_above_mark`
+    /// must be true whenever `is_above_limit` is.
     ///
-    /// The streak begins once `is_high` has been true for `rounds` rounds and for `seconds`, and lasts while `is_low` is
-    /// true. It also ends when the rounds that began it have left the window.
+    /// The streak begins once a value has been above the limit for `rounds` rounds and for `seconds`, and lasts while
+    /// it is above the mark. It also ends when the rounds that began it have left the window.
     pub fn latched(
         &self,
         now: &ClusterView,
         rounds: u32,
         seconds: f64,
-        is_high: impl Fn(&ClusterView) -> bool,
-        is_low: impl Fn(&ClusterView) -> bool,
+        is_above_limit: impl Fn(&ClusterView) -> bool,
+        is_above_mark: impl Fn(&ClusterView) -> bool,
     ) -> Option<Streak> {
-        let standing: Vec<(&ClusterView, bool)> = std::iter::once(now)
+        let rounds_above_mark: Vec<(&ClusterView, bool)> = std::iter::once(now)
             .chain(self.back_from(now))
-            .take_while(|s| is_high(s) || is_low(s))
-            .map(|s| (s, is_high(s)))
+            .take_while(|then| is_above_limit(then) || is_above_mark(then))
+            .map(|then| (then, is_above_limit(then)))
             .collect();
 
         // Starting with the oldest round, find the first streak above the limit that was long enough. From then on,
         // every round extends that streak.
-        let mut run: Option<Streak> = None;
-        for (view, high) in standing.into_iter().rev() {
-            let Some(held) = run.as_mut() else {
-                if high {
-                    run = Some(Streak { rounds: 1, since: view.at, seconds: 0.0 });
+        let mut streak: Option<Streak> = None;
+        for (view, was_above_limit) in rounds_above_mark.into_iter().rev() {
+            let Some(held) = streak.as_mut() else {
+                if was_above_limit {
+                    streak = Some(Streak { rounds: 1, since: view.at, seconds: 0.0 });
                 }
                 continue;
             };
             let long_enough = held.at_least(rounds, seconds);
-            if !high && !long_enough {
-                run = None;
+            if !was_above_limit && !long_enough {
+                streak = None;
                 continue;
             }
             held.rounds += 1;
             held.seconds = seconds_between(held.since, view.at);
         }
-        run.filter(|held| held.at_least(rounds, seconds))
+        streak.filter(|held| held.at_least(rounds, seconds))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Worker held: a worker can't run what others can, so the cluster gives it next to nothing.
 //!
-//! The cluster judges its workers itself, and nodes that apply one log judge alike. This shows it to the
-//! operator, since the run continues without that worker, only slower.
+//! The cluster decides by itself which workers to hold, and all nodes agree because they apply the same log. Runs
+//! continue without a held worker, only more slowly, so the operator would not notice it without this finding.
 
 use super::{Cause, Finding, Limits, Window};
 use crate::detectors::finding::Severity;
@@ -19,13 +19,13 @@ pub(crate) fn held(view: &ClusterView) -> Option<&BTreeMap<String, String>> {
 
 /// One finding for all workers that are held back.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
-    let since = window.held(now, |view| held(view).is_some());
-    if !since.at_least(limits.confirmations, 0.0) {
+    let streak = window.held(now, |view| held(view).is_some());
+    if !streak.at_least(limits.confirmations, 0.0) {
         return Vec::new();
     }
     let Some(workers) = held(now) else { return Vec::new() };
 
     let evidence =
         workers.iter().map(|(id, why)| crate::evidence::report::shorten(&held_text(id, why), 400)).collect();
-    vec![Finding::new(Cause::WorkerHeld, Severity::Warning, since, Vec::new(), evidence)]
+    vec![Finding::new(Cause::WorkerHeld, Severity::Warning, streak, Vec::new(), evidence)]
 }

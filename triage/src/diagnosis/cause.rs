@@ -99,6 +99,7 @@ macro_rules! causes {
     };
 }
 
+/// One cause's entry in the table. The methods of [`Cause`] describe the fields.
 struct Row {
     name: &'static str,
     kind: FaultKind,
@@ -1055,12 +1056,12 @@ impl Cause {
     pub fn explains(self, symptom: Cause) -> bool {
         // `ALL_BELOW` covers the causes further down the table, except those that outlast the node's process. Only
         // `NotMember` explains those too.
-        let is_below =
-            symptom as usize > self as usize && (self == NotMember || !symptom.is(Property::OutlastsProcess));
-        self.row()
-            .symptoms
-            .iter()
-            .any(|list| if *list == ALL_BELOW { is_below } else { list.contains(&symptom) })
+        let is_further_down = symptom as usize > self as usize;
+        let is_in_all_below =
+            is_further_down && (self == NotMember || !symptom.is(Property::OutlastsProcess));
+
+        let mut lists = self.row().symptoms.iter();
+        lists.any(|list| if *list == ALL_BELOW { is_in_all_below } else { list.contains(&symptom) })
     }
 
     /// The cause of that name.

@@ -12,7 +12,7 @@ use program::shell_word;
 /// The most addresses in `--coordinators`.
 const MAX_ADDRESSES: usize = 7;
 
-/// The host that stands in for a recovery daemon that has not told the name of its own.
+/// The words that stand in for a host's name if the recovery daemon has not reported that name.
 const UNNAMED_HOST: &str = "the recovery daemon's host";
 
 impl Command {
@@ -27,11 +27,11 @@ impl Command {
 
         // `--node` makes the command refuse any other node. `holdfast` 0.2.0 lacks this option, so it is added only for a
         // loopback address, which does not identify the node.
-        let guard = match &node.node_id {
+        let node_option = match &node.node_id {
             Some(id) if has_loopback_address(node) => format!(" --node {}", shell_word(id)),
             _ => String::new(),
         };
-        Command::reaching(&[node], format!("holdfast node {repair} {address}{guard}"))
+        Command::reaching(&[node], format!("holdfast node {repair} {address}{node_option}"))
     }
 
     /// The command for a node that is in another cluster. It moves the node's data aside, and has it join the others.

@@ -56,40 +56,43 @@ fn add_refusal(finding: &Finding, causes: &mut [Explained]) -> bool {
     else {
         return false;
     };
-    let Some((lost, _)) = causes.iter_mut().find(|(cause, _)| absences.contains(&cause.cause)) else {
+    let Some((absence, _)) = causes.iter_mut().find(|(known, _)| absences.contains(&known.cause)) else {
         return false;
     };
 
-    if !matches!(lost.detail, Detail::Refused { .. }) {
+    if !matches!(absence.detail, Detail::Refused { .. }) {
         // The refusal may be why the caller is missing, so it goes into the first line of evidence, which alerts quote.
-        if let Some(first) = lost.evidence.first_mut() {
+        if let Some(first) = absence.evidence.first_mut() {
             first.push_str(clause);
         }
-        lost.detail = Detail::Refused { reason };
+        absence.detail = Detail::Refused { reason };
     }
-    lost.evidence.extend_from_slice(&finding.evidence);
-    lost.evidence.truncate(MAX_LINES);
+    absence.evidence.extend_from_slice(&finding.evidence);
+    absence.evidence.truncate(MAX_LINES);
     true
 }
 
 /// Whether a program's condition follows from the finding.
+///
+/// The finding must be about a node on which the condition depends, and its cause must fit the condition's area. A fault
+/// of the whole cluster needs no such node. A *lockout* is a clock so wrong that its host rejects valid certificates.
 fn explains(finding: &Finding, condition: &StatedCondition, view: &ClusterView) -> bool {
     if finding.severity == Severity::Info {
         return false;
     }
 
     let cause = finding.cause;
-    let is_near = condition.depends_on.iter().any(|node| finding.names(node));
+    let names_dependency = condition.depends_on.iter().any(|node| finding.names(node));
     let is_lockout = super::clock_lockout::is_lockout(finding, view);
     match condition.area {
-        Area::Cluster | Area::Credentials if is_lockout => is_near || finding.nodes.is_empty(),
+        Area::Cluster | Area::Credentials if is_lockout => names_dependency || finding.nodes.is_empty(),
         Area::Host => {
             let is_in_storage = matches!(cause.place(), Place::Disk | Place::Data);
             let is_shortage = matches!(cause, Cause::Descriptors | Cause::Memory);
-            is_near && (is_in_storage || is_shortage)
+            names_dependency && (is_in_storage || is_shortage)
         }
-        Area::Cluster => cause.is(Property::Stops) && (is_near || view.service.is_out()),
-        Area::Credentials => is_near && cause.place() == Place::Credentials,
+        Area::Cluster => cause.is(Property::Stops) && (names_dependency || view.service.is_out()),
+        Area::Credentials => names_dependency && cause.place() == Place::Credentials,
         _ => false,
     }
 }
@@ -98,6 +101,7 @@ fn has_same_reason(a: &Finding, b: &Finding) -> bool {
     a.condition.as_ref().zip(b.condition.as_ref()).is_some_and(|(a, b)| a.reason == b.reason)
 }
 
+/// Adds the remedies, nodes and evidence of `other` to `known`, which has the same reason.
 fn merge(known: &mut Finding, other: Finding) {
     add_remedy(known, &other);
     known.nodes.extend(other.nodes);

@@ -63,13 +63,13 @@ pub struct HostFact {
     pub is_confirmed: bool,
 }
 
-/// Replaces the finding's cause with a more exact one, if the facts about its node show one. `own` has the facts from
-/// the observer's own inspection.
-pub(crate) fn refine(finding: &mut Finding, view: &ClusterView, own: &[HostFact]) {
+/// Replaces the finding's cause with a more exact one, if the facts about its node show one. `inspected` has the facts
+/// from the observer's own inspection.
+pub(crate) fn refine(finding: &mut Finding, view: &ClusterView, inspected: &[HostFact]) {
     let [node] = &finding.nodes[..] else { return };
     let is_silent = view.report_of(node).is_none();
-    for fact in nearest(node, view, own) {
-        let narrows = match (finding.cause, fact.process) {
+    for fact in nearest_facts(node, view, inspected) {
+        let is_more_exact = match (finding.cause, fact.process) {
             // A process problem can look like a network problem: a hung process stops accepting connections once its
             // listen queue is full, and a container that has ended loses its DNS name. The process is blamed only if
             // the host has confirmed the fact and the node gives no report.
@@ -81,7 +81,7 @@ pub(crate) fn refine(finding: &mut Finding, view: &ClusterView, own: &[HostFact]
             (Crashed, Process::FailsToStart | Process::ShutDown) | (Hung, Process::Starved) => true,
             _ => false,
         };
-        if narrows && let Some(evidence) = fact.evidence {
+        if is_more_exact && let Some(evidence) = fact.evidence {
             finding.cause = fact.process.cause();
             finding.kind = finding.cause.kind();
             finding.evidence.insert(0, evidence);
@@ -90,33 +90,38 @@ pub(crate) fn refine(finding: &mut Finding, view: &ClusterView, own: &[HostFact]
 }
 
 /// The facts about `node` from the nearest source that has any.
-fn nearest(node: &String, view: &ClusterView, own: &[HostFact]) -> Vec<HostFact> {
-    let relayed = |is_guard: bool| -> Vec<HostFact> {
-        let daemons = view.live_daemons().into_iter().filter(|daemon| view.guards(daemon, node) == is_guard);
-        daemons.flat_map(|daemon| of_check_in(daemon, node, view)).collect()
-    };
-    let own: Vec<HostFact> = own.iter().filter(|fact| fact.node == *node).cloned().collect();
-    [own, relayed(true), relayed(false)].into_iter().find(|facts| !facts.is_empty()).unwrap_or_default()
+fn nearest_facts(node: &String, view: &ClusterView, inspected: &[HostFact]) -> Vec<HostFact> {
+    let inspected_here: Vec<HostFact> = inspected.iter().filter(|fact| fact.node == *node).cloned().collect();
+    let mut from_guards = Vec::new();
+    let mut from_other_daemons = Vec::new();
+    for daemon in view.live_daemons() {
+        let source = if view.guards(daemon, node) { &mut from_guards } else { &mut from_other_daemons };
+        source.extend(of_check_in(daemon, node, view));
+    }
+
+    let nearest_first = [inspected_here, from_guards, from_other_daemons];
+    nearest_first.into_iter().find(|facts| !facts.is_empty()).unwrap_or_default()
 }
 
 /// The facts about `node` in a daemon's check-in. Open incidents give confirmed facts, but only if the daemon guards the
 /// node. The daemon's repairs give unconfirmed facts.
 fn of_check_in(daemon: &CheckIn, node: &String, view: &ClusterView) -> Vec<HostFact> {
-    let fact = |name: &str, nodes: &[String], evidence: Option<&String>, is_confirmed| {
+    let unconfirmed_fact = |cause: &str, nodes: &[String], evidence: Option<&String>| {
         if !nodes.contains(node) {
             return None;
         }
-        let process = Process::parse(name)?;
-        Some(HostFact { node: node.clone(), process, evidence: evidence.cloned(), is_confirmed })
+        let process = Process::parse(cause)?;
+        Some(HostFact { node: node.clone(), process, evidence: evidence.cloned(), is_confirmed: false })
     };
 
     let guarding_state = view.state_of(daemon).filter(|state| state.guards.contains(node));
     let incidents = guarding_state.into_iter().flat_map(|state| &state.incidents);
     let confirmed = incidents
-        .filter_map(|incident| fact(&incident.cause, &incident.nodes, Some(&incident.evidence), true));
+        .filter_map(|incident| unconfirmed_fact(&incident.cause, &incident.nodes, Some(&incident.evidence)))
+        .map(|fact| HostFact { is_confirmed: true, ..fact });
 
     let repairs = view.repairs_of(daemon).iter();
-    let noted =
-        repairs.filter_map(|repair| fact(&repair.cause, &repair.nodes, repair.host_evidence.as_ref(), false));
-    confirmed.chain(noted).collect()
+    let unconfirmed = repairs
+        .filter_map(|repair| unconfirmed_fact(&repair.cause, &repair.nodes, repair.host_evidence.as_ref()));
+    confirmed.chain(unconfirmed).collect()
 }

@@ -25,15 +25,18 @@ const LEAST_RAISED_LIMIT: u64 = 10_000;
 /// The most characters of a node's own instruction.
 const MAX_QUOTED_CHARS: usize = 900;
 
-/// The next step of an incident. `worded` is the step that the finding's [`Detail`] suggests, if any.
-pub(crate) fn of(situation: &Situation<'_>, worded: Option<NextStep>) -> NextStep {
+/// The next step of an incident. `from_detail` is the step that the finding's [`Detail`] suggests, if any.
+///
+/// A daemon's refusal to restart the node comes first, then maintenance that blocks the repair. Otherwise the usual step
+/// for the cause applies, with added words during an outage or a pause.
+pub(crate) fn of(situation: &Situation<'_>, from_detail: Option<NextStep>) -> NextStep {
     let Situation { finding, view, repairs, .. } = *situation;
 
     let step = after_refused_restart(finding, view, repairs)
         .or_else(|| during_maintenance(situation))
         .unwrap_or_else(|| {
             let retry = situation.best_repair_report().and_then(|repair| repair.explanation.retry.as_ref());
-            let usual = worded.unwrap_or_else(|| for_cause(finding, view, retry));
+            let usual = from_detail.unwrap_or_else(|| for_cause(finding, view, retry));
             during_pause(situation, during_outage(situation, usual))
         });
 
@@ -85,7 +88,7 @@ pub(crate) fn for_cause(finding: &Finding, view: &ClusterView, retry: Option<&Ho
             in_words(&silent_nodes(view))
         ),
         DiskFull | DiskLow if let Some(text) = for_full_disk(finding, view) => text.replace("NODE", &nodes),
-        _ => by_hand(finding).replace("NODE", &nodes),
+        _ => manual_instruction(finding).replace("NODE", &nodes),
     };
 
     match retry {
@@ -175,10 +178,10 @@ fn during_pause(situation: &Situation<'_>, step: NextStep) -> NextStep {
 
 /// The daemon's own advice, if maintenance blocks its repair and the daemon can't resolve that by itself.
 fn during_maintenance(situation: &Situation<'_>) -> Option<NextStep> {
-    let told = situation
+    let repair = situation
         .best_repair_report()
-        .filter(|told| told.blocker == Some(Blocker::Maintenance) && !told.in_hand)?;
-    let advice = told.explanation.advice.as_ref()?;
+        .filter(|repair| repair.blocker == Some(Blocker::Maintenance) && !repair.in_hand)?;
+    let advice = repair.explanation.advice.as_ref()?;
     Some(NextStep::by_hand(with_full_stop(&program::capital(advice))))
 }
 
@@ -430,7 +433,7 @@ fn before_a_risky_restart(finding: &Finding, view: &ClusterView) -> String {
 }
 
 /// The instruction for a finding that no command of ours helps with. `NODE` stands for its nodes.
-fn by_hand(finding: &Finding) -> &'static str {
+fn manual_instruction(finding: &Finding) -> &'static str {
     match finding.cause {
         Stopped if finding.severity == Severity::Critical => "Start NODE: the cluster has no majority.",
         Crashed if finding.nodes.len() > 1 => {

@@ -17,11 +17,12 @@ impl ClusterView {
             return None;
         }
         let is_about_node = |words: &&LastWords| words.node == node;
-        if let Some(own) = self.own_last_words.iter().find(is_about_node) {
-            return Some(own);
+        if let Some(inspected) = self.own_last_words.iter().find(is_about_node) {
+            return Some(inspected);
         }
 
-        // Of two daemons that watch the node, only the one on its host can see its disk.
+        // Of two daemons that watch the node, only the one on its host can see its disk and its program file. So
+        // prefer the last words that say something about those.
         let running = self.heard_daemons.iter().filter(|daemon| daemon.age_ms < DAEMON_SILENCE_MS);
         let heard = running.flat_map(|daemon| &daemon.facts.last_words).filter(is_about_node);
         heard.max_by_key(|words| (words.disk.is_some(), words.program.is_some()))

@@ -28,10 +28,17 @@ const DAEMON_START_SECONDS: f64 = 15.0;
 pub(crate) type Explained = (Finding, Vec<String>);
 
 /// Returns the causes among the findings, sorted so that a cause comes before its possible symptoms. If several nodes
-/// have the same cause, and that cause has the property `joins`, they share one entry.
-pub(crate) fn fold(view: &ClusterView, mut findings: Vec<Finding>, joins: Property) -> Vec<Explained> {
+/// have the same cause, and that cause has `joining_property`, they share one entry. That property is
+/// [`Property::ShownJoined`] for what people see, and [`Property::Joined`] for what a daemon repairs.
+pub(crate) fn fold(
+    view: &ClusterView,
+    mut findings: Vec<Finding>,
+    joining_property: Property,
+) -> Vec<Explained> {
     findings.sort_by(|a, b| (a.cause as usize, &a.nodes).cmp(&(b.cause as usize, &b.nodes)));
-    let mut stated = findings.extract_if(.., |finding| finding.cause == Condition).collect();
+
+    // The programs' own conditions, and a clock that locks its host out, have their own rules and are folded last.
+    let mut condition_findings = findings.extract_if(.., |finding| finding.cause == Condition).collect();
     let lockout = findings.extract_if(.., |finding| clock_lockout::is_lockout(finding, view)).next();
 
     let mut causes: Vec<Explained> = Vec::new();
@@ -49,15 +56,15 @@ pub(crate) fn fold(view: &ClusterView, mut findings: Vec<Finding>, joins: Proper
     }
 
     // Failed starts with the same error are joined only for display. A daemon restarts each node separately.
-    if joins == Property::ShownJoined {
-        start_errors::join(&mut causes, &mut stated);
+    if joining_property == Property::ShownJoined {
+        start_errors::join(&mut causes, &mut condition_findings);
     }
-    join(&mut causes, view, joins);
+    join(&mut causes, view, joining_property);
     blame_missing_authentication(&mut causes, view);
     if let Some(lockout) = lockout {
         clock_lockout::fold(lockout, &mut causes, view);
     }
-    conditions::fold(stated, &mut causes, view);
+    conditions::fold(condition_findings, &mut causes, view);
     causes
 }
 
@@ -68,16 +75,20 @@ pub(crate) fn fold(view: &ClusterView, mut findings: Vec<Finding>, joins: Proper
 /// its secret differs.
 fn blame_missing_authentication(causes: &mut Vec<Explained>, view: &ClusterView) {
     let find = |cause| causes.iter().position(|(finding, _)| finding.cause == cause);
-    let (Some(open), Some(refused)) = (find(AuthenticationOff), find(SecretDiffers)) else { return };
-    let (symptom, further) = causes[refused].clone();
-    if symptom.nodes.iter().all(|node| causes[open].0.names(node)) && !stops_service(&symptom, view) {
-        causes[open].1.extend(symptom.evidence.into_iter().take(1).chain(further));
-        causes.remove(refused);
+    let (Some(auth_index), Some(secret_index)) = (find(AuthenticationOff), find(SecretDiffers)) else {
+        return;
+    };
+    let (secret_differs, secret_symptoms) = causes[secret_index].clone();
+    let (auth_off, auth_symptoms) = &mut causes[auth_index];
+
+    if secret_differs.nodes.iter().all(|node| auth_off.names(node)) && !stops_service(&secret_differs, view) {
+        auth_symptoms.extend(secret_differs.evidence.into_iter().take(1).chain(secret_symptoms));
+        causes.remove(secret_index);
     }
 }
 
 /// Makes one incident of a cause that several nodes have. `causes` is sorted by cause.
-fn join(causes: &mut Vec<Explained>, view: &ClusterView, joins: Property) {
+fn join(causes: &mut Vec<Explained>, view: &ClusterView, joining_property: Property) {
     // Memory shortages are joined only if every voter has one. All voters store the same tasks, so no restart helps then.
     let is_short =
         |voter: &String| causes.iter().any(|(finding, _)| finding.cause == Memory && finding.names(voter));
@@ -85,7 +96,7 @@ fn join(causes: &mut Vec<Explained>, view: &ClusterView, joins: Property) {
 
     causes.dedup_by(|(next, next_symptoms), (all, symptoms)| {
         let is_joined = next.cause == all.cause
-            && (next.cause.is(joins) || (next.cause == Memory && all_are_short))
+            && (next.cause.is(joining_property) || (next.cause == Memory && all_are_short))
             && next.severity.min(all.severity) > Severity::Info;
         if is_joined {
             absorb(all, next);
@@ -169,6 +180,8 @@ fn covers_nodes(cause: &Finding, symptom: &Finding, view: &ClusterView) -> bool 
 }
 
 /// Whether the cluster takes no tasks, and this finding has a part in that.
+///
+/// While there is a leader, a finding about followers has a part only if too few voters can store a write.
 pub(crate) fn stops_service(finding: &Finding, view: &ClusterView) -> bool {
     let is_in_the_way = view.acting_leader().is_none_or(|(leader, _)| {
         let lacks_copies = view.quorum.copies.len() < view.quorum.majority;

@@ -79,21 +79,22 @@ impl StartError {
 /// Joins the failed starts that have one error, and adds the warnings among `conditions` that quote it.
 pub(super) fn join(causes: &mut Vec<Explained>, conditions: &mut Vec<Finding>) {
     let mut joined: Vec<Explained> = Vec::new();
-    for mut next in causes.drain(..) {
-        let Some((all, symptoms)) = with_error(&mut joined, StartError::of_failure(&next.0)) else {
-            joined.push(next);
+    for (mut next, mut next_symptoms) in causes.drain(..) {
+        let Some((all, symptoms)) = with_error(&mut joined, StartError::of_failure(&next)) else {
+            joined.push((next, next_symptoms));
             continue;
         };
 
         // The joined incident takes the crash loop as its cause, because that next step has the daemon's retry command.
-        if all.cause != Cause::CrashLoop && next.0.cause == Cause::CrashLoop {
-            std::mem::swap(all, &mut next.0);
+        if all.cause != Cause::CrashLoop && next.cause == Cause::CrashLoop {
+            std::mem::swap(all, &mut next);
         }
-        super::absorb(all, &mut next.0);
+        super::absorb(all, &mut next);
         all.evidence.truncate(MAX_LINES);
-        symptoms.append(&mut next.1);
+        symptoms.append(&mut next_symptoms);
     }
 
+    // A warning that quotes the error of a failed start moves into that incident. The other conditions stay.
     conditions.retain(|warning| {
         let Some((all, _)) = with_error(&mut joined, StartError::of_warning(warning)) else { return true };
         // A restart would take this program down too, so the warning becomes the second line, which alerts quote.

@@ -89,11 +89,11 @@ pub struct NodeView {
     /// The node's id, from its report. Without a report, it is the remembered id, the id that peers give to this address,
     /// or the id that the observer expects there.
     pub node_id: Option<String>,
-    /// Where it was asked.
+    /// The address at which the observer asked the node.
     pub address: String,
-    /// What is known of it.
+    /// Whether the node reports, is down, or is in an unknown state.
     pub state: NodeState,
-    /// Milliseconds its answer took, or the time until it was given up.
+    /// How long the node's answer took, or how long the observer waited for it.
     pub took_ms: f64,
     /// When it last gave a report; none if it never did since the observer started.
     pub last_report_at: Option<Timestamp>,
@@ -112,13 +112,13 @@ pub struct NodeView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub starting_since: Option<Timestamp>,
     pub report: Option<Report>,
-    /// What clients get from it; none from a node of an earlier release.
+    /// How the node serves its clients; none from a node of an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<Service>,
-    /// What it has seen of the others; none from a node of an earlier release.
+    /// What the node has seen of its links, the workers and the daemons; none from a node of an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub witness: Option<Witness>,
-    /// The conditions that it knows of; none from a node of an earlier release.
+    /// The conditions that the node reports or relays; none from a node of an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stated: Option<api::condition::Stated>,
     /// The node's facts, whichever release it runs; empty without a report. The facts that it relays from daemons are in
@@ -128,7 +128,7 @@ pub struct NodeView {
     /// The node's authentication settings, if it has reported them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access: Option<crate::evidence::report::AccessRules>,
-    /// What a new client would have experienced there.
+    /// The result of this round's probe of the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<Probe>,
     /// Whether a reporting peer has heard from it within the last second.
@@ -280,8 +280,9 @@ pub struct ClusterView {
     /// What to do first, if that is certain.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub advice: String,
-    /// How bad it is.
+    /// The severity of `verdict`.
     pub severity: Severity,
+    /// Whether the cluster accepts tasks.
     #[serde(default)]
     pub service: ServiceHealth,
     /// Nodes that are watched, and that the leader does not list as members.
@@ -317,7 +318,7 @@ pub struct ClusterView {
     /// How each node was run when it last reported, by its name. Releases up to 0.2.0 don't say.
     #[serde(skip)]
     pub installations: BTreeMap<String, Installation>,
-    /// When long work last made progress.
+    /// When each long operation, such as a backup, last made progress.
     #[serde(skip)]
     pub progress: progress::WorkProgress,
     /// The voters that lack a safeguard which others have.
@@ -356,6 +357,7 @@ pub struct ClusterView {
     pub quorum: Quorum,
     /// Checksums, pair by pair.
     pub checksums: Vec<PairComparison>,
+    /// The tasks and workers, as the spokesman reports them. None if no node reports.
     pub work: Option<Workload>,
     /// Who hears whom: one entry for each ordered pair of nodes. With more than `MAX_PAIRED_NODES` nodes, there are
     /// entries only for the peers that a node reports.
@@ -395,8 +397,10 @@ impl ClusterView {
             [] if cluster_ids.len() <= 1 => service::unseen_leader(&nodes, highest_term),
             _ => None,
         };
-        let claim = |l: &str| (cluster_ids.first().cloned(), l.to_owned(), highest_term);
-        let leader_since = leader.as_deref().and_then(|l| memory.leads_since(&claim(l), at));
+        let leader_since = leader.as_deref().and_then(|leader| {
+            let reign = (cluster_ids.first().cloned(), leader.to_owned(), highest_term);
+            memory.leads_since(&reign, at)
+        });
 
         let spokesman = spokesman(&nodes);
         let non_members = service::non_members(&nodes, &memory.non_members);
@@ -407,8 +411,8 @@ impl ClusterView {
             Some(_) => at,
             None => memory.led_at.or(memory.began_at).unwrap_or(at),
         };
-        let is_new = memory.began_at.is_none();
-        let leaderless_seconds = (leader.is_none() && !is_new).then(|| seconds_between(known_at, at));
+        let is_first_round = memory.began_at.is_none();
+        let leaderless_seconds = (leader.is_none() && !is_first_round).then(|| seconds_between(known_at, at));
 
         let links = links(&nodes);
         let lost_cluster = memory.lost_cluster(&nodes);
@@ -510,11 +514,11 @@ impl ClusterView {
     /// The nodes that the acting leader lists as members, but that report another cluster id.
     pub fn defectors(&self) -> Vec<&NodeView> {
         let Some((_, leader)) = self.acting_leader() else { return Vec::new() };
-        let left = |report: &Report| {
+        let is_in_other_cluster = |report: &Report| {
             report.status.cluster_id.is_some() && report.status.cluster_id != leader.status.cluster_id
         };
         self.reporting()
-            .filter(|(node, report)| left(report) && service::lists(leader, node.name()))
+            .filter(|(node, report)| is_in_other_cluster(report) && service::lists(leader, node.name()))
             .map(|(node, _)| node)
             .collect()
     }
@@ -645,7 +649,7 @@ const MAX_PAIRED_NODES: usize = 16;
 /// One entry for each ordered pair of nodes, in configured order.
 fn links(nodes: &[NodeView]) -> Vec<Link> {
     if nodes.len() > MAX_PAIRED_NODES {
-        return said_links(nodes);
+        return reported_links(nodes);
     }
 
     let mut links = Vec::with_capacity(nodes.len() * nodes.len().saturating_sub(1));
@@ -679,7 +683,7 @@ fn links(nodes: &[NodeView]) -> Vec<Link> {
 }
 
 /// One link for each peer that a node reports, if the observer also watches that peer.
-fn said_links(nodes: &[NodeView]) -> Vec<Link> {
+fn reported_links(nodes: &[NodeView]) -> Vec<Link> {
     let watched: BTreeSet<&str> = nodes.iter().map(NodeView::name).collect();
     let mut links = Vec::new();
     for (from, report) in reporting(nodes) {

@@ -1,5 +1,5 @@
-//! PURE. What the recovery daemon's API says of the daemon, its plans and its audit, as the daemon writes it and as
-//! the monitor and the commands read it.
+//! PURE. The answers of the recovery daemon's API: its health, its plans and its audit records. The daemon writes these
+//! types, and the monitor and the commands read them.
 //!
 //! A field that an earlier release does not send has its default.
 
@@ -20,16 +20,16 @@ pub const OPERATOR_HEADER: &str = "holdfast-operator";
 /// `GET /api/health`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct DaemonHealth {
-    /// `ok`; `degraded` while it is blind; `failing` while it has halted.
+    /// `ok`, or `degraded` while `blind` is true, or `failing` while `halted` is set.
     #[serde(default)]
     pub status: String,
-    /// Its release.
+    /// The daemon's version.
     #[serde(default)]
     pub version: String,
-    /// The number of its last round.
+    /// The number of the daemon's last round.
     #[serde(default)]
     pub generation: u64,
-    /// The id under which it checks in.
+    /// The id under which the daemon checks in.
     #[serde(default)]
     pub id: String,
     /// Why repairs are paused.
@@ -39,12 +39,12 @@ pub struct DaemonHealth {
     pub paused_nodes: BTreeMap<String, String>,
     /// Why nothing is repaired at all.
     pub halted: Option<String>,
-    /// Whether its policy allows no repair, or it is a dry run.
+    /// Whether the daemon's policy allows no repair, or the daemon is in a dry run.
     #[serde(default)]
     pub watches_only: bool,
-    /// Why its last reload was refused. It would not start with that file either.
+    /// Why the daemon refused to reload its config. It would not start with that file either.
     pub config_fault: Option<String>,
-    /// Its conditions, and those of the nodes on its host that have no port.
+    /// The daemon's conditions, and those of the nodes on its host that have no port.
     #[serde(default)]
     pub statements: Vec<api::condition::Statement>,
     /// Whether no node answers, and the daemon can't say why.
@@ -71,7 +71,7 @@ pub struct DaemonHealth {
     /// Voters that are not in the daemon's config, and that no other daemon guards.
     #[serde(default)]
     pub unwatched: Vec<String>,
-    /// Receivers of alerts that it can't reach, with the reason.
+    /// The receivers of alerts that the daemon can't reach, each with the reason.
     #[serde(default)]
     pub unreached: BTreeMap<String, String>,
     /// The facts of its check-ins, which can be read here while no node answers. None from a dry run, a daemon that has
@@ -89,12 +89,13 @@ pub struct Plans {
     pub generation: u64,
 }
 
-/// An incident, and what the daemon makes of it. Names are text, so that those of a later release can be shown.
+/// What the daemon will do about an incident. Kinds, causes and states are strings, so that a reader can also show those
+/// of a later release.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(default)]
 pub struct Plan {
     pub id: String,
-    /// The id of its incident, which may span several plans.
+    /// The id of the incident. One incident may have several plans.
     pub incident: Option<String>,
     pub kind: String,
     pub cause: Option<String>,
@@ -102,9 +103,9 @@ pub struct Plan {
     #[serde(skip)]
     pub resembles: Option<Cause>,
     pub nodes: Vec<String>,
-    /// Its incident's severity; an earlier release does not say.
+    /// The incident's severity; an earlier release does not say.
     pub severity: Option<crate::Severity>,
-    /// What would be done: for each step, its name in `step` and its `node`.
+    /// The steps of the repair. Each is an object with the step's name in `step`, and its target in `node`.
     pub steps: Vec<Value>,
     /// The state of the plan.
     pub standing: String,
@@ -115,7 +116,7 @@ pub struct Plan {
     pub why: String,
     /// The parts of `why`, as separate fields.
     pub explanation: Explanation,
-    /// What an operator should do about the cause.
+    /// What an operator should do about the cause. In contrast, `why` and `explanation` describe what the daemon does.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub instruction: String,
     /// The next step of the plan, described for operators.
@@ -126,19 +127,20 @@ pub struct Plan {
     /// Whether the node must be left running, because it might not start again.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub must_not_restart: bool,
-    /// Whether an operator has taken it over.
+    /// Whether an operator has taken over the incident.
     pub acknowledged: bool,
-    /// That operator; an earlier release does not say.
+    /// The operator who has taken over the incident; an earlier release does not say.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub taken_over_by: Option<String>,
     pub evidence: Vec<String>,
-    /// The number of the round that it rests on.
+    /// The number of the round in which the plan was made.
     pub generation: u64,
+    /// How long ago the daemon first saw the fault.
     pub age_ms: u64,
 }
 
 impl Plan {
-    /// The operator who has taken it over.
+    /// The operator who has taken over the incident.
     pub fn operator(&self) -> Option<&str> {
         let is_taken_over = self.acknowledged || self.gate.as_deref() == Some("acknowledged");
         is_taken_over.then(|| self.taken_over_by.as_deref().unwrap_or("an operator"))
@@ -187,21 +189,23 @@ pub struct AuditRecord {
     pub took_ms: Option<u64>,
 }
 
-fn text(value: &Value, key: &str, most: usize) -> String {
+/// The field `key` as shortened text; empty if the field is missing.
+fn text(value: &Value, key: &str, max_length: usize) -> String {
     match value.get(key) {
         None | Some(Value::Null) => String::new(),
-        Some(Value::String(text)) => shorten(text, most),
-        Some(other) => shorten(&other.to_string(), most),
+        Some(Value::String(text)) => shorten(text, max_length),
+        Some(other) => shorten(&other.to_string(), max_length),
     }
 }
 
-fn texts(value: &Value, key: &str, most: usize, each: usize) -> Vec<String> {
+/// The first strings of the list in the field `key`, each shortened.
+fn texts(value: &Value, key: &str, max_items: usize, max_length: usize) -> Vec<String> {
     let list = value.get(key).and_then(Value::as_array).into_iter().flatten();
-    list.filter_map(Value::as_str).take(most).map(|t| shorten(t, each)).collect()
+    list.filter_map(Value::as_str).take(max_items).map(|item| shorten(item, max_length)).collect()
 }
 
 impl AuditRecord {
-    /// Takes from a record what is shown; what is missing is empty.
+    /// Reads the fields that are shown from a record's JSON. A missing field is left empty.
     pub fn read(value: &Value) -> Self {
         let mut record = AuditRecord {
             at: text(value, "at", 40),

@@ -17,6 +17,9 @@ const START_SECONDS: f64 = 60.0;
 /// A peer counts as hearing a node if it has had contact within this time. Nodes signal each other ten times as often.
 const HEARD_MS: u64 = 1_000;
 
+/// One reporting node's view of a peer: the id of the reporting node, and the status that it gives the peer.
+type PeerReport<'a> = (&'a str, &'a PeerStatus);
+
 /// Builds the view of the node whose answer is `asked`. `all` has the answers of all nodes in this round.
 pub(super) fn view(asked: &NodeReport, all: &[NodeReport], memory: &Memory) -> NodeView {
     // A known id is used for a silent address only if no node reports under that id at another address.
@@ -35,7 +38,7 @@ pub(super) fn view(asked: &NodeReport, all: &[NodeReport], memory: &Memory) -> N
     };
     let facts = report.as_mut().map(|report| own_facts(asked, report)).unwrap_or_default();
 
-    let said = said_of(node_id.as_deref(), &asked.address, all);
+    let peer_reports = reports_about(node_id.as_deref(), &asked.address, all);
     // A node that answers is not stopped, unless the answer is a server error: that may come from a proxy in front of it.
     let may_be_stopped = |failure: &&ScrapeFailure| {
         !failure.answered() || matches!(failure, ScrapeFailure::HttpStatus { status: 500.., .. })
@@ -43,9 +46,10 @@ pub(super) fn view(asked: &NodeReport, all: &[NodeReport], memory: &Memory) -> N
     let stopped_at = failure.as_ref().filter(may_be_stopped).and_then(|_| {
         let boot_nonce = remembered.map(|r| r.boot_nonce.as_str());
         let before = remembered.and_then(|r| r.stopped_at);
-        stopped_at(&said, boot_nonce, before, asked.at)
+        last_goodbye_at(&peer_reports, boot_nonce, before, asked.at)
     });
 
+    // A new process that accepts connections but does not answer counts as starting for `START_SECONDS`.
     let starting_since = match (&failure, memory.starting.get(&asked.address)) {
         (Some(ScrapeFailure::TimedOut { connected: true, .. }), Some(since)) => {
             let since = since.unwrap_or(asked.at);
@@ -56,13 +60,13 @@ pub(super) fn view(asked: &NodeReport, all: &[NodeReport], memory: &Memory) -> N
 
     let state = match &failure {
         None => NodeState::Reporting,
-        Some(failure) => absent(failure, &said, stopped_at.is_some()),
+        Some(failure) => state_without_report(failure, &peer_reports, stopped_at.is_some()),
     };
     let queue_is_full = matches!(failure, Some(ScrapeFailure::TimedOut { connected: false, .. }))
         && memory.has_long_been_unresponsive(&asked.address);
 
     let has_contact =
-        said.iter().any(|(_, peer)| peer.last_contact_ms.map_or(peer.reachable, |ms| ms < HEARD_MS));
+        peer_reports.iter().any(|(_, peer)| peer.last_contact_ms.map_or(peer.reachable, |ms| ms < HEARD_MS));
     let is_heard = has_contact && !matches!(state, NodeState::Down { .. }) && stopped_at.is_none();
 
     // The other parts of an answer count only together with its report.
@@ -97,9 +101,14 @@ fn own_facts(asked: &NodeReport, report: &mut Report) -> NodeFacts {
     facts
 }
 
-/// What the absence of a report says, given what reporting peers say of the node.
-fn absent(failure: &ScrapeFailure, said: &[(&str, &PeerStatus)], said_goodbye: bool) -> NodeState {
-    let hearers: Vec<&str> = said.iter().filter(|(_, p)| p.reachable).map(|(from, _)| *from).collect();
+/// The state of a node that gave no report. It is down only if it refused the connection and no peer reaches it.
+fn state_without_report(
+    failure: &ScrapeFailure,
+    peer_reports: &[PeerReport],
+    said_goodbye: bool,
+) -> NodeState {
+    let hearers: Vec<&str> =
+        peer_reports.iter().filter(|(_, p)| p.reachable).map(|(from, _)| *from).collect();
     let goodbye = if said_goodbye { "; it had announced its shutdown" } else { "" };
     match (failure, &hearers[..]) {
         (ScrapeFailure::Refused, []) => NodeState::Down {
@@ -119,26 +128,26 @@ fn absent(failure: &ScrapeFailure, said: &[(&str, &PeerStatus)], said_goodbye: b
 ///
 /// `before` is the result of the previous round, and is kept if no peer reports the goodbye any more. It is dropped if a
 /// peer hears the node without having had a goodbye, because that shows a new process.
-fn stopped_at(
-    said: &[(&str, &PeerStatus)],
+fn last_goodbye_at(
+    peer_reports: &[PeerReport],
     boot_nonce: Option<&str>,
     before: Option<Timestamp>,
     at: Timestamp,
 ) -> Option<Timestamp> {
     let same_process = |nonce: &str| boot_nonce.is_none_or(|known| known.is_empty() || known == nonce);
-    let told = said
+    let reported_at = peer_reports
         .iter()
         .filter_map(|(_, peer)| peer.goodbye.as_ref())
         .filter(|goodbye| same_process(&goodbye.boot_nonce))
         .map(|goodbye| at - SignedDuration::from_millis(i64::try_from(goodbye.ago_ms).unwrap_or(0)))
         .max();
-    let is_back = said.iter().any(|(_, peer)| peer.reachable && peer.goodbye.is_none());
+    let is_back = peer_reports.iter().any(|(_, peer)| peer.reachable && peer.goodbye.is_none());
 
     // The computed time varies with how long the answers took, so the known time is kept unless the new one is at least
     // a second later.
-    match (told, before) {
-        (Some(told), Some(before)) if seconds_between(before, told) < 1.0 => Some(before),
-        (Some(told), _) => Some(told),
+    match (reported_at, before) {
+        (Some(reported_at), Some(before)) if seconds_between(before, reported_at) < 1.0 => Some(before),
+        (Some(reported_at), _) => Some(reported_at),
         (None, _) if is_back => None,
         (None, before) => before,
     }
@@ -153,15 +162,11 @@ fn named_by_peers<'a>(address: &str, all: &'a [NodeReport]) -> Option<&'a str> {
     reporting(all).flat_map(|r| &r.status.peers).find(|p| p.address == address).map(|p| p.node_id.as_str())
 }
 
-/// What reporting nodes say of the node of that id or address: who says it, and what.
-fn said_of<'a>(
-    node_id: Option<&str>,
-    address: &str,
-    all: &'a [NodeReport],
-) -> Vec<(&'a str, &'a PeerStatus)> {
-    let is_it =
+/// What the reporting nodes say about the node with this id. If its id is unknown, the node is matched by its address.
+fn reports_about<'a>(node_id: Option<&str>, address: &str, all: &'a [NodeReport]) -> Vec<PeerReport<'a>> {
+    let is_the_node =
         |p: &&PeerStatus| node_id == Some(p.node_id.as_str()) || (node_id.is_none() && p.address == address);
     reporting(all)
-        .filter_map(|r| Some((r.status.node_id.as_str(), r.status.peers.iter().find(is_it)?)))
+        .filter_map(|r| Some((r.status.node_id.as_str(), r.status.peers.iter().find(is_the_node)?)))
         .collect()
 }

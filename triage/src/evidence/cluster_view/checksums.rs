@@ -70,18 +70,29 @@ pub struct Dissent {
     pub minority: Option<Vec<String>>,
 }
 
-/// Index -> (chain, checksum).
-type Marks<'a> = BTreeMap<u64, (&'a str, &'a str)>;
+/// The chain and the checksum, by log index.
+type Hashes<'a> = BTreeMap<u64, (&'a str, &'a str)>;
+
+/// A reporting node and its hashes.
+struct NodeHashes<'a> {
+    node: &'a NodeView,
+    report: &'a Report,
+    hashes: Hashes<'a>,
+}
 
 /// One node's hashes, at its checkpoints and at its applied index.
-fn marks(report: &Report) -> Marks<'_> {
-    let held = &report.state_checksum;
-    let mut marks: BTreeMap<u64, (&str, &str)> =
-        held.checkpoints.iter().map(|c| (c.index, (c.log_chain.as_str(), c.checksum.as_str()))).collect();
-    marks.insert(held.applied_index, (&held.log_chain, &held.checksum));
+fn hashes_of(report: &Report) -> Hashes<'_> {
+    let state = &report.state_checksum;
+    let mut hashes: BTreeMap<u64, (&str, &str)> =
+        state.checkpoints.iter().map(|c| (c.index, (c.log_chain.as_str(), c.checksum.as_str()))).collect();
+    hashes.insert(state.applied_index, (&state.log_chain, &state.checksum));
     // Index 0 is not compared: no entry produced that state, and it is empty until a starting node has loaded its founders.
-    marks.remove(&0);
-    marks
+    hashes.remove(&0);
+    hashes
+}
+
+fn hashes_of_reporting(nodes: &[NodeView]) -> Vec<NodeHashes<'_>> {
+    reporting(nodes).map(|(node, report)| NodeHashes { node, report, hashes: hashes_of(report) }).collect()
 }
 
 /// With more reporting nodes than this, each node is compared with one reference node instead of with all others.
@@ -89,49 +100,45 @@ const MAX_PAIRED_NODES: usize = 16;
 
 /// Compares every pair of reporting nodes. With more than [`MAX_PAIRED_NODES`], compares each node with `reference`.
 pub(super) fn compare_all(nodes: &[NodeView], reference: Option<&str>) -> Vec<PairComparison> {
-    let held: Vec<(&NodeView, &Report, Marks)> =
-        reporting(nodes).map(|(node, report)| (node, report, marks(report))).collect();
-    let pair = |a: &(&NodeView, &Report, Marks), b: &(&NodeView, &Report, Marks)| PairComparison {
-        a: a.0.name().to_owned(),
-        b: b.0.name().to_owned(),
+    let all = hashes_of_reporting(nodes);
+    let pair = |a: &NodeHashes, b: &NodeHashes| PairComparison {
+        a: a.node.name().to_owned(),
+        b: b.node.name().to_owned(),
         agreement: compare(a, b),
     };
 
-    if held.len() > MAX_PAIRED_NODES {
-        let Some(one) = held.iter().find(|(node, ..)| Some(node.name()) == reference) else {
+    if all.len() > MAX_PAIRED_NODES {
+        let Some(one) = all.iter().find(|entry| Some(entry.node.name()) == reference) else {
             return Vec::new();
         };
-        return held
-            .iter()
-            .filter(|other| other.0.address != one.0.address)
-            .map(|other| pair(one, other))
-            .collect();
+        let others = all.iter().filter(|other| other.node.address != one.node.address);
+        return others.map(|other| pair(one, other)).collect();
     }
 
     let mut pairs = Vec::new();
-    for (i, a) in held.iter().enumerate() {
-        pairs.extend(held[i + 1..].iter().map(|b| pair(a, b)));
+    for (i, a) in all.iter().enumerate() {
+        pairs.extend(all[i + 1..].iter().map(|b| pair(a, b)));
     }
     pairs
 }
 
-fn compare(
-    (_, a, marks_a): &(&NodeView, &Report, Marks),
-    (_, b, marks_b): &(&NodeView, &Report, Marks),
-) -> Agreement {
-    if a.status.cluster_id.is_none() || a.status.cluster_id != b.status.cluster_id {
+/// Compares two nodes at the highest index for which both have hashes.
+fn compare(a: &NodeHashes, b: &NodeHashes) -> Agreement {
+    if a.report.status.cluster_id.is_none() || a.report.status.cluster_id != b.report.status.cluster_id {
         return Agreement::NotComparable { why: "not of one cluster".into() };
     }
 
     let mut common =
-        marks_a.iter().rev().filter_map(|(index, mark)| Some((*index, *mark, *marks_b.get(index)?)));
+        a.hashes.iter().rev().filter_map(|(index, of_a)| Some((*index, *of_a, *b.hashes.get(index)?)));
     let Some((index, (chain_a, sum_a), (chain_b, sum_b))) = common.next() else {
         return Agreement::NotComparable { why: "no index that both remember".into() };
     };
-    match (chain_a == chain_b, sum_a == sum_b) {
-        (false, _) => Agreement::LogUnequal { index },
-        (true, false) => Agreement::StateUnequal { index },
-        (true, true) => Agreement::Equal { index },
+    if chain_a != chain_b {
+        Agreement::LogUnequal { index }
+    } else if sum_a != sum_b {
+        Agreement::StateUnequal { index }
+    } else {
+        Agreement::Equal { index }
     }
 }
 
@@ -156,11 +163,10 @@ pub fn dissents(view: &ClusterView, kind: DissentIn) -> Vec<Dissent> {
         return Vec::new();
     }
 
-    let held: Vec<(&str, Marks)> =
-        view.reporting().map(|(node, report)| (node.name(), marks(report))).collect();
+    let all = hashes_of_reporting(&view.nodes);
     let mut found = Vec::new();
     while let Some(top) = pairs.iter().filter_map(|pair| pair.agreement.index()).max() {
-        let dissent = decide(view, &held, &pairs, top, kind);
+        let dissent = find_wrong_nodes(view, &all, &pairs, top, kind);
 
         // Drop the pairs that the wrong nodes explain. If they explain none, another pass would decide the same.
         let unexplained = pairs.len();
@@ -175,46 +181,46 @@ pub fn dissents(view: &ClusterView, kind: DissentIn) -> Vec<Dissent> {
 }
 
 /// Decides which nodes of these pairs are wrong. `top` is the highest index at which one of the pairs differs.
-fn decide(
+fn find_wrong_nodes(
     view: &ClusterView,
-    held: &[(&str, Marks)],
+    all: &[NodeHashes],
     pairs: &[&PairComparison],
     top: u64,
     kind: DissentIn,
 ) -> Dissent {
     let mut indexes: Vec<u64> =
-        held.iter().flat_map(|(_, marks)| marks.range(..=top).map(|(i, _)| *i)).collect();
+        all.iter().flat_map(|entry| entry.hashes.range(..=top).map(|(i, _)| *i)).collect();
     indexes.sort_unstable();
     indexes.dedup();
 
     let in_question = |node: &String| pairs.iter().any(|pair| pair.a == *node || pair.b == *node);
     let decided =
-        indexes.iter().rev().map(|index| camps_at(view, held, *index, kind)).find(|dissent| {
+        indexes.iter().rev().map(|index| camps_at(view, all, *index, kind)).find(|dissent| {
             dissent.minority.as_ref().is_some_and(|minority| minority.iter().any(in_question))
         });
-    decided.unwrap_or_else(|| camps_at(view, held, top, kind))
+    decided.unwrap_or_else(|| camps_at(view, all, top, kind))
 }
 
 /// Groups the nodes by their hashes at `index`, and finds the minority if a majority of the voters agrees.
-fn camps_at(view: &ClusterView, held: &[(&str, Marks)], index: u64, kind: DissentIn) -> Dissent {
+fn camps_at(view: &ClusterView, all: &[NodeHashes], index: u64, kind: DissentIn) -> Dissent {
     let mut camps: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (node, marks) in held {
-        let Some((chain, checksum)) = marks.get(&index) else { continue };
+    for NodeHashes { node, hashes, .. } in all {
+        let Some((chain, checksum)) = hashes.get(&index) else { continue };
         let camp = match kind {
             DissentIn::Log => (*chain).to_owned(),
             // States are comparable only if the logs are equal, so the chain is part of the key.
             DissentIn::State => format!("{chain}/{checksum}"),
         };
-        camps.entry(camp).or_default().push((*node).to_owned());
+        camps.entry(camp).or_default().push(node.name().to_owned());
     }
     let mut camps: Vec<(String, Vec<String>)> = camps.into_iter().collect();
     camps.sort_by_key(|(_, nodes)| std::cmp::Reverse(nodes.len()));
 
     let votes = |nodes: &[String]| nodes.iter().filter(|n| view.is_voter(n)).count();
     let majority = view.quorum.majority;
-    let right = camps.iter().position(|(_, nodes)| majority > 0 && votes(nodes) >= majority);
-    let minority = right.map(|right| {
-        let others = camps.iter().enumerate().filter(|(i, _)| *i != right);
+    let majority_camp = camps.iter().position(|(_, nodes)| majority > 0 && votes(nodes) >= majority);
+    let minority = majority_camp.map(|majority_camp| {
+        let others = camps.iter().enumerate().filter(|(i, _)| *i != majority_camp);
         others.flat_map(|(_, (_, nodes))| nodes.clone()).collect()
     });
     Dissent { index, camps, minority }

@@ -26,7 +26,7 @@ impl NodeView {
 }
 
 impl ClusterView {
-    /// The members, silent ones included, unless a stranger has taken over their address.
+    /// The members, silent ones included, unless another node or program answers at their address.
     pub fn located_members(&self) -> impl Iterator<Item = &NodeView> {
         self.nodes.iter().filter(|node| {
             node.node_id.as_ref().is_some_and(|id| !self.non_members.contains(id))
@@ -58,8 +58,10 @@ impl ClusterView {
 
         let is_secure = secure.is_some();
         let url = format!("{}://{host}:{}", client::http::scheme(is_secure), listen.port());
-        (!listen.ip().is_loopback() || api::name::is_loopback(host.trim_matches(['[', ']'])))
-            .then_some(DaemonAddress { url, is_secure })
+        // A daemon that listens on a loopback address can be reached only if its host is this machine.
+        let is_reachable =
+            !listen.ip().is_loopback() || api::name::is_loopback(host.trim_matches(['[', ']']));
+        is_reachable.then_some(DaemonAddress { url, is_secure })
     }
 }
 

@@ -7,6 +7,7 @@ use api::witness::{DaemonState, HeldIncident};
 /// A recovery daemon that has not checked in for this long is down.
 pub const DAEMON_SILENCE_MS: u64 = 10_000;
 
+/// Why automatic repair is paused, according to the running daemons. While no node reports, the last reason is kept.
 pub(super) fn repair_pause(view: &ClusterView, memory: &Memory) -> Option<String> {
     if view.reporting().next().is_none() {
         return memory.repair_pause.clone();

@@ -21,7 +21,7 @@ const REMEMBERED_SECONDS: f64 = 3_600.0;
 /// By node name, the data that each node had when it last reported, and the empty starts that were seen.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct EmptyStarts {
-    held: BTreeMap<String, HeldData>,
+    last_data: BTreeMap<String, HeldData>,
     pub(super) starts: BTreeMap<String, EmptyStart>,
 }
 
@@ -61,18 +61,19 @@ impl EmptyStarts {
         // A node that was removed is a new member when it returns.
         for node in view.nodes.iter().filter(|node| !view.non_members.iter().any(|name| name == node.name()))
         {
-            if let Some(held) = self.held_by(node) {
-                next.held.insert(node.name().to_owned(), held);
+            if let Some(data) = self.data_to_remember(node) {
+                next.last_data.insert(node.name().to_owned(), data);
             }
-            if let Some(start) = self.start_of(node, view.at) {
+            if let Some(start) = self.empty_start_of(node, view.at) {
                 next.starts.insert(node.name().to_owned(), start);
             }
         }
         next
     }
 
-    fn held_by(&self, node: &NodeView) -> Option<HeldData> {
-        let Some(report) = measured(node) else { return self.held.get(node.name()).cloned() };
+    /// The data that the node has in this round. Without a measurement, the previous entry is kept.
+    fn data_to_remember(&self, node: &NodeView) -> Option<HeldData> {
+        let Some(report) = measured(node) else { return self.last_data.get(node.name()).cloned() };
 
         // If a running node loses its data, that data is forgotten here, so its next start is not reported. The loss is
         // already an incident, and an empty start is the remedy.
@@ -90,7 +91,9 @@ impl EmptyStarts {
         })
     }
 
-    fn start_of(&self, node: &NodeView, now: Timestamp) -> Option<EmptyStart> {
+    /// The empty start of the node's present process. It is either remembered, or found in this round: a new process
+    /// reports an empty directory where the previous process had data.
+    fn empty_start_of(&self, node: &NodeView, now: Timestamp) -> Option<EmptyStart> {
         let known = self
             .starts
             .get(node.name())
@@ -102,7 +105,7 @@ impl EmptyStarts {
             return Some(start.clone());
         }
 
-        let before = self.held.get(node.name())?;
+        let before = self.last_data.get(node.name())?;
         if before.boot_nonce == *boot_nonce || report.resources.data_dir_bytes >= EMPTY_BYTES {
             return None;
         }

@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// What an observer keeps from round to round.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Memory {
+    /// The node that last reported at each address.
     pub(super) nodes: BTreeMap<String, LastKnownNode>,
     /// The addresses at which a new process may be starting. The value is `None` if nothing listened there when last
     /// asked. Otherwise it is the time since which the starting process has given no report.
@@ -29,17 +30,20 @@ pub struct Memory {
     /// Rounds in a row in which an address took a connection and gave no answer.
     #[serde(default)]
     unresponsive: BTreeMap<String, u32>,
+    /// When a view last named a leader.
     pub(super) led_at: Option<Timestamp>,
     /// When the majority's cluster last had a leader. Unlike `led_at`, it also advances during a split brain.
     #[serde(default)]
     pub(super) majority_led_at: Option<Timestamp>,
+    /// The time of the observer's first round. None until that round has ended.
     pub(super) began_at: Option<Timestamp>,
-    /// Who led last, and since when if that was seen.
+    /// The last leader, and when it began to lead if the observer saw that.
     #[serde(default)]
     led: Option<(Reign, Option<Timestamp>)>,
     /// Whether any node reported in the last round.
     #[serde(default)]
     heard: bool,
+    /// The cluster that the nodes are expected to belong to.
     #[serde(default)]
     cluster: Option<KnownCluster>,
     /// Nodes that the last leader did not list.
@@ -78,7 +82,7 @@ pub struct Memory {
 /// This many rounds with a connection but no answer rule out a network failure, which looks like that for one round at most.
 const LONG_UNRESPONSIVE_ROUNDS: u32 = 3;
 
-/// Which cluster, which node, which term.
+/// One node's time as the leader: the cluster id, the node id and the term.
 type Reign = (Option<String>, String, u64);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -137,10 +141,11 @@ impl KnownCluster {
                 .as_ref()
                 .is_some_and(|r| r.status.role == Role::Uninitialised && !is_starting(&r.status))
         };
-        let own = || nodes.iter().filter(|node| self.nodes.contains(&node.address));
-        let is_elsewhere =
+        let at_its_addresses = || nodes.iter().filter(|node| self.nodes.contains(&node.address));
+        let is_in_other_cluster =
             |node: &NodeView| node.report.as_ref().is_some_and(|report| report.status.cluster_id.is_some());
-        own().any(is_elsewhere) || (own().next().is_some() && own().all(is_blank))
+        let all_are_blank = at_its_addresses().next().is_some() && at_its_addresses().all(is_blank);
+        at_its_addresses().any(is_in_other_cluster) || all_are_blank
     }
 }
 
@@ -179,15 +184,15 @@ impl Memory {
             self.led = Some((reign, view.leader_since));
         }
 
-        self.starting = view.nodes.iter().filter_map(|node| self.start_of(node)).collect();
-        self.unresponsive = view.nodes.iter().filter_map(|node| self.unresponsive_of(node)).collect();
+        self.starting = view.nodes.iter().filter_map(|node| self.next_starting_entry(node)).collect();
+        self.unresponsive = view.nodes.iter().filter_map(|node| self.next_unresponsive_entry(node)).collect();
         for node in &view.nodes {
-            self.learn_node(node);
+            self.record_node(node);
         }
     }
 
     /// Records which node and which process were last seen at this address.
-    fn learn_node(&mut self, node: &NodeView) {
+    fn record_node(&mut self, node: &NodeView) {
         let (Some(node_id), Some(last_report_at)) = (&node.node_id, node.last_report_at) else { return };
 
         // The first start time of a process is kept, so that a later step of its clock shows against it.
@@ -211,6 +216,7 @@ impl Memory {
         self.nodes.insert(node.address.clone(), kept);
     }
 
+    /// The start time that was computed from this process's first report. None if the process is new to the observer.
     fn first_started_ms(&self, node: &NodeView, report: &Report) -> Option<i64> {
         self.nodes.get(&node.address).filter(|known| known.boot_nonce == report.status.boot_nonce)?.started_ms
     }
@@ -239,11 +245,13 @@ impl Memory {
 
     /// When a task was last seen to be accepted.
     pub(super) fn accepted_at(&self, view: &ClusterView) -> Option<Timestamp> {
-        let (before, accepted_at) = self.submitted;
-        before.filter(|before| view.submitted() > Some(*before)).map(|_| view.at).or(accepted_at)
+        let (previous_count, accepted_at) = self.submitted;
+        let has_count_grown = previous_count.is_some_and(|count| view.submitted() > Some(count));
+        if has_count_grown { Some(view.at) } else { accepted_at }
     }
 
-    fn unresponsive_of(&self, node: &NodeView) -> Option<(String, u32)> {
+    /// The node's next entry in `unresponsive`, if it still accepts connections without answering.
+    fn next_unresponsive_entry(&self, node: &NodeView) -> Option<(String, u32)> {
         let rounds = self.unresponsive.get(&node.address).copied().unwrap_or(0);
         node.is_unresponsive().then(|| (node.address.clone(), rounds.saturating_add(1)))
     }
@@ -254,7 +262,7 @@ impl Memory {
     }
 
     /// The node's next entry in `starting`, if it has one.
-    fn start_of(&self, node: &NodeView) -> Option<(String, Option<Timestamp>)> {
+    fn next_starting_entry(&self, node: &NodeView) -> Option<(String, Option<Timestamp>)> {
         let known = match (&node.failure, node.starting_since) {
             // The node reports that it is starting. On a busy host it may then miss rounds, so it gets the same grace
             // period as a process that has not answered yet, counted from this report.
@@ -279,7 +287,7 @@ impl Memory {
         // Another cluster replaces the known one only if it was restored from it, or if none of the known
         // one's nodes is asked any more.
         let is_asked = |address: &String| view.nodes.iter().any(|n| n.address == *address);
-        let nodes = match &self.cluster {
+        let earlier_addresses = match &self.cluster {
             Some(known) if known.cluster_id == *id => {
                 known.nodes.iter().filter(|address| is_asked(address)).cloned().collect()
             }
@@ -292,8 +300,9 @@ impl Memory {
             _ => BTreeSet::new(),
         };
         let members = view.reporting().filter(|(_, r)| r.status.cluster_id.is_some());
-        let nodes = members.map(|(node, _)| node.address.clone()).chain(nodes).collect();
+        let nodes = members.map(|(node, _)| node.address.clone()).chain(earlier_addresses).collect();
 
+        // The predecessors are the clusters from which this one was restored, or which it has replaced.
         let mut predecessors = Predecessors::default();
         if let Some(known) = self.cluster.take() {
             predecessors = known.predecessors;

@@ -18,6 +18,7 @@ const UNANNOUNCED_SECONDS: f64 = 120.0;
 /// How long nodes that have started again may take to elect a leader.
 const ELECTION_SECONDS: f64 = 20.0;
 
+/// Whether the cluster is in maintenance, and what is known about the nodes that stopped during it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PlannedStops {
     /// Whether the cluster is in maintenance, or was when it last had a leader.
@@ -40,7 +41,7 @@ impl Memory {
         self.planned_stops.announced_at.get_or_insert(at);
     }
 
-    /// Takes in what the hosts show, for the next view.
+    /// Records the crashes and orderly stops that the hosts show, for the next view.
     pub(crate) fn note_host_facts(&mut self, facts: &[HostFact], now: Timestamp) {
         let crashes = facts.iter().filter(|fact| fact.is_confirmed && is_crash(fact.process));
         self.planned_stops.crashed = crashes.map(|fact| fact.node.clone()).collect();
@@ -51,6 +52,7 @@ impl Memory {
 }
 
 impl PlannedStops {
+    /// The planned stops in the round of `view`. Outside maintenance, there are none.
     pub(super) fn of(view: &ClusterView, memory: &Memory) -> PlannedStops {
         let before = &memory.planned_stops;
         let is_reported = view.work.as_ref().is_some_and(|work| work.maintenance.enabled);
@@ -107,9 +109,12 @@ impl ClusterView {
     pub fn is_planned_stop(&self, node: &NodeView) -> bool {
         let stops = &self.planned_stops;
         let Some(Some(since)) = stops.absent.get(&node.address).copied() else { return false };
-        let (since, limit) =
-            stops.announced_at.map_or((since, UNANNOUNCED_SECONDS), |at| (at.min(since), PLANNED_SECONDS));
-        seconds_between(since, self.at) < limit && !stops.crashed.iter().any(|name| name == node.name())
+        let (since, limit_seconds) = match stops.announced_at {
+            Some(announced_at) => (announced_at.min(since), PLANNED_SECONDS),
+            None => (since, UNANNOUNCED_SECONDS),
+        };
+        seconds_between(since, self.at) < limit_seconds
+            && !stops.crashed.iter().any(|name| name == node.name())
     }
 
     /// Whether the cluster lacks a leader only because nodes were stopped in maintenance.
@@ -134,8 +139,7 @@ impl ClusterView {
                 || (self.quorum.voters.is_empty() && !self.non_members.iter().any(|name| name == node.name()))
         };
         let voters = || self.nodes.iter().filter(may_vote);
-        voters().any(|node| self.is_planned_stop(node))
-            && 2 * voters().filter(|node| node.votes() || self.is_planned_stop(node)).count()
-                > voters().count()
+        let voting_or_stopped = voters().filter(|node| node.votes() || self.is_planned_stop(node)).count();
+        voters().any(|node| self.is_planned_stop(node)) && 2 * voting_or_stopped > voters().count()
     }
 }

@@ -1,4 +1,7 @@
-//! PURE. What the probes and the workers add to the headline.
+//! PURE. Finds two problems for the service's headline: probes show that no new client is served, or accepted tasks get
+//! no worker.
+//!
+//! The *spokesman* is the node whose report on tasks and workers is used: the leader, or else the node furthest ahead.
 
 use super::service::OUTAGE_MS;
 use super::{ClusterView, Memory, NodeView};
@@ -11,6 +14,7 @@ use api::worker::WorkerState;
 const ACCEPTED_SECONDS: f64 = 1.5;
 /// Workers that were stopped in order may be back after this time.
 const WORKER_RESTART_SECONDS: f64 = 15.0;
+/// The reason that the headline gives while all workers are silent.
 const SILENCE: &str = "no worker is calling in";
 
 impl NodeView {
@@ -46,18 +50,23 @@ impl ClusterView {
 pub(super) fn refusal(view: &ClusterView, memory: &Memory) -> Option<String> {
     let members =
         || view.nodes.iter().filter(|node| !view.non_members.iter().any(|name| name == node.name()));
+    // The probes of every member must have kept failing.
     let failures: Vec<&ProbeFailure> =
         members().map(NodeView::lasting_probe_failure).collect::<Option<_>>()?;
-    let all = |phase: Phase| failures.iter().all(|failure| failure.phase == phase);
+    let all_fail_in = |phase: Phase| failures.iter().all(|failure| failure.phase == phase);
 
     // The probes prove nothing if the observer itself may be at fault: its token is refused, it has never had a report,
     // or no node reports and the failures suggest the observer's own TLS setting or network.
     let none_reports = view.reporting().next().is_none();
-    let is_in_doubt = failures.iter().any(|failure| failure.phase == Phase::Authenticate)
-        || members().all(|node| node.last_report_at.is_none())
-        // The nodes may have turned TLS on or off, and their clients may know that.
-        || (none_reports && members().any(|node| matches!(node.failure, Some(crate::ScrapeFailure::Malformed { .. }))))
-        || (none_reports && failures.iter().any(|failure| failure.phase == Phase::Connect));
+    let any_fails_in = |phase: Phase| failures.iter().any(|failure| failure.phase == phase);
+    let never_had_report = members().all(|node| node.last_report_at.is_none());
+    // The nodes may have turned TLS on or off, and their clients may know that.
+    let tls_may_differ =
+        members().any(|node| matches!(node.failure, Some(crate::ScrapeFailure::Malformed { .. })));
+    let is_in_doubt = any_fails_in(Phase::Authenticate)
+        || never_had_report
+        || (none_reports && (tls_may_differ || any_fails_in(Phase::Connect)));
+
     let accepted_at = memory.accepted_at(view);
     if is_in_doubt || accepted_at.is_some_and(|at| seconds_between(at, view.at) < ACCEPTED_SECONDS) {
         return None;
@@ -72,8 +81,8 @@ pub(super) fn refusal(view: &ClusterView, memory: &Memory) -> Option<String> {
         Some(Phase::Quorum) => "no majority answers the leader".to_owned(),
         Some(Phase::Commit) => "the leader commits nothing".to_owned(),
         Some(_) => format!("the nodes refuse them ({})", shorten(&behind_the_node?.detail, 160)),
-        None if all(Phase::Resolve) => "the nodes' names do not resolve".to_owned(),
-        None if all(Phase::Handshake) => "the nodes' certificates are not accepted".to_owned(),
+        None if all_fail_in(Phase::Resolve) => "the nodes' names do not resolve".to_owned(),
+        None if all_fail_in(Phase::Handshake) => "the nodes' certificates are not accepted".to_owned(),
         None => "a new client gets through to no node".to_owned(),
     })
 }
@@ -140,16 +149,25 @@ impl ClusterView {
 
 /// Why the tasks that were accepted are not run.
 pub(super) fn stalled_work(view: &ClusterView, memory: &Memory) -> Option<String> {
+    if let Some(why) = view.lost_workers() {
+        return Some(why);
+    }
+    if memory.worker_silence.is_some_and(|silence| silence.outlasts_election(view)) {
+        return Some(SILENCE.into());
+    }
+
+    // Workers that were stopped in order get some time to come back.
     let has_waited =
         |since| view.lacks_workers() && seconds_between(since, view.at) >= WORKER_RESTART_SECONDS;
-    let absence =
-        if view.workers(&[WorkerState::Held]) > 0 { "every worker is held" } else { "no worker is running" };
-    let were_silent = memory.worker_silence.is_some_and(|silence| silence.outlasts_election(view));
+    if memory.workerless_since.is_some_and(has_waited) {
+        let why = if view.workers(&[WorkerState::Held]) > 0 {
+            "every worker is held"
+        } else {
+            "no worker is running"
+        };
+        return Some(why.into());
+    }
 
-    view.lost_workers()
-        .or_else(|| were_silent.then(|| SILENCE.into()))
-        .or_else(|| memory.workerless_since.is_some_and(has_waited).then(|| absence.into()))
-        .or_else(|| {
-            Some(format!("no active worker has {}", view.work_health()?.mismatch.as_ref()?.requirement))
-        })
+    let mismatch = view.work_health()?.mismatch.as_ref()?;
+    Some(format!("no active worker has {}", mismatch.requirement))
 }

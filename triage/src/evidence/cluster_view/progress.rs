@@ -33,7 +33,8 @@ impl WorkProgress {
                 let key = (node.name().to_owned(), id.to_owned());
                 // A new process reuses the ids, so the boot nonce is part of the text and a restart counts as progress.
                 let text = format!("{} {detail}", report.status.boot_nonce);
-                let since = self.0.get(&key).filter(|known| known.0 == text).map_or(at, |known| known.1);
+                let since =
+                    self.0.get(&key).filter(|(known, _)| *known == text).map_or(at, |(_, since)| *since);
                 next.insert(key, (text, since));
             }
         }
@@ -73,14 +74,19 @@ impl ClusterView {
 
     /// Whether a rebuild or force-sync would make the node discard a history that no peer is known to hold in full.
     pub fn repair_would_lose_history(&self, node: &str) -> bool {
-        self.report_of(node).filter(|own| !storage::tracks_history(own)).is_some_and(|own| {
-            !self.reporting().any(|(peer, report)| {
-                peer.name() != node
-                    && peer.takes_part()
-                    && report.status.cluster_id == own.status.cluster_id
-                    && report.db.healthy
-                    && storage::history(report).is_whole()
-            })
-        })
+        // Only an earlier release, which does not track its history, would discard it.
+        let Some(target) = self.report_of(node) else { return false };
+        if storage::tracks_history(target) {
+            return false;
+        }
+
+        let peer_has_full_history = self.reporting().any(|(peer, report)| {
+            peer.name() != node
+                && peer.takes_part()
+                && report.status.cluster_id == target.status.cluster_id
+                && report.db.healthy
+                && storage::history(report).is_whole()
+        });
+        !peer_has_full_history
     }
 }

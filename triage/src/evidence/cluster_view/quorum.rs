@@ -31,6 +31,7 @@ impl Quorum {
         !self.voters.is_empty() && self.reporting.len() >= self.majority
     }
 
+    /// The quorum of the voters that `spokesman` lists. That is the report of the leader, or of the node furthest ahead.
     pub(super) fn of(nodes: &[NodeView], spokesman: &Report) -> Quorum {
         let voters = spokesman.status.voters.clone();
         let voters_where = |matches: &dyn Fn(&NodeView) -> bool| -> Vec<&NodeView> {
@@ -63,7 +64,7 @@ fn can_lose(voters: &[&NodeView], majority: usize) -> usize {
         return most;
     }
 
-    let misses = |from: &NodeView, to: &NodeView| {
+    let cannot_reach = |from: &NodeView, to: &NodeView| {
         let mut peers = from.report.iter().flat_map(|report| &report.status.peers);
         peers.any(|peer| peer.node_id == to.name() && !peer.reachable)
     };
@@ -72,7 +73,7 @@ fn can_lose(voters: &[&NodeView], majority: usize) -> usize {
         voters
             .iter()
             .enumerate()
-            .filter(|(_, b)| !misses(a, b) && !misses(b, a))
+            .filter(|(_, b)| !cannot_reach(a, b) && !cannot_reach(b, a))
             .map(|(bit, _)| 1 << bit)
             .sum()
     };
@@ -81,8 +82,8 @@ fn can_lose(voters: &[&NodeView], majority: usize) -> usize {
     // Try every set of failures. The cluster survives one failure fewer than the smallest set that leaves no
     // possible leader.
     let can_lead = |failed: u32| {
-        let mut left = links.iter().enumerate().filter(|(bit, _)| failed & (1 << bit) == 0);
-        left.any(|(_, links)| (links & !failed).count_ones() as usize >= majority)
+        let mut survivors = links.iter().enumerate().filter(|(bit, _)| failed & (1 << bit) == 0);
+        survivors.any(|(_, linked)| (linked & !failed).count_ones() as usize >= majority)
     };
     let fatal = (0..1_u32 << voters.len()).filter(|failed| !can_lead(*failed));
     fatal.map(|failed| (failed.count_ones() as usize).saturating_sub(1)).min().unwrap_or(most)

@@ -102,6 +102,8 @@ impl ServiceHealth {
     }
 }
 
+/// Judges the service. The first of these that applies decides: maintenance, an outage that the reports show, an outage
+/// that the probes show, and accepted tasks that no worker runs.
 pub(super) fn judge(view: &ClusterView, memory: &Memory) -> ServiceHealth {
     if view.is_stopped_for_maintenance(memory) {
         return ServiceHealth::of(ServiceState::Maintenance);
@@ -123,6 +125,7 @@ pub(super) fn judge(view: &ClusterView, memory: &Memory) -> ServiceHealth {
     health
 }
 
+/// The service as the nodes' reports show it. If the leader gives no report, a passed probe shows that it serves.
 fn by_reports(view: &ClusterView, memory: &Memory) -> ServiceHealth {
     let Some((leader, report)) = view.acting_leader() else {
         let is_led = view.leader.is_some() && view.passes_probe();
@@ -194,6 +197,7 @@ fn is_brief_election(view: &ClusterView, memory: &Memory) -> bool {
     can_elect && requests_only_wait && !all_have_a_leader
 }
 
+/// Whether the reporting node hears its leader, while that leader gives this observer no report.
 fn follows_unseen_leader(view: &ClusterView, report: &Report) -> bool {
     let leader = report.status.current_leader.as_deref();
     leader.is_some_and(|leader| view.report_of(leader).is_none() && hears(report, leader))
@@ -210,10 +214,12 @@ pub(super) fn unseen_leader(nodes: &[NodeView], term: u64) -> Option<String> {
         .cloned()
 }
 
+/// The service while no leader reports. It is unknown if the fault may be in the observer's own network.
 fn without_leader(view: &ClusterView) -> ServiceHealth {
-    let is_out = |node: &&NodeView| matches!(node.state, NodeState::Down { .. }) || node.is_unresponsive();
+    let is_down_or_hung =
+        |node: &&NodeView| matches!(node.state, NodeState::Down { .. }) || node.is_unresponsive();
     if view.reporting().next().is_none() {
-        let most_are_out = view.nodes.iter().filter(is_out).count() * 2 > view.nodes.len();
+        let most_are_out = view.nodes.iter().filter(is_down_or_hung).count() * 2 > view.nodes.len();
         return if most_are_out {
             ServiceHealth::outage("no node answers")
         } else {
@@ -238,7 +244,7 @@ fn without_leader(view: &ClusterView) -> ServiceHealth {
         "no cluster is founded yet"
     } else if view.quorum.is_met() {
         "there is no leader"
-    } else if view.nodes.iter().any(|node| node.report.is_none() && !is_out(&node)) {
+    } else if view.nodes.iter().any(|node| node.report.is_none() && !is_down_or_hung(&node)) {
         "a majority of the voters does not answer"
     } else {
         "a majority of the voters is not up"
@@ -313,23 +319,23 @@ fn hears(report: &Report, name: &str) -> bool {
 
 /// Whether a write of the cluster that `spokesman` speaks for would reach this node's disk.
 pub(super) fn is_copy(node: &NodeView, spokesman: &Report) -> bool {
-    let own = &spokesman.status;
-    let is_linked = own.role != Role::Leader || own.node_id == node.name() || hears(spokesman, node.name());
+    let status = &spokesman.status;
+    let is_linked =
+        status.role != Role::Leader || status.node_id == node.name() || hears(spokesman, node.name());
     is_linked
         && node.persists()
-        && node.report.as_ref().is_some_and(|r| r.status.cluster_id == own.cluster_id)
+        && node.report.as_ref().is_some_and(|report| report.status.cluster_id == status.cluster_id)
 }
 
+/// The leader that clients reach. It has its cluster's highest term, and its cluster has most of the nodes that report
+/// a cluster id.
 pub(super) fn acting_leader(nodes: &[NodeView]) -> Option<(&NodeView, &Report)> {
-    // A leader acts if it has its cluster's highest term, and that cluster has most of the nodes that report one.
-    let cluster_of = |leader: &Report| {
-        let same = reporting(nodes).filter(|(_, r)| r.status.cluster_id == leader.status.cluster_id);
-        same.fold((0, 0), |(size, term), (_, r)| (size + 1, r.status.term.max(term)))
-    };
-    let founded = reporting(nodes).filter(|(_, r)| r.status.cluster_id.is_some()).count();
+    let nodes_in_any_cluster = reporting(nodes).filter(|(_, r)| r.status.cluster_id.is_some()).count();
     reporting(nodes).filter(|(_, r)| r.status.role == Role::Leader).find(|(_, leader)| {
-        let (size, term) = cluster_of(leader);
-        size * 2 > founded && leader.status.term == term
+        let same_cluster =
+            || reporting(nodes).filter(|(_, r)| r.status.cluster_id == leader.status.cluster_id);
+        let highest_term = same_cluster().map(|(_, r)| r.status.term).max();
+        same_cluster().count() * 2 > nodes_in_any_cluster && highest_term == Some(leader.status.term)
     })
 }
 
@@ -343,7 +349,7 @@ pub(super) fn lists(report: &Report, name: &str) -> bool {
 pub(super) fn non_members(nodes: &[NodeView], before: &[String]) -> Vec<String> {
     let absent = nodes.iter().filter(|node| node.role().is_none_or(|role| role == Role::Removed));
     let leader = acting_leader(nodes).filter(|(_, report)| !fails_check(report, "leader"));
-    let is_out = |node: &&NodeView| match leader {
+    let is_unlisted = |node: &&NodeView| match leader {
         None => before.iter().any(|name| name == node.name()),
         Some((_, leader)) if node.node_id.is_some() => !lists(leader, node.name()),
         // An address that never answered has no known id. It is a non-member only if every member is found elsewhere.
@@ -352,5 +358,5 @@ pub(super) fn non_members(nodes: &[NodeView], before: &[String]) -> Vec<String> 
             members.all(|member| nodes.iter().any(|known| known.name() == member))
         }
     };
-    absent.filter(is_out).map(|node| node.name().to_owned()).collect()
+    absent.filter(is_unlisted).map(|node| node.name().to_owned()).collect()
 }

@@ -1,4 +1,4 @@
-//! PURE. One node's status, in the words that every page and sentence uses for it.
+//! PURE. One node's *standing*: its status, in the words that every page and sentence uses for it.
 //!
 //! A node is not blamed for the state of the cluster. For example, the only healthy node of a cluster without a majority
 //! fails its own check for a leader. It is shown as waiting and not as failing, because an operator must leave it alone.
@@ -61,12 +61,13 @@ impl Standing {
 /// The status of `node` among the others.
 pub(super) fn of(view: &ClusterView, node: &NodeView) -> Standing {
     match &node.report {
-        Some(report) => reporting(view, node, report),
-        None => silent(node),
+        Some(report) => with_report(view, node, report),
+        None => without_report(node),
     }
 }
 
-fn reporting(view: &ClusterView, node: &NodeView, report: &Report) -> Standing {
+/// The standing of a node that reports. A failure of its own outranks a missing majority, which outranks a missing leader.
+fn with_report(view: &ClusterView, node: &NodeView, report: &Report) -> Standing {
     if is_starting(&report.status) {
         return Standing::Starting;
     }
@@ -87,7 +88,7 @@ fn reporting(view: &ClusterView, node: &NodeView, report: &Report) -> Standing {
     }
 }
 
-fn silent(node: &NodeView) -> Standing {
+fn without_report(node: &NodeView) -> Standing {
     match &node.state {
         _ if node.starting_since.is_some() => Standing::Starting,
         _ if node.stopped_at.is_some() => Standing::Stopped,

@@ -52,9 +52,11 @@ impl NodeView {
     /// Whether this node reports that the peer has another cluster secret.
     pub(super) fn reports_other_secret(&self, peer: &str) -> bool {
         let statements = self.stated.iter().flat_map(|stated| &stated.statements);
-        let own = statements.filter(|it| it.program == Program::Node && it.name == self.name());
-        own.flat_map(|it| &it.conditions)
-            .any(|it| it.reason == Reason::SecretDiffers.as_str() && it.subject == peer)
+        let of_this_node = statements
+            .filter(|statement| statement.program == Program::Node && statement.name == self.name());
+        of_this_node
+            .flat_map(|statement| &statement.conditions)
+            .any(|condition| condition.reason == Reason::SecretDiffers.as_str() && condition.subject == peer)
     }
 }
 

@@ -32,6 +32,7 @@ pub(super) fn judge(view: &ClusterView, findings: &[Finding]) -> (String, Severi
     (sentence, severity)
 }
 
+/// The part of the sentence that describes the nodes, and its severity.
 fn of_nodes(view: &ClusterView, findings: &[Finding]) -> (String, Severity) {
     let total = view.nodes.len() - view.non_members.len();
     let reporting = view.reporting().count();
@@ -41,7 +42,7 @@ fn of_nodes(view: &ClusterView, findings: &[Finding]) -> (String, Severity) {
         return (format!("Stopped for maintenance: {reporting} of {total} nodes answer"), Severity::Warning);
     }
     if reporting == 0 {
-        return nobody(view, total);
+        return without_reports(view, total);
     }
     if view.cluster_ids.len() > 1 {
         let ids = view.cluster_ids.join(", ");
@@ -50,19 +51,19 @@ fn of_nodes(view: &ClusterView, findings: &[Finding]) -> (String, Severity) {
             Severity::Critical,
         );
     }
-    let top: Vec<&str> =
+    let current_leaders: Vec<&str> =
         view.leaders.iter().filter(|c| c.term == view.highest_term).map(|c| c.node_id.as_str()).collect();
-    if top.len() > 1 {
-        let names = top.join(" and ");
+    if current_leaders.len() > 1 {
+        let names = current_leaders.join(" and ");
         return (format!("Split brain: {names} both lead term {}", view.highest_term), Severity::Critical);
     }
 
-    let accused = |node: &NodeView| {
+    let has_finding = |node: &NodeView| {
         findings
             .iter()
             .any(|f| f.severity > Severity::Info && !f.cause.is_about_protection() && f.names(node.name()))
     };
-    let healthy = view.nodes.iter().filter(|n| view.standing(n).is_sound() && !accused(n)).count();
+    let healthy = view.nodes.iter().filter(|n| view.standing(n).is_sound() && !has_finding(n)).count();
     let quorum = &view.quorum;
     let (mut sentence, mut severity) = match &view.leader {
         None if quorum.voters.is_empty() => {
@@ -75,9 +76,9 @@ fn of_nodes(view: &ClusterView, findings: &[Finding]) -> (String, Severity) {
             (head, Severity::Critical)
         }
         Some(leader) => {
-            let tight = quorum.can_lose == 0 && quorum.voters.len() > 2;
-            let severity = if healthy < total || tight { Severity::Warning } else { Severity::Info };
-            let since = since(view).unwrap_or_default();
+            let has_lost_spare = quorum.can_lose == 0 && quorum.voters.len() > 2;
+            let severity = if healthy < total || has_lost_spare { Severity::Warning } else { Severity::Info };
+            let since = leader_since_clause(view).unwrap_or_default();
             (format!("{healthy} of {total} healthy, leader {leader}{since}, {}", spare(quorum)), severity)
         }
         None => {
@@ -88,7 +89,7 @@ fn of_nodes(view: &ClusterView, findings: &[Finding]) -> (String, Severity) {
         }
     };
 
-    for clause in exceptions(view) {
+    for clause in unhealthy_node_clauses(view) {
         sentence.push_str("; ");
         sentence.push_str(&clause);
     }
@@ -107,11 +108,12 @@ fn of_nodes(view: &ClusterView, findings: &[Finding]) -> (String, Severity) {
 
 /// How much may still fail.
 fn spare(quorum: &Quorum) -> String {
-    match (quorum.can_lose, quorum.copies.len() < quorum.voters.len()) {
-        (0, true) => "one more failure stops all runs".to_owned(),
-        (0, false) => "one failure stops all runs".to_owned(),
-        (1, _) => "can survive 1 more node failure".to_owned(),
-        (n, _) => format!("can survive {n} more node failures"),
+    let has_lost_a_voter = quorum.copies.len() < quorum.voters.len();
+    match quorum.can_lose {
+        0 if has_lost_a_voter => "one more failure stops all runs".to_owned(),
+        0 => "one failure stops all runs".to_owned(),
+        1 => "can survive 1 more node failure".to_owned(),
+        n => format!("can survive {n} more node failures"),
     }
 }
 
@@ -135,25 +137,25 @@ pub(super) fn advice(view: &ClusterView) -> String {
     }
 
     // Voters that are already starting count toward the majority.
-    let voters_that = |stand: &[Standing]| -> Vec<&str> {
-        let stands = |n: &&NodeView| view.is_voter(n.name()) && stand.contains(&view.standing(n));
-        view.nodes.iter().filter(stands).map(NodeView::name).collect()
+    let voters_that = |standings: &[Standing]| -> Vec<&str> {
+        let is_wanted = |n: &&NodeView| view.is_voter(n.name()) && standings.contains(&view.standing(n));
+        view.nodes.iter().filter(is_wanted).map(NodeView::name).collect()
     };
     let starting = voters_that(&[Standing::Starting]);
     let down = voters_that(&[Standing::Down, Standing::Stopped]);
-    let missing = missing.saturating_sub(starting.len());
+    let still_needed = missing.saturating_sub(starting.len());
 
     let mut steps = Vec::new();
     if !starting.is_empty() {
         steps.push(format!("Wait for {} to start.", listed(&starting, "and")));
     }
-    match missing {
+    match still_needed {
         0 => {}
-        _ if down.len() <= missing => {
+        _ if down.len() <= still_needed => {
             if !down.is_empty() {
                 steps.push(format!("Start {}.", listed(&down, "and")));
             }
-            if down.len() < missing {
+            if down.len() < still_needed {
                 let others = voters_that(&[Standing::NotResponding, Standing::Unknown]);
                 if !others.is_empty() {
                     steps.push(format!("Check the host and the network of {}.", listed(&others, "and")));
@@ -181,7 +183,7 @@ fn listed(names: &[&str], word: &str) -> String {
 }
 
 /// ` since 14:02`, with the date if that was another day.
-fn since(view: &ClusterView) -> Option<String> {
+fn leader_since_clause(view: &ClusterView) -> Option<String> {
     let since = view.leader_since?;
     let day = |at: jiff::Timestamp| at.strftime("%Y-%m-%d").to_string();
     let form = if day(since) == day(view.at) { "%H:%M" } else { "%m-%d %H:%M" };
@@ -212,7 +214,7 @@ fn add_findings(findings: &[Finding], sentence: &mut String, severity: &mut Seve
 
 /// The sentence for when no node reports. A refused connection proves that a node is down, but any other failure may be
 /// in the observer's own network.
-fn nobody(view: &ClusterView, total: usize) -> (String, Severity) {
+fn without_reports(view: &ClusterView, total: usize) -> (String, Severity) {
     let down = view.nodes.iter().filter(|n| matches!(n.state, NodeState::Down { .. })).count();
     if total > 0 && down >= total {
         return (format!("All {total} nodes are down: every connection is refused"), Severity::Critical);
@@ -229,8 +231,8 @@ fn nobody(view: &ClusterView, total: usize) -> (String, Severity) {
     (format!("This monitor reaches none of {total} nodes; that says nothing about them"), Severity::Warning)
 }
 
-/// A clause for each node that is not healthy, up to a number.
-fn exceptions(view: &ClusterView) -> Vec<String> {
+/// A clause for each node that is not healthy, for at most [`MAX_CLAUSES`] nodes.
+fn unhealthy_node_clauses(view: &ClusterView) -> Vec<String> {
     let mut clauses: Vec<String> = Vec::new();
     let mut more = 0_usize;
     for node in &view.nodes {
