@@ -9,6 +9,7 @@ mod client_d1965f2;
 mod client_32810c5;
 mod client_b4aa6a8;
 mod client_f4b3bc8;
+mod client_v0_3_0;
 
 use std::process::Command;
 use testbed::Cluster;
@@ -30,26 +31,26 @@ fn check(release: &str, name: &str) {
 }
 
 macro_rules! release {
-    ($module:ident, $commit:literal) => {
+    ($module:ident, $fixture:literal) => {
         mod $module {
             #[test]
             fn its_data_opens_whole() {
-                super::check($commit, "data");
+                super::check($fixture, "data");
             }
 
             #[test]
             fn a_kill_during_the_first_start_loses_nothing() {
-                super::check($commit, "interrupted");
+                super::check($fixture, "interrupted");
             }
 
             #[test]
             fn its_backup_is_restored() {
-                super::check($commit, "backup");
+                super::check($fixture, "backup");
             }
 
             #[test]
             fn its_interfaces_audit_and_history_are_kept() {
-                super::check($commit, "interfaces");
+                super::check($fixture, "interfaces");
             }
         }
     };
@@ -60,6 +61,7 @@ release!(release_7f9347b, "7f9347b");
 release!(release_d1965f2, "d1965f2");
 release!(release_b4aa6a8, "b4aa6a8");
 release!(release_32810c5, "32810c5");
+release!(release_v0_3_0, "v0.3.0");
 
 #[tokio::test]
 async fn the_rust_client_of_each_release_works() {
@@ -69,4 +71,5 @@ async fn the_rust_client_of_each_release_works() {
     client_d1965f2::run(cluster.addresses()).await.unwrap();
     client_b4aa6a8::run(cluster.addresses()).await.unwrap();
     client_32810c5::run(cluster.addresses()).await.unwrap();
+    client_v0_3_0::run(cluster.addresses()).await.unwrap();
 }

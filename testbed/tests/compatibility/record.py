@@ -54,6 +54,8 @@ holdfast repair plan
 holdfast repair ack no-such-fault
 holdfast repair status --recovery {closed}
 holdfast repair pause
+holdfast backup verify no-such-file.tar
+holdfast site check no-such-folder
 coordinator --check-config --config node-1.json
 coordinator --check-config --config monitor.json
 coordinator --config no-such-file.json
@@ -77,12 +79,19 @@ def config_keys(cluster: Cluster, program: str, words: set[str], section: str = 
 
 
 def unlisted(cluster: Cluster, source: Path) -> Iterator[str]:
-    """Config keys and routes of the monitor and the daemon: the source suggests them, the program confirms them."""
+    """Config keys and routes of the monitor and the daemon: the source suggests them, the program confirms them.
+
+    From 0.3.0 on, the routes come from the program's OpenAPI document instead of its source.
+    """
     for program in ("monitor", "recovery"):
         text = "".join(file.read_text() for file in (source / program).rglob("*.rs"))
         configs = "".join(re.findall(r"deny_unknown_fields.*?\n}", text, re.DOTALL))
         yield from config_keys(cluster, program, set(re.findall(r"(\w+): [A-Za-z]\S*(?: \S+)?,", configs)) | {"type"})
-        yield from probed(cluster, (f"path {program} {path}" for path in re.findall(r'\.route\("([^"]+)"', text)))
+        if cluster.status_code(program, "/api/openapi.json") == 200:
+            paths = list(cluster.ask(program, "/api/openapi.json")["paths"])
+        else:
+            paths = re.findall(r'\.route\("([^"]+)"', text)
+        yield from probed(cluster, (f"path {program} {path}" for path in paths))
 
 
 def lease(cluster: Cluster, worker: str, tasks: list[dict[str, Any]]) -> list[Any]:
@@ -122,7 +131,10 @@ def run_tests(cluster: Cluster) -> list[str]:
     code, output = cluster.run("holdfast", "test", *target, *runner)
     assert code == 1, output
     cluster.stop("worker")
-    return ["/api/runs/1", "/api/runs/1/tests"]
+    paths = ["/api/runs/1", "/api/runs/1/tests"]
+    # Releases up to 0.2.0 have no trends.
+    trends = "/api/tests/trends?runs=1"
+    return [*paths, trends] if cluster.status_code(LEADER, trends) == 200 else paths
 
 
 def watch_an_outage(cluster: Cluster, began: int) -> dict[str, Any]:
