@@ -13,7 +13,7 @@ use testbed::cluster::Cluster;
 use testbed::load::Writers;
 use testbed::ports::Ports;
 use testbed::process::{self, ChildProcess, Lifetime};
-use testbed::released::{LATEST, released_programs};
+use testbed::released::{PREVIOUS_RELEASE, released_programs};
 use testbed::{judge, wait};
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -126,7 +126,7 @@ mod slow {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_rolling_upgrade_loses_nothing_and_alarms_no_one() {
-        let Some(released) = released_programs(LATEST) else { return };
+        let Some(released) = released_programs(PREVIOUS_RELEASE) else { return };
         let (installed, current) = (tempfile::tempdir().unwrap(), Binaries::find().unwrap());
         install(&Binaries::in_folder(released), installed.path());
         let mut cluster = Cluster::start_with(3, Binaries::in_folder(installed.path())).await.unwrap();

@@ -82,6 +82,14 @@ impl Lab {
         self.root(host, &format!("echo '{key}' >~oncall/.ssh/authorized_keys; {SUDO}; {FIRST_INSTALL}"));
     }
 
+    /// Installs this build's package on every machine. A machine that is added later begins with that package.
+    pub fn upgrade_packages(&mut self) {
+        for host in self.hosts.keys() {
+            self.root(host, INSTALL);
+        }
+        self.first_package = self.package.clone();
+    }
+
     pub fn root(&self, host: &str, script: &str) -> String {
         self.hosts[host]
             .sh(&format!("set -e; {script}"))

@@ -10,6 +10,7 @@ mod slow {
     mod changes;
     mod first_apply;
     mod first_run;
+    mod history;
     mod life;
     mod lost_nodes;
     mod upgrade;

@@ -1,25 +1,40 @@
-//! One cluster's life: it starts on the last release with a history, is upgraded under load, and then meets drawn events.
+//! One cluster's life: it starts on the previous release with a history, is upgraded, and then meets drawn events.
+//! Throughout, the operator's machine submits shell tasks and runs a test suite on the worker's host.
 //!
 //! `HOLDFAST_SEED` repeats a life.
 
+use super::history;
+use super::upgrade::released_package;
 use super::usage::{Usage, fill_snapshots};
-use crate::lab::{APPLY, INSTALL, Lab, ROLL_BACK, manual};
+use crate::lab::{APPLY, Lab, ROLL_BACK, manual};
+use api::history::ResultCounts;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{SeedableRng, rngs::StdRng};
-use serde_json::Value;
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::{Duration, Instant};
-use testbed::released::{BEFORE_HISTORY_MIGRATION, released_programs};
-use testbed::{binaries::Binaries, wait};
+use tempfile::TempDir;
+use testbed::released::{PREVIOUS_RELEASE, released_programs};
+use testbed::wait;
 
 const EVENTS: usize = 30;
-const HISTORY: &str =
-    "builds --tasks 2000 --token-file prod/client/admin.token --ca prod/client/nodes-ca.pem";
 /// Two crashes of one node within this time can be a crash loop, which does need a person.
 const CRASH_SPACING: Duration = Duration::from_secs(600);
 const UNIT: &str = "holdfast-coordinator@node";
 const DATA: &str = "/var/lib/holdfast/node";
+/// Creates a suite of two tests, which pass only on the worker's host.
+const CREATE_SUITE: &str = r#"install -d -m 755 /srv/suite; cd /srv/suite
+for name in first second; do echo 'sleep 1; [ "$(uname -n)" = w1.example ]' >$name.test; done; chmod 644 *.test"#;
+/// Runs the suite again and again. Like the lab's load, it ends once the file `stop` exists.
+const SUITE_LOAD: &str = r#"while [ ! -e stop ]; do
+  if (cd /srv/suite && holdfast test command --list 'ls *.test' --run 'for file in {tests}; do sh $file || exit 1; done') >suite-last 2>&1 &&
+    grep -q '2 passed' suite-last; then date >>suite-passed; else { date; cat suite-last; } >>suite-failed; fi
+  sleep 3
+done"#;
+/// How many results retention must delete.
+const OLDEST_TASKS: u64 = 200;
+/// How many results lie between the oldest ones and the builds. Retention may delete these or not, so the test does not
+/// depend on the number of tasks that `apply` runs to check the workers.
+const MARGIN_TASKS: u64 = 100;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Event {
@@ -52,77 +67,85 @@ fn draw(random: &mut StdRng) -> Vec<Event> {
     events
 }
 
-/// Installs a host's bundle with the release's programs, and without the keys that those don't know.
-fn install_release(lab: &Lab, host: &str, programs: &Path) {
-    for name in ["coordinator", "monitor", "recovery"] {
-        lab.hosts[host].copy(&programs.join(name), &format!("/usr/bin/{name}")).unwrap();
-    }
-    let bundle = lab
-        .run(&format!("holdfast site bundle prod {host}.example --out bundle >/dev/null; cat bundle"))
-        .unwrap();
-    // The release's worker does not take its id from its token.
-    let bundle = bundle.replace("--slots auto", "--slots auto --id w1.example");
-    let mut bundle: Value = serde_json::from_str(&bundle.replace("_keyring_file", "_secret_file")).unwrap();
-    if let Some(file) =
-        bundle.pointer_mut("/services/recovery").and_then(|files| files.as_array_mut()?.last_mut())
-    {
-        let mut config: serde_json::Map<_, _> =
-            serde_json::from_str(file["content"].as_str().unwrap()).unwrap();
-        config
-            .retain(|key, _| !["cert_", "key_", "monitor_", "alerts"].iter().any(|new| key.starts_with(new)));
-        file["content"] = Value::from(config).to_string().into();
-    }
-    lab.hosts[host].write("/bundle", &bundle.to_string()).unwrap();
-    lab.root(host, "holdfast site install /bundle --only node monitor recovery worker");
-    if host == "w1" {
-        lab.hosts[host].copy(&programs.join("holdfast"), "/released").unwrap();
-        lab.root(host, "mv /released /usr/bin/holdfast; systemctl restart 'holdfast-worker*'");
-    }
-}
-
 struct Life {
     lab: Lab,
     nodes: Vec<String>,
     hosts_added: usize,
     usage: Usage,
     crashed_at: BTreeMap<String, Instant>,
+    /// Holds the previous release's package for as long as the machines run.
+    _package_folder: TempDir,
 }
 
 impl Life {
+    /// Creates a site with the previous release, and gives it a history.
     async fn begin() -> Option<Life> {
-        let programs = released_programs(BEFORE_HISTORY_MIGRATION)?;
-        let lab = Lab::start().await?;
-        let life = Life {
+        let programs = released_programs(PREVIOUS_RELEASE)?;
+        let folder = tempfile::tempdir().unwrap();
+        let lab = Lab::start_with(|package| released_package(package, &programs, folder.path())).await?;
+        let nodes = Vec::from(["a", "b", "c"].map(String::from));
+        lab.ok(manual("Create the site").lines().next().unwrap());
+        lab.ok(APPLY);
+
+        for (prefix, count) in [("oldest", OLDEST_TASKS), ("margin", MARGIN_TASKS)] {
+            lab.ok(&format!(
+                "yes {{}} | head -n {count} | holdfast submit --type noop --id-prefix {prefix} --wait --quiet"
+            ));
+        }
+        history::fill(&lab, &nodes);
+        fill_snapshots(&lab);
+
+        // Release 0.2.0 sends no files, so the worker needs the suite at the same path.
+        lab.root("desk", CREATE_SUITE);
+        lab.root("w1", CREATE_SUITE);
+        lab.hosts["desk"].write("/suite.sh", SUITE_LOAD).unwrap();
+
+        Some(Life {
             lab,
-            nodes: ["a", "b", "c"].map(String::from).into(),
+            nodes,
             hosts_added: 0,
             usage: Usage::default(),
             crashed_at: BTreeMap::new(),
-        };
-        let (lab, hosts) = (&life.lab, ["a", "b", "c", "ops", "w1"]);
-        lab.hosts["desk"]
-            .copy(&Binaries::find().unwrap().path("testbed").unwrap(), "/usr/bin/testbed")
-            .unwrap();
-        lab.ok(manual("Create the site").lines().next().unwrap());
-        hosts.iter().for_each(|host| install_release(lab, host, &programs));
-        lab.ok("mkdir .config; ln -s ../prod/client .config/holdfast");
-        // These are the oldest results, which retention deletes.
-        lab.ok("yes {} | head -n 200 | holdfast submit --type noop --id-prefix oldest --wait --quiet");
-        lab.ok(&life.history("fill"));
-        fill_snapshots(lab);
-        lab.start_load();
-        lab.root("a", "holdfast repair pause --recovery 127.0.0.1:8070 --token-file /etc/holdfast/site/daemons.password");
-        for host in hosts {
-            lab.root(host, INSTALL);
-        }
-        lab.refused(&format!("{APPLY} --timeout-seconds 60"), &["restart node", "paused"]);
-        lab.ok("holdfast repair resume");
-        Some(life)
+            _package_folder: folder,
+        })
     }
 
-    fn history(&self, verb: &str) -> String {
-        let urls = Vec::from_iter(self.nodes.iter().map(|node| format!("https://{node}.example:8080")));
-        format!("testbed history {verb} {HISTORY} --coordinators {}", urls.join(","))
+    /// Upgrades the site under load, by the steps of the manual.
+    async fn upgrade(&mut self) {
+        self.start_load();
+        self.await_suite().await;
+        self.lab.upgrade_packages();
+        self.await_suite().await;
+        self.lab.ok(APPLY);
+        self.lab.ok("holdfast site rotate prod monitor-ca");
+        self.await_suite().await;
+
+        // For the rest of the life, the suite reaches the worker only through the nodes.
+        self.end_load();
+        self.lab.root("w1", "rm -r /srv/suite");
+        self.start_load();
+    }
+
+    fn start_load(&self) {
+        self.lab.start_load();
+        self.lab.root(
+            "desk",
+            "systemd-run --uid=oncall --working-directory=/home/oncall flock suite-load bash /suite.sh",
+        );
+    }
+
+    /// Checks that every shell task and every run of the suite has passed.
+    fn end_load(&self) {
+        self.lab.end_load();
+        assert_eq!(self.lab.ok("touch suite-failed; flock -w 120 suite-load cat suite-failed"), "");
+    }
+
+    /// Waits until one more run of the suite has ended, and checks that no run has failed so far.
+    async fn await_suite(&self) {
+        self.lab.run("rm -f suite-passed").unwrap();
+        let has_ended = || async { self.lab.run("test -s suite-passed || test -s suite-failed") };
+        wait::until("a run of the suite", Duration::from_secs(180), has_ended).await.unwrap();
+        assert_eq!(self.lab.run("touch suite-failed; cat suite-failed").unwrap(), "");
     }
 
     async fn change_nodes(&mut self, added: usize, removed: &[String]) {
@@ -193,18 +216,18 @@ impl Life {
             Event::Scrub => drop(lab.ok(&format!("holdfast node verify {host}.example:8080"))),
             Event::Backup => drop(lab.root("ops", "systemctl start holdfast-backup")),
             Event::Restore => {
-                lab.end_load();
+                self.end_load();
                 lab.ok("coordinator backup --out backup.tar");
                 lab.ok(ROLL_BACK);
-                lab.start_load();
+                self.start_load();
             }
         }
     }
 
     fn expire_oldest(&self) {
         let lab = &self.lab;
-        lab.end_load();
-        let kept = 2000 + 2 * lab.run("cat passed").unwrap().lines().count();
+        self.end_load();
+        let kept = self.finished_tasks() - OLDEST_TASKS - MARGIN_TASKS / 2;
         lab.edit("prod/site.json", &format!("it['node_config']['db_retention_rows'] = {kept}"));
         lab.ok(&format!(
             "{APPLY}; for host in {}; do holdfast node clean-up $host:8080; done",
@@ -213,13 +236,25 @@ impl Life {
         lab.refused("holdfast tasks show oldest", &["no task"]);
         lab.edit("prod/site.json", "it['node_config'].clear()");
         lab.ok(APPLY);
-        lab.start_load();
+        self.start_load();
     }
 
-    /// Waits for full protection, compares every node's history, and measures what each program uses.
+    /// The number of finished tasks in the history.
+    fn finished_tasks(&self) -> u64 {
+        let request = format!(
+            "curl -fsS --noproxy '*' --cacert prod/client/nodes-ca.pem \
+            -H \"Authorization: Bearer $(cat prod/client/admin.token)\" https://{}.example:8080/api/results/counts",
+            self.nodes[0]
+        );
+        let counts: ResultCounts = serde_json::from_str(&self.lab.ok(&request)).unwrap();
+        counts.tasks.values().sum()
+    }
+
+    /// Waits for full protection and a run of the suite, compares every node's history, and measures what each program uses.
     async fn check(&mut self) {
         self.lab.is_protected().await;
-        self.lab.ok(&self.history("check"));
+        self.await_suite().await;
+        history::check(&self.lab, &self.nodes);
         self.usage.measure(&self.lab);
     }
 }
@@ -229,6 +264,7 @@ async fn a_cluster_keeps_its_results_and_its_protection() {
     let seed = std::env::var("HOLDFAST_SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
     let mut random = StdRng::seed_from_u64(seed);
     let Some(mut life) = Life::begin().await else { return };
+    life.upgrade().await;
     life.check().await;
     for (index, event) in draw(&mut random).into_iter().enumerate() {
         life.nodes.shuffle(&mut random);
@@ -240,7 +276,7 @@ async fn a_cluster_keeps_its_results_and_its_protection() {
         life.check().await;
         println!("pages so far: {}", life.lab.pages().lines().count());
     }
-    life.lab.end_load();
+    life.end_load();
     assert_eq!(life.lab.pages(), "", "none of these events needs a person");
     life.usage.assert_level();
 }

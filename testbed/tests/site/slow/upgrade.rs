@@ -1,9 +1,11 @@
-//! A site that the last release has made is upgraded by `apply`.
+//! Sites that run earlier releases are upgraded by `apply`.
 
+use super::history;
 use crate::lab::{APPLY, FIRST_INSTALL, INSTALL, Lab, manual};
+use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use testbed::released::{LATEST, released_programs};
+use testbed::released::{BEFORE_HISTORY_MIGRATION, PREVIOUS_RELEASE, released_programs};
 
 /// Makes `released.deb` of this build's package, with the programs, units and scripts of a release.
 const REPACK: &str = r#"package=$1 programs=$2 source=$3 commit=$4
@@ -20,10 +22,14 @@ const ADD_ANN: &str = "user = dict(username='ann', role='operator', password_has
     it['node_config']['auth_users'] = it['monitor_config']['auth_users'] = [user]";
 const AS_ANN: &str = "export XDG_CONFIG_HOME=$PWD/ann";
 
-fn released_package(package: &Path, programs: &Path, folder: &Path) -> PathBuf {
+pub fn released_package(package: &Path, programs: &Path, folder: &Path) -> PathBuf {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let mut script = Command::new("sh");
-    script.args(["-ec", REPACK, "sh"]).args([package, programs, source]).arg(LATEST).current_dir(folder);
+    script
+        .args(["-ec", REPACK, "sh"])
+        .args([package, programs, source])
+        .arg(PREVIOUS_RELEASE)
+        .current_dir(folder);
     testbed::process::run(&mut script).unwrap();
     folder.join("released.deb")
 }
@@ -47,7 +53,7 @@ fn assert_credentials_are_separate(lab: &Lab) {
 
 #[tokio::test]
 async fn a_site_of_the_last_release_keeps_its_logins_and_its_backups() {
-    let Some(programs) = released_programs(LATEST) else { return };
+    let Some(programs) = released_programs(PREVIOUS_RELEASE) else { return };
     let folder = tempfile::tempdir().unwrap();
     let started = Lab::start_with(|package| released_package(package, &programs, folder.path()));
     let Some(lab) = started.await else { return };
@@ -84,4 +90,64 @@ async fn a_site_of_the_last_release_keeps_its_logins_and_its_backups() {
     assert_eq!(lab.pages(), "");
 
     lab.root("ops", &format!("{FIRST_INSTALL}; systemctl restart holdfast-monitor holdfast-backup"));
+}
+
+/// Installs a host's bundle with the release's programs, and without the keys that those don't know.
+fn install_release(lab: &Lab, host: &str, programs: &Path) {
+    for name in ["coordinator", "monitor", "recovery"] {
+        lab.hosts[host].copy(&programs.join(name), &format!("/usr/bin/{name}")).unwrap();
+    }
+    let bundle = lab
+        .run(&format!("holdfast site bundle prod {host}.example --out bundle >/dev/null; cat bundle"))
+        .unwrap();
+    // The release's worker does not take its id from its token.
+    let bundle = bundle.replace("--slots auto", "--slots auto --id w1.example");
+    let mut bundle: Value = serde_json::from_str(&bundle.replace("_keyring_file", "_secret_file")).unwrap();
+    if let Some(file) =
+        bundle.pointer_mut("/services/recovery").and_then(|files| files.as_array_mut()?.last_mut())
+    {
+        let mut config: serde_json::Map<_, _> =
+            serde_json::from_str(file["content"].as_str().unwrap()).unwrap();
+        config
+            .retain(|key, _| !["cert_", "key_", "monitor_", "alerts"].iter().any(|new| key.starts_with(new)));
+        file["content"] = Value::from(config).to_string().into();
+    }
+    lab.hosts[host].write("/bundle", &bundle.to_string()).unwrap();
+    lab.root(host, "holdfast site install /bundle --only node monitor recovery worker");
+    if host == "w1" {
+        lab.hosts[host].copy(&programs.join("holdfast"), "/released").unwrap();
+        lab.root(host, "mv /released /usr/bin/holdfast; systemctl restart 'holdfast-worker*'");
+    }
+}
+
+#[tokio::test]
+async fn a_site_of_0_1_1_keeps_its_history() {
+    let Some(programs) = released_programs(BEFORE_HISTORY_MIGRATION) else { return };
+    let Some(lab) = Lab::start().await else { return };
+    let hosts = ["a", "b", "c", "ops", "w1"];
+    let nodes = ["a", "b", "c"].map(String::from);
+
+    lab.ok(manual("Create the site").lines().next().unwrap());
+    for host in hosts {
+        install_release(&lab, host, &programs);
+    }
+    lab.ok("mkdir .config; ln -s ../prod/client .config/holdfast");
+    lab.ok("yes {} | head -n 200 | holdfast submit --type noop --id-prefix oldest --wait --quiet");
+    history::fill(&lab, &nodes);
+
+    lab.start_load();
+    lab.root(
+        "a",
+        "holdfast repair pause --recovery 127.0.0.1:8070 --token-file /etc/holdfast/site/daemons.password",
+    );
+    for host in hosts {
+        lab.root(host, INSTALL);
+    }
+    lab.refused(&format!("{APPLY} --timeout-seconds 60"), &["restart node", "paused"]);
+    lab.ok("holdfast repair resume");
+
+    lab.is_protected().await;
+    history::check(&lab, &nodes);
+    lab.end_load();
+    assert_eq!(lab.pages(), "");
 }
