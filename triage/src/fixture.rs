@@ -17,15 +17,16 @@ pub fn address(n: usize) -> String {
     format!("127.0.0.1:{}", 8_000 + n)
 }
 
-/// The answers of one round, which a test may change.
+/// The answers of one round, which a test may change. The answer of node `n` is at index `n - 1`.
 pub struct Answers(pub Vec<NodeReport>);
 
 impl Answers {
-    /// The answers of `of` healthy nodes, `seconds` after the start. Nodes are numbered from 1.
-    pub fn healthy(of: usize, leader: usize, term: u64, seconds: f64) -> Self {
+    /// The answers of `node_count` healthy nodes, `seconds` after the start. Nodes are numbered from 1.
+    pub fn healthy(node_count: usize, leader: usize, term: u64, seconds: f64) -> Self {
         let at = reports::after(seconds);
-        let answer = |n| NodeReport::new(address(n), at, 2.0, Ok(reports::healthy(n, of, leader, term, at)));
-        Answers((1..=of).map(answer).collect())
+        let answer =
+            |n| NodeReport::new(address(n), at, 2.0, Ok(reports::healthy(n, node_count, leader, term, at)));
+        Answers((1..=node_count).map(answer).collect())
     }
 
     /// The report of node `n`.
@@ -43,7 +44,7 @@ impl Answers {
         self.0[n - 1].facts.get_or_insert_default()
     }
 
-    /// Node `n` is starting, and has made no progress in this stage for `still_ms`.
+    /// Makes node `n` a starting node that has made no progress in `stage` for `still_ms`. No other node reaches it.
     pub fn start(&mut self, n: usize, stage: api::start::StartStage, still_ms: u64) {
         for other in (1..=self.0.len()).filter(|other| *other != n) {
             self.cut(other, n);
@@ -71,7 +72,8 @@ impl Answers {
         facts
     }
 
-    /// A daemon, whose id is its host's name, has just checked in at node 1.
+    /// Makes node 1 report that a daemon has just checked in. The daemon's id is `host`, its address is `listen`, and
+    /// it can restart the nodes in `guards`.
     pub fn check_in(&mut self, host: &str, listen: &str, guards: &[usize]) {
         let check_in =
             CheckIn { id: host.into(), host: host.into(), listen: listen.into(), ..CheckIn::default() };
@@ -80,23 +82,24 @@ impl Answers {
         state.guards = guards.iter().copied().map(reports::name).collect();
     }
 
-    /// Node `n` gives no report.
+    /// Replaces the report of node `n` with this failure.
     pub fn fail(&mut self, n: usize, failure: ScrapeFailure) -> &mut Self {
         self.0[n - 1].outcome = Err(failure);
         self
     }
 
-    /// `from` no longer hears `to`.
+    /// Makes node `from` report that it can't reach node `to`.
     pub fn cut(&mut self, from: usize, to: usize) -> &mut Self {
         if let Ok(report) = &mut self.0[from - 1].outcome {
             let link = report.status.peers.iter_mut().find(|p| p.node_id == reports::name(to)).unwrap();
-            (link.reachable, link.last_contact_ms) = (false, Some(5_000));
+            link.reachable = false;
+            link.last_contact_ms = Some(5_000);
             link.error = Some("no answer".into());
         }
         self
     }
 
-    /// No node hears `n`, and `n` refuses connections.
+    /// Makes node `n` refuse connections, and the other nodes report that they can't reach it.
     pub fn kill(&mut self, n: usize) -> &mut Self {
         self.fail(n, ScrapeFailure::Refused);
         for from in (1..=self.0.len()).filter(|from| *from != n) {
@@ -106,16 +109,16 @@ impl Answers {
     }
 }
 
-/// Rounds in a row.
+/// Runs the detectors on one simulated round after another.
 pub struct Scene {
     /// The number of nodes in the cluster.
     pub of: usize,
-    /// Which of them leads.
+    /// The number of the node that leads.
     pub leader: usize,
     pub term: u64,
     /// The time between two rounds.
     pub interval_seconds: f64,
-    /// What the detectors go by.
+    /// The detectors' thresholds.
     pub limits: Limits,
     /// What is remembered of the rounds before.
     pub memory: Memory,
@@ -125,10 +128,10 @@ pub struct Scene {
 }
 
 impl Scene {
-    /// A cluster of `of` nodes, led by node-2 in term 7.
-    pub fn new(of: usize) -> Self {
+    /// A cluster of `node_count` nodes, led by node-2 in term 7.
+    pub fn new(node_count: usize) -> Self {
         Scene {
-            of,
+            of: node_count,
             leader: 2,
             term: 7,
             interval_seconds: 1.0,
@@ -139,12 +142,12 @@ impl Scene {
         }
     }
 
-    /// Runs the next round, after `bend` has changed its healthy answers. Returns the view and the findings.
-    pub fn round(&mut self, bend: impl FnOnce(&mut Answers)) -> (ClusterView, Vec<Finding>) {
+    /// Runs the next round, after `change` has changed its healthy answers. Returns the view and the findings.
+    pub fn round(&mut self, change: impl FnOnce(&mut Answers)) -> (ClusterView, Vec<Finding>) {
         self.round += 1;
         let seconds = self.round as f64 * self.interval_seconds;
         let mut answers = Answers::healthy(self.of, self.leader, self.term, seconds);
-        bend(&mut answers);
+        change(&mut answers);
         let view = ClusterView::join(&answers.0, &self.memory, self.round, reports::after(seconds));
         self.memory.learn(&view);
         self.memory.learn_cluster(&view);
@@ -157,12 +160,12 @@ impl Scene {
     pub fn rounds(
         &mut self,
         count: usize,
-        mut bend: impl FnMut(&mut Answers),
+        mut change: impl FnMut(&mut Answers),
     ) -> (ClusterView, Vec<Finding>) {
-        (0..count).map(|_| self.round(&mut bend)).last().unwrap()
+        (0..count).map(|_| self.round(&mut change)).last().unwrap()
     }
 
-    /// `count` healthy rounds, in which nothing may be found.
+    /// Runs `count` healthy rounds, and panics if the detectors find anything.
     pub fn calm(&mut self, count: usize) -> &mut Self {
         for _ in 0..count {
             let (_, findings) = self.round(|_| {});

@@ -17,9 +17,9 @@ use std::sync::Arc;
 const WINDOW_SECONDS: f64 = 90.0;
 /// For this long after the observer's own start, a node that has never answered does not count as crashed. Nodes are
 /// often started together with their observer.
-const START_SECONDS: f64 = 5.0;
+const START_GRACE_SECONDS: f64 = 5.0;
 
-/// All that an observer takes in during one round. The same inputs give the same incidents.
+/// Everything that an observer knows in one round. The same inputs give the same incidents.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Input {
@@ -31,10 +31,11 @@ pub struct Input {
     pub daemon_error: Option<String>,
     /// When the observer's own token expires.
     pub token_expires_at: Option<Timestamp>,
-    /// Conditions that reach the observer without a node: its own, and those read on its host.
+    /// The conditions that no node has relayed: the observer's own, and those that it has read on its host.
     pub own_statements: Vec<Statement>,
-    /// The facts of daemons that reach the observer without a node: its own, or those that it has asked for.
+    /// The daemons' facts that no node has relayed: the observer's own, or those that it has asked a daemon for.
     pub daemons: Vec<HeardDaemon>,
+    /// The claims of other observers, the observer's stored incidents, and what it has found on the nodes' hosts.
     pub accounts: Accounts,
 }
 
@@ -59,13 +60,17 @@ pub struct Round {
     pub limits: Limits,
 }
 
-/// Runs the detectors. Of earlier rounds it keeps only evidence, and no finding.
+/// Runs the detectors. It keeps the evidence of earlier rounds, but not their findings.
 #[derive(Debug)]
 pub struct Detector {
     pub limits: Limits,
+    /// What earlier rounds showed of each node and of the cluster.
     pub memory: Memory,
+    /// The views of the most recent rounds.
     window: Window,
+    /// The known changes to the cluster, such as a changed setting.
     changes: KnownChanges,
+    /// The number of rounds so far.
     round: u64,
 }
 
@@ -81,7 +86,7 @@ impl Detector {
         }
     }
 
-    /// The cluster as one round shows it, and what is wrong in it.
+    /// Joins a round's input into a view, and runs the detectors on it. The view is also remembered for later rounds.
     pub fn see(&mut self, input: &Input) -> (ClusterView, Vec<Finding>) {
         self.round += 1;
         self.memory.note_host_facts(&input.accounts.host_facts, input.at);
@@ -109,8 +114,8 @@ pub struct Observer {
     detector: Detector,
     ledger: Ledger,
     last_leader: LastLeader,
-    last: Option<Arc<ClusterView>>,
-    began_at: Option<Timestamp>,
+    previous_view: Option<Arc<ClusterView>>,
+    first_round_at: Option<Timestamp>,
 }
 
 impl Observer {
@@ -120,8 +125,8 @@ impl Observer {
             ledger: Ledger::new(Role::Monitor, limits.confirmations),
             detector: Detector::new(limits, WINDOW_SECONDS, interval_seconds),
             last_leader: LastLeader::default(),
-            last: None,
-            began_at: None,
+            previous_view: None,
+            first_round_at: None,
         }
     }
 
@@ -137,17 +142,17 @@ impl Observer {
         Observer { ledger: Ledger::new(Role::Command, self.detector.limits.confirmations), ..self }
     }
 
-    /// The cluster that it watches, once it was seen.
+    /// The cluster that the observer watches, once it has seen one.
     pub fn cluster(&self) -> Option<&KnownCluster> {
         self.detector.memory.cluster()
     }
 
-    /// Takes in a round that has nothing but the nodes' answers.
+    /// Calls [`Observer::observe`] with an input that has only the nodes' answers.
     pub fn take(&mut self, reports: &[NodeReport], at: Timestamp) -> Round {
         self.observe(&Input { at, reports: reports.to_vec(), ..Input::default() })
     }
 
-    /// Takes in a round.
+    /// Judges one round: runs the detectors, updates the incidents, and lists what has changed since the last round.
     pub fn observe(&mut self, input: &Input) -> Round {
         let at = input.at;
         let (mut view, mut found) = self.detector.see(input);
@@ -159,16 +164,19 @@ impl Observer {
             if let Some(state) = view.live_daemons().into_iter().find_map(|daemon| view.state_of(daemon)) {
                 self.detector.limits = Limits::with_changes(&state.limits);
             }
-        } else if seconds_between(*self.began_at.get_or_insert(at), at) < START_SECONDS {
+        } else {
             // Nodes are often started together with their observer, and one that is not up yet has not crashed.
-            found.retain(|finding| !may_be_starting(finding, &view));
+            let first_round_at = *self.first_round_at.get_or_insert(at);
+            if seconds_between(first_round_at, at) < START_GRACE_SECONDS {
+                found.retain(|finding| !may_be_starting(finding, &view));
+            }
         }
 
         let before = self.ledger.recent_findings();
         let Update { incidents, closed, reopened } = self.ledger.take(&view, &found, &input.accounts);
         let after = self.ledger.recent_findings();
 
-        // The view is completed with what only the incidents tell, before it is shared.
+        // The view's advice and findings come from the incidents. Add them before the view becomes immutable.
         if view.service.is_out() {
             view.advice = crate::verdict::next_step(&view, &incidents).unwrap_or_default();
         }
@@ -176,11 +184,11 @@ impl Observer {
         view.note_findings(&findings);
         let view = Arc::new(view);
 
-        let mut events = events::between(self.last.as_deref(), &view, &mut self.last_leader);
-        self.last = Some(view.clone());
+        let mut events = events::between(self.previous_view.as_deref(), &view, &mut self.last_leader);
+        self.previous_view = Some(view.clone());
 
-        let begun = missing_from(&before, &after);
-        let ended = missing_from(&after, &before);
+        let begun = findings_not_in(&after, &before);
+        let ended = findings_not_in(&before, &after);
         events.extend(begun.iter().map(|f| events::of_finding(f, EventKind::FindingBegun, at)));
         events.extend(ended.iter().map(|f| events::of_finding(f, EventKind::FindingEnded, at)));
 
@@ -200,7 +208,7 @@ impl Observer {
 
 /// The findings whose combination of kind and nodes is not in `known`, without duplicates. The counters and the history
 /// of findings identify a finding by that combination.
-fn missing_from(known: &[Finding], findings: &[Finding]) -> Vec<Finding> {
+fn findings_not_in(findings: &[Finding], known: &[Finding]) -> Vec<Finding> {
     let mut missing: Vec<Finding> = Vec::new();
     for finding in findings {
         let is_same = |other: &Finding| other.kind == finding.kind && other.nodes == finding.nodes;

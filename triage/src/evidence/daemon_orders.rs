@@ -1,12 +1,15 @@
 //! PURE. The orders that a recovery daemon takes, and its answers to them. The daemon, the monitor and the commands all
 //! use these types.
+//!
+//! An order pauses or resumes repairs, takes an incident over from the daemons, or retries a repair. The API calls a
+//! pause the *brake*.
 
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
 use utoipa::ToSchema;
 
 /// The body of `POST /api/brake`.
-// Daemons refuse fields that they don't know, so an order has only those that it needs.
+// Daemons refuse fields that they don't know, so fields that are not set are left out of the JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -16,10 +19,10 @@ pub struct PauseRequest {
     /// The reason, for the audit and for other operators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// Without one, the order is for all nodes.
+    /// The node that the order is for. If absent, the order is for all nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// Without it, a pause lasts until it is resumed.
+    /// How long the pause lasts. If absent, it lasts until repairs are resumed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u32>, minimum = 1)]
     pub for_seconds: Option<NonZeroU32>,
@@ -32,7 +35,7 @@ impl PauseRequest {
         PauseRequest { on: true, why, node, for_seconds }
     }
 
-    /// Ends the pause of one node, or that of all.
+    /// Resumes the repair of one node, or of all nodes if `node` is `None`.
     pub fn resume(node: Option<String>) -> PauseRequest {
         PauseRequest { node, ..PauseRequest::default() }
     }
@@ -49,7 +52,7 @@ pub struct PauseState {
 }
 
 impl PauseState {
-    /// Paused for this reason, or not paused.
+    /// Creates the state from the reason for the pause. `None` means that repairs are not paused.
     pub fn new(why: Option<String>) -> PauseState {
         PauseState { on: why.is_some(), why }
     }
@@ -72,13 +75,14 @@ pub struct OrderAnswer {
     /// `acknowledged` or `retried`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,
-    /// Whether a node keeps the order for the other daemons. Absent if it concerns only this daemon, as are the lists.
+    /// Whether a node keeps the order for the other daemons. If the order concerns only this daemon, this field,
+    /// `reached` and `unreached` are absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub relayed: Option<bool>,
     /// The other daemons that have confirmed the order.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reached: Option<Vec<String>>,
-    /// Those that have not, and may still act as before.
+    /// The other daemons that have not confirmed the order, and may still act as before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unreached: Option<Vec<String>>,
     /// What else the operator should know.

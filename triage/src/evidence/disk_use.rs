@@ -7,13 +7,15 @@ use std::fmt;
 /// The used space on the disk of one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DiskUse {
+    /// The size of the node's data.
     data_bytes: u64,
-    /// This includes the node's cache of projects, which it does not count as data.
+    /// The size of all other files. They include the node's cache of projects, which the node does not count as data.
     other_bytes: u64,
 }
 
 impl DiskUse {
-    /// None if a size is missing, or if the data can't all be on this disk, as when the log has a volume of its own.
+    /// Divides the used space that a node reports. Returns `None` if a size is missing, or if the data can't all be on
+    /// this disk, as when the log has a volume of its own.
     pub(crate) fn of(resources: &Resources) -> Option<DiskUse> {
         let data_bytes = resources.data_dir_bytes;
         if data_bytes == 0 {

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EventKind {
-    /// Another node leads, or the same one in a new term.
+    /// A node has become the leader, or the same node leads in a new term.
     LeaderChanged,
     /// There is no leader any more.
     LeaderLost,
@@ -23,14 +23,15 @@ pub enum EventKind {
     NodeUnknown,
     /// A node reports, after a time in which it did not, or for the first time.
     NodeReturned,
-    /// A node is another process than before.
+    /// A node runs in a new process.
     NodeRestarted,
-    /// An address is asked from now on.
+    /// The observer has started to ask an address for reports.
     NodeWatched,
-    /// An address is no longer asked.
+    /// The observer has stopped asking an address for reports.
     NodeUnwatched,
     /// Maintenance began or ended.
     Maintenance,
+    /// A finding is seen for the first time.
     FindingBegun,
     /// A finding is no longer seen.
     FindingEnded,
@@ -54,19 +55,18 @@ impl EventKind {
     }
 }
 
+/// One change that the observer saw between two rounds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// When it was seen.
+    /// When the observer saw the change.
     pub at: Timestamp,
-    /// What kind of thing.
     pub kind: EventKind,
-    /// How much it matters.
     pub severity: Severity,
-    /// Which nodes it concerns.
+    /// The nodes that the event concerns.
     pub nodes: Vec<String>,
     /// What happened, in a sentence.
     pub text: String,
-    /// For findings: of what kind.
+    /// The kind of the finding, if the event is about a finding.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<FaultKind>,
 }
@@ -80,71 +80,94 @@ pub struct LeaderChange {
     pub is_first_sight: bool,
 }
 
-/// Who led last, until when, and whether it was in maintenance.
+/// What earlier rounds showed of the leader. [`between`] compares each round with it, and updates it.
 #[derive(Debug, Clone, Default)]
 pub struct LastLeader {
-    led: Option<(String, u64)>,
+    /// The name and the term of the last known leader.
+    name_and_term: Option<(String, u64)>,
+    /// The time of the last round that had a leader.
     seen_at: Option<Timestamp>,
-    lost: bool,
+    /// Whether the loss of that leader has been reported, and no leader has been seen since.
+    is_lost: bool,
+    /// Whether the last leader that reported was in maintenance.
     was_in_maintenance: Option<bool>,
 }
 
-/// What changed among nodes and leaders from `before` to `now`.
-pub fn between(before: Option<&ClusterView>, now: &ClusterView, last_leader: &mut LastLeader) -> Vec<Event> {
+/// The changes among nodes and leaders from the round `before` to the round `after`. Also updates `last_leader`.
+pub fn between(
+    before: Option<&ClusterView>,
+    after: &ClusterView,
+    last_leader: &mut LastLeader,
+) -> Vec<Event> {
     let mut events = Vec::new();
     if let Some(before) = before {
-        events.extend(nodes(before, now));
+        events.extend(node_events(before, after));
     }
-    events.extend(maintenance(now, last_leader));
-    events.extend(leader(now, last_leader));
+    events.extend(track_maintenance(after, last_leader));
+    events.extend(track_leader(after, last_leader));
     events
 }
 
-fn leader(now: &ClusterView, last: &mut LastLeader) -> Option<Event> {
-    let event = |kind, severity, nodes, text| Event { at: now.at, kind, severity, nodes, text, fault: None };
-    let Some(leader) = &now.leader else {
-        if last.lost {
+/// Records the view's leader in `last`. Returns an event if the leader was lost, has changed, or is back.
+fn track_leader(view: &ClusterView, last: &mut LastLeader) -> Option<Event> {
+    let event = |kind, severity, nodes, text| Event { at: view.at, kind, severity, nodes, text, fault: None };
+
+    // The loss of a leader is reported only once.
+    let Some(leader) = &view.leader else {
+        if last.is_lost {
             return None;
         }
-        let (was, term) = last.led.clone()?;
-        last.lost = true;
-        let text = format!("no leader; {was} led term {term}");
-        return Some(event(EventKind::LeaderLost, Severity::Warning, vec![was], text));
+        let (old_leader, term) = last.name_and_term.clone()?;
+        last.is_lost = true;
+        let text = format!("no leader; {old_leader} led term {term}");
+        return Some(event(EventKind::LeaderLost, Severity::Warning, vec![old_leader], text));
     };
 
-    let led = (leader.clone(), now.highest_term);
-    let was_lost = std::mem::take(&mut last.lost);
-    let gap = if was_lost { last.seen_at.map(|at| seconds_between(at, now.at)) } else { None };
-    last.seen_at = Some(now.at);
-    let is_same = last.led.as_ref() == Some(&led);
-    if is_same && !was_lost {
+    let was_lost = last.is_lost;
+    let leaderless_seconds =
+        if was_lost { last.seen_at.map(|at| seconds_between(at, view.at)) } else { None };
+    last.is_lost = false;
+    last.seen_at = Some(view.at);
+
+    let name_and_term = (leader.clone(), view.highest_term);
+    let is_unchanged = last.name_and_term.as_ref() == Some(&name_and_term);
+    if is_unchanged && !was_lost {
         return None;
     }
 
     // Keep this wording: monitors of every release parse the stored text for the term, and for a `;` after it.
-    let mut text = format!("{leader} leads term {}", now.highest_term);
-    match &last.led {
-        Some(_) if is_same => text.push_str("; as before"),
-        Some((was, term)) => text.push_str(&format!("; before it {was}, term {term}")),
+    let mut text = format!("{leader} leads term {}", view.highest_term);
+    match &last.name_and_term {
+        Some(_) if is_unchanged => text.push_str("; as before"),
+        Some((old_leader, term)) => text.push_str(&format!("; before it {old_leader}, term {term}")),
         None => {}
     }
-    if let Some(gap) = gap {
-        text.push_str(&format!(", last seen {} ago", Span(gap)));
+    if let Some(seconds) = leaderless_seconds {
+        text.push_str(&format!(", last seen {} ago", Span(seconds)));
     }
-    last.led = Some(led);
+    last.name_and_term = Some(name_and_term);
     Some(event(EventKind::LeaderChanged, Severity::Info, vec![leader.clone()], text))
 }
 
-fn maintenance(now: &ClusterView, last: &mut LastLeader) -> Option<Event> {
-    let is = &now.acting_leader()?.1.status.maintenance;
-    let text = match (last.was_in_maintenance.replace(is.enabled)?, is.enabled, &is.by) {
-        (false, true, Some(by)) => format!("{by} started maintenance"),
-        (false, true, None) => "maintenance began".to_owned(),
-        (true, false, _) => "maintenance ended".to_owned(),
-        _ => return None,
+/// Records in `last` whether the leader is in maintenance. Returns an event if that has changed.
+fn track_maintenance(view: &ClusterView, last: &mut LastLeader) -> Option<Event> {
+    let (_, leader_report) = view.acting_leader()?;
+    let maintenance = &leader_report.status.maintenance;
+    let was_enabled = last.was_in_maintenance;
+    last.was_in_maintenance = Some(maintenance.enabled);
+    if was_enabled? == maintenance.enabled {
+        return None;
+    }
+
+    let text = if !maintenance.enabled {
+        "maintenance ended".to_owned()
+    } else if let Some(operator) = &maintenance.by {
+        format!("{operator} started maintenance")
+    } else {
+        "maintenance began".to_owned()
     };
     Some(Event {
-        at: now.at,
+        at: view.at,
         kind: EventKind::Maintenance,
         severity: Severity::Info,
         nodes: vec![],
@@ -153,14 +176,15 @@ fn maintenance(now: &ClusterView, last: &mut LastLeader) -> Option<Event> {
     })
 }
 
-fn nodes(before: &ClusterView, now: &ClusterView) -> Vec<Event> {
+/// The events of the nodes that have changed their state or have restarted.
+fn node_events(before: &ClusterView, after: &ClusterView) -> Vec<Event> {
     let mut events = Vec::new();
-    for node in &now.nodes {
-        let Some(was) = before.nodes.iter().find(|n| n.address == node.address) else { continue };
+    for node in &after.nodes {
+        let Some(earlier) = before.nodes.iter().find(|n| n.address == node.address) else { continue };
         let name = node.name();
-        let mut tell = |kind, severity, text| {
+        let mut add_event = |kind, severity, text| {
             events.push(Event {
-                at: now.at,
+                at: after.at,
                 kind,
                 severity,
                 nodes: vec![name.to_owned()],
@@ -169,37 +193,42 @@ fn nodes(before: &ClusterView, now: &ClusterView) -> Vec<Event> {
             });
         };
 
-        match (&was.state, &node.state) {
+        match (&earlier.state, &node.state) {
             (NodeState::Reporting, NodeState::Reporting) => {}
             (_, NodeState::Reporting) => {
-                let role = match now.standing(node) {
+                let role = match after.standing(node) {
                     Standing::Starting => Standing::Starting.as_str(),
                     _ => node.role().map_or("", |r| r.as_str()),
                 };
-                let away = was.last_report_at.map(|at| seconds_between(at, now.at));
-                let text = match away {
+                let silent_seconds = earlier.last_report_at.map(|at| seconds_between(at, after.at));
+                let text = match silent_seconds {
                     Some(seconds) => format!("{name} reports again after {}, {role}", Span(seconds)),
                     None => format!("{name} reports for the first time, {role}"),
                 };
-                tell(EventKind::NodeReturned, Severity::Info, text);
+                add_event(EventKind::NodeReturned, Severity::Info, text);
             }
             (NodeState::Down { .. }, NodeState::Down { .. })
             | (NodeState::Unknown { .. }, NodeState::Unknown { .. }) => {}
             (_, NodeState::Down { why }) => {
+                // A node that has announced its stop is no reason for a warning.
                 let severity = if node.stopped_at.is_some() { Severity::Info } else { Severity::Warning };
-                tell(EventKind::NodeDown, severity, format!("{name}: {why}"));
+                add_event(EventKind::NodeDown, severity, format!("{name}: {why}"));
             }
             (_, NodeState::Unknown { why }) => {
-                tell(EventKind::NodeUnknown, Severity::Info, format!("{name}: {why}"));
+                add_event(EventKind::NodeUnknown, Severity::Info, format!("{name}: {why}"));
             }
         }
 
         // A restart between two rounds changes no state, and shows only in the boot nonce.
-        if let (Some(old), Some(new)) = (&was.report, &node.report)
+        if let (Some(old), Some(new)) = (&earlier.report, &node.report)
             && old.status.boot_nonce != new.status.boot_nonce
         {
             let pid = new.status.pid;
-            tell(EventKind::NodeRestarted, Severity::Info, format!("{name} is a new process, pid {pid}"));
+            add_event(
+                EventKind::NodeRestarted,
+                Severity::Info,
+                format!("{name} is a new process, pid {pid}"),
+            );
         }
     }
     events

@@ -4,6 +4,7 @@
 use api::cluster::Status;
 use serde::{Deserialize, Serialize};
 
+/// The most predecessors that are remembered.
 const MAX_CLUSTERS: usize = 64;
 
 /// The ids of a cluster's predecessors, oldest first.
@@ -27,13 +28,15 @@ impl Predecessors {
         }
     }
 
-    /// The id of the cluster from which the node's cluster was restored, if that id is `present` or a predecessor.
+    /// The id of the cluster from which the reporting node's cluster was restored, if that restore is an intended one.
     ///
-    /// A restore from a predecessor does not count if the node's cluster is itself a predecessor. The node then runs on
-    /// old data, and not on a new restore.
-    pub fn origin_of<'a>(&self, present: &str, status: &'a Status) -> Option<&'a str> {
-        let id = status.cluster_id.as_ref()?;
+    /// A restore from the watched cluster, `present_id`, is always intended. A restore from a predecessor is intended
+    /// unless the node's cluster is itself a predecessor, which means that the node runs on old data.
+    pub fn origin_of<'a>(&self, present_id: &str, status: &'a Status) -> Option<&'a str> {
+        let reported_id = status.cluster_id.as_ref()?;
         let origin = status.restored_from.as_deref()?;
-        (origin == present || (self.contains(origin) && !self.contains(id))).then_some(origin)
+
+        let is_new_restore_of_predecessor = self.contains(origin) && !self.contains(reported_id);
+        (origin == present_id || is_new_restore_of_predecessor).then_some(origin)
     }
 }

@@ -5,7 +5,7 @@
 
 use crate::evidence::report::{Probe, ScrapeFailure, shorten};
 use crate::evidence::roster::Target;
-use crate::evidence::scrape::{ScraperError, explain};
+use crate::evidence::scrape::{ScraperError, classify_send_error};
 use api::probe::{ECHO_PATH, PATH, Padded, Phase, ProbeAnswer, ProbeFailure};
 use api::{ErrorCode, Problem};
 use client::http::Access;
@@ -15,68 +15,85 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// The least time that a probe is given. A node gives up on the leader after 1.5 s, and says so.
-const LIMIT: Duration = Duration::from_millis(2_200);
-/// After this time, two simpler requests find out whether the node itself answers.
-const LATE: Duration = Duration::from_millis(500);
+/// The shortest timeout of a probe. It leaves a node time to give up on the leader, after 1.5 s, and to say so.
+const MIN_TIMEOUT: Duration = Duration::from_millis(2_200);
+/// A probe is late after this time. Two simpler requests then find out whether the node itself answers.
+const LATE_AFTER: Duration = Duration::from_millis(500);
 /// How long a round waits for its probes.
-const PATIENCE: Duration = Duration::from_millis(250);
+const ROUND_WAIT: Duration = Duration::from_millis(250);
 /// The least time between two probes of a node.
-const SPACING: Duration = Duration::from_millis(450);
-/// A resumed TLS session checks no certificate, so the client that could resume one is replaced.
+const MIN_INTERVAL: Duration = Duration::from_millis(450);
+/// How often the HTTPS client is replaced. An old client resumes its TLS sessions, which checks no certificate.
 const TLS_CLIENT_LIFETIME: Duration = Duration::from_secs(4);
 /// Only this many nodes are probed, which is more than a cluster has voters.
 const MAX_PROBED: usize = 16;
 
-/// `Ok(false)`: the node was reached, but it or its leader is of an earlier release.
-type Outcome = Result<bool, ProbeFailure>;
+/// How a probe that did not fail has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Reached {
+    /// The probe passed all its phases.
+    Passed,
+    /// The node answered, but not with a full answer to the probe, as when it or its leader runs an earlier release.
+    Inconclusive,
+}
+
+type Outcome = Result<Reached, ProbeFailure>;
 
 /// Probes nodes, and keeps the last result of each.
 #[derive(Debug)]
 pub(crate) struct Prober {
     caller: Caller,
-    made_at: Instant,
+    /// When the caller's HTTP client was created.
+    client_created_at: Instant,
+    /// The probed nodes, by address.
     nodes: HashMap<String, ProbedNode>,
 }
 
+/// Sends the requests of a probe.
 #[derive(Debug, Clone)]
 struct Caller {
     http: reqwest::Client,
     access: Access,
+    /// Whether the nodes serve HTTPS.
     secure: bool,
+    /// The timeout of a probe.
     limit: Duration,
 }
 
+/// The running probe of one node, and the result of the last probe that has ended.
 #[derive(Debug, Default)]
 struct ProbedNode {
+    /// When the newest probe began.
     began_at: Option<Instant>,
+    /// The running probe, which returns its outcome and the time that it took.
     running: Option<JoinHandle<(Outcome, Duration)>>,
+    /// When the first of the present series of failed probes began.
     failing_since: Option<Instant>,
-    last: Option<Probe>,
+    last_result: Option<Probe>,
 }
 
 impl Prober {
     pub(crate) fn new(access: Access, secure: bool, timeout: Duration) -> Result<Self, ScraperError> {
-        let limit = timeout.max(LIMIT);
+        let limit = timeout.max(MIN_TIMEOUT);
         let caller = Caller { http: new_client(&access, secure, limit)?, access, secure, limit };
-        Ok(Prober { caller, made_at: Instant::now(), nodes: HashMap::new() })
+        Ok(Prober { caller, client_created_at: Instant::now(), nodes: HashMap::new() })
     }
 
     /// Starts a probe of each node that has none running.
     pub(crate) async fn begin(&mut self, targets: &[Target]) {
         let caller = &mut self.caller;
-        if caller.secure && self.made_at.elapsed() >= TLS_CLIENT_LIFETIME {
+        if caller.secure && self.client_created_at.elapsed() >= TLS_CLIENT_LIFETIME {
             caller.http =
                 new_client(&caller.access, true, caller.limit).unwrap_or_else(|_| caller.http.clone());
-            self.made_at = Instant::now();
+            self.client_created_at = Instant::now();
         }
 
         let targets = &targets[..targets.len().min(MAX_PROBED)];
         self.nodes.retain(|address, _| targets.iter().any(|target| target.address == *address));
         for target in targets {
             let node = self.nodes.entry(target.address.clone()).or_default();
-            node.collect(Instant::now()).await;
-            if node.running.is_none() && node.began_at.is_none_or(|at| at.elapsed() >= SPACING) {
+            node.await_result(Instant::now()).await;
+            if node.running.is_none() && node.began_at.is_none_or(|at| at.elapsed() >= MIN_INTERVAL) {
                 let caller = caller.clone();
                 let target = target.clone();
                 let began_at = Instant::now();
@@ -87,19 +104,25 @@ impl Prober {
         }
     }
 
-    /// The node's latest probe result. A success is withheld once the running probe has taken twice as long as it did.
+    /// The result of the node's latest probe, after a short wait for the running one.
+    ///
+    /// A failure is always returned. Any other result is outdated, and is withheld, once the running probe has taken
+    /// twice as long as the probe that gave the result.
     pub(crate) async fn result(&mut self, address: &str) -> Option<Probe> {
         let node = self.nodes.get_mut(address)?;
         let began_at = node.began_at?;
-        node.collect(began_at + PATIENCE).await;
-        let is_overdue = |last: &Probe| began_at.elapsed().as_millis() as u64 > 2 * last.took_ms;
-        node.last.clone().filter(|last| last.failure.is_some() || node.running.is_none() || !is_overdue(last))
+        node.await_result(began_at + ROUND_WAIT).await;
+
+        let result = node.last_result.clone()?;
+        let is_outdated =
+            node.running.is_some() && began_at.elapsed().as_millis() as u64 > 2 * result.took_ms;
+        (result.failure.is_some() || !is_outdated).then_some(result)
     }
 }
 
 impl ProbedNode {
     /// Records the result of the running probe, if the probe ends by `deadline`.
-    async fn collect(&mut self, deadline: Instant) {
+    async fn await_result(&mut self, deadline: Instant) {
         let (Some(running), Some(began_at)) = (&mut self.running, self.began_at) else { return };
         let Ok(ended) = tokio::time::timeout_at(deadline.into(), running).await else { return };
         self.running = None;
@@ -107,26 +130,27 @@ impl ProbedNode {
 
         self.failing_since = outcome.is_err().then(|| self.failing_since.unwrap_or(began_at));
         let phase = outcome.as_ref().err().map(|failure| failure.phase);
-        self.last = Some(Probe {
-            passed: outcome == Ok(true),
+        self.last_result = Some(Probe {
+            passed: outcome == Ok(Reached::Passed),
             took_ms: took.as_millis() as u64,
             failing_ms: self.failing_since.map_or(0, |since| (began_at + took - since).as_millis() as u64),
-            is_repeated: phase.is_some() && self.last.as_ref().and_then(Probe::phase) == phase,
+            is_repeated: phase.is_some() && self.last_result.as_ref().and_then(Probe::phase) == phase,
             failure: outcome.err(),
         });
     }
 }
 
 impl Caller {
+    /// Probes one node. If there is a token to send, the node must first confirm its cluster.
     async fn probe(&self, target: &Target) -> Outcome {
         let address = target.address.as_str();
         if self.access.token().is_some() {
             match target.confirm(&self.http, self.secure, self.limit).await {
                 Ok(()) => {}
                 Err(Unconfirmed::Silent(error)) => {
-                    return Err(of_error(
+                    return Err(failure_by_phase(
                         &error,
-                        explain(&error, self.limit, self.secure.then_some(address)).await,
+                        classify_send_error(&error, self.limit, self.secure.then_some(address)).await,
                     ));
                 }
                 Err(refusal) => return Err(Phase::Admit.failed(refusal.to_string())),
@@ -135,35 +159,38 @@ impl Caller {
 
         let url = |path: &str| format!("{}://{address}{path}", client::http::scheme(self.secure));
         let padded = |path: &str| self.access.authorize(self.http.post(url(path))).json(&Padded::large());
-        let full = self.send(address, padded(PATH), self.limit);
-        tokio::pin!(full);
+        let probe = self.send(address, padded(PATH), self.limit);
+        tokio::pin!(probe);
 
         // If the probe is late, a small and a large request to the node alone narrow down where it is stuck.
-        let (full, simpler) = match tokio::time::timeout(LATE, &mut full).await {
+        let (probe_answer, narrowed_failure) = match tokio::time::timeout(LATE_AFTER, &mut probe).await {
             Ok(answer) => (answer, None),
             Err(_) => {
-                let left = self.limit - LATE;
-                let small = async {
+                let time_left = self.limit - LATE_AFTER;
+                let small_request = async {
                     let began_at = Instant::now();
-                    let answer = self.send(address, self.http.head(url("/api/health/live")), left).await;
+                    let answer = self.send(address, self.http.head(url("/api/health/live")), time_left).await;
                     answer.ok().map(|_| began_at.elapsed())
                 };
-                let (full, small, large) =
-                    tokio::join!(full, small, self.send(address, padded(ECHO_PATH), left));
+                let (probe_answer, small_took, large_answer) =
+                    tokio::join!(probe, small_request, self.send(address, padded(ECHO_PATH), time_left));
 
                 // A failed name lookup takes precedence. If the name server answers only some lookups, the comparison
                 // of the two requests says nothing about their sizes, or about the node.
-                let unresolved = [&full, &large].into_iter().find_map(|answer| {
+                let unresolved = [&probe_answer, &large_answer].into_iter().find_map(|answer| {
                     answer.as_ref().err().filter(|failure| failure.phase == Phase::Resolve).cloned()
                 });
-                (full, unresolved.or_else(|| of_simpler_requests(small, large.is_ok(), left)))
+                let narrowed_failure =
+                    unresolved.or_else(|| narrow_down_failure(small_took, large_answer.is_ok(), time_left));
+                (probe_answer, narrowed_failure)
             }
         };
 
-        let (status, body) = full.map_err(|failure| simpler.unwrap_or(failure))?;
-        of_answer(status, &body)
+        let (status, body) = probe_answer.map_err(|failure| narrowed_failure.unwrap_or(failure))?;
+        interpret_answer(status, &body)
     }
 
+    /// Sends a request, and returns the status and the body of the answer.
     async fn send(
         &self,
         address: &str,
@@ -173,7 +200,10 @@ impl Caller {
         let response = match request.timeout(limit).send().await {
             Ok(response) => response,
             Err(error) => {
-                return Err(of_error(&error, explain(&error, limit, self.secure.then_some(address)).await));
+                return Err(failure_by_phase(
+                    &error,
+                    classify_send_error(&error, limit, self.secure.then_some(address)).await,
+                ));
             }
         };
         let status = response.status();
@@ -182,22 +212,24 @@ impl Caller {
     }
 }
 
-/// Why a probe failed, given how long a small request to the node took, and whether a large one met the `limit`.
-fn of_simpler_requests(
-    small: Option<Duration>,
+/// Why a late probe failed, judged by the two simpler requests, which each had the timeout `limit`. `small_took` is
+/// `None` if the small request failed. Returns `None` if both requests failed.
+fn narrow_down_failure(
+    small_took: Option<Duration>,
     has_large_passed: bool,
     limit: Duration,
 ) -> Option<ProbeFailure> {
     // The size is blamed only if the small request was fast and the large one failed. A node that is short of CPU may
     // barely answer one request and miss the next, whatever their sizes.
-    Some(if has_large_passed || small? > limit / 3 {
+    Some(if has_large_passed || small_took? > limit / 3 {
         Phase::Forward.failed("the node answers, but the probe did not return")
     } else {
         Phase::LargeRequest.failed("a request of one packet is answered, but one of several is not")
     })
 }
 
-fn of_error(error: &reqwest::Error, failure: ScrapeFailure) -> ProbeFailure {
+/// Assigns a failed request to the phase of the probe in which it failed.
+fn failure_by_phase(error: &reqwest::Error, failure: ScrapeFailure) -> ProbeFailure {
     match failure {
         ScrapeFailure::Certificate { fault, .. } | ScrapeFailure::ForeignAuthority { fault } => {
             Phase::Handshake.failed(fault)
@@ -214,25 +246,30 @@ fn of_error(error: &reqwest::Error, failure: ScrapeFailure) -> ProbeFailure {
     }
 }
 
-fn of_answer(status: StatusCode, body: &[u8]) -> Outcome {
+/// Interprets a node's answer to the probe.
+fn interpret_answer(status: StatusCode, body: &[u8]) -> Outcome {
     if status.is_success() {
-        let Ok(answer) = serde_json::from_slice::<ProbeAnswer>(body) else { return Ok(false) };
+        let Ok(answer) = serde_json::from_slice::<ProbeAnswer>(body) else {
+            return Ok(Reached::Inconclusive);
+        };
         let failure = answer.failure.map(|failure| failure.phase.failed(shorten(&failure.detail, 300)));
-        return failure.map_or(Ok(!answer.padding.is_empty()), Err);
+        let reached = if answer.padding.is_empty() { Reached::Inconclusive } else { Reached::Passed };
+        return failure.map_or(Ok(reached), Err);
     }
 
-    let Ok(problem) = serde_json::from_slice::<Problem>(body) else { return Ok(false) };
+    let Ok(problem) = serde_json::from_slice::<Problem>(body) else { return Ok(Reached::Inconclusive) };
     let phase = match problem.code {
         ErrorCode::Unauthorized | ErrorCode::Forbidden => Phase::Authenticate,
         ErrorCode::NoLeader | ErrorCode::UnknownOutcome => Phase::Forward,
         _ if status.is_server_error() || problem.code == ErrorCode::Overloaded => Phase::Admit,
-        _ => return Ok(false),
+        _ => return Ok(Reached::Inconclusive),
     };
     Err(phase.failed(shorten(&problem.detail, 300)))
 }
 
+/// Creates a client that keeps no connection, so that every probe connects anew.
 fn new_client(access: &Access, secure: bool, limit: Duration) -> Result<reqwest::Client, ScraperError> {
-    Ok(crate::evidence::scrape::builder(access, secure)?
+    Ok(crate::evidence::scrape::direct_client_builder(access, secure)?
         .connect_timeout(limit * 2 / 3)
         .dns_resolver(client::names::resolver(limit * 3 / 5))
         .pool_max_idle_per_host(0)
@@ -245,8 +282,9 @@ mod tests {
 
     #[test]
     fn size_is_blamed_only_if_the_small_request_was_quick() {
-        let phase =
-            |ms: Option<u64>| Some(of_simpler_requests(ms.map(Duration::from_millis), false, LIMIT)?.phase);
+        let phase = |ms: Option<u64>| {
+            Some(narrow_down_failure(ms.map(Duration::from_millis), false, MIN_TIMEOUT)?.phase)
+        };
         assert_eq!(
             [Some(20), Some(1_500), None].map(phase),
             [Some(Phase::LargeRequest), Some(Phase::Forward), None]

@@ -21,35 +21,35 @@ const MAX_MEMBERS: usize = 64;
 const MAX_CHECKPOINTS: usize = 256;
 /// The most operations a report may carry.
 const MAX_OPERATIONS: usize = 1_000;
-/// The longest node id or cluster id, bytes.
+/// The greatest length of a node id or a cluster id.
 const MAX_ID_BYTES: usize = 256;
-/// The longest text that is kept of a report, bytes.
+/// The length at which each text in a report is cut.
 const MAX_TEXT_BYTES: usize = 4_096;
 
 /// One node's answer in one round.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NodeReport {
-    /// Where it was asked, `host:port`, as configured.
+    /// The `host:port` at which the node was asked, as configured.
     pub address: String,
-    /// The node that the observer expects there.
+    /// The id of the node that the observer expects at this address.
     pub expected: Option<String>,
-    /// When the answer, or its absence, was complete; the observer's clock.
+    /// When the request ended, by the observer's clock.
     pub at: Timestamp,
-    /// Milliseconds from the question to the answer.
+    /// How long the request took.
     pub took_ms: f64,
     /// The report, or why there is none.
     pub outcome: Result<Report, ScrapeFailure>,
-    /// What clients get from it; none from a node of an earlier release.
+    /// How the node serves clients. Nodes of earlier releases send neither this field nor the next three.
     pub service: Option<Service>,
-    /// What it has seen of the others; none from a node of an earlier release.
+    /// What the node has seen of its links, the workers and the daemons.
     pub witness: Option<Witness>,
-    /// The conditions that it knows of; none from a node of an earlier release.
+    /// The conditions that the node and other programs have reported.
     pub stated: Option<api::condition::Stated>,
-    /// Its facts, and those of the daemons; none from a node of an earlier release.
+    /// The node's facts, and the daemons' facts that it relays.
     pub facts: Option<NodeFacts>,
     /// The node's authentication settings, if it has reported them.
     pub access: Option<AccessRules>,
-    /// Its last probe; none if no recent one has ended.
+    /// The node's last probe, if a recent one has ended.
     pub probe: Option<Probe>,
 }
 
@@ -72,7 +72,7 @@ impl NodeReport {
     }
 
     /// The answer of a node that has given this report.
-    pub fn of(address: String, at: Timestamp, took_ms: f64, mut report: FullReport) -> Self {
+    pub fn from_full_report(address: String, at: Timestamp, took_ms: f64, mut report: FullReport) -> Self {
         let service = report.service.take();
         let witness = report.witness.take();
         let stated = report.stated.take();
@@ -91,7 +91,7 @@ impl NodeReport {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessRules {
     pub requires_token: bool,
-    /// Descriptions of its other settings, by config key; empty for a node of an earlier release.
+    /// Descriptions of the other authentication settings, by config key. A node of an earlier release sends none.
     pub settings: std::collections::BTreeMap<String, String>,
 }
 
@@ -104,12 +104,12 @@ pub struct Probe {
     pub took_ms: u64,
     /// For how long every probe has failed.
     pub failing_ms: u64,
-    /// Whether the probe before it failed in the same phase.
+    /// Whether this probe and the previous one failed in the same phase.
     pub is_repeated: bool,
 }
 
 impl Probe {
-    /// The phase in which it failed.
+    /// The phase in which the probe failed.
     pub fn phase(&self) -> Option<Phase> {
         self.failure.as_ref().map(|failure| failure.phase)
     }
@@ -132,53 +132,53 @@ pub enum ScrapeFailure {
         /// Whether a connection was established. Just after a network failure, this is still true for the one round
         /// that used the old connection.
         connected: bool,
-        /// How long it was waited for.
+        /// How long the observer waited.
         waited_ms: u64,
     },
     /// The network failed in another way: no route, unknown name, connection reset.
     #[error("unreachable: {why}")]
     Unreachable {
-        /// What the system said.
+        /// The error's message.
         why: String,
         /// Whether the name server gave no address, so that no connection was tried.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_unresolved: bool,
     },
-    /// It answered with a certificate that can't be accepted.
+    /// The node answered with a certificate that can't be accepted.
     #[error("its certificate {fault}")]
     Certificate {
-        /// What is wrong with it.
+        /// What is wrong with the certificate.
         fault: String,
-        /// The hosts that it was issued for, if it is refused because the host that was asked is not among them.
+        /// The hosts that the certificate names. Set only if it was refused for not naming the host that was asked.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         hosts: Vec<String>,
-        /// Whether it is refused because, by the observer's clock, it is not valid yet.
+        /// Whether the certificate is not valid yet, by the observer's clock.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_postdated: bool,
     },
-    /// No authority in the observer's file has signed its certificate.
+    /// No authority in the observer's CA file has signed the node's certificate.
     #[error("its certificate {fault}")]
     ForeignAuthority {
-        /// The same in words, with the file's path.
+        /// The error's message, which includes the path of the CA file.
         fault: String,
     },
     /// Something other than the member answers at the member's address.
     #[error("{who} answers there")]
     Stranger { who: String },
-    /// It answered, but not with a report.
+    /// The answer had an HTTP error status.
     #[error("answered with status {status}{}", if text.is_empty() { String::new() } else { format!(": {text}") })]
     HttpStatus {
         status: u16,
-        /// The beginning of what it said.
+        /// The beginning of the answer's body.
         text: String,
         /// Why a node has refused the token. None for any other answer, such as a proxy's demand for a login.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         token: Option<TokenRefusal>,
     },
-    /// It answered with something that is no report.
+    /// The answer can't be parsed as a report.
     #[error("its report can't be read: {why}")]
     Malformed {
-        /// What is wrong with it.
+        /// What is wrong with the body.
         why: String,
     },
 }
@@ -199,7 +199,7 @@ impl ScrapeFailure {
         ScrapeFailure::HttpStatus { status, text: text.into(), token: None }
     }
 
-    /// The kind, for labels.
+    /// The kind of failure, as a metric label.
     pub const fn kind(&self) -> &'static str {
         match self {
             ScrapeFailure::Refused => "refused",
@@ -212,6 +212,7 @@ impl ScrapeFailure {
         }
     }
 
+    /// Every value that [`ScrapeFailure::kind`] returns.
     pub const KINDS: [&'static str; 5] = ["refused", "timed_out", "unreachable", "http_status", "malformed"];
 
     /// Whether something behind the address answered, though not with a report.
@@ -229,34 +230,39 @@ impl ScrapeFailure {
 
 /// Truncates every string in the JSON to about [`MAX_TEXT_BYTES`], because the reports of every round are kept and stored.
 pub(crate) fn with_short_texts(json: &[u8]) -> Cow<'_, [u8]> {
-    // Without escaped quotes, every string is one piece between two quotes.
+    // Most reports need no cut. Without escaped quotes, every string is one piece between two quotes.
     if json.split(|byte| *byte == b'"').all(|piece| piece.len() < MAX_TEXT_BYTES && !piece.ends_with(b"\\")) {
         return Cow::Borrowed(json);
     }
 
     let mut kept = Vec::with_capacity(json.len());
     let mut rest = json;
-    // Where the string that is being read begins in `kept`.
-    let mut opened_at = None;
+    // The position in `kept` of the quote that opened the current string. `None` between strings.
+    let mut string_start: Option<usize> = None;
     while !rest.is_empty() {
-        // A cut must not split an escape, a surrogate pair or a UTF-8 sequence.
-        let length = match rest {
-            [b'\\', b'u', b'd' | b'D', b'8' | b'9' | b'a' | b'b' | b'A' | b'B', ..] => 12,
-            [b'\\', b'u', ..] => 6,
-            [b'\\', ..] => 2,
-            _ => (rest[0].leading_ones() as usize).max(1),
-        };
-        let (character, after) = rest.split_at(length.min(rest.len()));
-
+        let (character, after) = rest.split_at(first_character_bytes(rest).min(rest.len()));
         if character == b"\"" {
-            opened_at = opened_at.xor(Some(kept.len()));
+            string_start = if string_start.is_some() { None } else { Some(kept.len()) };
         }
-        if opened_at.is_none_or(|at| kept.len() - at < MAX_TEXT_BYTES) {
+        if string_start.is_none_or(|start| kept.len() - start < MAX_TEXT_BYTES) {
             kept.extend_from_slice(character);
         }
         rest = after;
     }
     Cow::Owned(kept)
+}
+
+/// The length of the first character in `json`, which must not be empty. An escape, a surrogate pair and a UTF-8
+/// sequence each count as one character, because a cut must not split them.
+fn first_character_bytes(json: &[u8]) -> usize {
+    match json {
+        // A surrogate pair is two escapes, and the first is between D800 and DBFF.
+        [b'\\', b'u', b'd' | b'D', b'8' | b'9' | b'a' | b'b' | b'A' | b'B', ..] => 12,
+        [b'\\', b'u', ..] => 6,
+        [b'\\', ..] => 2,
+        // The leading ones of the first byte give the length of a UTF-8 sequence.
+        _ => (json[0].leading_ones() as usize).max(1),
+    }
 }
 
 /// Reads a report, and refuses one whose lists are longer than any node's can be.
@@ -293,12 +299,12 @@ pub fn parse(body: &[u8]) -> Result<FullReport, ScrapeFailure> {
         return Err(ScrapeFailure::Malformed { why: "status.node_id is empty".into() });
     }
 
-    bound_additions(&mut report);
+    limit_optional_parts(&mut report);
     Ok(report)
 }
 
 /// Limits the optional parts of a report, which earlier releases lack, to the sizes that a correct node sends.
-fn bound_additions(report: &mut FullReport) {
+fn limit_optional_parts(report: &mut FullReport) {
     if let Some(service) = &mut report.service {
         service.daemons.truncate(MAX_DAEMONS);
         service.daemons.iter_mut().for_each(|daemon| daemon.check_in.notes.truncate(MAX_NOTES));
@@ -345,7 +351,7 @@ impl fmt::Display for Span {
     }
 }
 
-/// `4.2 MiB`.
+/// Formats a size for people, such as `4.2 MiB`.
 pub fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
     if count < 1_024 {

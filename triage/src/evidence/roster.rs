@@ -1,7 +1,7 @@
 //! PURE. The addresses that an observer asks for reports.
 //!
 //! The *seeds* are the addresses that an operator gave. The observer learns the other members from the nodes' reports.
-//! A *lead* is another address at which a silent member may answer, and which the next round tries.
+//! A *candidate address* is another address at which a silent member may answer, and which the next round tries.
 //!
 //! Invariants:
 //! - Only nodes of the observer's own cluster can add a member, and only its leader can remove one.
@@ -18,8 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The name of the file in which an observer keeps its [`Roster`].
 pub const FILE: &str = "members.json";
 const MAX_MEMBERS: usize = 64;
-/// The most addresses that are kept per member, and the greatest length of an address.
+/// The most addresses that are kept per member.
 const MAX_ADDRESSES: usize = 16;
+/// The greatest length of an address.
 const MAX_ADDRESS_BYTES: usize = 300;
 
 /// An address to ask.
@@ -39,12 +40,13 @@ impl Target {
     }
 }
 
-/// An address that is asked from now on, or no longer.
+/// The addition or the removal of an address that the observer asks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     pub address: String,
+    /// True if the address was added, and false if it was removed.
     pub added: bool,
-    /// Why, for people.
+    /// The reason for the change, for people.
     pub why: String,
 }
 
@@ -55,16 +57,17 @@ impl std::fmt::Display for Change {
     }
 }
 
+/// What the roster knows of one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Member {
-    /// Where it is asked.
+    /// The address at which the observer asks the member.
     address: String,
-    /// The seed that it has moved away from, which is not asked any more.
+    /// The seed that the member has moved away from. That seed is not asked any more.
     left_seed: Option<String>,
-    /// Where its peers reached it while it answered at `address`.
+    /// The addresses at which peers reached the member while it answered the observer at `address`.
     peer_addresses: BTreeSet<String>,
-    /// Whether it has left the cluster, and is only asked because it is a seed.
+    /// Whether the node has left the cluster, and is asked only because its address is a seed.
     is_removed: bool,
 }
 
@@ -79,11 +82,13 @@ impl Member {
 #[serde(default)]
 pub struct Roster {
     seeds: Vec<String>,
+    /// The watched cluster, once the observer has seen it.
     cluster_id: Option<String>,
+    /// The members, by node id.
     members: BTreeMap<String, Member>,
     /// Addresses at which the next round looks for a silent member.
     #[serde(skip)]
-    leads: BTreeSet<String>,
+    candidate_addresses: BTreeSet<String>,
 }
 
 impl Roster {
@@ -110,7 +115,8 @@ impl Roster {
         }
     }
 
-    /// The addresses whose answers make up a view, each once, in the order of the seeds.
+    /// The addresses whose answers make up a view, without duplicates. The seeds come first, in their order. If a
+    /// member has moved away from a seed, its new address takes that seed's place.
     pub fn addresses(&self) -> Vec<String> {
         let of_seeds = self.seeds.iter().map(|seed| {
             let moved = self.members.values().find(|member| member.left_seed.as_ref() == Some(seed));
@@ -121,9 +127,9 @@ impl Roster {
         all.filter(|address| known.insert(*address)).cloned().collect()
     }
 
-    /// Whom the next round asks. Its answers have to pass through [`Roster::settle`].
+    /// The addresses that the next round asks. That round's answers must be passed to [`Roster::settle`].
     pub fn targets(&self) -> Vec<Target> {
-        self.addresses().iter().chain(&self.leads).map(|address| self.target(address)).collect()
+        self.addresses().iter().chain(&self.candidate_addresses).map(|address| self.target(address)).collect()
     }
 
     /// Where each known node is asked, by its id.
@@ -131,16 +137,20 @@ impl Roster {
         self.members.iter().map(|(id, member)| (id.clone(), self.target(&member.address))).collect()
     }
 
+    /// The target for an address. Only a seed gets the token without confirming its cluster, and not even a seed does
+    /// while it is a candidate address or belongs to a removed node.
     fn target(&self, address: &String) -> Target {
-        let there = self.members.iter().filter(|(_, member)| member.address == *address);
-        let there = there.min_by_key(|(_, member)| member.is_removed);
-        let is_vouched_for = self.seeds.contains(address)
-            && !self.leads.contains(address)
-            && there.is_none_or(|(_, member)| !member.is_removed);
+        // If a present and a removed member have this address, the present one is expected there.
+        let members_there = self.members.iter().filter(|(_, member)| member.address == *address);
+        let expected = members_there.min_by_key(|(_, member)| member.is_removed);
+
+        let is_trusted = self.seeds.contains(address)
+            && !self.candidate_addresses.contains(address)
+            && expected.is_none_or(|(_, member)| !member.is_removed);
         Target {
             address: address.clone(),
-            node_id: there.map(|(id, _)| id.clone()),
-            member_of: if is_vouched_for { None } else { self.cluster_id.clone() },
+            node_id: expected.map(|(id, _)| id.clone()),
+            member_of: if is_trusted { None } else { self.cluster_id.clone() },
         }
     }
 
@@ -148,32 +158,22 @@ impl Roster {
     /// [`Roster::addresses`], and sorts the rest in that order.
     pub fn settle(&mut self, answers: &mut Vec<NodeReport>) -> Vec<Change> {
         let mut changes = Vec::new();
-        let leads = std::mem::take(&mut self.leads);
+        let candidate_addresses = std::mem::take(&mut self.candidate_addresses);
         for (id, member) in &mut self.members {
-            // Another address is better if the member answers only there, or if the same process answers at both
-            // and only the other one is a seed.
-            let is_it = |status: &Status| status.node_id == *id && status.cluster_id == self.cluster_id;
-            let here = answers.iter().find(|answer| answer.address == member.address).and_then(status_in);
-            let is_better = |answer: &&NodeReport| match here.filter(|here| here.node_id == *id) {
-                _ if answer.address == member.address || !status_in(answer).is_some_and(is_it) => false,
-                None => true,
-                // If another process answers there, it is a clone. Both addresses are kept, so that the clone is seen.
-                Some(here) => {
-                    status_in(answer).is_some_and(|there| there.boot_nonce == here.boot_nonce)
-                        && self.seeds.contains(&answer.address)
-                        && !self.seeds.contains(&member.address)
-                }
-            };
-            let Some(NodeReport { address, .. }) = answers.iter().find(is_better) else { continue };
+            let better_answer =
+                answer_from_better_address(answers, id, member, &self.cluster_id, &self.seeds);
+            let Some(NodeReport { address, .. }) = better_answer else { continue };
 
             let old = std::mem::replace(member, Member::at(address));
             let was_seed = self.seeds.contains(&old.address);
-            if leads.contains(address) {
+            if candidate_addresses.contains(address) {
+                // The member has moved. Remember the seed that it left, unless it has just returned there.
                 let left_seed = old.left_seed.or_else(|| was_seed.then(|| old.address.clone()));
                 member.left_seed = left_seed.filter(|seed| seed != address);
                 let why = format!("{id} has moved there from {}", old.address);
                 changes.push(Change { address: address.clone(), added: true, why });
             } else if !was_seed {
+                // The new address was asked already, so the only change is that the old one is dropped.
                 changes.push(Change {
                     address: old.address,
                     added: false,
@@ -190,53 +190,58 @@ impl Roster {
 
     /// The members that the view lacks, each with an address that is not asked yet.
     pub fn missing<'a>(view: &'a ClusterView, cluster_id: &str) -> Vec<(&'a String, &'a String)> {
-        let Some(status) = spokesman(view, cluster_id) else { return Vec::new() };
+        let Some(status) = newest_status(view, cluster_id) else { return Vec::new() };
         let unseen = status.peers.iter().filter(|peer| {
-            lists(status, &peer.node_id)
+            lists_member(status, &peer.node_id)
                 && view.node(&peer.node_id).is_none()
                 && view.node_at(&peer.address).is_none()
         });
-        unseen.filter(|peer| is_address(&peer.address)).map(|peer| (&peer.node_id, &peer.address)).collect()
+        unseen
+            .filter(|peer| is_valid_address(&peer.address))
+            .map(|peer| (&peer.node_id, &peer.address))
+            .collect()
     }
 
-    /// Learns the members of this cluster from a round. `is_asked` tells whether an address is only another name for a
-    /// seed that has never answered.
+    /// Adds and removes members as a round shows them, and chooses the next round's candidate addresses.
+    /// `is_alias_of_seed` tells whether an address is only another name for a seed that has never answered.
     pub fn learn(
         &mut self,
         view: &ClusterView,
         cluster_id: &str,
-        is_asked: impl Fn(&str) -> bool,
+        is_alias_of_seed: impl Fn(&str) -> bool,
     ) -> Vec<Change> {
-        let Some(status) = spokesman(view, cluster_id) else { return Vec::new() };
+        let Some(status) = newest_status(view, cluster_id) else { return Vec::new() };
         self.cluster_id = Some(cluster_id.to_owned());
-        let mut changes = self.strike_off(view, status);
+        let mut changes = self.drop_removed_members(view, status);
 
-        for node in view.nodes.iter().filter(|node| lists(status, node.name())) {
+        for node in view.nodes.iter().filter(|node| lists_member(status, node.name())) {
             if self.members.len() < MAX_MEMBERS {
                 self.members.entry(node.name().to_owned()).or_insert_with(|| Member::at(&node.address));
             }
         }
         for (id, address) in Roster::missing(view, cluster_id) {
-            if !is_asked(address) && self.members.len() < MAX_MEMBERS {
+            if !is_alias_of_seed(address) && self.members.len() < MAX_MEMBERS {
                 self.members.insert(id.clone(), Member::at(address));
                 let why = format!("the cluster names {id} as a member there");
                 changes.push(Change { address: address.clone(), added: true, why });
             }
         }
 
-        self.find_leads(view, cluster_id);
+        self.update_peer_and_candidate_addresses(view, cluster_id);
         changes
     }
 
     /// Drops the nodes that the leader does not list, once they are silent or know that they were removed.
-    fn strike_off(&mut self, view: &ClusterView, status: &Status) -> Vec<Change> {
+    fn drop_removed_members(&mut self, view: &ClusterView, status: &Status) -> Vec<Change> {
         let mut changes = Vec::new();
         if status.role != Role::Leader {
             return changes;
         }
         self.members.retain(|id, member| {
             let is_in_view = view.node(id).is_some();
-            member.is_removed = !lists(status, id) && (!is_in_view || view.non_members.contains(id));
+            member.is_removed = !lists_member(status, id) && (!is_in_view || view.non_members.contains(id));
+
+            // A removed node is kept while the view has it at a seed, because seeds are always asked.
             let stays = !member.is_removed || (is_in_view && self.seeds.contains(&member.address));
             if !stays && is_in_view {
                 let why = format!("{id} is no longer a member");
@@ -247,24 +252,25 @@ impl Roster {
         changes
     }
 
-    /// Notes where peers reach each member. For a silent member, any new address and the seed that it left become leads.
-    fn find_leads(&mut self, view: &ClusterView, cluster_id: &str) {
+    /// Notes where peers reach each member. For a silent member, any new address and the seed that it left become
+    /// candidate addresses.
+    fn update_peer_and_candidate_addresses(&mut self, view: &ClusterView, cluster_id: &str) {
         for (id, member) in &mut self.members {
             let peers = reports_of(view, cluster_id).flat_map(|report| &report.status.peers);
             let reached =
-                peers.filter(|peer| peer.node_id == *id && peer.reachable && is_address(&peer.address));
-            let new: BTreeSet<&String> =
+                peers.filter(|peer| peer.node_id == *id && peer.reachable && is_valid_address(&peer.address));
+            let new_addresses: BTreeSet<&String> =
                 reached.map(|peer| &peer.address).filter(|at| !member.peer_addresses.contains(*at)).collect();
             if view.report_of(id).is_some() {
                 let room = MAX_ADDRESSES.saturating_sub(member.peer_addresses.len());
-                member.peer_addresses.extend(new.into_iter().take(room).cloned());
+                member.peer_addresses.extend(new_addresses.into_iter().take(room).cloned());
             } else {
-                let leads = member
+                let candidate_addresses = member
                     .left_seed
                     .iter()
-                    .chain(new)
+                    .chain(new_addresses)
                     .filter(|at| **at != member.address && view.node_at(at).is_none());
-                self.leads.extend(leads.take(MAX_ADDRESSES).cloned());
+                self.candidate_addresses.extend(candidate_addresses.take(MAX_ADDRESSES).cloned());
             }
         }
     }
@@ -275,15 +281,44 @@ impl Roster {
     }
 }
 
+/// The first answer of the member `id` from an address that is better than its known one.
+///
+/// If the member is silent at its known address, any address at which it answers is better. Otherwise, another address
+/// is better only if it is a seed, the known one is not, and the same process answers at both. If another process
+/// answers there, it is a clone, and both addresses are kept so that the clone is seen.
+fn answer_from_better_address<'a>(
+    answers: &'a [NodeReport],
+    id: &str,
+    member: &Member,
+    cluster_id: &Option<String>,
+    seeds: &[String],
+) -> Option<&'a NodeReport> {
+    let known_answer = answers.iter().find(|answer| answer.address == member.address);
+    let known_status = known_answer.and_then(status_in).filter(|status| status.node_id == id);
+
+    answers.iter().find(|answer| {
+        let Some(status) = status_in(answer) else { return false };
+        let is_this_member = status.node_id == id && status.cluster_id == *cluster_id;
+        if !is_this_member || answer.address == member.address {
+            return false;
+        }
+
+        let Some(known_status) = known_status else { return true };
+        let is_same_process = status.boot_nonce == known_status.boot_nonce;
+        is_same_process && seeds.contains(&answer.address) && !seeds.contains(&member.address)
+    })
+}
+
 fn status_in(answer: &NodeReport) -> Option<&Status> {
     answer.outcome.as_ref().ok().map(|report| &report.status)
 }
 
-fn is_address(text: &str) -> bool {
+fn is_valid_address(text: &str) -> bool {
     text.len() <= MAX_ADDRESS_BYTES && api::name::fault_of_address(text).is_none()
 }
 
-fn lists(status: &Status, id: &str) -> bool {
+/// Whether the status names the node `id` as a voter or a learner.
+fn lists_member(status: &Status, id: &str) -> bool {
     status.voters.iter().chain(&status.learners).any(|member| member == id)
 }
 
@@ -293,8 +328,9 @@ fn reports_of<'a>(view: &'a ClusterView, cluster_id: &str) -> impl Iterator<Item
     taking_part.filter(move |report| report.status.cluster_id.as_deref() == Some(cluster_id))
 }
 
-/// The node whose list of members is newest: the leader of the highest term, or else the one furthest ahead.
-fn spokesman<'a>(view: &'a ClusterView, cluster_id: &str) -> Option<&'a Status> {
+/// The status with the newest list of members: that of the leader of the highest term, or else of the node that is
+/// furthest ahead.
+fn newest_status<'a>(view: &'a ClusterView, cluster_id: &str) -> Option<&'a Status> {
     let statuses = reports_of(view, cluster_id).map(|report| &report.status);
     statuses.max_by_key(|status| (status.term, status.role == Role::Leader, status.applied_index))
 }

@@ -24,9 +24,9 @@ use tokio::io::AsyncReadExt;
 
 /// The largest report that is read.
 pub const MAX_BODY_BYTES: usize = body::MAX_BYTES;
-/// Questions in flight at once.
+/// The most nodes that are asked at once.
 pub const MAX_IN_FLIGHT: usize = 256;
-/// How much of an error's body is kept, characters.
+/// How many characters of an error's body are kept.
 const ERROR_TEXT_CHARS: usize = 200;
 /// How many of the hosts in a refused certificate are kept.
 const MAX_CERTIFIED_HOSTS: usize = 16;
@@ -34,10 +34,16 @@ const MAX_CERTIFIED_HOSTS: usize = 16;
 /// The largest answer about a node's access that is read.
 const MAX_ACCESS_BYTES: usize = 4_096;
 
-/// By address, a process's boot nonce and its authentication settings, which only a restart changes.
-type KnownAccess = HashMap<String, (String, Option<AccessRules>)>;
+/// The cached authentication settings of one node process. Only a restart changes them.
+#[derive(Debug)]
+struct KnownAccess {
+    /// The random value that identifies the process.
+    boot_nonce: String,
+    /// `None` if the node has no route that reports its settings.
+    rules: Option<AccessRules>,
+}
 
-/// Why there is no scraper.
+/// Why a scraper can't be created.
 #[derive(Debug, thiserror::Error)]
 pub enum ScraperError {
     /// The HTTP client can't be set up.
@@ -48,15 +54,19 @@ pub enum ScraperError {
     Access(#[from] client::http::AccessError),
 }
 
-/// Asks its nodes, round after round, over connections it keeps.
+/// Asks the nodes for their reports, round after round, and keeps its connections open in between.
 #[derive(Debug, Clone)]
 pub struct Scraper {
     http: reqwest::Client,
     prober: Arc<tokio::sync::Mutex<Prober>>,
-    known_access: Arc<tokio::sync::Mutex<KnownAccess>>,
+    /// The nodes' authentication settings, by address.
+    known_access: Arc<tokio::sync::Mutex<HashMap<String, KnownAccess>>>,
+    /// The scraper's own token and CA.
     access: Access,
+    /// Whether the nodes serve HTTPS.
     secure: bool,
     nodes: Vec<Target>,
+    /// How long each node may take to answer.
     timeout: Duration,
 }
 
@@ -74,7 +84,7 @@ impl Scraper {
         access: Access,
         secure: bool,
     ) -> Result<Self, ScraperError> {
-        let http = builder(&access, secure)?
+        let http = direct_client_builder(&access, secure)?
             // These are shorter than the request's timeout, so that "no address", "no connection" and "no answer" can be told apart.
             .connect_timeout(timeout * 3 / 4)
             .dns_resolver(names::resolver(timeout * 7 / 10))
@@ -125,6 +135,7 @@ impl Scraper {
         }
     }
 
+    /// Asks and probes all nodes. The answers are in the order of `self.nodes`.
     async fn ask_all(&self) -> Vec<NodeReport> {
         let mut prober = self.prober.lock().await;
         prober.begin(&self.nodes).await;
@@ -133,13 +144,13 @@ impl Scraper {
             .await
             .retain(|address, _| self.nodes.iter().any(|node| node.address == *address));
 
-        let ask = |(place, target): (usize, Target)| async move {
-            (place, NodeReport { expected: target.node_id.clone(), ..self.ask(&target).await })
+        let ask = |(position, target): (usize, Target)| async move {
+            (position, NodeReport { expected: target.node_id.clone(), ..self.ask(&target).await })
         };
-        let questions: Vec<(usize, Target)> = self.nodes.iter().cloned().enumerate().collect();
+        let numbered_targets: Vec<(usize, Target)> = self.nodes.iter().cloned().enumerate().collect();
         let mut answers: Vec<(usize, NodeReport)> =
-            stream::iter(questions).map(ask).buffer_unordered(MAX_IN_FLIGHT).collect().await;
-        answers.sort_unstable_by_key(|(place, _)| *place);
+            stream::iter(numbered_targets).map(ask).buffer_unordered(MAX_IN_FLIGHT).collect().await;
+        answers.sort_unstable_by_key(|(position, _)| *position);
 
         for (_, answer) in &mut answers {
             answer.probe = prober.result(&answer.address).await;
@@ -147,7 +158,7 @@ impl Scraper {
         answers.into_iter().map(|(_, answer)| answer).collect()
     }
 
-    /// One question to one node.
+    /// Asks one node for its report, and then for its authentication settings.
     async fn ask(&self, target: &Target) -> NodeReport {
         let address = target.address.as_str();
         let started = Instant::now();
@@ -156,9 +167,12 @@ impl Scraper {
         let traceparent = span.as_ref().map(|span| span.context().traceparent());
 
         let asking = async {
-            self.confirm(target).await?;
-            let answer = self.fetch(address, traceparent).await?;
-            target.stranger_in(&answer.status).map_or(Ok(answer), Err)
+            self.confirm_cluster(target).await?;
+            let answer = self.fetch_report(address, traceparent).await?;
+            match target.failure_if_stranger(&answer.status) {
+                Some(failure) => Err(failure),
+                None => Ok(answer),
+            }
         };
         let outcome = match tokio::time::timeout(self.timeout, asking).await {
             Ok(outcome) => outcome,
@@ -177,18 +191,21 @@ impl Scraper {
             Ok(report) => report,
             Err(failure) => return NodeReport::new(address.to_owned(), at, took_ms, Err(failure)),
         };
-        let access = self.access_of(address, &report.status.boot_nonce, started + self.timeout).await;
-        NodeReport { access, ..NodeReport::of(address.to_owned(), at, took_ms, report) }
+        let access =
+            self.fetch_access_rules(address, &report.status.boot_nonce, started + self.timeout).await;
+        NodeReport { access, ..NodeReport::from_full_report(address.to_owned(), at, took_ms, report) }
     }
 
-    async fn confirm(&self, target: &Target) -> Result<(), ScrapeFailure> {
+    /// Fails if the scraper has a token that must not be sent to this address. See [`Target::confirm`].
+    async fn confirm_cluster(&self, target: &Target) -> Result<(), ScrapeFailure> {
         if self.access.token().is_none() {
             return Ok(());
         }
         Err(match target.confirm(&self.http, self.secure, self.timeout).await {
             Ok(()) => return Ok(()),
             Err(Unconfirmed::Silent(error)) => {
-                explain(&error, self.timeout, self.secure.then_some(target.address.as_str())).await
+                classify_send_error(&error, self.timeout, self.secure.then_some(target.address.as_str()))
+                    .await
             }
             Err(Unconfirmed::Refused(status, text)) => refusal(status, text, None),
             Err(Unconfirmed::Stranger(who)) => ScrapeFailure::Stranger { who: who.to_owned() },
@@ -197,15 +214,20 @@ impl Scraper {
     }
 
     /// The authentication settings of the process that has just reported. The first answer of each process is cached.
-    async fn access_of(&self, address: &str, boot_nonce: &str, deadline: Instant) -> Option<AccessRules> {
-        // It has reported without a token and without TLS, so there is nothing more to learn.
+    async fn fetch_access_rules(
+        &self,
+        address: &str,
+        boot_nonce: &str,
+        deadline: Instant,
+    ) -> Option<AccessRules> {
+        // A node that has reported without a token and without TLS requires neither.
         if !self.secure && self.access.token().is_none() {
             return Some(AccessRules::default());
         }
-        if let Some((_, rules)) =
-            self.known_access.lock().await.get(address).filter(|known| known.0 == boot_nonce)
+        if let Some(known) =
+            self.known_access.lock().await.get(address).filter(|known| known.boot_nonce == boot_nonce)
         {
-            return rules.clone();
+            return known.rules.clone();
         }
 
         let url = format!("{}://{address}/api/auth/whoami", client::http::scheme(self.secure));
@@ -215,14 +237,21 @@ impl Scraper {
             None
         } else {
             let body = body::read(response, MAX_ACCESS_BYTES).await.ok()?;
-            let said: api::access::NodeAccess = serde_json::from_slice(&body).ok()?;
-            Some(AccessRules { requires_token: said.holder.verified, settings: said.rules })
+            let reported: api::access::NodeAccess = serde_json::from_slice(&body).ok()?;
+            Some(AccessRules { requires_token: reported.holder.verified, settings: reported.rules })
         };
-        self.known_access.lock().await.insert(address.to_owned(), (boot_nonce.to_owned(), rules.clone()));
+        self.known_access.lock().await.insert(
+            address.to_owned(),
+            KnownAccess { boot_nonce: boot_nonce.to_owned(), rules: rules.clone() },
+        );
         rules
     }
 
-    async fn fetch(&self, address: &str, traceparent: Option<String>) -> Result<FullReport, ScrapeFailure> {
+    async fn fetch_report(
+        &self,
+        address: &str,
+        traceparent: Option<String>,
+    ) -> Result<FullReport, ScrapeFailure> {
         let url = format!("{}://{address}/api/report", client::http::scheme(self.secure));
         let mut request = self.access.authorize(self.http.get(url));
         if let Some(traceparent) = traceparent {
@@ -230,7 +259,9 @@ impl Scraper {
         }
         let response = match request.send().await {
             Ok(response) => response,
-            Err(error) => return Err(explain(&error, self.timeout, self.secure.then_some(address)).await),
+            Err(error) => {
+                return Err(classify_send_error(&error, self.timeout, self.secure.then_some(address)).await);
+            }
         };
 
         let status = response.status();
@@ -255,7 +286,8 @@ impl Scraper {
     }
 }
 
-/// The failure of an answer that is no success. `token` is what its header says of the token.
+/// The failure for an answer with an error status. `token` is the reason for refusing the token, if the answer's header
+/// gives one. Earlier releases give that reason only in `text`.
 fn refusal(status: u16, text: String, token: Option<TokenRefusal>) -> ScrapeFailure {
     if status != reqwest::StatusCode::UNAUTHORIZED {
         return ScrapeFailure::http_status(status, text);
@@ -267,9 +299,10 @@ impl Target {
     /// Returns a failure if the report has both another cluster id and another node id than expected. Node ids repeat
     /// among clusters, so that report could otherwise pass for a member's. The expected node is kept in the view even if
     /// it reports another cluster.
-    fn stranger_in(&self, status: &api::cluster::Status) -> Option<ScrapeFailure> {
-        let is_foreign = status.cluster_id.as_ref()? != self.member_of.as_ref()?;
-        (is_foreign && status.node_id != *self.node_id.as_ref()?)
+    fn failure_if_stranger(&self, status: &api::cluster::Status) -> Option<ScrapeFailure> {
+        let is_other_cluster = status.cluster_id.as_ref()? != self.member_of.as_ref()?;
+        let is_other_node = status.node_id != *self.node_id.as_ref()?;
+        (is_other_cluster && is_other_node)
             .then(|| ScrapeFailure::Stranger { who: "a node of another cluster".into() })
     }
 
@@ -296,14 +329,14 @@ impl Target {
 ///
 /// With TLS, a frozen process accepts the connection but never completes the handshake, which the client reports as a
 /// failure to connect. A plain TCP connection to `tls_address` tells the two cases apart.
-pub(crate) async fn explain(
+pub(crate) async fn classify_send_error(
     error: &reqwest::Error,
     waited: Duration,
     tls_address: Option<&str>,
 ) -> ScrapeFailure {
     if program::error_chain(error).contains(program::UNASKED_ANSWER) {
-        let greeting = tokio::time::timeout(waited / 2, greeting(error.url())).await.ok().flatten();
-        return unasked_answer(&greeting.unwrap_or_default());
+        let greeting = tokio::time::timeout(waited / 2, read_greeting(error.url())).await.ok().flatten();
+        return classify_greeting(&greeting.unwrap_or_default());
     }
     match (classify(error, waited), tls_address) {
         (ScrapeFailure::TimedOut { connected: false, waited_ms }, Some(address)) => {
@@ -315,29 +348,30 @@ pub(crate) async fn explain(
 }
 
 /// What a server sends on a new connection before it is asked. The HTTP client discards that.
-async fn greeting(url: Option<&reqwest::Url>) -> Option<String> {
+async fn read_greeting(url: Option<&reqwest::Url>) -> Option<String> {
     let address = format!("{}:{}", url?.host_str()?, url?.port_or_known_default()?);
     let mut bytes = [0; 256];
     let length = tokio::net::TcpStream::connect(address).await.ok()?.read(&mut bytes).await.ok()?;
     Some(String::from_utf8_lossy(&bytes[..length]).into_owned())
 }
 
-/// SSH speaks before it is asked, and so does a proxy that has no node to pass the connection to.
-fn unasked_answer(greeting: &str) -> ScrapeFailure {
+/// The failure for a server that sent `greeting` before it was asked. SSH does that, and so does a proxy that has no
+/// node to pass the connection to.
+fn classify_greeting(greeting: &str) -> ScrapeFailure {
     let status = greeting.strip_prefix("HTTP/").and_then(|rest| rest.split_whitespace().nth(1)?.parse().ok());
-    let why = match (status, greeting) {
-        (Some(status), _) => {
-            return ScrapeFailure::http_status(status, "a proxy turned the connection away");
-        }
-        (None, "") => {
-            "it answered before it was asked: a proxy turns connections away, or another program has the port"
-        }
-        (None, _) => "it does not speak plain HTTP; check the port",
+    if let Some(status) = status {
+        return ScrapeFailure::http_status(status, "a proxy turned the connection away");
+    }
+
+    let why = if greeting.is_empty() {
+        "it answered before it was asked: a proxy turns connections away, or another program has the port"
+    } else {
+        "it does not speak plain HTTP; check the port"
     };
     ScrapeFailure::Malformed { why: why.into() }
 }
 
-/// Which failure a client error is. The system's own error is at the end of its causes.
+/// Turns an error of the HTTP client into a failure. The operating system's error is the last in its chain of causes.
 fn classify(error: &reqwest::Error, waited: Duration) -> ScrapeFailure {
     if let Some(unresolved) = Unresolved::behind(error) {
         return ScrapeFailure::unresolved(&unresolved.to_string());
@@ -381,7 +415,10 @@ fn classify(error: &reqwest::Error, waited: Duration) -> ScrapeFailure {
 }
 
 /// Begins a client that talks to the address that it is given, and to no other.
-pub(crate) fn builder(access: &Access, secure: bool) -> Result<reqwest::ClientBuilder, ScraperError> {
+pub(crate) fn direct_client_builder(
+    access: &Access,
+    secure: bool,
+) -> Result<reqwest::ClientBuilder, ScraperError> {
     let direct = access.builder(secure)?.no_proxy().redirect(reqwest::redirect::Policy::none());
     Ok(direct.tcp_nodelay(true).user_agent(concat!("holdfast-monitor/", env!("CARGO_PKG_VERSION"))))
 }

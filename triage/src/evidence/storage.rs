@@ -1,6 +1,7 @@
 //! PURE. What a node's report says about its database, its history and its checks, whichever release it runs.
 //!
-//! The report must have gone through [`crate::evidence::released`], as the reports in a [`crate::ClusterView`] have.
+//! [`crate::evidence::released`] adds the fields that earlier releases don't send, and the report must have gone through
+//! it. All reports in a [`crate::ClusterView`] have.
 
 use crate::evidence::report::shorten;
 use api::cluster::{Operation, PartHealth, Report};
@@ -15,6 +16,7 @@ const LONG_WORK: [&str; 7] =
     ["verify", "history", "migration", "import_history", "rebuild_db", "cleanup_resources", "backup"];
 /// The most operations of one node that are followed and shown.
 const MAX_LONG_WORK: usize = 16;
+/// The length at which a text from a node is cut.
 const MAX_TEXT_CHARS: usize = 400;
 
 /// The node's running operations that report their progress.
@@ -28,7 +30,7 @@ pub fn tracks_history(report: &Report) -> bool {
     report.db.details.contains_key("history")
 }
 
-/// The node's history, with a text of bounded length.
+/// The status of the node's history, with its detail cut to a bounded length.
 pub fn history(report: &Report) -> HistoryStatus {
     let mut history = HistoryStatus::of(&report.db);
     history.detail = shorten(&history.detail, MAX_TEXT_CHARS);
@@ -62,11 +64,12 @@ pub fn last_check(part: &PartHealth) -> Option<CheckResult> {
     CheckResult::deserialize(part.details.get("integrity")?).ok()
 }
 
-/// The last checks of the log, the state and the database, as far as there were any.
+/// The last checks of the log, the state machine and the database. A part that was never checked is left out.
 pub fn last_checks(report: &Report, facts: &NodeFacts) -> Vec<CheckResult> {
-    let state = report.state_checksum.integrity.clone().zip(facts.state_check);
-    let state = state.map(|(check, outcome)| CheckResult::new(check, outcome));
-    [last_check(&report.log), state, last_check(&report.db)].into_iter().flatten().collect()
+    // The report has the check of the state machine, and the facts have its outcome.
+    let check_and_outcome = report.state_checksum.integrity.clone().zip(facts.state_check);
+    let state_check = check_and_outcome.map(|(check, outcome)| CheckResult::new(check, outcome));
+    [last_check(&report.log), state_check, last_check(&report.db)].into_iter().flatten().collect()
 }
 
 /// How a check ended, and why.
@@ -98,11 +101,13 @@ fn is_set(part: &PartHealth, flag: &str) -> bool {
 pub fn progress(report: &Report) -> Vec<String> {
     let node = &report.status.node_id;
     let history = history(report);
-    let copy = is_copying(&history).then(|| describe(node, &history));
+    let history_sentence = is_copying(&history).then(|| describe(node, &history));
+
+    // The sentence about the history already covers these two kinds.
     let others = long_work(report).filter(|work| !matches!(work.kind.as_str(), "history" | "migration"));
     let others = others
         .map(|work| format!("{node} is running {}: {}", work.kind, shorten(&work.detail, MAX_TEXT_CHARS)));
-    copy.into_iter().chain(others).collect()
+    history_sentence.into_iter().chain(others).collect()
 }
 
 /// One sentence for each check of the node that could not run.

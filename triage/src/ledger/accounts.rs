@@ -1,7 +1,8 @@
 //! The ledger's inputs other than the findings of its own detectors.
 //!
 //! A *claim* is what the monitor or a recovery daemon says about an incident. Observers use each other's claims to
-//! agree on an incident's id and severity, and on whether an operator is needed.
+//! agree on an incident's id and severity, and on whether an operator is needed. A daemon *guards* the nodes that it can
+//! restart.
 
 use super::identity::{self, End, Likeness, Subject};
 use crate::detectors::finding::{Finding, Severity};
@@ -15,7 +16,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Accounts {
+    /// What other observers and the repair plans say about incidents.
     pub claims: Vec<Claim>,
+    /// The incidents in the observer's own storage.
     pub stored: Vec<Stored>,
     /// What the observer has learned from the nodes' hosts directly.
     pub host_facts: Vec<HostFact>,
@@ -36,11 +39,14 @@ pub struct Stored {
 #[serde(rename_all = "snake_case")]
 pub enum Source {
     Monitor,
-    /// A repair plan of this daemon, or of the monitor's daemon. The incident stays open as long as the plan exists.
+    /// A repair plan of the observing daemon. For the monitor, it is a plan of the daemon that the monitor asks. The
+    /// incident stays open as long as the plan exists.
     Plan,
     /// A daemon's check-in, relayed by a node.
     CheckIn {
+        /// The daemon's host.
         host: String,
+        /// Whether the daemon guards one of the claim's nodes.
         guards_node: bool,
     },
 }
@@ -61,11 +67,12 @@ pub enum RepairState {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     pub source: Source,
+    /// The claimant's id for the incident.
     pub id: Option<String>,
     pub cause: Cause,
     pub nodes: Vec<String>,
     pub state: RepairState,
-    /// Set only in the monitor's claims.
+    /// The incident's severity. Set only in the monitor's claims.
     pub severity: Option<Severity>,
     pub evidence: Vec<String>,
     pub instruction: String,
@@ -94,23 +101,28 @@ impl Claim {
     /// If the monitor does not know whether the cluster serves, its claims carry only the id, cause and nodes. Claims
     /// about credentials are the exception, and are always complete.
     pub fn of_monitor(verdict: &Verdict) -> Vec<Claim> {
-        let claim = |seen: &IncidentSummary| {
-            let subject = Subject::parse(&seen.cause, &seen.nodes)?;
-            let named = Claim::naming(Source::Monitor, seen.id.as_ref(), subject);
+        let claim = |incident: &IncidentSummary| {
+            let subject = Subject::parse(&incident.cause, &incident.nodes)?;
+            let bare_claim = Claim::naming(Source::Monitor, incident.id.as_ref(), subject);
             if verdict.service.state == ServiceState::Unknown && subject.cause.place() != Place::Credentials {
-                return Some(named);
+                return Some(bare_claim);
             }
 
             Some(Claim {
-                state: if seen.needs_operator { RepairState::GivenUp } else { RepairState::InHand },
-                severity: Some(seen.severity),
-                evidence: seen.evidence.clone(),
-                instruction: seen.instruction.clone(),
-                condition: seen.facts.condition.clone(),
-                ..named
+                state: if incident.needs_operator { RepairState::GivenUp } else { RepairState::InHand },
+                severity: Some(incident.severity),
+                evidence: incident.evidence.clone(),
+                instruction: incident.instruction.clone(),
+                condition: incident.facts.condition.clone(),
+                ..bare_claim
             })
         };
-        verdict.incidents.iter().filter(|seen| seen.severity > Severity::Info).filter_map(claim).collect()
+        verdict
+            .incidents
+            .iter()
+            .filter(|incident| incident.severity > Severity::Info)
+            .filter_map(claim)
+            .collect()
     }
 
     /// One claim for each incident that a running daemon has reported in its check-ins at the nodes.
@@ -150,6 +162,7 @@ impl Claim {
         Subject { cause: self.cause, nodes: &self.nodes }
     }
 
+    /// Why the claim and the finding are one incident, if they are.
     fn likeness(&self, finding: &Finding) -> Option<Likeness> {
         // If either side names no node, only the condition's reason tells two incidents apart, so the reasons must
         // match.
@@ -164,44 +177,43 @@ impl Claim {
     }
 
     /// Whether the claim comes from the daemon that guards one of the claim's nodes.
-    pub(super) fn is_from_host(&self) -> bool {
+    pub(super) fn is_from_guarding_daemon(&self) -> bool {
         matches!(self.source, Source::CheckIn { guards_node: true, .. })
     }
 
     /// Whether the claim adds something: the observer's own evidence neither explains it nor refutes it.
-    pub(super) fn is_news(&self, view: &ClusterView, findings: &[Finding]) -> bool {
+    pub(super) fn adds_to_evidence(&self, view: &ClusterView, findings: &[Finding]) -> bool {
         if self.source == Source::Plan {
             return !findings.iter().any(|finding| finding.subject().is_about(self.subject()));
         }
 
-        // A finding explains the claim in three cases:
-        // - The claimed problem may follow from the finding. For the monitor's claim, the finding must share a node and
-        //   have a cause that explains the claimed cause. For a daemon's claim, any shared node is enough, because the
-        //   daemon may know less than this observer. It is also enough that both are about the network or credentials,
-        //   because a daemon behind a broken link blames the other nodes.
-        // - The claim and the finding are the same incident.
-        // - The claim is vague and names no node, so any finding may be its cause.
-        let is_about_reach = |cause: Cause| matches!(cause.place(), Place::Network | Place::Credentials);
-        let accounts_for_it = |finding: &Finding| {
-            let shares_node = self.nodes.iter().any(|node| finding.names(node));
-            let may_follow = if self.source == Source::Monitor {
-                shares_node && finding.cause.explains(self.cause)
-            } else {
-                shares_node || (is_about_reach(self.cause) && is_about_reach(finding.cause))
-            };
-            may_follow
-                || self.likeness(finding).is_some()
-                || (self.nodes.is_empty() && self.cause.is(Property::Vague))
-        };
-
-        let mut problems = findings.iter().filter(|finding| finding.severity > Severity::Info);
         let is_refuted = self.cause == Cause::NoLeader && view.leader.is_some();
-        !is_refuted && !problems.any(accounts_for_it)
+        let mut problems = findings.iter().filter(|finding| finding.severity > Severity::Info);
+        !is_refuted && !problems.any(|finding| self.is_explained_by(finding))
+    }
+
+    /// Whether the claim may follow from the finding, is the same incident, or is so vague that any finding explains it.
+    fn is_explained_by(&self, finding: &Finding) -> bool {
+        let fits_any_finding = self.nodes.is_empty() && self.cause.is(Property::Vague);
+        self.may_follow_from(finding) || self.likeness(finding).is_some() || fits_any_finding
+    }
+
+    /// Whether the claimed problem may be an effect of the finding.
+    fn may_follow_from(&self, finding: &Finding) -> bool {
+        let shares_node = self.nodes.iter().any(|node| finding.names(node));
+        if self.source == Source::Monitor {
+            return shares_node && finding.cause.explains(self.cause);
+        }
+
+        // A daemon may know less than this observer, so any shared node is enough. Two problems of the network or of
+        // credentials need not even share a node, because a daemon behind a broken link blames the other nodes.
+        let blocks_contact = |cause: Cause| matches!(cause.place(), Place::Network | Place::Credentials);
+        shares_node || (blocks_contact(self.cause) && blocks_contact(finding.cause))
     }
 }
 
 /// The ids that the claims give to the incident on `subject`.
-pub(super) fn ids<'a>(claims: &'a [Claim], subject: Subject<'a>) -> impl Iterator<Item = &'a String> {
+pub(super) fn claimed_ids<'a>(claims: &'a [Claim], subject: Subject<'a>) -> impl Iterator<Item = &'a String> {
     claims
         .iter()
         .filter(move |claim| claim.subject().likeness(subject).is_some())
@@ -209,15 +221,15 @@ pub(super) fn ids<'a>(claims: &'a [Claim], subject: Subject<'a>) -> impl Iterato
 }
 
 /// The monitor's claim on a finding's incident.
-pub(super) fn of_monitor<'a>(claims: &'a [Claim], finding: &Finding) -> Option<&'a Claim> {
-    let own = claims.iter().filter(|claim| claim.source == Source::Monitor);
-    let alike = own.filter_map(|claim| Some((claim.likeness(finding)?, claim)));
+pub(super) fn monitor_claim_on<'a>(claims: &'a [Claim], finding: &Finding) -> Option<&'a Claim> {
+    let from_monitor = claims.iter().filter(|claim| claim.source == Source::Monitor);
+    let alike = from_monitor.filter_map(|claim| Some((claim.likeness(finding)?, claim)));
     alike.max_by_key(|(likeness, _)| *likeness).map(|(_, claim)| claim)
 }
 
 impl ClusterView {
     /// The id that the running recovery daemons have for an incident.
     pub fn daemons_id(&self, subject: Subject<'_>) -> Option<String> {
-        identity::oldest(ids(&Claim::of_check_ins(self), subject)).cloned()
+        identity::oldest(claimed_ids(&Claim::of_check_ins(self), subject)).cloned()
     }
 }

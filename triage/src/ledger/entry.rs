@@ -20,26 +20,37 @@ use jiff::Timestamp;
 const PROBATION_SECONDS: f64 = 22.0;
 
 /// How long the detectors may need to see a fault again after its node has restarted.
-const RETURN_SECONDS: f64 = 20.0;
+const REDETECTION_SECONDS: f64 = 20.0;
 
 /// How long a running program may take to notice that its files were corrected.
 const CORRECTION_SECONDS: f64 = 30.0;
 
+/// The last round in which the observer's own detectors found an incident.
+#[derive(Debug)]
+struct Detection {
+    at: Timestamp,
+    /// The first line of the detectors' evidence.
+    evidence: String,
+}
+
 /// What the ledger remembers of one incident, or of one fact.
 #[derive(Debug)]
 pub(super) struct Entry {
+    /// The incident's id. It is empty for a fact.
     pub(super) id: String,
     /// The incident's finding in the last round that showed it.
     pub(super) finding: Finding,
+    /// The time of the last round that showed the incident.
     pub(super) shown_at: Timestamp,
-    /// Rounds since it was last shown.
+    /// The number of rounds since the incident was last shown.
     pub(super) absent_rounds: u32,
+    /// When and how the incident ended. `None` while it is open.
     pub(super) end: Option<End>,
-    /// When the observer's own detectors last found the incident, and the first line of their evidence.
-    detected: Option<(Timestamp, String)>,
-    /// Whether it is a network fault that has come back after a pause, which puts it on probation.
+    /// `None` if the observer's own detectors have never found the incident.
+    last_detection: Option<Detection>,
+    /// Whether the incident is a network fault that has come back after a pause, which puts it on probation.
     has_relapsed: bool,
-    /// When it last showed a failed start, and the error.
+    /// When the incident last showed that a node failed to start, and the error of that start.
     failed_start: Option<(Timestamp, StartError)>,
     /// For how long the incident has needed an operator. Rounds that don't show the incident are not counted, and the
     /// count is reset when a daemon takes the incident up.
@@ -55,43 +66,54 @@ impl Entry {
             shown_at: at,
             absent_rounds: u32::MAX,
             end: None,
-            detected: None,
+            last_detection: None,
             has_relapsed: false,
             failed_start: None,
             waited_ms: None,
         }
     }
 
-    /// Whether it is only a fact, which has no record and pages nobody.
+    /// Whether the entry is only a fact, which is not stored and alerts nobody.
     pub(super) fn is_fact(&self) -> bool {
         self.finding.severity == Severity::Info
     }
 
-    /// Whether it is more than a fact, and has not ended.
+    /// Whether the entry is no fact, and has not ended.
     pub(super) fn is_open_incident(&self) -> bool {
         self.end.is_none() && !self.is_fact()
     }
 
-    /// Records this round's incident, and fills in its beginning and its waiting time from earlier rounds.
-    pub(super) fn show(&mut self, incident: &mut Incident, is_detected: bool, patience: u32, at: Timestamp) {
+    /// Records that this round shows `incident`, and fills in its beginning and its waiting time from earlier rounds.
+    /// `is_detected` says whether the observer's own detectors found it.
+    pub(super) fn show(
+        &mut self,
+        incident: &mut Incident,
+        is_detected: bool,
+        max_gap_rounds: u32,
+        at: Timestamp,
+    ) {
         // A finding that was missing for only a few rounds keeps its beginning.
         let finding = &mut incident.finding;
-        if self.absent_rounds <= patience && self.finding.kind == finding.kind {
+        if self.absent_rounds <= max_gap_rounds && self.finding.kind == finding.kind {
             finding.since = finding.since.min(self.finding.since);
             finding.rounds = finding.rounds.max(self.finding.rounds.saturating_add(1));
         }
 
-        let is_unbroken = self.absent_rounds == 1;
-        self.has_relapsed |=
-            !is_unbroken && self.detected.is_some() && self.finding.cause.place() == Place::Network;
+        // The ledger has already counted this round as absent.
+        let was_in_previous_round = self.absent_rounds == 1;
+        self.has_relapsed |= !was_in_previous_round
+            && self.last_detection.is_some()
+            && self.finding.cause.place() == Place::Network;
         if is_detected {
-            self.detected = Some((at, finding.evidence.first().cloned().unwrap_or_default()));
+            let evidence = finding.evidence.first().cloned().unwrap_or_default();
+            self.last_detection = Some(Detection { at, evidence });
         }
         if let Some(error) = StartError::of_failure(finding) {
             self.failed_start = Some((at, error));
         }
 
-        let passed_ms = if is_unbroken { (seconds_between(self.shown_at, at) * 1e3) as u64 } else { 0 };
+        let passed_ms =
+            if was_in_previous_round { (seconds_between(self.shown_at, at) * 1e3) as u64 } else { 0 };
         self.waited_ms = incident.needs_operator.then(|| self.waited_ms.map_or(0, |ms| ms + passed_ms));
         incident.waited_ms = self.waited_ms.unwrap_or(0);
         incident.is_detected = is_detected;
@@ -118,7 +140,7 @@ impl Entry {
     }
 
     /// Whether the finding only warns of the error that has just kept this incident's nodes from starting.
-    pub(super) fn has_warned_of(&self, finding: &Finding, at: Timestamp) -> bool {
+    pub(super) fn is_warning_of_recent_start_error(&self, finding: &Finding, at: Timestamp) -> bool {
         let Some((failed_at, error)) = &self.failed_start else { return false };
         seconds_between(*failed_at, at) < CORRECTION_SECONDS
             && StartError::of_warning(finding).is_some_and(|warning| error.is_same_as(&warning))
@@ -133,8 +155,9 @@ impl Entry {
         if !is_open {
             return None;
         }
-        let (detected_at, fact) = self.detected.as_ref()?;
+        let Detection { at: detected_at, evidence } = self.last_detection.as_ref()?;
 
+        // A cause's place is the part of the system that it is in, such as the disk or the network.
         let place = self.finding.cause.place();
         let found_in_place = || detected.iter().filter(|found| found.cause.place() == place);
 
@@ -161,24 +184,11 @@ impl Entry {
             "it comes and goes"
         };
 
-        Some(Finding { evidence: vec![format!("{fact} ({why})")], ..finding })
+        Some(Finding { evidence: vec![format!("{evidence} ({why})")], ..finding })
     }
 
     /// Whether this round lacked the evidence to detect the incident. If so, the incident's absence must not end it.
-    pub(super) fn is_hidden(&self, view: &ClusterView) -> bool {
-        // A node hides the incident if it gives no report, or in one of the three cases below.
-        let is_away = |node: &NodeView| {
-            let Some(report) = &node.report else { return true };
-            let has_just_restarted =
-                report.status.uptime_seconds < seconds_between(self.shown_at, view.at).min(RETURN_SECONDS);
-            // A crash lasts until the new process has opened its data, although the process answers from its first
-            // moment.
-            let is_starting = self.finding.kind == FaultKind::ProcessCrash && node.facts.start.is_some();
-            is_starting
-                || (has_just_restarted && self.finding.cause.is(Property::SurvivesRestart))
-                || (self.finding.kind == FaultKind::LogCorruption && !node.takes_part())
-        };
-
+    pub(super) fn lacks_evidence(&self, view: &ClusterView) -> bool {
         // Every voter must report, because any voter may be the only one that knows of a backup or a credential.
         let lacks_a_voter = matches!(self.finding.cause, Cause::RestoreAtRisk | Cause::Expiring)
             && view.quorum.voters.iter().any(|name| view.report_of(name).is_none());
@@ -196,7 +206,31 @@ impl Entry {
             || lacks_a_voter
             || awaits_leader
             || has_expired
-            || self.finding.nodes.iter().filter_map(|name| member(view, name)).any(is_away)
+            || self
+                .finding
+                .nodes
+                .iter()
+                .filter_map(|name| member(view, name))
+                .any(|node| self.node_lacks_evidence(node, view))
+    }
+
+    /// Whether one of the incident's nodes can't show yet that the incident is over.
+    fn node_lacks_evidence(&self, node: &NodeView, view: &ClusterView) -> bool {
+        let Some(report) = &node.report else { return true };
+
+        // A crash lasts until the new process has opened its data, although the process answers from its first moment.
+        let is_starting_after_crash =
+            self.finding.kind == FaultKind::ProcessCrash && node.facts.start.is_some();
+
+        // Some faults survive a restart, but take a while to show again.
+        let has_just_restarted =
+            report.status.uptime_seconds < seconds_between(self.shown_at, view.at).min(REDETECTION_SECONDS);
+        let may_show_again = has_just_restarted && self.finding.cause.is(Property::SurvivesRestart);
+
+        // A damaged log counts as repaired only once the node takes part in replication again.
+        let may_have_damaged_log = self.finding.kind == FaultKind::LogCorruption && !node.takes_part();
+
+        is_starting_after_crash || may_show_again || may_have_damaged_log
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! [`Subject::likeness`] is the one comparison for this, whether the observations come from different rounds,
 //! observers, stored records or alerts.
+//!
+//! Every cause has a *kind* ([`FaultKind`]), which is the coarser category that alerts use, and a *place* ([`Place`]),
+//! which is the part of the system that the fault is in, such as the disk or the network.
 
 use crate::detectors::finding::FaultKind::{self, NetworkPartition, ProcessCrash};
 use crate::detectors::finding::{Finding, overlap};
@@ -13,7 +16,7 @@ use std::cmp::Reverse;
 /// A cause that returns within this time continues its incident.
 pub const FLICKER: SignedDuration = SignedDuration::from_secs(5);
 /// A network fault that returns within this time continues its incident.
-const RELAPSE: SignedDuration = SignedDuration::from_secs(30);
+const NETWORK_FLICKER: SignedDuration = SignedDuration::from_secs(30);
 /// The longest reason of a condition that may be used as the first part of an id.
 const MAX_LABEL_BYTES: usize = 40;
 
@@ -64,7 +67,7 @@ impl<'a> Subject<'a> {
         Subject { cause: causes.find(|cause| cause.kind() == kind).unwrap_or(Cause::Unknown), nodes }
     }
 
-    /// Why both are one incident, if they are.
+    /// Why the two subjects are one incident. Returns `None` if they are separate incidents.
     pub fn likeness(self, other: Subject<'_>) -> Option<Likeness> {
         if !self.may_share_nodes(other) {
             let has_spread = self.cause == other.cause && self.cause.is(Property::ShownJoined);
@@ -81,8 +84,10 @@ impl<'a> Subject<'a> {
         self.likeness(other) >= Some(Likeness::Renamed)
     }
 
-    /// Why `finding` continues the incident on this subject, which was last seen at `seen_at` and may have ended.
+    /// Why `finding` continues the incident on this subject, or `None` if it does not. That incident was last seen at
+    /// `seen_at`, and `end` is its end, if it has ended.
     pub fn continuation(self, seen_at: Timestamp, end: Option<End>, finding: &Finding) -> Option<Likeness> {
+        // A vague incident is refined by a cause that can stop the service, and had begun while the incident was seen.
         let is_refined = self.cause.is(Property::Vague)
             && finding.cause.is(Property::Stops)
             && finding.since <= seen_at
@@ -96,7 +101,7 @@ impl<'a> Subject<'a> {
         let slack = if end.is_repaired || likeness < Likeness::Renamed || self.cause.place() != place {
             SignedDuration::ZERO
         } else if place == Place::Network {
-            RELAPSE
+            NETWORK_FLICKER
         } else {
             FLICKER
         };
@@ -130,10 +135,11 @@ impl<'a> Subject<'a> {
             || one_explains_other
             || are_about_secret
             || are_one_silence
-            || is_end_on_disk(a, b)
-            || is_end_on_disk(b, a)
+            || is_exit_on_failing_disk(a, b)
+            || is_exit_on_failing_disk(b, a)
     }
 
+    /// Whether the subjects have a node in common. A subject without nodes is about all nodes.
     fn may_share_nodes(self, other: Subject<'_>) -> bool {
         self.nodes.is_empty() || other.nodes.is_empty() || overlap(self.nodes, other.nodes)
     }
@@ -144,10 +150,10 @@ fn outlasts_crash(fault: Cause, crash: Cause) -> bool {
     crash.kind() == ProcessCrash && fault.is(Property::SurvivesRestart)
 }
 
-/// Whether `end` is the end of a process and `disk` is a failing disk. The two are one incident, although the node
+/// Whether `exit` is the end of a process and `disk` is a failing disk. The two are one incident, although the node
 /// exits a moment before its host reports the disk, and returns a moment after the disk does.
-fn is_end_on_disk(end: Cause, disk: Cause) -> bool {
-    disk == Cause::DiskFailing && matches!(end, Cause::Crashed | Cause::CrashLoop | Cause::Stopped)
+fn is_exit_on_failing_disk(exit: Cause, disk: Cause) -> bool {
+    disk == Cause::DiskFailing && matches!(exit, Cause::Crashed | Cause::CrashLoop | Cause::Stopped)
 }
 
 /// Whether the cause is a possible reason why a node does not answer. Observers on different hosts may give different
@@ -160,14 +166,20 @@ fn is_silence(cause: Cause) -> bool {
 
 /// For each of `new`, the index of its partner in `known`. The best fits pair first, and nothing pairs twice.
 pub fn pair<K, N, F: Ord>(known: &[K], new: &[N], fit: impl Fn(&K, &N) -> Option<F>) -> Vec<Option<usize>> {
-    let all = (0..known.len()).flat_map(|k| (0..new.len()).map(move |n| (k, n)));
-    let mut fits: Vec<_> = all.filter_map(|(k, n)| Some((Reverse(fit(&known[k], &new[n])?), k, n))).collect();
+    let mut fits = Vec::new();
+    for (known_index, known_item) in known.iter().enumerate() {
+        for (new_index, new_item) in new.iter().enumerate() {
+            if let Some(quality) = fit(known_item, new_item) {
+                fits.push((Reverse(quality), known_index, new_index));
+            }
+        }
+    }
     fits.sort();
 
     let mut partners = vec![None; new.len()];
-    for (_, k, n) in fits {
-        if partners[n].is_none() && !partners.contains(&Some(k)) {
-            partners[n] = Some(k);
+    for (_, known_index, new_index) in fits {
+        if partners[new_index].is_none() && !partners.contains(&Some(known_index)) {
+            partners[new_index] = Some(known_index);
         }
     }
     partners

@@ -6,7 +6,10 @@
 //!
 //! Terms:
 //! - A [`Claim`] is what another observer, or a repair plan, says about an incident.
-//! - A *fact* is a finding of severity `Info`. It is shown, but is not stored and alerts nobody.
+//! - A round *shows* an incident if the incident is in that round's [`Update`].
+//! - A [`Subject`] is a cause and its nodes. A [`Likeness`] says why two subjects are one incident.
+//! - A *fact* is a finding of severity `Info`. It is shown, but is not stored and alerts nobody. [`IncidentFacts`]
+//!   and [`HostFact`] are unrelated to this term.
 //! - An incident is *remembered* if it is shown only because of earlier rounds, and *adopted* if it is shown only
 //!   because of a claim.
 //!
@@ -39,27 +42,27 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// How long an incident is remembered after its end, so that a stale claim does not lend its id to the next one.
+/// How long an entry is kept after its incident's end, so that a stale claim does not lend its id to the next incident.
 pub const REMEMBERED_SECONDS: f64 = 120.0;
 /// How long the monitor waits before it adopts a claim. The claimant may learn of an incident's end a few rounds later
 /// than the monitor does.
 const ADOPTION_SECONDS: f64 = 5.0;
 /// The number of entries above which absent ones are dropped. Entries that the last round showed are always kept.
-const MAX_ABSENT: usize = 256;
+const MAX_ENTRIES: usize = 256;
 
 /// One cause, with what follows from it and what to do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Incident {
-    /// None for a mere fact, and for what only a command has seen.
+    /// The incident's id. `None` for a fact, and for an incident that only a command has seen.
     pub id: Option<String>,
     /// The finding that is the cause.
     #[serde(flatten)]
     pub finding: Finding,
     /// The cause and its nodes, in a few words.
     pub summary: String,
-    /// What else was found and follows from the cause.
+    /// The other findings that follow from the cause.
     pub symptoms: Vec<String>,
-    /// What it means for clients.
+    /// What the incident means for clients.
     pub impact: String,
     /// Whether this incident is the reason why no task is accepted.
     pub stops_service: bool,
@@ -67,18 +70,19 @@ pub struct Incident {
     pub instruction: String,
     /// The command to run once the manual part of the instruction is done.
     pub command: Option<String>,
-    /// Whether no recovery daemon has it in hand.
+    /// Whether an operator must act, because no recovery daemon will end the incident.
     pub needs_operator: bool,
-    /// For how long it has needed an operator.
+    /// For how long the incident has needed an operator.
     #[serde(skip)]
     pub waited_ms: u64,
-    /// Whether this round's detectors have found it. If not, it is remembered, or adopted from another observer.
+    /// Whether this round's detectors have found the incident. If not, it is remembered or adopted.
     #[serde(skip)]
     pub is_detected: bool,
-    /// What a recovery daemon does about it, or why it does nothing.
+    /// What a recovery daemon does about the incident, or why it does nothing.
     pub repair: Option<String>,
     pub facts: IncidentFacts,
-    /// What people are told. `impact`, `instruction` and `command` repeat parts of it for released programs.
+    /// The incident's description for people, which is unrelated to [`Accounts`]. `impact`, `instruction` and `command`
+    /// repeat parts of it for programs of earlier releases.
     pub account: Account,
 }
 
@@ -89,7 +93,7 @@ pub struct Incident {
 pub struct IncidentFacts {
     /// The repair that has got furthest, among those of all running daemons.
     pub repair: Option<Repair>,
-    /// When systemd kills its node.
+    /// When systemd's watchdog will kill the incident's node.
     pub watchdog: Option<Watchdog>,
     /// For an incident about conditions that programs have reported, the conditions' `reason`.
     pub condition: Option<String>,
@@ -106,7 +110,7 @@ pub enum Role {
     Command,
 }
 
-/// What a round has made of the incidents.
+/// The incidents after one round.
 #[derive(Debug, Clone, Default)]
 pub struct Update {
     /// The incidents to show, the gravest first. One cause on several nodes is one incident.
@@ -122,17 +126,18 @@ pub struct Update {
 pub struct Ledger {
     role: Role,
     /// For how many rounds a finding may be missing and keep its beginning.
-    patience: u32,
+    max_gap_rounds: u32,
+    /// One entry for each open or recently ended incident or fact.
     entries: Vec<Entry>,
     /// For each cause and its nodes, since when others have claimed it without a matching finding of this observer.
-    unconfirmed: BTreeMap<(&'static str, Vec<String>), Timestamp>,
+    unconfirmed_since: BTreeMap<(&'static str, Vec<String>), Timestamp>,
 }
 
 impl Ledger {
     /// An empty ledger for detectors that need `confirmations` rounds.
     pub fn new(role: Role, confirmations: u32) -> Self {
-        let patience = confirmations.max(1).saturating_add(1);
-        Ledger { role, patience, entries: Vec::new(), unconfirmed: BTreeMap::new() }
+        let max_gap_rounds = confirmations.max(1).saturating_add(1);
+        Ledger { role, max_gap_rounds, entries: Vec::new(), unconfirmed_since: BTreeMap::new() }
     }
 
     pub fn role(&self) -> Role {
@@ -142,7 +147,7 @@ impl Ledger {
     /// Turns a round's findings into incidents, gives each its id, and ends those that are gone.
     pub fn take(&mut self, view: &ClusterView, detected: &[Finding], accounts: &Accounts) -> Update {
         let claims = [accounts.claims.clone(), Claim::of_check_ins(view)].concat();
-        self.recall(&accounts.stored, view.at);
+        self.apply_stored(&accounts.stored, view.at);
 
         // Add the remembered and the adopted findings: a fault may outlast its evidence, or be visible only to another
         // observer.
@@ -152,7 +157,7 @@ impl Ledger {
         for finding in &mut findings {
             // A warning about an error that has just kept a node from starting is lowered to a fact. After an operator
             // corrects a file, the failed nodes are back before the running nodes have read the correction.
-            if self.entries.iter().any(|entry| entry.has_warned_of(finding, view.at)) {
+            if self.entries.iter().any(|entry| entry.is_warning_of_recent_start_error(finding, view.at)) {
                 finding.severity = Severity::Info;
             }
         }
@@ -161,20 +166,20 @@ impl Ledger {
         let mut incidents = assess(grader, findings, &accounts.host_facts, Property::ShownJoined);
         incidents.sort_by_key(|incident| Reverse((incident.stops_service, incident.finding.severity)));
 
-        // `enter` erases an entry's end, so the entries that may reopen are listed before it is called.
+        // `record_shown` erases an entry's end, so the entries that may reopen are listed before it is called.
         let ended = self.entries.iter().filter(|entry| !entry.is_fact() && entry.is_reopened_at(view.at));
         let mut reopened = Vec::from_iter(ended.map(|entry| entry.id.clone()));
-        let entry_indexes = self.enter(&mut incidents, detected, &claims, view.at);
+        let entry_indexes = self.record_shown(&mut incidents, detected, &claims, view.at);
         reopened.retain(|id| entry_indexes.iter().any(|index| self.entries[*index].id == *id));
 
         if self.role != Role::Monitor {
-            self.follow_ids(&claims, view.at);
+            self.agree_on_ids(&claims, view.at);
         }
         for (incident, index) in incidents.iter_mut().zip(entry_indexes) {
             incident.id = self.shown_id(&self.entries[index], incident.finding.subject(), &claims);
         }
 
-        let closed = self.close(view, &claims);
+        let closed = self.close_absent(view, &claims);
         Update { incidents, closed, reopened }
     }
 
@@ -186,19 +191,19 @@ impl Ledger {
 
     /// The id of the open incident that a claim is about.
     pub fn id_of(&self, claim: &Claim) -> Option<&String> {
-        self.index_of(claim).map(|at| &self.entries[at].id)
+        self.open_entry_index(claim).map(|index| &self.entries[index].id)
     }
 
     /// The findings of the last few rounds. A finding that comes and goes quickly stays in this list throughout.
     pub fn recent_findings(&self) -> Vec<Finding> {
-        let recent = self.entries.iter().filter(|entry| entry.absent_rounds < self.patience);
+        let recent = self.entries.iter().filter(|entry| entry.absent_rounds < self.max_gap_rounds);
         recent.map(|entry| entry.finding.clone()).collect()
     }
 
     /// The id under which this observer shows the incident of `entry`.
     fn shown_id(&self, entry: &Entry, subject: Subject<'_>, claims: &[Claim]) -> Option<String> {
         if self.role == Role::Command {
-            identity::oldest(accounts::ids(claims, subject)).cloned()
+            identity::oldest(accounts::claimed_ids(claims, subject)).cloned()
         } else if entry.is_fact() {
             // A fact borrows the id of an open incident on the same subject. For example, a fault becomes a fact while
             // its node repairs it, but the fault's record is still open.
@@ -210,8 +215,9 @@ impl Ledger {
         }
     }
 
-    /// The index of the open entry that fits a claim best.
-    fn index_of(&self, claim: &Claim) -> Option<usize> {
+    /// The index of the open entry that fits a claim best. An entry fits if it has a like subject or the claim's id.
+    /// The tuple below lists the preferences among such entries, the strongest first.
+    fn open_entry_index(&self, claim: &Claim) -> Option<usize> {
         let open = self.entries.iter().enumerate().filter(|(_, entry)| entry.is_open_incident());
         let fits = open.filter_map(|(index, entry)| {
             let likeness = entry.finding.subject().likeness(claim.subject());
@@ -227,9 +233,9 @@ impl Ledger {
     }
 
     /// Makes sure that each stored incident has an entry. The storage decides whether the incident has ended.
-    fn recall(&mut self, stored: &[Stored], at: Timestamp) {
+    fn apply_stored(&mut self, stored: &[Stored], at: Timestamp) {
         for Stored { id, cause, nodes, end } in stored {
-            if self.is_unused(id) {
+            if self.is_unused_id(id) {
                 let shown_at = end.map_or(at, |end| end.at);
                 self.entries.push(Entry::new(id.clone(), Subject { cause: *cause, nodes }, shown_at));
             }
@@ -242,17 +248,17 @@ impl Ledger {
     /// Adds a finding for each incident that another observer holds open, and that no finding here accounts for.
     fn adopt(&mut self, view: &ClusterView, claims: &[Claim], findings: &mut Vec<Finding>) {
         // The map is rebuilt in each round, so a claim that lapses has to wait again.
-        let previous = std::mem::take(&mut self.unconfirmed);
+        let previous = std::mem::take(&mut self.unconfirmed_since);
 
         for claim in claims.iter().filter(|claim| !claim.instruction.is_empty()) {
             let Some(wait_seconds) = self.adoption_wait_seconds(claim) else { continue };
-            if !claim.is_news(view, findings) {
+            if !claim.adds_to_evidence(view, findings) {
                 continue;
             }
 
             let key = (claim.cause.as_str(), claim.nodes.clone());
             let since = previous.get(&key).copied().unwrap_or(view.at);
-            self.unconfirmed.insert(key, since);
+            self.unconfirmed_since.insert(key, since);
 
             if seconds_between(since, view.at) >= wait_seconds {
                 findings.push(adopted_finding(claim, since));
@@ -265,26 +271,30 @@ impl Ledger {
     /// A command adopts every claim at once. The monitor and the daemons adopt only incidents whose repair was given
     /// up.
     fn adoption_wait_seconds(&self, claim: &Claim) -> Option<f64> {
-        match (self.role, &claim.source, claim.state) {
-            // Another daemon sends its own alerts.
-            (Role::Daemon, Source::CheckIn { .. }, _) => None,
-            (Role::Daemon, ..) if claim.cause == Cause::RecoveryDown => None,
-            (Role::Command, ..) | (Role::Daemon, _, RepairState::GivenUp) => Some(0.0),
-            (Role::Monitor, _, RepairState::GivenUp) => Some(ADOPTION_SECONDS),
-            _ => None,
+        let is_given_up = claim.state == RepairState::GivenUp;
+        match self.role {
+            Role::Command => Some(0.0),
+            Role::Monitor => is_given_up.then_some(ADOPTION_SECONDS),
+            Role::Daemon => {
+                // Another daemon sends its own alerts, and a daemon that runs does not report that none does.
+                let is_from_other_daemon = matches!(claim.source, Source::CheckIn { .. });
+                let is_ignored = is_from_other_daemon || claim.cause == Cause::RecoveryDown;
+                (is_given_up && !is_ignored).then_some(0.0)
+            }
         }
     }
 
     /// Continues or opens an entry for each incident, and returns the entries' indexes.
-    fn enter(
+    fn record_shown(
         &mut self,
         incidents: &mut [Incident],
         detected: &[Finding],
         claims: &[Claim],
         at: Timestamp,
     ) -> Vec<usize> {
-        let partners =
-            identity::pair(&self.entries, incidents, |entry, incident| Fit::of(entry, &incident.finding));
+        let partners = identity::pair(&self.entries, incidents, |entry, incident| {
+            Fit::between(entry, &incident.finding)
+        });
 
         // Every entry counts as absent from this round until it is shown below.
         for entry in &mut self.entries {
@@ -299,7 +309,7 @@ impl Ledger {
                 .iter()
                 .any(|found| found.subject().likeness(finding.subject()) == Some(Likeness::Same));
 
-            self.entries[index].show(incident, is_detected, self.patience, at);
+            self.entries[index].show(incident, is_detected, self.max_gap_rounds, at);
             entry_indexes.push(index);
         }
         entry_indexes
@@ -313,21 +323,22 @@ impl Ledger {
         self.entries.len() - 1
     }
 
-    fn is_unused(&self, id: &str) -> bool {
+    fn is_unused_id(&self, id: &str) -> bool {
         self.entries.iter().all(|entry| entry.id != id)
     }
 
     /// The id for a new incident. If other observers have already named it, the oldest of their ids is used.
     fn new_id(&self, claims: &[Claim], finding: &Finding) -> String {
-        let claimed =
-            identity::oldest(accounts::ids(claims, finding.subject()).filter(|id| self.is_unused(id)));
-        identity::new_id(finding, claimed, |id| self.is_unused(id))
+        let claimed = identity::oldest(
+            accounts::claimed_ids(claims, finding.subject()).filter(|id| self.is_unused_id(id)),
+        );
+        identity::new_id(finding, claimed, |id| self.is_unused_id(id))
     }
 
     /// Gives every plan an incident, and every open incident the id that all observers will agree on.
-    fn follow_ids(&mut self, claims: &[Claim], at: Timestamp) {
+    fn agree_on_ids(&mut self, claims: &[Claim], at: Timestamp) {
         for plan in claims.iter().filter(|claim| claim.source == Source::Plan) {
-            if self.index_of(plan).is_none() {
+            if self.open_entry_index(plan).is_none() {
                 let finding = Finding::first_seen(plan.cause, plan.nodes.clone(), Vec::new(), at);
                 let id = plan.id.clone().unwrap_or_else(|| self.new_id(claims, &finding));
                 self.entries.push(Entry::new(id, plan.subject(), at));
@@ -342,10 +353,11 @@ impl Ledger {
 
             // The monitor never changes an id, so its id wins. Without one, every daemon picks the oldest.
             let subject = entry.finding.subject();
-            let of_daemons =
-                accounts::ids(claims, subject).filter(|id| self.is_unused(id)).chain([&entry.id]);
-            let of_monitor = accounts::of_monitor(claims, &entry.finding).and_then(|claim| claim.id.as_ref());
-            let agreed = of_monitor.or(identity::oldest(of_daemons)).cloned();
+            let daemon_ids =
+                accounts::claimed_ids(claims, subject).filter(|id| self.is_unused_id(id)).chain([&entry.id]);
+            let monitor_id =
+                accounts::monitor_claim_on(claims, &entry.finding).and_then(|claim| claim.id.as_ref());
+            let agreed = monitor_id.or(identity::oldest(daemon_ids)).cloned();
             if let Some(id) = agreed {
                 self.entries[index].id = id;
             }
@@ -354,14 +366,14 @@ impl Ledger {
 
     /// Ends each incident that this round could have detected but did not, unless a plan still works on it. Returns the
     /// ids of the ended incidents.
-    fn close(&mut self, view: &ClusterView, claims: &[Claim]) -> Vec<String> {
+    fn close_absent(&mut self, view: &ClusterView, claims: &[Claim]) -> Vec<String> {
         let plans = claims.iter().filter(|claim| claim.source == Source::Plan);
-        let planned: Vec<usize> = plans.filter_map(|plan| self.index_of(plan)).collect();
+        let planned: Vec<usize> = plans.filter_map(|plan| self.open_entry_index(plan)).collect();
 
         let mut closed = Vec::new();
         for (index, entry) in self.entries.iter_mut().enumerate() {
             let is_missing = entry.end.is_none() && entry.absent_rounds > 0;
-            if is_missing && !planned.contains(&index) && !entry.is_hidden(view) {
+            if is_missing && !planned.contains(&index) && !entry.lacks_evidence(view) {
                 entry.end = Some(End { at: view.at, is_repaired: false });
                 if !entry.is_fact() {
                     closed.push(entry.id.clone());
@@ -378,7 +390,7 @@ impl Ledger {
         self.entries
             .retain(|entry| entry.end.is_none_or(|end| seconds_between(end.at, at) < REMEMBERED_SECONDS));
 
-        let mut surplus = self.entries.len().saturating_sub(MAX_ABSENT);
+        let mut surplus = self.entries.len().saturating_sub(MAX_ENTRIES);
         self.entries.retain(|entry| {
             let is_dropped = surplus > 0 && entry.absent_rounds > 0;
             surplus -= usize::from(is_dropped);
@@ -403,8 +415,8 @@ struct Fit {
 }
 
 impl Fit {
-    /// None if the finding can't continue the entry.
-    fn of(entry: &Entry, finding: &Finding) -> Option<Fit> {
+    /// How well `finding` continues `entry`. Returns `None` if it can't continue the entry.
+    fn between(entry: &Entry, finding: &Finding) -> Option<Fit> {
         // A fact continues only a fact, and an incident only an incident.
         let is_fact = finding.severity == Severity::Info;
         if entry.is_fact() != is_fact {
@@ -448,30 +460,33 @@ pub fn diagnose(view: &ClusterView, findings: Vec<Finding>) -> Vec<Incident> {
     assess(grader, findings, &[], Property::Joined)
 }
 
-/// As [`diagnose`], for the plans of a daemon that has inspected processes itself.
+/// Returns the incidents from which a daemon makes its plans. Unlike [`diagnose`], it also uses what the daemon has
+/// found out about the processes on its host.
 pub fn diagnose_on_host(view: &ClusterView, findings: Vec<Finding>, facts: &[HostFact]) -> Vec<Incident> {
     let claims = Claim::of_check_ins(view);
     let grader = Grader { role: Role::Daemon, view, claims: &claims, is_for_plan: true };
     assess(grader, findings, facts, Property::Joined)
 }
 
-/// Refines each finding with what its host knows, folds symptoms into their causes, and grades each cause.
+/// Refines each finding with what its host knows, folds symptoms into their causes, and grades each cause. If a cause
+/// has `joining_property`, its findings on several nodes become one incident.
 fn assess(
     grader: Grader<'_>,
     mut findings: Vec<Finding>,
     facts: &[HostFact],
-    joins: Property,
+    joining_property: Property,
 ) -> Vec<Incident> {
     for finding in &mut findings {
         host_facts::refine(finding, grader.view, facts);
         if !grader.is_for_plan {
             last_words::blame_disk(finding, grader.view);
         }
+        // A node's last words are the error with which its process ended.
         last_words::quote(finding, grader.view);
-        grader.excuse(finding);
+        grader.lower_if_down_on_purpose(finding);
     }
 
-    crate::diagnosis::fold(grader.view, findings, joins)
+    crate::diagnosis::fold(grader.view, findings, joining_property)
         .into_iter()
         .map(|cause| grader.grade(cause))
         .collect()

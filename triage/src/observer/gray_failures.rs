@@ -1,4 +1,5 @@
-//! Faults that a node's own report does not show: what the operator is told, round by round.
+//! Tests of *gray failures*: faults that a node's own report does not show. Each test stages a fault for some rounds,
+//! and checks what the operator is told.
 
 use super::*;
 use crate::diagnosis::cause::Cause::*;
@@ -35,14 +36,15 @@ impl Site {
         site
     }
 
-    fn round(&mut self, bend: impl FnOnce(&mut Answers, u64)) -> Round {
+    /// Runs the next round, one second later. `change` gets the healthy answers and the seconds since the start.
+    fn round(&mut self, change: impl FnOnce(&mut Answers, u64)) -> Round {
         self.seconds += 1;
         let mut answers = Answers::healthy(self.nodes, 1, 7, self.seconds as f64);
         for n in 1..=self.nodes {
             answers.0[n - 1].probe = Some(Probe { passed: true, ..Probe::default() });
             answers.report(n).totals.insert("submitted".into(), 0);
         }
-        bend(&mut answers, self.seconds);
+        change(&mut answers, self.seconds);
         self.observer.observe(&Input {
             reports: answers.0,
             at: reports::after(self.seconds as f64),
@@ -50,10 +52,11 @@ impl Site {
         })
     }
 
-    /// The last verdict. No round before it may name a cause that the last one does not.
-    fn watch(&mut self, seconds: usize, bend: impl Fn(&mut Answers)) -> Verdict {
+    /// Runs one round per second with the same change, and returns the last verdict. Panics if an earlier round names a
+    /// cause that the last one does not.
+    fn watch(&mut self, seconds: usize, change: impl Fn(&mut Answers)) -> Verdict {
         let verdicts: Vec<_> =
-            (0..seconds).map(|_| Verdict::of(&self.round(|answers, _| bend(answers)))).collect();
+            (0..seconds).map(|_| Verdict::of(&self.round(|answers, _| change(answers)))).collect();
         let last = verdicts.last().unwrap().clone();
         let mut named = verdicts.iter().flat_map(|verdict| &verdict.incidents);
         assert!(
@@ -74,6 +77,7 @@ fn fail_probe(answers: &mut Answers, n: usize, phase: Phase) {
         Some(Probe { failure, failing_ms: 4_000, is_repeated: true, ..Probe::default() });
 }
 
+/// Makes node `n` unreachable for the observer, its probes and the other nodes.
 fn silence(answers: &mut Answers, n: usize, failure: ScrapeFailure) {
     fail_probe(answers, n, if failure == NO_ANSWER { Phase::Answer } else { Phase::Connect });
     answers.fail(n, failure);
@@ -91,7 +95,8 @@ fn check_in(answers: &mut Answers, guarded: usize, age_ms: u64, state: DaemonSta
     }
 }
 
-fn holding(cause: Cause, node: usize) -> DaemonState {
+/// The state of a daemon that has an open incident on `node`, and asks for an operator.
+fn daemon_with_incident(cause: Cause, node: usize) -> DaemonState {
     let held = HeldIncident {
         id: "01HELD".into(),
         cause: cause.as_str().into(),
@@ -337,7 +342,7 @@ fn workers_stay_lost_while_the_one_that_stands_in_can_start_no_task() {
 fn an_operator_is_needed_once_the_daemon_on_the_host_says_so() {
     for (host, is_needed) in [(3, true), (2, false)] {
         let verdict = Site::new(3).watch(4, |answers| {
-            check_in(answers, host, 500, holding(Cause::Crashed, 3));
+            check_in(answers, host, 500, daemon_with_incident(Cause::Crashed, 3));
             answers.kill(3);
         });
         assert_eq!(verdict.incidents[0].needs_operator, is_needed, "{verdict:#?}");
@@ -350,7 +355,7 @@ fn a_first_look_takes_the_word_of_the_daemon_on_the_host_of_a_silent_node() {
     let mut site = Site { input: Input::default(), observer, nodes: 3, seconds: 100 };
     // Its queue of connections has long been full.
     let verdict = site.watch(3, |answers| {
-        check_in(answers, 3, 500, holding(Hung, 3));
+        check_in(answers, 3, 500, daemon_with_incident(Hung, 3));
         silence(answers, 3, NO_CONNECTION);
     });
     assert_eq!(summaries(&verdict), ["process not responding on node-3"]);
@@ -359,7 +364,8 @@ fn a_first_look_takes_the_word_of_the_daemon_on_the_host_of_a_silent_node() {
 
 #[test]
 fn an_incident_that_only_a_daemon_holds_open_is_shown() {
-    let verdict = Site::new(3).watch(7, |answers| check_in(answers, 2, 500, holding(DiskLow, 2)));
+    let verdict =
+        Site::new(3).watch(7, |answers| check_in(answers, 2, 500, daemon_with_incident(DiskLow, 2)));
     assert_eq!(summaries(&verdict), ["disk nearly full on node-2"]);
     assert_eq!(verdict.incidents[0].instruction, "Do what the daemon says.");
 }
@@ -542,7 +548,7 @@ fn a_command_judges_by_the_limits_of_the_daemons() {
 
 #[test]
 fn the_next_step_for_a_dead_node_has_the_command_that_its_daemon_knows() {
-    let mut state = holding(Crashed, 3);
+    let mut state = daemon_with_incident(Crashed, 3);
     state.incidents[0].instruction =
         "Start node-3 with its old data, where it is deployed: `docker start box3`.".into();
     let verdict = Site::new(3).watch(4, |answers| check_in(answers.kill(3), 3, 500, state.clone()));

@@ -17,52 +17,54 @@ const MAX_BACKUP_LEAD_SECONDS: f64 = 2.0 * 3_600.0;
 /// How far apart two rounds of an observer may be.
 const SLOWEST_ROUND: SignedDuration = SignedDuration::from_mins(1);
 
-fn date(at: Timestamp) -> String {
+fn format_date(at: Timestamp) -> String {
     at.strftime("%Y-%m-%d %H:%M UTC").to_string()
 }
 
 /// The time that deadlines are compared with. The nodes' clocks are preferred, because the observer's clock may be
 /// wrong, and a daemon does not follow corrections of the clock after its start.
-fn today(view: &ClusterView) -> Timestamp {
+fn cluster_time(view: &ClusterView) -> Timestamp {
     view.time_of_most_nodes().unwrap_or(view.at)
 }
 
 /// Whether a backup's date is in the past, allowing for a small clock error. A later date comes from a wrong clock, and
 /// must not make the backup count as recent.
-fn is_past(at: Timestamp, view: &ClusterView) -> bool {
-    seconds_between(today(view), at) <= MAX_BACKUP_LEAD_SECONDS
+fn is_plausible_date(at: Timestamp, view: &ClusterView) -> bool {
+    seconds_between(cluster_time(view), at) <= MAX_BACKUP_LEAD_SECONDS
 }
 
 fn is_recent(at: Timestamp, view: &ClusterView) -> bool {
-    is_past(at, view) && seconds_between(at, today(view)) <= MAX_BACKUP_AGE_SECONDS
+    is_plausible_date(at, view) && seconds_between(at, cluster_time(view)) <= MAX_BACKUP_AGE_SECONDS
 }
 
 /// `Yes` if `until` is at least the notice period away, and otherwise `No`.
-fn lasts(until: Timestamp, view: &ClusterView) -> Answer {
-    if seconds_between(today(view), until) < NOTICE_SECONDS { No } else { Yes }
+fn outlasts_notice(until: Timestamp, view: &ClusterView) -> Answer {
+    if seconds_between(cluster_time(view), until) < NOTICE_SECONDS { No } else { Yes }
 }
 
 /// Judges the newest backup that any node knows of. A voter that is silent may know of a newer one.
 pub(crate) fn backup(site: &Site<'_>) -> Vec<Check> {
     let times = site.checks_of(Backup).filter(|check| check.answer == Yes).filter_map(|check| check.at);
-    let newest = times.max_by_key(|at| (is_past(*at, site.view), *at));
+
+    // A backup with a plausible date is preferred to any that is dated in the future.
+    let newest = times.max_by_key(|at| (is_plausible_date(*at, site.view), *at));
     if let Some(at) = newest.filter(|at| is_recent(*at, site.view)) {
         return vec![
-            Backup.check("", Yes, format!("a backup of {} was stored and verified", date(at))).at(at),
+            Backup.check("", Yes, format!("a backup of {} was stored and verified", format_date(at))).at(at),
         ];
     }
 
-    let unheard = site.all_unheard(Backup);
+    let unknown_checks = site.unknown_checks_of_voters(Backup);
     // A missing or old backup is not reported if a backup job is failing (that has its own incident), if a voter that
     // may know of a newer backup has not reported, or if no voter is known.
     let is_explained = site.checks_of(Backup).any(|check| check.answer == No);
-    if is_explained || !unheard.is_empty() || site.voters().next().is_none() {
-        return unheard;
+    if is_explained || !unknown_checks.is_empty() || site.voters().next().is_none() {
+        return unknown_checks;
     }
 
     vec![match newest {
         Some(at) if !site.does_without(Backup) => {
-            let evidence = format!("a daily backup is expected, but the last verified one is from {}", date(at));
+            let evidence = format!("a daily backup is expected, but the last verified one is from {}", format_date(at));
             Backup.check("", No, evidence).at(at).remedy(Cause::RestoreAtRisk.instruction())
         }
         _ => Backup.check("", NotSetUp, "no backup has been stored and verified").remedy(
@@ -72,30 +74,40 @@ pub(crate) fn backup(site: &Site<'_>) -> Vec<Check> {
     }]
 }
 
-fn expiry(subject: &str, at: Timestamp, view: &ClusterView) -> Check {
-    let verb = if at <= today(view) { "expired" } else { "expires" };
-    Expiry.check(subject, lasts(at, view), format!("{subject} {verb} on {}", date(at))).at(at)
+/// The check of the credential `subject`, which expires at `at`.
+fn expiry_check(subject: &str, at: Timestamp, view: &ClusterView) -> Check {
+    let verb = if at <= cluster_time(view) { "expired" } else { "expires" };
+    Expiry
+        .check(subject, outlasts_notice(at, view), format!("{subject} {verb} on {}", format_date(at)))
+        .at(at)
 }
 
-/// The tokens of the monitor and of the running daemons, which have an incident of their own.
+/// The expiry checks for the tokens of the monitor and of the running daemons. These tokens have their own kind of
+/// incident.
 pub(crate) fn watchers_tokens(view: &ClusterView) -> Vec<Check> {
-    let own = if view.reporting().next().is_some() { view.token_expires_at } else { None };
-    let of_daemons = view.live_daemons().into_iter().filter_map(|daemon| {
+    let monitor_expiry = if view.reporting().next().is_some() { view.token_expires_at } else { None };
+    let daemon_expiries = view.live_daemons().into_iter().filter_map(|daemon| {
         Some((format!("the recovery daemon on {}", daemon.host), view.state_of(daemon)?.token_expires_at?))
     });
-    let tokens = own.map(|at| ("the monitor".to_owned(), at)).into_iter().chain(of_daemons);
+    let tokens = monitor_expiry.map(|at| ("the monitor".to_owned(), at)).into_iter().chain(daemon_expiries);
     let remedy = Cause::TokenExpiring.instruction();
-    tokens.map(|(owner, at)| expiry(&format!("the token of {owner}"), at, view).remedy(remedy)).collect()
+    tokens
+        .map(|(owner, at)| expiry_check(&format!("the token of {owner}"), at, view).remedy(remedy))
+        .collect()
 }
 
 /// The check of the token that the newest backup was taken with, if that backup is recent. Nodes that served older
 /// backups may remember a token that has since been replaced.
 fn backup_token(view: &ClusterView) -> Option<&Check> {
-    let of_nodes = view.statements().into_iter().filter(|it| it.program == api::condition::Program::Node);
-    let backups =
-        of_nodes.filter_map(|it| Some((it.checks.iter().find(|check| check.safeguard == Backup)?.at?, it)));
-    let recent = backups.filter(|(at, _)| is_recent(*at, view));
-    recent.max_by_key(|(at, _)| *at)?.1.checks.iter().find(|check| check.subject == BACKUP_TOKEN)
+    let node_statements =
+        view.statements().into_iter().filter(|statement| statement.program == api::condition::Program::Node);
+    let recent_backups = node_statements.filter_map(|statement| {
+        let backup_at = statement.checks.iter().find(|check| check.safeguard == Backup)?.at?;
+        is_recent(backup_at, view).then_some((backup_at, statement))
+    });
+
+    let (_, newest_statement) = recent_backups.max_by_key(|(backup_at, _)| *backup_at)?;
+    newest_statement.checks.iter().find(|check| check.subject == BACKUP_TOKEN)
 }
 
 /// The certificates and tokens that [`watchers_tokens`] does not cover, each with the earliest expiry that any program
@@ -103,14 +115,17 @@ fn backup_token(view: &ClusterView) -> Option<&Check> {
 pub(crate) fn credentials(site: &Site<'_>) -> Vec<Check> {
     let others = site.checks_of(Expiry).filter(|check| check.subject != BACKUP_TOKEN);
     let mut stated = Vec::from_iter(others.chain(backup_token(site.view)));
+
+    // Keep the earliest expiry of each credential, and order the credentials by it.
     stated.sort_by_key(|check| (&check.subject, check.at));
     stated.dedup_by_key(|check| &check.subject);
     stated.sort_by_key(|check| check.at);
+
     let judge = |check: &Check| match check.at {
-        Some(at) => expiry(&check.subject, at, site.view).remedy(&check.remedy),
+        Some(at) => expiry_check(&check.subject, at, site.view).remedy(&check.remedy),
         None => check.clone(),
     };
-    stated.into_iter().map(judge).chain(site.all_unheard(Expiry)).collect()
+    stated.into_iter().map(judge).chain(site.unknown_checks_of_voters(Expiry)).collect()
 }
 
 /// Whether a certificate or token that is in use has expired around `moment`.
@@ -119,16 +134,16 @@ pub(crate) fn has_credential_expired(view: &ClusterView, moment: Timestamp) -> b
     credentials(&Site::new(view)).iter().any(|check| check.at.is_some_and(|at| period.contains(&at)))
 }
 
-/// When each disk would be full.
+/// The check of each disk. Its answer is `No` if the disk will be full within the notice period.
 pub(super) fn disks(site: &Site<'_>) -> Vec<Check> {
     let judge = |check: &Check| {
         let Some(at) = check.at else { return check.clone() };
         let evidence = format!(
             "at the history's present growth, the disk of {} will be full on {}",
             check.subject,
-            date(at)
+            format_date(at)
         );
-        Check { answer: lasts(at, site.view), evidence, ..check.clone() }
+        Check { answer: outlasts_notice(at, site.view), evidence, ..check.clone() }
     };
     site.checks_of(Disk).map(judge).collect()
 }

@@ -1,4 +1,6 @@
-//! The safeguards that every member or daemon should have, and how the members compare.
+//! Checks the safeguards that every member or daemon should have, and compares the members with each other.
+//!
+//! A daemon *guards* the nodes that it can restart.
 
 use super::{Site, omissions};
 use crate::evidence::difference::difference;
@@ -9,6 +11,7 @@ use api::protection::Safeguard::{self, *};
 use api::service::CheckIn;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The remedy for a missing recovery daemon.
 const START_DAEMON: &str = "Run a recovery daemon on each voter's host, with that node in its `nodes`. With the package, \
     run `sudo systemctl enable --now holdfast-recovery` on each of those hosts.";
 
@@ -20,21 +23,32 @@ pub(super) fn checks(site: &Site<'_>) -> Vec<Check> {
 
     let mut checks = Vec::new();
     for safeguard in [Restart, Reboot, Prometheus] {
-        checks.extend(site.voters().map(|name| omissions::judge(site, of_member(site, safeguard, name))));
+        checks.extend(
+            site.voters()
+                .map(|name| omissions::escalate_if_omission(site, member_check(site, safeguard, name))),
+        );
         let subjects = site.checks_of(safeguard).map(|check| check.subject.as_str());
-        let others = BTreeSet::from_iter(subjects.filter(|subject| !site.view.is_voter(subject)));
-        let others = others.into_iter().filter_map(|subject| site.best(safeguard, subject));
+        let non_voters = BTreeSet::from_iter(subjects.filter(|subject| !site.view.is_voter(subject)));
+        let non_voter_checks =
+            non_voters.into_iter().filter_map(|subject| site.best_check(safeguard, subject));
         // A learner or a standby node needs no daemon, so its `Restart` check is listed only if the answer is `No`.
-        checks.extend(others.filter(|check| safeguard != Restart || check.answer == No).cloned());
+        checks.extend(non_voter_checks.filter(|check| safeguard != Restart || check.answer == No).cloned());
     }
 
+    // These checks are passed on as the programs reported them. Of `Backup` and `Agreement`, only the failed ones are.
     checks.extend(site.checks_of(Files).chain(site.checks_of(Monitor)).cloned());
     checks.extend(
         site.checks_of(Backup).chain(site.checks_of(Agreement)).filter(|check| check.answer == No).cloned(),
     );
+
     checks.extend(alert_paths(site));
-    checks.extend(lesser_daemons(site, Receivers, "fewer receivers than another", "alerts"));
-    checks.extend(lesser_daemons(site, Monitor, "no `monitor_url`, though another has", "monitor_url"));
+    checks.extend(daemons_with_less_setup(site, Receivers, "fewer receivers than another", "alerts"));
+    checks.extend(daemons_with_less_setup(
+        site,
+        Monitor,
+        "no `monitor_url`, though another has",
+        "monitor_url",
+    ));
     checks.extend(agreement(site));
     checks.push(spread(site));
     checks
@@ -42,8 +56,10 @@ pub(super) fn checks(site: &Site<'_>) -> Vec<Check> {
 
 /// The check of one safeguard for one member. If no program has reported one, the answer is `Unknown`, except that
 /// `Restart` is `NotSetUp` when no daemon can be guarding the member.
-pub(super) fn of_member(site: &Site<'_>, safeguard: Safeguard, name: &str) -> Check {
-    if let Some(check) = site.best(safeguard, name).cloned().or_else(|| site.unheard(safeguard, name)) {
+pub(super) fn member_check(site: &Site<'_>, safeguard: Safeguard, name: &str) -> Check {
+    if let Some(check) =
+        site.best_check(safeguard, name).cloned().or_else(|| site.unknown_check_of(safeguard, name))
+    {
         return check;
     }
     if safeguard != Restart {
@@ -64,8 +80,8 @@ fn alert_paths(site: &Site<'_>) -> Vec<Check> {
     let mut checks = Vec::from_iter(site.checks_of(Alertmanager).cloned());
     // Every daemon of this release reports a check of Alertmanager. So if there are daemons but no check, the answer is
     // unknown.
-    let is_unsaid = checks.is_empty() && !site.view.daemons().is_empty();
-    if is_unsaid {
+    let are_daemons_silent = checks.is_empty() && !site.view.daemons().is_empty();
+    if are_daemons_silent {
         checks.push(Alertmanager.check("", Unknown, "no recovery daemon has said whether alerts reach it"));
     } else if checks.is_empty() {
         let evidence = "there is no recovery daemon to confirm that Alertmanager sends alerts";
@@ -77,7 +93,7 @@ fn alert_paths(site: &Site<'_>) -> Vec<Check> {
     // shared receiver, so perhaps only one of them has tried it.
     receivers.sort_by_key(|it| (&it.subject, it.answer != No, it.answer != Yes, std::cmp::Reverse(it.at)));
     receivers.dedup_by_key(|it| &it.subject);
-    if receivers.is_empty() && is_unsaid {
+    if receivers.is_empty() && are_daemons_silent {
         checks.push(Receivers.check("", Unknown, "no recovery daemon has said where it sends alerts"));
     } else if receivers.is_empty() {
         checks.push(Receivers.check("", NotSetUp, "no recovery daemon has a receiver for its alerts").remedy(
@@ -93,7 +109,7 @@ fn alert_paths(site: &Site<'_>) -> Vec<Check> {
 /// same setup, because any of them may be the only survivor of a failure.
 ///
 /// `lack` completes the sentence "the daemon has ...", and `key` is the config key to correct.
-fn lesser_daemons(site: &Site<'_>, safeguard: Safeguard, lack: &str, key: &str) -> Vec<Check> {
+fn daemons_with_less_setup(site: &Site<'_>, safeguard: Safeguard, lack: &str, key: &str) -> Vec<Check> {
     let mut daemons = site.view.statements();
     daemons.retain(|it| it.program == Program::Daemon && !it.checks.is_empty());
     let count = |daemon: &Statement| daemon.checks.iter().filter(|it| it.safeguard == safeguard).count();
@@ -111,7 +127,7 @@ fn lesser_daemons(site: &Site<'_>, safeguard: Safeguard, lack: &str, key: &str) 
 fn agreement(site: &Site<'_>) -> Vec<Check> {
     let members = site.view.reporting().filter(|(node, _)| node.takes_part());
     let versions = members.map(|(node, report)| (node.name(), "the version", &report.status.version));
-    let mut checks = site.all_unheard(Agreement);
+    let mut checks = site.unknown_checks_of_voters(Agreement);
     if let Some((_, evidence)) = difference(versions) {
         checks.push(Agreement.check("", No, evidence.join("; ")).remedy("Finish the upgrade."));
     } else if checks.is_empty() {
@@ -123,19 +139,20 @@ fn agreement(site: &Site<'_>) -> Vec<Check> {
 /// Whether a majority would outlast the loss of any one host or zone.
 fn spread(site: &Site<'_>) -> Check {
     let quorum = &site.view.quorum;
-    let spare = quorum.voters.len().saturating_sub(quorum.majority);
-    if spare == 0 {
+    let voters_to_spare = quorum.voters.len().saturating_sub(quorum.majority);
+    if voters_to_spare == 0 {
         let evidence = "with fewer than three voters, the loss of one stops the cluster";
         return Spread.check("", NotSetUp, evidence).remedy("Run three voters, each on its own host.");
     }
 
     // Group the voters by host and by zone. For a node that does not report its machine, the host in its address is
-    // used.
+    // used. A key is ("host", name) or ("zone", name).
     let mut failure_domains: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
     for node in site.voters().filter_map(|name| site.view.node(name)) {
         let statements = node.stated.iter().flat_map(|stated| &stated.statements);
-        let mut own = statements.filter(|it| it.name == node.name()).flat_map(|it| &it.checks);
-        let machine = own.find(|check| check.safeguard == Spread).map(|check| check.subject.as_str());
+        let mut node_checks = statements.filter(|it| it.name == node.name()).flat_map(|it| &it.checks);
+        // A node names its machine as the subject of its `Spread` check.
+        let machine = node_checks.find(|check| check.safeguard == Spread).map(|check| check.subject.as_str());
         let host = machine.or_else(|| Some(node.address.rsplit_once(':')?.0));
         let zone = node.report.as_ref().and_then(|report| report.config.zone.as_deref());
         for domain in host.map(|host| ("host", host)).into_iter().chain(zone.map(|zone| ("zone", zone))) {
@@ -143,13 +160,15 @@ fn spread(site: &Site<'_>) -> Check {
         }
     }
 
-    if let Some(((kind, _), voters)) = failure_domains.into_iter().find(|(_, voters)| voters.len() > spare) {
+    if let Some(((kind, _), voters)) =
+        failure_domains.into_iter().find(|(_, voters)| voters.len() > voters_to_spare)
+    {
         let evidence = format!("{} share a {kind}, whose loss would stop the cluster", voters.join(", "));
-        let remedy = format!("Move voters until no {kind} has more than {spare}.");
+        let remedy = format!("Move voters until no {kind} has more than {voters_to_spare}.");
         return Spread.check("", NotSetUp, evidence).remedy(remedy);
     }
 
     let silent = site.voters().find(|name| site.view.report_of(name).is_none());
-    let unknown = silent.and_then(|name| site.unheard(Spread, name));
+    let unknown = silent.and_then(|name| site.unknown_check_of(Spread, name));
     unknown.unwrap_or_else(|| Spread.check("", Yes, "a majority would outlast the loss of any one host"))
 }

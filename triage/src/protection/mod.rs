@@ -29,25 +29,49 @@ use serde::{Deserialize, Serialize};
 /// The most checks that a question lists.
 const MAX_LISTED: usize = 32;
 
-/// Each question's id, its title, the cause of its own incident, and its safeguards.
-const QUESTIONS: [(&str, &str, Option<Cause>, &[Safeguard]); 5] = {
+/// The fixed part of one question.
+struct QuestionDefinition {
+    id: &'static str,
+    title: &'static str,
+    /// The cause of the incident that is opened when the question's safeguards are at risk, if there is such a cause.
+    cause: Option<Cause>,
+    /// The safeguards whose checks answer the question.
+    safeguards: &'static [Safeguard],
+}
+
+const QUESTIONS: [QuestionDefinition; 5] = {
     use Safeguard::*;
     [
-        (
-            "restart",
-            "Would each voter be restarted, and survive a reboot?",
-            Some(Cause::RestartAtRisk),
-            &[Restart, Reboot, Files],
-        ),
-        (
-            "alerting",
-            "Would a person hear?",
-            Some(Cause::AlertingAtRisk),
-            &[Prometheus, Alertmanager, Receivers, Monitor],
-        ),
-        ("restore", "Could we restore?", Some(Cause::RestoreAtRisk), &[Backup]),
-        ("expiry", "Will credentials and disks last two more weeks?", Some(Cause::Expiring), &[Expiry, Disk]),
-        ("agreement", "Do the members agree, and fail independently?", None, &[Agreement, Spread]),
+        QuestionDefinition {
+            id: "restart",
+            title: "Would each voter be restarted, and survive a reboot?",
+            cause: Some(Cause::RestartAtRisk),
+            safeguards: &[Restart, Reboot, Files],
+        },
+        QuestionDefinition {
+            id: "alerting",
+            title: "Would a person hear?",
+            cause: Some(Cause::AlertingAtRisk),
+            safeguards: &[Prometheus, Alertmanager, Receivers, Monitor],
+        },
+        QuestionDefinition {
+            id: "restore",
+            title: "Could we restore?",
+            cause: Some(Cause::RestoreAtRisk),
+            safeguards: &[Backup],
+        },
+        QuestionDefinition {
+            id: "expiry",
+            title: "Will credentials and disks last two more weeks?",
+            cause: Some(Cause::Expiring),
+            safeguards: &[Expiry, Disk],
+        },
+        QuestionDefinition {
+            id: "agreement",
+            title: "Do the members agree, and fail independently?",
+            cause: None,
+            safeguards: &[Agreement, Spread],
+        },
     ]
 };
 
@@ -84,11 +108,13 @@ impl Protection {
         checks.extend(deadlines::watchers_tokens(view));
         checks.extend(deadlines::disks(&site));
         troubles::add(&mut checks, view, incidents);
+
+        // The worst answer comes first. Within one safeguard, the earliest time comes first, and no time comes last.
         checks.sort_by_key(|check| (rank(check.answer), check.safeguard, check.at.is_none(), check.at));
 
-        let questions = Vec::from(QUESTIONS.map(|(id, title, _, safeguards)| {
-            let own = checks.iter().filter(|check| safeguards.contains(&check.safeguard));
-            Question::new(id, title, own.cloned().collect(), &site)
+        let questions = Vec::from(QUESTIONS.map(|QuestionDefinition { id, title, safeguards, .. }| {
+            let relevant = checks.iter().filter(|check| safeguards.contains(&check.safeguard));
+            Question::new(id, title, relevant.cloned().collect(), &site)
         }));
 
         let mut listed = questions.iter().flat_map(|question| &question.checks);
@@ -104,6 +130,7 @@ impl Protection {
 }
 
 impl Question {
+    /// Answers a question from the checks of its safeguards, which must be sorted with the worst first.
     fn new(id: &str, title: &str, mut checks: Vec<Check>, site: &Site<'_>) -> Self {
         let declared = checks.extract_if(.., |check| {
             matches!(check.answer, Answer::NotSetUp | Answer::Unknown) && site.does_without(check.safeguard)
@@ -112,21 +139,29 @@ impl Question {
         left_out.sort();
         left_out.dedup();
 
-        // The answer is that of the worst check, which comes first, with two exceptions:
-        // - If a safeguard is left out and no other check is worse than a yes, the answer is "not set up". Only in
-        //   alerting can one safeguard make up for another, because one way to reach a person is enough.
-        // - While no node answers, a yes becomes unknown.
-        let reaches_person = checks
-            .iter()
-            .any(|check| matches!(check.safeguard, Safeguard::Alertmanager | Safeguard::Receivers));
-        let answer = match checks.first().map(|check| check.answer) {
-            Some(Answer::Yes) | None if !left_out.is_empty() && !reaches_person => Answer::NotSetUp,
-            Some(Answer::Yes) if site.view.reporting().next().is_none() => Answer::Unknown,
-            worst => worst.unwrap_or(Answer::Unknown),
-        };
+        let answer = overall_answer(&checks, &left_out, site);
         checks.truncate(MAX_LISTED);
         Question { id: id.to_owned(), title: title.to_owned(), answer, left_out, checks }
     }
+}
+
+/// The answer to a question. It is that of the worst check, which is the first in `checks`, with two exceptions.
+fn overall_answer(checks: &[Check], left_out: &[Safeguard], site: &Site<'_>) -> Answer {
+    let worst = checks.first().map(|check| check.answer);
+
+    // A safeguard that is left out turns a yes into "not set up". Only in alerting can one safeguard make up for
+    // another, because one way to reach a person is enough.
+    let reaches_person =
+        checks.iter().any(|check| matches!(check.safeguard, Safeguard::Alertmanager | Safeguard::Receivers));
+    if matches!(worst, Some(Answer::Yes) | None) && !left_out.is_empty() && !reaches_person {
+        return Answer::NotSetUp;
+    }
+
+    // While no node answers, a yes becomes unknown.
+    if worst == Some(Answer::Yes) && site.view.reporting().next().is_none() {
+        return Answer::Unknown;
+    }
+    worst.unwrap_or(Answer::Unknown)
 }
 
 /// Orders answers, the worst first.
@@ -136,11 +171,11 @@ fn rank(answer: Answer) -> Option<usize> {
 
 /// If `cause` is the cause of a question's own incident, the first safeguard of that question.
 fn safeguard_of(cause: Cause) -> Option<Safeguard> {
-    QUESTIONS.iter().find(|(_, _, own, _)| *own == Some(cause)).map(|(.., safeguards)| safeguards[0])
+    QUESTIONS.iter().find(|question| question.cause == Some(cause)).map(|question| question.safeguards[0])
 }
 
 impl Cause {
-    /// Whether it concerns a future failure, and so says nothing of a node's present health.
+    /// Whether the cause concerns a future failure, and so says nothing of a node's present health.
     pub fn is_about_protection(self) -> bool {
         safeguard_of(self).is_some()
     }
@@ -167,7 +202,7 @@ impl<'a> Site<'a> {
 
     /// The check that counts if several programs report on one subject. A yes wins, because one program that can do the
     /// job is enough.
-    fn best(&self, safeguard: Safeguard, subject: &str) -> Option<&'a Check> {
+    fn best_check(&self, safeguard: Safeguard, subject: &str) -> Option<&'a Check> {
         [Answer::Yes, Answer::No, Answer::Unknown, Answer::NotSetUp].into_iter().find_map(|answer| {
             self.checks_of(safeguard).find(|check| check.subject == subject && check.answer == answer)
         })
@@ -176,8 +211,9 @@ impl<'a> Site<'a> {
     /// Whether the site has declared the safeguard as left out: at least one voter reports its `left_out`, and all that
     /// do list the safeguard.
     fn does_without(&self, safeguard: Safeguard) -> bool {
-        let mut said = self.voters().filter_map(|name| self.view.node(name)?.stated.as_ref()).peekable();
-        said.peek().is_some() && said.all(|stated| stated.left_out.contains(&safeguard))
+        let mut declarations =
+            self.voters().filter_map(|name| self.view.node(name)?.stated.as_ref()).peekable();
+        declarations.peek().is_some() && declarations.all(|stated| stated.left_out.contains(&safeguard))
     }
 
     fn voters(&self) -> impl Iterator<Item = &'a str> {
@@ -185,7 +221,7 @@ impl<'a> Site<'a> {
     }
 
     /// An `Unknown` check if the node can't report checks, because it is silent or runs an earlier release.
-    fn unheard(&self, safeguard: Safeguard, name: &str) -> Option<Check> {
+    fn unknown_check_of(&self, safeguard: Safeguard, name: &str) -> Option<Check> {
         let why = match self.view.node(name).filter(|node| node.report.is_some()) {
             Some(node) if node.stated.is_some() => return None,
             Some(_) => "runs an earlier release, which does not report this",
@@ -194,16 +230,17 @@ impl<'a> Site<'a> {
         Some(safeguard.check(name, Answer::Unknown, format!("{name} {why}")))
     }
 
-    fn all_unheard(&self, safeguard: Safeguard) -> Vec<Check> {
-        self.voters().filter_map(|name| self.unheard(safeguard, name)).collect()
+    /// An `Unknown` check for each voter that can't report checks.
+    fn unknown_checks_of_voters(&self, safeguard: Safeguard) -> Vec<Check> {
+        self.voters().filter_map(|name| self.unknown_check_of(safeguard, name)).collect()
     }
 }
 
 impl ClusterView {
-    /// The voters whose daemons all say that they would not restart them.
+    /// The voters that no daemon would restart, going by the daemons that report on them.
     pub fn merely_watched_voters(&self) -> Vec<&str> {
         let site = Site::new(self);
-        let answer = |name| site.best(Safeguard::Restart, name).map(|check| check.answer);
+        let answer = |name| site.best_check(Safeguard::Restart, name).map(|check| check.answer);
         site.voters().filter(|name| matches!(answer(*name), Some(Answer::No | Answer::NotSetUp))).collect()
     }
 }

@@ -3,7 +3,7 @@
 //! Voters also differ while a site is being set up or a host boots, so an omission is reported only once it has lasted.
 
 use super::Site;
-use super::members::of_member;
+use super::members::member_check;
 use crate::ClusterView;
 use crate::evidence::report::seconds_between;
 use api::protection::{Answer, Check, Safeguard};
@@ -11,37 +11,40 @@ use jiff::Timestamp;
 use std::collections::BTreeMap;
 
 /// How long an omission must last. Prometheus's default interval is a minute.
-const PATIENCE_SECONDS: f64 = 75.0;
+const MIN_DURATION_SECONDS: f64 = 75.0;
+/// The safeguards on which the voters are compared.
 const COMPARED: [Safeguard; 2] = [Safeguard::Restart, Safeguard::Prometheus];
 
 /// Since when the observer has seen each omission, by safeguard and voter.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Omissions(BTreeMap<(Safeguard, String), Timestamp>);
+pub struct Omissions {
+    first_seen_at: BTreeMap<(Safeguard, String), Timestamp>,
+}
 
 impl Omissions {
     /// The omissions after this round. An omission that has lasted is kept while the voter's answer is unknown, as
     /// during a restart.
     pub(crate) fn after(&self, view: &ClusterView) -> Omissions {
         let site = Site::new(view);
-        let mut seen = BTreeMap::new();
+        let mut first_seen_at = BTreeMap::new();
         for safeguard in COMPARED.into_iter().filter(|safeguard| is_expected(&site, *safeguard)) {
             for name in site.voters() {
                 let key = (safeguard, name.to_owned());
-                let before = self.0.get(&key).copied();
-                let since = match of_member(&site, safeguard, name).answer {
+                let before = self.first_seen_at.get(&key).copied();
+                let since = match member_check(&site, safeguard, name).answer {
                     Answer::NotSetUp => before.or(Some(view.at)),
                     Answer::Unknown => before.filter(|since| has_lasted(*since, view)),
                     Answer::Yes | Answer::No => None,
                 };
-                seen.extend(since.map(|since| (key, since)));
+                first_seen_at.extend(since.map(|since| (key, since)));
             }
         }
-        Omissions(seen)
+        Omissions { first_seen_at }
     }
 }
 
 fn has_lasted(since: Timestamp, view: &ClusterView) -> bool {
-    seconds_between(since, view.at) >= PATIENCE_SECONDS
+    seconds_between(since, view.at) >= MIN_DURATION_SECONDS
 }
 
 /// Whether every voter should have the safeguard: some voter has it, and the site has not declared it as left out.
@@ -53,17 +56,19 @@ fn is_expected(site: &Site<'_>, safeguard: Safeguard) -> bool {
 /// If the check is an omission, changes its `NotSetUp` to `No`, or to `Unknown` while the omission is new.
 ///
 /// A command has no earlier rounds, so a node's long uptime also counts as proof that the omission has lasted.
-pub(super) fn judge(site: &Site<'_>, check: Check) -> Check {
+pub(super) fn escalate_if_omission(site: &Site<'_>, check: Check) -> Check {
     if check.answer != Answer::NotSetUp {
         return check;
     }
     let view = site.view;
-    let Some(since) = view.omissions.0.get(&(check.safeguard, check.subject.clone())) else { return check };
+    let Some(since) = view.omissions.first_seen_at.get(&(check.safeguard, check.subject.clone())) else {
+        return check;
+    };
 
-    let is_settled =
-        view.report_of(&check.subject).is_some_and(|it| it.status.uptime_seconds >= PATIENCE_SECONDS);
+    let has_long_uptime =
+        view.report_of(&check.subject).is_some_and(|it| it.status.uptime_seconds >= MIN_DURATION_SECONDS);
     Check {
-        answer: if is_settled || has_lasted(*since, view) { Answer::No } else { Answer::Unknown },
+        answer: if has_long_uptime || has_lasted(*since, view) { Answer::No } else { Answer::Unknown },
         ..check
     }
 }
@@ -71,8 +76,8 @@ pub(super) fn judge(site: &Site<'_>, check: Check) -> Check {
 /// The omissions of this safeguard that have lasted, on voters that answer.
 pub(crate) fn lasting(site: &Site<'_>, safeguard: Safeguard) -> Vec<Check> {
     let view = site.view;
-    let lasting = view.omissions.0.iter().filter(|((omitted, name), since)| {
+    let lasting = view.omissions.first_seen_at.iter().filter(|((omitted, name), since)| {
         *omitted == safeguard && has_lasted(**since, view) && view.report_of(name).is_some()
     });
-    lasting.map(|((_, name), _)| judge(site, of_member(site, safeguard, name))).collect()
+    lasting.map(|((_, name), _)| escalate_if_omission(site, member_check(site, safeguard, name))).collect()
 }

@@ -6,6 +6,7 @@ use api::condition::Program;
 use api::protection::{Answer, Check, Safeguard};
 use program::condition::Reason;
 
+/// The conditions that defeat a safeguard, each with that safeguard.
 const CONDITIONS: [(Reason, Safeguard); 4] = [
     (Reason::RepairHalted, Safeguard::Restart),
     (Reason::ConfigRefused, Safeguard::Files),
@@ -15,11 +16,12 @@ const CONDITIONS: [(Reason, Safeguard); 4] = [
 
 /// Adds a `No` for each trouble whose safeguard has no `No` yet, and removes the `Yes` checks of that safeguard.
 pub(super) fn add(checks: &mut Vec<Check>, view: &ClusterView, incidents: &[Incident]) {
+    // If several sources have a trouble with one safeguard, only the first of them counts.
     let sources = [
-        incidents.iter().filter_map(of_incident).collect(),
-        start_faults(view),
-        conditions(view),
-        Vec::from_iter(pause(view)),
+        incidents.iter().filter_map(incident_check).collect(),
+        start_fault_checks(view),
+        condition_checks(view),
+        Vec::from_iter(pause_check(view)),
     ];
     for mut troubles in sources {
         troubles.retain(|new| {
@@ -32,7 +34,8 @@ pub(super) fn add(checks: &mut Vec<Check>, view: &ClusterView, incidents: &[Inci
     }
 }
 
-fn of_incident(incident: &Incident) -> Option<Check> {
+/// A failed check of the safeguard that the incident defeats, if it defeats one.
+fn incident_check(incident: &Incident) -> Option<Check> {
     use Cause::*;
     let finding = &incident.finding;
     let safeguard = match finding.cause {
@@ -47,7 +50,7 @@ fn of_incident(incident: &Incident) -> Option<Check> {
     Some(safeguard.check("", Answer::No, evidence).remedy(&incident.instruction))
 }
 
-fn start_faults(view: &ClusterView) -> Vec<Check> {
+fn start_fault_checks(view: &ClusterView) -> Vec<Check> {
     let faults = view.nodes.iter().filter_map(|node| {
         let evidence = format!("{} would not start again: {}", node.name(), node.facts.start_fault.as_ref()?);
         Some(
@@ -59,7 +62,7 @@ fn start_faults(view: &ClusterView) -> Vec<Check> {
     faults.collect()
 }
 
-fn conditions(view: &ClusterView) -> Vec<Check> {
+fn condition_checks(view: &ClusterView) -> Vec<Check> {
     let mut checks = Vec::new();
     for statement in view.statements().into_iter().filter(|statement| statement.program != Program::Worker) {
         for condition in &statement.conditions {
@@ -75,7 +78,7 @@ fn conditions(view: &ClusterView) -> Vec<Check> {
     checks
 }
 
-fn pause(view: &ClusterView) -> Option<Check> {
+fn pause_check(view: &ClusterView) -> Option<Check> {
     let evidence = format!("automatic repair is paused: {}", view.repair_pause.as_ref()?);
     let remedy = "When the work is done, run `holdfast repair resume` on a daemon's host.";
     Some(Safeguard::Restart.check("", Answer::No, evidence).remedy(remedy))

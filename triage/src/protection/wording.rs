@@ -1,4 +1,6 @@
-//! The answers in words, for pages and commands alike.
+//! Puts the answers to the protection questions into words, for pages and commands alike.
+//!
+//! A check's *subject* is the node, program, receiver or credential that was checked.
 
 use super::{Protection, Question};
 use crate::evidence::report::{Span, seconds_between};
@@ -9,12 +11,12 @@ use std::collections::BTreeSet;
 /// If more than this many other subjects share a `Yes`, the line gives their number in place of their names.
 const MAX_NAMED: usize = 4;
 
-/// One or more checks that say the same.
+/// One line of text, for one check or for several that differ only in their subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
     pub answer: Answer,
     pub text: String,
-    /// Empty if there is nothing to do, or the next line has the same remedy.
+    /// What an operator can do. Empty if there is nothing to do, or if the next line has the same remedy.
     pub remedy: String,
 }
 
@@ -26,7 +28,7 @@ pub const fn in_words(answer: Answer) -> &'static str {
     }
 }
 
-fn name(safeguard: Safeguard) -> &'static str {
+fn display_name(safeguard: Safeguard) -> &'static str {
     match safeguard {
         Safeguard::Restart => "automatic restart",
         Safeguard::Reboot => "start at boot",
@@ -44,18 +46,20 @@ fn name(safeguard: Safeguard) -> &'static str {
     }
 }
 
-fn names(
+/// Lists the safeguards with commas, sorted and without duplicates. Returns `None` if there are none.
+fn join_names(
     safeguards: impl Iterator<Item = Safeguard>,
-    name: impl Fn(Safeguard) -> &'static str,
+    name_of: impl Fn(Safeguard) -> &'static str,
 ) -> Option<String> {
-    let names = Vec::from_iter(BTreeSet::from_iter(safeguards).into_iter().map(name));
+    let names = Vec::from_iter(BTreeSet::from_iter(safeguards).into_iter().map(name_of));
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-/// Names the safeguards that have the worst answer.
+/// All answers in one line. Unless the site is protected, the line names the safeguards that have the worst answer.
 pub(super) fn summary(questions: &[Question], is_protected: bool) -> String {
     if is_protected {
-        return match names(questions.iter().flat_map(|question| question.left_out.iter().copied()), name) {
+        return match join_names(questions.iter().flat_map(|question| question.left_out.iter().copied()), name)
+        {
             Some(names) => format!("Protected, apart from what is left out on purpose: {names}"),
             None => "Protected: restart, alerts, backup, credentials and settings are in order".to_owned(),
         };
@@ -65,13 +69,14 @@ pub(super) fn summary(questions: &[Question], is_protected: bool) -> String {
     let has_alertmanager =
         all_checks().any(|check| check.safeguard == Safeguard::Alertmanager && check.answer == Answer::Yes);
 
-    let worst = [(Answer::No, "at risk"), (Answer::NotSetUp, "not set up"), (Answer::Unknown, "unknown")];
-    let line = worst.into_iter().find_map(|(answer, state)| {
+    let worst_first =
+        [(Answer::No, "at risk"), (Answer::NotSetUp, "not set up"), (Answer::Unknown, "unknown")];
+    let line = worst_first.into_iter().find_map(|(answer, state)| {
         let safeguards = all_checks().filter(|check| check.answer == answer).map(|check| check.safeguard);
-        let named = names(safeguards, |safeguard| match (safeguard, answer) {
+        let named = join_names(safeguards, |safeguard| match (safeguard, answer) {
             // An Alertmanager that passes alerts on is set up. It only lacks a person or a daemon to send them to.
             (Safeguard::Alertmanager, Answer::NotSetUp) if has_alertmanager => "a receiver in Alertmanager",
-            _ => name(safeguard),
+            _ => display_name(safeguard),
         })?;
         Some(format!("Protection {state}: {named}"))
     });
@@ -100,24 +105,28 @@ impl Protection {
 impl Question {
     /// The evidence, the worst first. What holds for several subjects is said once.
     pub fn lines(&self, now: Timestamp) -> Vec<Line> {
+        // Each group is the first check of a line, and the subjects of the other checks that say the same.
         let mut groups: Vec<(&Check, BTreeSet<&str>)> = Vec::new();
         for check in self.checks.iter().filter(|check| !check.evidence.is_empty()) {
             match groups.iter_mut().find(|(first, _)| say_the_same(first, check)) {
                 Some((first, _)) if first.evidence == check.evidence => {}
-                Some((_, others)) => others.extend([check.subject.as_str()]),
+                Some((_, other_subjects)) => {
+                    other_subjects.insert(check.subject.as_str());
+                }
                 None => groups.push((check, BTreeSet::new())),
             }
         }
 
         // Neighbouring lines with the same remedy show it once, after the last of them.
-        let mut lines = Vec::from_iter(groups.into_iter().map(|(check, others)| line(check, others, now)));
+        let mut lines =
+            Vec::from_iter(groups.into_iter().map(|(check, others)| build_line(check, others, now)));
         for next in 1..lines.len() {
             if lines[next - 1].remedy == lines[next].remedy {
                 lines[next - 1].remedy.clear();
             }
         }
 
-        lines.extend(names(self.left_out.iter().copied(), name).map(|names| Line {
+        lines.extend(join_names(self.left_out.iter().copied(), display_name).map(|names| Line {
             answer: Answer::NotSetUp,
             text: format!("left out on purpose: {names}"),
             remedy: String::new(),
@@ -133,7 +142,8 @@ fn say_the_same(a: &Check, b: &Check) -> bool {
     a.answer == b.answer && pattern(a) == pattern(b) && (a.answer != Answer::No || a.remedy == b.remedy)
 }
 
-fn line(check: &Check, others: BTreeSet<&str>, now: Timestamp) -> Line {
+/// The line for `check`. `others` are the subjects of the other checks that say the same.
+fn build_line(check: &Check, others: BTreeSet<&str>, now: Timestamp) -> Line {
     let mut text = check.evidence.clone();
     match check.at {
         Some(at) if at > now && matches!(check.safeguard, Safeguard::Expiry | Safeguard::Disk) => {

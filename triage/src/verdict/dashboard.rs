@@ -5,7 +5,7 @@ use jiff::Timestamp;
 /// How much the dashboard shows before and after an incident. The links in the alert rules use the same margin.
 const MARGIN_MS: i64 = 600_000;
 
-/// The dashboard to start with.
+/// The link to the overview dashboard. `grafana` is Grafana's base URL.
 pub fn overview(grafana: &str) -> String {
     format!("{}/d/holdfast-overview", grafana.trim_end_matches('/'))
 }
@@ -15,7 +15,7 @@ pub fn of_node(grafana: &str, node: &str) -> String {
     format!("{}/d/holdfast-node?var-node={}", grafana.trim_end_matches('/'), program::percent_encode(node))
 }
 
-/// The dashboard for the time around an incident. `end` is none while it lasts.
+/// The link to the dashboard for the time around an incident. `end` is `None` while the incident lasts.
 pub fn around(grafana: &str, cluster: Option<&str>, start: Timestamp, end: Option<Timestamp>) -> String {
     let cluster = cluster.map(|name| format!("var-cluster={}&", program::percent_encode(name)));
     let from = (start.as_millisecond() - MARGIN_MS).max(0);

@@ -19,15 +19,15 @@ const MAX_AGE_MS: u64 = 10_000;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
     pub service: ServiceHealth,
-    /// The gravest first.
+    /// The incidents, the gravest first.
     pub incidents: Vec<IncidentSummary>,
-    /// What is most likely to restore service; none if no operator is needed.
+    /// The step that is most likely to restore service. `None` if no operator is needed.
     #[serde(default)]
     pub next_step: Option<String>,
     /// The pauses of automatic repair that are in force, in words.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<String>,
-    /// The five questions; none from a monitor of an earlier release.
+    /// Whether the safeguards would work in a failure. A monitor of an earlier release does not send this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protection: Option<Protection>,
 }
@@ -38,16 +38,19 @@ pub struct Verdict {
 pub struct MonitorAnswer {
     #[serde(flatten)]
     verdict: Verdict,
+    /// The ids of the clusters that the monitor's nodes report.
     #[serde(default)]
     cluster_ids: Vec<String>,
+    /// The addresses that the monitor asks.
     #[serde(default)]
     addresses: Vec<String>,
+    /// The time since the monitor's last round.
     #[serde(default)]
     age_ms: u64,
     /// What is wrong with the monitor itself.
     #[serde(default)]
     pub monitor_faults: Vec<String>,
-    /// Its `limits` that differ from the defaults; none from an earlier release.
+    /// The monitor's `limits` that differ from the defaults. A monitor of an earlier release does not send this.
     pub limits: Option<std::collections::BTreeMap<String, f64>>,
 }
 
@@ -88,10 +91,11 @@ pub struct IncidentSummary {
     pub evidence: Vec<String>,
     pub instruction: String,
     pub needs_operator: bool,
+    /// What a recovery daemon does about the incident, or why it does nothing.
     pub repair: Option<String>,
     #[serde(default)]
     pub facts: IncidentFacts,
-    /// None from a monitor of an earlier release.
+    /// The incident's description for people. A monitor of an earlier release does not send this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account: Option<Account>,
 }
@@ -168,24 +172,32 @@ impl Verdict {
 }
 
 /// The step that is most likely to restore service. `incidents` has the gravest first.
+///
+/// The step is the first of these that applies:
+///
+/// 1. The view's advice, if no incident needs an operator, or if nodes must be started to end an outage. The view knows
+///    which of the nodes that are down would make a majority.
+/// 2. Starting a missing daemon that would end the outage.
+/// 3. The instruction of the gravest incident that needs an operator.
 pub fn next_step(view: &ClusterView, incidents: &[Incident]) -> Option<String> {
     let first_for_operator = incidents.iter().find(|incident| incident.needs_operator);
+    let outage = unattended_outage(incidents);
 
-    // Find the gravest incident that nobody handles, and keep it if it is an outage. While no daemon is known to run,
-    // that includes the incidents that still wait for a daemon.
-    let is_unwatched = incidents.iter().any(|incident| incident.finding.cause == Cause::RecoveryDown);
-    let unattended = incidents.iter().find(|incident| incident.needs_operator || is_unwatched);
-    let outage = unattended.filter(|incident| incident.stops_service).map(|incident| &incident.finding);
-
-    // Use the view's advice if no incident needs an operator, or if nodes must be started. The view knows which of the
-    // nodes that are down would make a majority.
     let needs_starts = outage.is_some_and(|outage| matches!(outage.cause, Cause::Crashed | Cause::Stopped));
     if (first_for_operator.is_none() || needs_starts) && !view.advice.is_empty() {
         return Some(view.advice.clone());
     }
 
-    let daemon = outage.and_then(|outage| missing_daemon(outage, incidents));
-    daemon.or(first_for_operator).map(|incident| incident.instruction.clone())
+    let daemon_incident = outage.and_then(|outage| missing_daemon(outage, incidents));
+    daemon_incident.or(first_for_operator).map(|incident| incident.instruction.clone())
+}
+
+/// The finding of the gravest incident that no daemon handles, if that incident stops the service. While no daemon is
+/// known to run, every incident counts as unhandled.
+fn unattended_outage(incidents: &[Incident]) -> Option<&Finding> {
+    let is_recovery_down = incidents.iter().any(|incident| incident.finding.cause == Cause::RecoveryDown);
+    let unattended = incidents.iter().find(|incident| incident.needs_operator || is_recovery_down)?;
+    unattended.stops_service.then_some(&unattended.finding)
 }
 
 /// The incident about the missing daemon that would end this outage. Starting the daemon is the better next step,

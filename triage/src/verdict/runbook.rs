@@ -6,14 +6,15 @@
 use crate::{Cause, FaultKind};
 use program::condition::Reason;
 
-/// The heading of the section. The record of an earlier release has no `cause`, and only a condition has a `reason`.
+/// The heading of an incident's section. `cause` is `None` for a record of an earlier release, and `reason` is set only
+/// for an incident about a condition.
 pub fn section(kind: FaultKind, cause: Option<Cause>, reason: Option<Reason>) -> &'static str {
-    let own = match (cause, reason) {
-        (Some(Cause::Condition), Some(reason)) => of_condition(reason),
-        (Some(cause), _) => of_cause(cause),
+    let specific = match (cause, reason) {
+        (Some(Cause::Condition), Some(reason)) => section_of_condition(reason),
+        (Some(cause), _) => section_of_cause(cause),
         (None, _) => None,
     };
-    own.unwrap_or(of_kind(kind))
+    specific.unwrap_or(section_of_kind(kind))
 }
 
 /// The link to a section of the runbooks at the address `page`.
@@ -21,7 +22,7 @@ pub fn link(page: &str, section: &str) -> String {
     format!("{page}#{}", section.to_lowercase())
 }
 
-const fn of_kind(kind: FaultKind) -> &'static str {
+const fn section_of_kind(kind: FaultKind) -> &'static str {
     match kind {
         FaultKind::ProcessCrash => "HoldfastProcessCrash",
         FaultKind::NetworkPartition => "HoldfastNetworkPartition",
@@ -44,7 +45,7 @@ const fn of_kind(kind: FaultKind) -> &'static str {
     }
 }
 
-const fn of_cause(cause: Cause) -> Option<&'static str> {
+const fn section_of_cause(cause: Cause) -> Option<&'static str> {
     Some(match cause {
         Cause::NoLeader => "HoldfastNoLeader",
         Cause::KeepsCrashing => "HoldfastCrashLoop",
@@ -60,7 +61,7 @@ const fn of_cause(cause: Cause) -> Option<&'static str> {
     })
 }
 
-const fn of_condition(reason: Reason) -> Option<&'static str> {
+const fn section_of_condition(reason: Reason) -> Option<&'static str> {
     Some(match reason {
         Reason::MonitorGone => "HoldfastMonitorGone",
         Reason::ConfigRefused => "HoldfastWouldNotStart",

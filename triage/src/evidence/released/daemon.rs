@@ -1,5 +1,8 @@
 //! Translates the texts of a recovery daemon up to release 0.2.0. Nodes of those releases relay only these texts, even
 //! for a newer daemon.
+//!
+//! A *note* is what a daemon's check-in says about the repair of one incident. A daemon *guards* the nodes that it can
+//! restart.
 
 use super::titles::resembled_cause;
 use crate::Cause;
@@ -21,24 +24,26 @@ pub(in crate::evidence) fn daemon_facts(
 ) -> DaemonFacts {
     let mut facts = DaemonFacts::default();
     facts.host.clone_from(&check_in.host);
-    facts.repairs = check_in.notes.iter().map(|note| repair(note, &check_in.host, now)).collect();
+    facts.repairs = check_in.notes.iter().map(|note| repair_from_note(note, &check_in.host, now)).collect();
 
     let Some(state) = state else { return facts };
     facts.guards.clone_from(&state.guards);
 
     // A note has no incident id, so the id comes from the daemon's incident with the same cause and nodes.
     for repair in &mut facts.repairs {
-        let mut named = state.incidents.iter().chain(&state.suspected).filter(|held| !held.id.is_empty());
-        let held = named.find(|held| held.cause == repair.cause && held.nodes == repair.nodes);
-        repair.incident = held.map(|held| held.id.clone());
+        let mut with_id =
+            state.incidents.iter().chain(&state.suspected).filter(|incident| !incident.id.is_empty());
+        let matching =
+            with_id.find(|incident| incident.cause == repair.cause && incident.nodes == repair.nodes);
+        repair.incident = matching.map(|incident| incident.id.clone());
     }
 
     // A start command is taken only from the daemon that guards the node. Other daemons repeat the command, but it does
     // not belong on their hosts.
-    for held in &state.incidents {
-        if let [node] = &held.nodes[..]
+    for incident in &state.incidents {
+        if let [node] = &incident.nodes[..]
             && state.guards.contains(node)
-            && let Some(command) = start_command(&held.instruction)
+            && let Some(command) = start_command(&incident.instruction)
         {
             facts.start_commands.insert(node.clone(), command.to_owned());
         }
@@ -46,12 +51,14 @@ pub(in crate::evidence) fn daemon_facts(
     facts
 }
 
+/// The command that an instruction gives for starting a node.
 fn start_command(instruction: &str) -> Option<&str> {
     let (_, rest) = instruction.split_once(" with its old data, where it is deployed: `")?;
     Some(rest.split_once('`')?.0)
 }
 
-fn repair(note: &IncidentNote, host: &str, now: Timestamp) -> Repair {
+/// Translates a note of the daemon on `host`.
+fn repair_from_note(note: &IncidentNote, host: &str, now: Timestamp) -> Repair {
     let mut repair = Repair::default();
     repair.cause.clone_from(&note.cause);
     repair.nodes.clone_from(&note.nodes);
@@ -71,7 +78,8 @@ fn repair(note: &IncidentNote, host: &str, now: Timestamp) -> Repair {
     repair
 }
 
-/// A plan of `GET /api/plans`, read at about the time `now`.
+/// Fills in the fields that an old daemon leaves out of a plan in `GET /api/plans`. `now` is about when the plan was
+/// read.
 pub fn plan(mut plan: Plan, now: Timestamp) -> Plan {
     if plan.cause.as_deref().and_then(Cause::parse).is_none() {
         plan.resembles = resembled_cause(&plan.kind, &plan.evidence);
@@ -91,7 +99,7 @@ pub fn plan(mut plan: Plan, now: Timestamp) -> Plan {
     plan
 }
 
-/// The parts of the text with which a daemon has explained a repair, at about the time `now`.
+/// Splits the text with which a daemon has explained a repair into its parts. `now` is about when the text was written.
 pub fn explanation(text: &str, now: Timestamp) -> Explanation {
     let mut parts = Explanation::default();
     parts.watchdog = watchdog(text, now);
@@ -124,6 +132,7 @@ fn split_at_watchdog(text: &str) -> Option<(&str, &str, &str)> {
     Some((before, middle, after))
 }
 
+/// The text without its warning of systemd's watchdog.
 fn without_watchdog(text: &str) -> String {
     let Some((before, _, after)) = split_at_watchdog(text) else { return text.to_owned() };
     let before = before.trim_end_matches(['.', ' ']);
@@ -133,6 +142,7 @@ fn without_watchdog(text: &str) -> String {
     }
 }
 
+/// Parses the warning that systemd's watchdog will kill a hung node, if the text has one.
 pub(super) fn watchdog(text: &str, now: Timestamp) -> Option<Watchdog> {
     let (_, middle, _) = split_at_watchdog(text)?;
     let (node, rest) = middle.rsplit_once(" once it has hung for ")?;
@@ -140,6 +150,7 @@ pub(super) fn watchdog(text: &str, now: Timestamp) -> Option<Watchdog> {
 
     // The warning has no date, so the deadline is the nearest moment with its time of day.
     let second_of_day = time.parse::<Time>().ok()?.duration_since(Time::midnight()).as_secs();
+    // The result is between 12 hours before and 12 hours after `now`.
     let ahead_seconds =
         (second_of_day - now.as_second() + DAY_SECONDS / 2).rem_euclid(DAY_SECONDS) - DAY_SECONDS / 2;
     let deadline = Timestamp::from_second(now.as_second() + ahead_seconds).ok()?;

@@ -18,11 +18,12 @@ const HEADLINES: [(&str, ServiceState); 5] = [
     ("Unknown", ServiceState::Unknown),
 ];
 
-/// A monitor's verdict, read at about the time `now` by an observer that knows of these statements.
+/// Fills in the incidents' facts that an old monitor leaves out of its verdict. `statements` has the conditions that
+/// the reader knows of, and `now` is about when the verdict was read.
 pub fn verdict(mut verdict: Verdict, statements: &[&Statement], now: Timestamp) -> Verdict {
     for incident in &mut verdict.incidents {
         if incident.facts.repair.is_none() {
-            incident.facts.repair = repair(incident, now);
+            incident.facts.repair = repair_from_text(incident, now);
         }
         if incident.facts.watchdog.is_none() {
             incident.facts.watchdog = watchdog(&incident.instruction, now);
@@ -34,7 +35,8 @@ pub fn verdict(mut verdict: Verdict, statements: &[&Statement], now: Timestamp) 
     verdict
 }
 
-fn repair(incident: &IncidentSummary, now: Timestamp) -> Option<Repair> {
+/// Translates the incident's sentence about its repair, if it has one.
+fn repair_from_text(incident: &IncidentSummary, now: Timestamp) -> Option<Repair> {
     let mut repair = Repair::default();
     repair.explanation = explanation(incident.repair.as_ref()?, now);
     repair.incident.clone_from(&incident.id);
@@ -48,6 +50,7 @@ fn repair(incident: &IncidentSummary, now: Timestamp) -> Option<Repair> {
 /// The reason of the condition that an incident quotes. If the observer knows no such condition, returns the incident's
 /// instruction, which at least distinguishes this incident from others.
 fn condition_reason(incident: &IncidentSummary, statements: &[&Statement]) -> String {
+    // An incident may quote a condition's remedy, its message, or both. The condition with the most quoted parts wins.
     let quoted_parts = |condition: &&Condition| {
         let has_remedy = !condition.remedy.is_empty() && incident.instruction.contains(&condition.remedy);
         let has_message = !condition.message.is_empty()
@@ -60,7 +63,7 @@ fn condition_reason(incident: &IncidentSummary, statements: &[&Statement]) -> St
     quoted.map_or(&incident.instruction, |condition| &condition.reason).clone()
 }
 
-/// The state of the service that a stored line of a timeline tells.
+/// Parses the state of the service from a stored line of an incident's timeline.
 pub fn service_state(line: &str) -> Option<ServiceState> {
     HEADLINES.into_iter().find(|(words, _)| line.starts_with(words)).map(|(_, state)| state)
 }

@@ -11,7 +11,8 @@ use api::service::{Reason, Service};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// The report of a node of any release, and its facts. For a command that asks one node by itself.
+/// Splits the answer of a node of any release into its report and its facts, deriving the facts if it sent none. This
+/// is for commands that ask one node directly.
 pub fn report(mut full: FullReport) -> (Report, NodeFacts) {
     let facts = full.facts.take();
     let service = full.service.take();
@@ -31,6 +32,7 @@ pub(in crate::evidence) fn node_facts(
 ) -> NodeFacts {
     let mut facts = NodeFacts::default();
 
+    // Classify the error of each link, and cut the manual's URL off its end.
     for peer in &mut report.status.peers {
         let Some(error) = &mut peer.error else { continue };
         facts.link_faults.extend(link_fault(error).map(|fault| (peer.node_id.clone(), fault)));
@@ -57,16 +59,16 @@ pub(in crate::evidence) fn node_facts(
         !waiting.is_empty() && waiting.iter().all(|tasks| tasks.why.ends_with("no worker is running"));
 
     for difference in &report.config_differs {
-        let before = |ending: &str| difference.strip_suffix(ending).map(str::to_owned);
-        facts.unconfigured_members.extend(before(" is a member, but not configured"));
-        facts.configured_non_members.extend(before(" is configured, but not a member"));
+        let node_before = |ending: &str| difference.strip_suffix(ending).map(str::to_owned);
+        facts.unconfigured_members.extend(node_before(" is a member, but not configured"));
+        facts.configured_non_members.extend(node_before(" is configured, but not a member"));
     }
 
     for part in [&mut report.log, &mut report.db] {
-        part.details.get_mut("integrity").into_iter().for_each(complete_check);
+        part.details.get_mut("integrity").into_iter().for_each(add_check_outcome);
     }
-    complete_database(&mut report.db);
-    facts.state_check = report.state_checksum.integrity.as_mut().map(outcome_of);
+    add_database_flags(&mut report.db);
+    facts.state_check = report.state_checksum.integrity.as_mut().map(classify_and_trim_check);
     facts
 }
 
@@ -78,11 +80,13 @@ fn add_service_facts(facts: &mut NodeFacts, service: &Service, stated: Option<&S
 
     let refusal = service.refuses.as_ref().filter(|obstacle| obstacle.reason == Reason::TaskLimit);
     let flood = stated.and_then(|stated| stated.work.flood.as_ref());
+    // A flood is a period in which the queue of unfinished tasks is at its limit.
     let limit = refusal.map(|obstacle| &obstacle.detail).or(flood.map(|flood| &flood.limit));
     facts.refusing_limit = limit.and_then(|text| reached_limit(text));
     facts.last_error_limit = service.last_error.as_deref().and_then(reached_limit);
 }
 
+/// Classifies the error of a link to a peer.
 fn link_fault(error: &str) -> Option<LinkFault> {
     if error.contains("cluster secret") {
         return Some(LinkFault::SecretDiffers);
@@ -103,6 +107,7 @@ fn reached_limit(refusal: &str) -> Option<ReachedLimit> {
     Some(ReachedLimit::new(after.split_once(')')?.0, value))
 }
 
+/// The error that would keep the node from starting again, if one of its warnings names such an error.
 fn start_fault(status: &Status) -> Option<&str> {
     status.warnings.iter().find_map(|warning| {
         let rest = warning.strip_prefix(&status.node_id)?.strip_prefix(" would not start again")?;
@@ -111,7 +116,7 @@ fn start_fault(status: &Status) -> Option<&str> {
 }
 
 /// Adds `writable`, and for releases up to 0.1.1 `damaged`, to a database's details. Both are left out if false.
-fn complete_database(database: &mut PartHealth) {
+fn add_database_flags(database: &mut PartHealth) {
     if database.details.get("detail").is_some_and(|detail| detail == "accepting writes") {
         database.details.insert("writable".into(), true.into());
     }
@@ -119,6 +124,7 @@ fn complete_database(database: &mut PartHealth) {
         return;
     }
 
+    // The database is damaged if the reason why it takes no writes says so, or if its last check proves it.
     let fault = storage::write_fault(database);
     let names_damage = fault.is_some_and(|fault| fault.contains(" is damaged (") && !is_out_of_memory(fault));
     // A failed check proves damage only if it does not just repeat the writer's fault, as checks of those releases do.
@@ -132,18 +138,18 @@ fn complete_database(database: &mut PartHealth) {
 }
 
 /// Adds the `outcome` to the JSON of a check, which releases up to 0.1.1 leave out.
-fn complete_check(json: &mut Value) {
+fn add_check_outcome(json: &mut Value) {
     if json.get("outcome").is_none()
         && let Ok(mut check) = IntegrityCheck::deserialize(&*json)
     {
-        let outcome = outcome_of(&mut check);
+        let outcome = classify_and_trim_check(&mut check);
         *json = json!(CheckResult::new(check, outcome));
     }
 }
 
 /// How a check ended. If the check could not run, this also removes the advice to rebuild from its detail, because old
 /// releases added that advice to every failure.
-fn outcome_of(check: &mut IntegrityCheck) -> CheckOutcome {
+fn classify_and_trim_check(check: &mut IntegrityCheck) -> CheckOutcome {
     if !check.detail.starts_with("skipped") && !is_out_of_memory(&check.detail) {
         return if check.sound { CheckOutcome::Sound } else { CheckOutcome::Damaged };
     }
@@ -157,17 +163,18 @@ fn outcome_of(check: &mut IntegrityCheck) -> CheckOutcome {
 /// The answer to an admin call, with an outcome for each check in it.
 pub fn admin_answer(mut answer: Value) -> Value {
     let checks = answer.get_mut("parts").and_then(Value::as_array_mut);
-    checks.into_iter().flatten().for_each(complete_check);
+    checks.into_iter().flatten().for_each(add_check_outcome);
     answer
 }
 
-/// What [`api::STILL_RUNNING`] would say, from the refusal of an admin call that lacks this header.
+/// The name of the operation that is still running, parsed from the refusal of an admin call. Later releases send it in
+/// the header [`api::STILL_RUNNING`].
 pub fn still_running(refusal: &str) -> Option<&str> {
     Some(refusal.strip_prefix('`')?.split_once("` is still running")?.0)
 }
 
-/// What [`api::TOKEN_REFUSAL`] would say, from an answer with status 401 that lacks this header. None if it is not a
-/// node that refuses, but a proxy that wants a login.
+/// Why a node refused a token, parsed from an answer with status 401. Later releases send it in the header
+/// [`api::TOKEN_REFUSAL`]. Returns `None` if the answer is not a node's, as when a proxy wants a login.
 pub(crate) fn token_refusal(refusal: &str) -> Option<TokenRefusal> {
     if refusal.contains("this cluster requires a token") {
         return Some(TokenRefusal::Missing);
@@ -178,7 +185,7 @@ pub(crate) fn token_refusal(refusal: &str) -> Option<TokenRefusal> {
     refusal.contains("the token ").then_some(TokenRefusal::Invalid)
 }
 
-/// A line of a node's log, with the field that names its [`LogEvent`].
+/// Adds the field that names the line's [`LogEvent`], if the line's message is that of such an event.
 pub fn log_line(mut line: LogLine) -> LogLine {
     let event = match line.message.as_str() {
         "this node repaired itself" => LogEvent::SelfRepair,
