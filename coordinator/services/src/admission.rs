@@ -20,14 +20,16 @@ use std::time::Instant;
 /// A limit that refuses only some submissions counts as an obstacle once every submission has failed for this long.
 const LASTING_MS: u64 = 1_000;
 
-/// Judges from the node's state, its connections and the outcome of recent submissions.
+/// Finds the obstacles in the node's state, its connections and the outcomes of recent submissions.
 pub struct Admission {
     node: Node,
     connections: Arc<Limit>,
     submissions: Arc<Submissions>,
+    /// The recent refusals for a full queue, which decide whether there is a flood.
     episode: Mutex<Episode>,
     started: Instant,
-    /// Until when the senders of submissions are identified, counted from `started`. 0 if the queue was never full.
+    /// Until when the senders of submissions must be identified, so that a flood can name its source. It is counted
+    /// from `started`, and is 0 if the queue was never full.
     tracing_until_ms: AtomicU64,
 }
 
@@ -52,41 +54,45 @@ impl Admission {
     /// - Submissions have been failing for `LASTING_MS`, and the last one failed for a task limit or for overload.
     pub fn obstacle(&self) -> Option<Obstacle> {
         let open = self.connections.open();
-        let most = self.connections.most();
+        let max_open = self.connections.most();
         let failures = self.submissions.failures();
-        let lasts = failures.failing_ms() >= LASTING_MS;
+        let keeps_failing = failures.failing_ms() >= LASTING_MS;
 
         self.node
             .refuses()
             .or_else(|| {
-                let is_full = open >= most || (failures.is_crowded() && open >= most / 2);
+                let is_full = open >= max_open || (failures.is_crowded() && open >= max_open / 2);
                 is_full.then(|| Reason::Connections.because(describe_connections(&self.connections)))
             })
             .or_else(|| {
-                let level = self.level();
-                self.episode.lock().is_refusing(level).then(|| Reason::TaskLimit.because(describe(level)))
+                let level = self.queue_level();
+                self.episode
+                    .lock()
+                    .is_refusing(level)
+                    .then(|| Reason::TaskLimit.because(describe_queue(level)))
             })
-            .or(failures
-                .last
-                .filter(|last| lasts && matches!(last.reason, Reason::TaskLimit | Reason::Overloaded)))
+            .or(failures.last.filter(|last| {
+                keeps_failing && matches!(last.reason, Reason::TaskLimit | Reason::Overloaded)
+            }))
     }
 
-    /// The task limit that causes [`Admission::obstacle`]. Without such an obstacle, it is the queue's limit during
-    /// a [`Admission::flood`], and otherwise `None`.
+    /// The task limit at which submissions are refused. If [`Admission::obstacle`] is a task limit, that limit is
+    /// returned. Otherwise the queue's limit is returned during a flood, and `None` at other times.
     pub fn refusing_limit(&self) -> Option<ReachedLimit> {
-        let level = self.level();
-        let of_queue = ReachedLimit::new(ReachedLimit::UNFINISHED_TASKS, level.limit);
+        let level = self.queue_level();
+        let queue_limit = ReachedLimit::new(ReachedLimit::UNFINISHED_TASKS, level.limit);
         let Some(obstacle) = self.obstacle().filter(|obstacle| obstacle.reason == Reason::TaskLimit) else {
-            return self.episode.lock().is_open(level).then_some(of_queue);
+            return self.episode.lock().is_open(level).then_some(queue_limit);
         };
 
         // If the obstacle is the last refused submission, that refusal names the limit, which may not be the
         // queue's.
         let failures = self.submissions.failures();
-        if failures.last == Some(obstacle) { failures.last_limit } else { Some(of_queue) }
+        if failures.last == Some(obstacle) { failures.last_limit } else { Some(queue_limit) }
     }
 
-    fn level(&self) -> Level {
+    /// How full the queue of unfinished tasks is at this moment.
+    fn queue_level(&self) -> Level {
         Level {
             at_ms: self.started.elapsed().as_millis() as u64,
             unfinished: self.node.unfinished_tasks(),
@@ -98,7 +104,7 @@ impl Admission {
     pub fn note_refusal(&self, submitter: impl FnOnce() -> String, bytes: usize) {
         let limit = self.submissions.failures().last_limit;
         if limit.is_some_and(|limit| limit.setting == ReachedLimit::UNFINISHED_TASKS) {
-            let level = self.level();
+            let level = self.queue_level();
             let submitter = submitter();
             self.tracing_until_ms.store(level.at_ms + GAP_MS, Ordering::Relaxed);
             self.episode.lock().refused(level, submitter, bytes as u64);
@@ -113,10 +119,10 @@ impl Admission {
 
     /// The current flood, if any. `largest_group` is left empty, because only the state machine knows it.
     pub fn flood(&self) -> Option<Flood> {
-        let level = self.level();
+        let level = self.queue_level();
         let episode = self.episode.lock();
         episode.is_open(level).then(|| Flood {
-            limit: describe(level),
+            limit: describe_queue(level),
             submitter: episode.main_submitter().cloned(),
             largest_group: None,
         })
@@ -129,7 +135,7 @@ impl Admission {
     }
 }
 
-fn describe(Level { unfinished, limit, .. }: Level) -> String {
+fn describe_queue(Level { unfinished, limit, .. }: Level) -> String {
     format!("{unfinished} of {limit} unfinished tasks (setting unfinished_tasks)")
 }
 

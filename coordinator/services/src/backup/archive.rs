@@ -1,4 +1,7 @@
 //! Builds and streams backup archives.
+//!
+//! An archive's files are first written to a temporary folder, the [`Stage`], and are then sent as one tar. The
+//! *machine* is the state machine, and the *store* is the database that holds the history.
 
 use super::{BACKUP_VERSION, BackupError, FORMAT, MACHINE, MANIFEST, Manifest, ManifestFile, io};
 use bytes::Bytes;
@@ -18,7 +21,7 @@ use tokio::sync::mpsc;
 /// How many tasks are copied out of the state machine each time that it is locked.
 const TASKS_AT_ONCE: usize = 256;
 /// How long the database may take to reach the index of the machine.
-const STORE_LIMIT: Duration = Duration::from_secs(60);
+const STORE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The size of the pieces in which an archive is sent.
 const PIECE_BYTES: usize = 256 * 1024;
 
@@ -64,6 +67,8 @@ impl Stage {
         let folder = scratch.join(format!("backup-{}-{number}", std::process::id()));
         std::fs::create_dir_all(folder.join("history")).map_err(io(&folder))?;
 
+        // The index, the term, the checksum and the files are filled in as the contents are added.
+        let (_, schema_version) = Store::tables();
         let mut stage = Stage {
             manifest: Manifest {
                 format: FORMAT.into(),
@@ -77,7 +82,7 @@ impl Stage {
                 unconfirmed_copy_of: (!is_confirmed).then(|| node.node_id().to_owned()),
                 finished_tasks: Some(0),
                 partial: None,
-                schema_version: Store::tables().1,
+                schema_version,
                 files: Vec::new(),
             },
             folder,
@@ -98,51 +103,55 @@ impl Stage {
         Ok(stage)
     }
 
+    /// Writes the state machine to the stage, and then the history up to the machine's log index.
     fn add_everything(
         &mut self,
         node: &Node,
         store: &Store,
         operation: &Operation,
     ) -> Result<(), BackupError> {
-        let before = store.health_in_memory();
+        let health_before = store.health_in_memory();
+        // A gap is the reason why the node lacks a part of the history.
         let gap = node.history_gap();
         self.add_machine(node)?;
         let store_failed = |error| BackupError::Export(Box::new(error));
-        store.wait_for(self.manifest.index, STORE_LIMIT).map_err(store_failed)?;
+        store.wait_for(self.manifest.index, STORE_TIMEOUT).map_err(store_failed)?;
 
         // The history is exported in slices, one file each. If the database is replaced meanwhile, the slices don't
         // belong together. A replacement shows as a new quarantine, or as a gap that the history did not have
         // before.
         let is_replaced = || {
-            store.health_in_memory().quarantined != before.quarantined
-                || gap.is_none() && node.history_gap().is_some()
+            store.health_in_memory().quarantined != health_before.quarantined
+                || (gap.is_none() && node.history_gap().is_some())
         };
-        for table in Store::tables().0 {
-            let mut after = 0;
-            let mut number = 0;
+        let (tables, _) = Store::tables();
+        for table in tables {
+            // The log index up to which the table has been exported.
+            let mut exported_index = 0;
+            let mut slice_number = 0;
             let mut rows = 0;
             loop {
                 if operation.token().is_cancelled() {
                     return Err(BackupError::NotNow("it was cancelled".into()));
                 }
 
-                let name = format!("history/{table}-{number:06}.parquet");
+                let name = format!("history/{table}-{slice_number:06}.parquet");
                 let path = self.folder.join(&name);
-                let slice = store.export_slice(table, after, self.manifest.index, &path);
+                let slice = store.export_slice(table, exported_index, self.manifest.index, &path);
                 if is_replaced() {
                     return Err(BackupError::Rebuilt);
                 }
                 let slice = slice.map_err(store_failed)?;
-                self.add(&name)?;
+                self.list_in_manifest(&name)?;
 
                 rows += slice.rows;
-                let total = before.rows.get(*table).map_or(rows, |total| rows.max(*total));
+                let total = health_before.rows.get(*table).map_or(rows, |total| rows.max(*total));
                 operation.set_detail(format!("exported {rows} of {total} rows of {table}"));
-                if !slice.more || slice.upto <= after {
+                if !slice.more || slice.upto <= exported_index {
                     break;
                 }
-                after = slice.upto;
-                number += 1;
+                exported_index = slice.upto;
+                slice_number += 1;
             }
             if *table == "results" {
                 self.manifest.finished_tasks = Some(rows);
@@ -157,13 +166,13 @@ impl Stage {
     fn add_machine(&mut self, node: &Node) -> Result<(), BackupError> {
         // A cut is a view of the state machine at one index, which can be read while later entries are applied.
         let cut = node.with_machine_mut(Machine::begin_cut).without_members();
-        let files = Snapshots::new(&self.folder);
-        let next = || node.with_machine_mut(|machine| machine.read_cut(&cut, TASKS_AT_ONCE));
-        let written = files.write(&cut, next);
+        let snapshots = Snapshots::new(&self.folder);
+        let read_next_tasks = || node.with_machine_mut(|machine| machine.read_cut(&cut, TASKS_AT_ONCE));
+        let written = snapshots.write(&cut, read_next_tasks);
         node.with_machine_mut(|machine| machine.end_cut(&cut));
         let name = written.map_err(|e| BackupError::NotNow(format!("{e}; try again")))?;
 
-        let from = files.path(&name.file).unwrap_or_default();
+        let from = snapshots.path(&name.file).unwrap_or_default();
         let to = self.folder.join(MACHINE);
         std::fs::rename(&from, &to).map_err(io(&from))?;
         std::fs::remove_dir_all(self.folder.join("snapshots")).map_err(io(&self.folder))?;
@@ -171,11 +180,11 @@ impl Stage {
         self.manifest.index = cut.index();
         self.manifest.term = cut.term();
         self.manifest.checksum = format!("{:032x}", cut.checksum());
-        self.add(MACHINE)
+        self.list_in_manifest(MACHINE)
     }
 
     /// Lists a file of the stage in the manifest, with its length and hash.
-    fn add(&mut self, name: &str) -> Result<(), BackupError> {
+    fn list_in_manifest(&mut self, name: &str) -> Result<(), BackupError> {
         let path = self.folder.join(name);
         let (bytes, hash) = hash_of(&path).map_err(io(&path))?;
         self.manifest.files.push(ManifestFile { name: name.into(), bytes, xxh3_128: format!("{hash:032x}") });
@@ -204,28 +213,29 @@ pub fn stream(
 ) -> mpsc::Receiver<std::io::Result<Bytes>> {
     let (sender, receiver) = mpsc::channel(4);
     tokio::task::spawn_blocking(move || {
-        let failed = sender.clone();
+        let error_sender = sender.clone();
         let total_bytes = stage.manifest.files.iter().map(|file| file.bytes).sum();
-        let pieces = Pieces { sender, operation, sent_bytes: 0, total_bytes };
+        let pieces = PieceSender { sender, operation, sent_bytes: 0, total_bytes };
         let pieces = std::io::BufWriter::with_capacity(PIECE_BYTES, pieces);
         let written = stage.write(pieces);
         ended(written.is_ok());
         if let Err(error) = written {
             // The reader sees that the body broke off.
-            let _ = failed.blocking_send(Err(error));
+            let _ = error_sender.blocking_send(Err(error));
         }
     });
     receiver
 }
 
-struct Pieces {
+/// A writer that sends each write as one piece of the archive, and reports the progress to the operation.
+struct PieceSender {
     sender: mpsc::Sender<std::io::Result<Bytes>>,
     operation: Arc<Operation>,
     sent_bytes: u64,
     total_bytes: u64,
 }
 
-impl Write for Pieces {
+impl Write for PieceSender {
     fn write(&mut self, buffer: &[u8]) -> std::io::Result<usize> {
         let sending =
             self.operation.token().run_until_cancelled(self.sender.send(Ok(Bytes::copy_from_slice(buffer))));

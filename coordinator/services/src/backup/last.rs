@@ -1,5 +1,5 @@
-//! When the last complete backup was taken. Each node keeps it beside its data and tells the other members, so that
-//! neither a restart nor the loss of a node makes the cluster look as if it had never been backed up.
+//! Remembers when the last complete backup was taken. Each node stores that time and sends it to the other members, so
+//! that neither a restart nor the loss of a node makes the cluster look as if it had never been backed up.
 //!
 //! A backup by `coordinator backup` counts once the command has stored and verified it. A plain download counts
 //! once it was sent, because the node learns nothing more about it. Both update the metric, but only a verified
@@ -18,18 +18,20 @@ use std::time::Duration;
 
 const FILE: &str = "last_backup.json";
 
-/// Where a peer tells this node of a backup.
+/// The route at which a node receives a peer's record of the last backup.
 pub const TELL_PATH: &str = "/raft/last_backup";
-const TELL_INTERVAL: Duration = Duration::from_secs(1);
-const TELL_LIMIT: Duration = Duration::from_secs(5);
-/// A backup from further in the future was dated by a wrong clock.
+const SEND_INTERVAL: Duration = Duration::from_secs(1);
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
+/// How far in the future a backup's time may lie. A later time comes from a wrong clock.
 const CLOCK_MARGIN: SignedDuration = SignedDuration::from_mins(5);
 
 /// Held from reading the file until it is replaced.
 static WRITING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
 
+/// A node's record of the last backup, as it is stored and sent to the other members.
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct LastBackup {
+    /// When the last complete backup was taken, whether or not it was verified.
     created_at: Timestamp,
     /// The last verified backup, which may be older than `created_at`.
     verified: Option<Verified>,
@@ -80,59 +82,63 @@ pub fn recall(data_dir: &Path, telemetry: &Telemetry) {
 
 /// Records a complete backup of the state at `created_at`.
 pub fn record(data_dir: &Path, created_at: Timestamp, verified: Option<Verified>, telemetry: &Telemetry) {
-    let _alone = WRITING.lock();
+    let _writing = WRITING.lock();
     verified.iter().for_each(Verified::publish_checks);
-    let verified = verified.or_else(|| read(data_dir)?.verified);
-    keep(data_dir, LastBackup { created_at, verified }, telemetry);
+    let verified = verified.or_else(|| read_record(data_dir)?.verified);
+    publish_and_save(data_dir, LastBackup { created_at, verified }, telemetry);
 }
 
 /// Merges a peer's record of the last backup into this node's, keeping the newer times. A record with a time in the
 /// future is ignored, because it would silence the alert about a missing backup.
-pub fn learn(data_dir: &Path, told: LastBackup, telemetry: &Telemetry) {
+pub fn learn(data_dir: &Path, peer_record: LastBackup, telemetry: &Telemetry) {
     let latest = Timestamp::now() + CLOCK_MARGIN;
-    let is_plausible =
-        |it: &LastBackup| it.created_at <= latest && it.verified.is_none_or(|it| it.created_at <= latest);
-    if !is_plausible(&told) {
+    let is_plausible = |record: &LastBackup| {
+        record.created_at <= latest && record.verified.is_none_or(|verified| verified.created_at <= latest)
+    };
+    if !is_plausible(&peer_record) {
         return;
     }
-    let _alone = WRITING.lock();
-    let known = read(data_dir).filter(is_plausible);
-    let merged = known.map_or(told, |known| LastBackup {
-        created_at: known.created_at.max(told.created_at),
-        verified: told.verified.into_iter().chain(known.verified).max_by_key(|it| it.created_at),
+    let _writing = WRITING.lock();
+    let known = read_record(data_dir).filter(is_plausible);
+    let merged = known.map_or(peer_record, |known| LastBackup {
+        created_at: known.created_at.max(peer_record.created_at),
+        verified: peer_record.verified.into_iter().chain(known.verified).max_by_key(|it| it.created_at),
     });
     if known != Some(merged) {
         merged.verified.iter().for_each(Verified::publish_checks);
-        keep(data_dir, merged, telemetry);
+        publish_and_save(data_dir, merged, telemetry);
     }
 }
 
 /// Tells each member of the last backup: once, and again after it was unreachable.
 pub async fn tell_members(node: Node, data_dir: PathBuf) {
-    let mut told = BTreeMap::new();
+    // The record that each member has received, by Raft id.
+    let mut delivered = BTreeMap::new();
     loop {
-        tokio::time::sleep(TELL_INTERVAL).await;
+        tokio::time::sleep(SEND_INTERVAL).await;
         let folder = data_dir.clone();
-        let Ok(Some(last)) = tokio::task::spawn_blocking(move || read(&folder)).await else { continue };
+        let Ok(Some(last)) = tokio::task::spawn_blocking(move || read_record(&folder)).await else {
+            continue;
+        };
         let Ok(outbound) = node.outbound() else { continue };
 
         // A member that was unreachable, or knows only an earlier backup, is told again.
         let mut members = node.member_standings();
         members.retain(|member| member.reachable && !member.own);
-        told.retain(|id, what| *what == last && members.iter().any(|member| member.raft_id == *id));
-        members.retain(|member| !told.contains_key(&member.raft_id));
+        delivered.retain(|id, record| *record == last && members.iter().any(|member| member.raft_id == *id));
+        members.retain(|member| !delivered.contains_key(&member.raft_id));
 
         for member in members {
             // A member with a version up to 0.1.1 lacks the route. It answers 404, and does not prove that it knows
             // the cluster secret. Either sign counts as done, because telling that member again would not help.
-            let is_done = match outbound.post(&member.address, TELL_PATH, &last, Some(TELL_LIMIT)).await {
+            let is_done = match outbound.post(&member.address, TELL_PATH, &last, Some(SEND_TIMEOUT)).await {
                 Ok(answer) => {
                     answer.status().is_success() || answer.status() == reqwest::StatusCode::NOT_FOUND
                 }
                 Err(error) => matches!(error, PeerError::Unproved { .. }),
             };
             if is_done {
-                told.insert(member.raft_id, last);
+                delivered.insert(member.raft_id, last);
             }
         }
     }
@@ -142,11 +148,12 @@ fn unix_ms(at: Timestamp) -> u64 {
     u64::try_from(at.as_millisecond()).unwrap_or(0)
 }
 
-fn read(data_dir: &Path) -> Option<LastBackup> {
+fn read_record(data_dir: &Path) -> Option<LastBackup> {
     serde_json::from_slice(&std::fs::read(data_dir.join(FILE)).ok()?).ok()
 }
 
-fn keep(data_dir: &Path, last: LastBackup, telemetry: &Telemetry) {
+/// Updates the metric and replaces the file. A failure to write is only logged.
+fn publish_and_save(data_dir: &Path, last: LastBackup, telemetry: &Telemetry) {
     telemetry.backup_known(unix_ms(last.created_at));
     let write = || program::durable::replace(&data_dir.join(FILE), &serde_json::to_vec(&last)?);
     if let Err(error) = write() {
@@ -197,7 +204,7 @@ mod tests {
             ((50, Some(future)), (40, Some(30))),
         ] {
             learn(folder.path(), backup(told), &telemetry);
-            assert!(read(folder.path()) == Some(backup(kept)), "{told:?}");
+            assert!(read_record(folder.path()) == Some(backup(kept)), "{told:?}");
         }
     }
 

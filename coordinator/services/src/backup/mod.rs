@@ -3,7 +3,7 @@
 //! An archive is a tar of `manifest.json`, `machine.snapshot` and the history as Parquet, all taken at the same log
 //! index. The manifest names the cluster, and lists every file with its length and hash. An archive contains no
 //! secrets and no identities: no config, no incarnation, no vote. So a restore creates a new cluster that has the
-//! same tasks.
+//! same tasks. In this module, *the machine* is the replicated state machine.
 //!
 //! Invariant: an archive holds the whole history, or its manifest says what it lacks.
 
@@ -25,7 +25,9 @@ use serde::{Deserialize, Serialize};
 const FORMAT: &str = "holdfast-backup";
 /// The version this program writes, and the only one it reads.
 pub const BACKUP_VERSION: u32 = 1;
+/// The manifest's name in an archive.
 const MANIFEST: &str = "manifest.json";
+/// The name of the state machine's snapshot in an archive.
 const MACHINE: &str = "machine.snapshot";
 
 /// Receives a new text whenever long work makes progress.
@@ -124,8 +126,9 @@ pub enum BackupError {
     #[error(
         "can't make a backup: {0}. Ask another node, or save the state alone with `coordinator backup --state-only`"
     )]
+    /// The history can't be exported from the node's database.
     Export(Box<StoreError>),
-    /// The slices that were exported so far may come from two different databases.
+    /// The database was replaced during the export, so the exported files may not belong together.
     #[error("can't make a backup: the database was rebuilt or failed while it was being read; try again")]
     Rebuilt,
     /// The backup can't be made now.
@@ -151,11 +154,12 @@ impl BackupError {
     }
 }
 
+/// Returns a function that turns an I/O error on `path` into a [`BackupError`].
 pub(crate) fn io(path: &std::path::Path) -> impl FnOnce(std::io::Error) -> BackupError + '_ {
     |source| BackupError::Io { path: path.to_owned(), source: program::owner::explained(path, source) }
 }
 
-/// Backups of format 1 do not name their cluster.
+/// The cluster id for a manifest that has none, as in the oldest backups.
 fn unknown_cluster() -> String {
     "(unknown)".into()
 }

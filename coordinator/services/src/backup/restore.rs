@@ -5,6 +5,9 @@
 //! derived from the archive's hash and a restore id. So hosts that separately restore the same archive with the
 //! same id create the same cluster.
 //!
+//! The *founding record* names a cluster's id and its first members. The *quarantine* is a folder in a data directory,
+//! to which replaced files are moved. A *stop mark* is a file that tells recovery daemons not to start the node.
+//!
 //! Invariant: nothing is touched before the archive was verified and every directory was checked. The identity is
 //! written last, so that a partly restored directory is not taken for a node.
 //!
@@ -34,35 +37,36 @@ use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// The name of the folder in which the archive is unpacked. The process's id is appended to it.
-const SCRATCH: &str = ".restore-";
+const SCRATCH_PREFIX: &str = ".restore-";
 /// The bytes of a database that are copied between two reports of progress.
 const COPY_BYTES: u64 = 64 << 20;
 /// How long one step of the database may take.
-const STORE_LIMIT: Duration = Duration::from_secs(3600);
+const STORE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// What to restore, and where.
 #[derive(Debug, Clone)]
 pub struct RestoreOptions {
-    /// `-` is standard input.
+    /// The archive's path. `-` means standard input.
     pub archive: PathBuf,
     /// The configs of the nodes whose directories are on this host.
     pub configs: Vec<Config>,
     /// The id that all hosts of the new cluster must share; generated if none is given.
     pub restore_id: Option<String>,
-    /// Move a node's files in the directories into their quarantine instead of refusing.
+    /// Whether a node's existing files are moved into quarantine. If not, a directory that has such files is refused.
     pub quarantine_existing: bool,
 }
 
+/// What a restore has done.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct RestoreSummary {
     /// The new cluster's id.
     pub cluster_id: String,
     /// The cluster that the backup is of.
     pub restored_from: String,
-    /// As in the backup's [manifest](super::Manifest::unconfirmed_copy_of).
+    /// The node that the backup was taken from, if no majority confirmed that this node was up to date.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unconfirmed_copy_of: Option<String>,
-    /// As in the backup's [manifest](super::Manifest::partial).
+    /// What the backup lacks, and why. `None` if its history is complete.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partial: Option<String>,
     /// The id that the other hosts must give in order to restore the same cluster.
@@ -130,12 +134,12 @@ pub fn occupied_directories(options: &RestoreOptions) -> Result<Vec<PathBuf>, Ba
 
 /// Checks the configs, the restore id and the archive as [`restore`] does, and writes nothing. Blocks the calling thread.
 pub fn preview(options: &RestoreOptions, progress: OnProgress) -> Result<RestorePreview, BackupError> {
-    let voters = voters(&options.configs).map_err(BackupError::Refused)?;
+    let voters = configured_voters(&options.configs).map_err(BackupError::Refused)?;
     restore_id::check_voters(options.restore_id.as_deref(), &voters)?;
     let mut archive = read_archive(&options.archive, None, progress)?;
 
     let restore_id = restore_id::bind(options.restore_id.as_deref(), &voters, archive.hash)?;
-    let members = founding(&restore_id, &archive, &voters).membership();
+    let members = derive_founding(&restore_id, &archive, &voters).membership();
     let tasks = archive.tasks();
     archive
         .machine
@@ -161,7 +165,7 @@ pub fn restore(options: &RestoreOptions, progress: OnProgress) -> Result<Restore
     let refused = |why: String| BackupError::Refused(why);
     let first =
         options.configs.first().ok_or_else(|| refused("give the config of at least one node".into()))?;
-    let voters = voters(&options.configs).map_err(refused)?;
+    let voters = configured_voters(&options.configs).map_err(refused)?;
     restore_id::check_voters(options.restore_id.as_deref(), &voters)?;
     for config in &options.configs {
         check_directory(config, options.quarantine_existing).map_err(refused)?;
@@ -169,16 +173,16 @@ pub fn restore(options: &RestoreOptions, progress: OnProgress) -> Result<Restore
 
     // Unpack inside the first data directory if it exists, because it may be a separate file system. Otherwise
     // unpack beside it, so that it is not created before the archive is verified.
-    let inside = first.data_dir.exists();
-    let beside = if inside {
+    let has_data_dir = first.data_dir.exists();
+    let scratch_parent = if has_data_dir {
         first.data_dir.clone()
     } else {
         first.data_dir.parent().unwrap_or(&first.data_dir).to_owned()
     };
-    std::fs::create_dir_all(&beside).map_err(io(&beside))?;
-    let scratch = beside.join(format!("{SCRATCH}{}", std::process::id()));
-    if inside {
-        remove_abandoned_scratch(&beside);
+    std::fs::create_dir_all(&scratch_parent).map_err(io(&scratch_parent))?;
+    let scratch = scratch_parent.join(format!("{SCRATCH_PREFIX}{}", std::process::id()));
+    if has_data_dir {
+        remove_abandoned_scratch(&scratch_parent);
     }
 
     let verified = read_archive(&options.archive, Some(&scratch), progress);
@@ -191,7 +195,10 @@ pub fn restore(options: &RestoreOptions, progress: OnProgress) -> Result<Restore
 /// folder is abandoned if the pid in its name is not running, or has been reused for this process.
 fn remove_abandoned_scratch(data_dir: &Path) {
     for entry in data_dir.read_dir().into_iter().flatten().flatten() {
-        let pid = entry.file_name().to_str().and_then(|name| name.strip_prefix(SCRATCH)?.parse::<u32>().ok());
+        let pid = entry
+            .file_name()
+            .to_str()
+            .and_then(|name| name.strip_prefix(SCRATCH_PREFIX)?.parse::<u32>().ok());
         if pid.is_some_and(|pid| pid == std::process::id() || !Path::new(&format!("/proc/{pid}")).exists()) {
             let _ = std::fs::remove_dir_all(entry.path());
         }
@@ -199,7 +206,7 @@ fn remove_abandoned_scratch(data_dir: &Path) {
 }
 
 /// Derives the founding record. Every host gets the same record from the same arguments.
-fn founding(restore_id: &str, archive: &VerifiedArchive, voters: &Voters) -> Founding {
+fn derive_founding(restore_id: &str, archive: &VerifiedArchive, voters: &Voters) -> Founding {
     let derived = |what: &str| {
         format!("{:032x}", xxh3_128(format!("{restore_id}\0{:032x}\0{what}", archive.hash).as_bytes()))
     };
@@ -225,17 +232,18 @@ fn write_all(
     progress: OnProgress,
 ) -> Result<RestoreSummary, BackupError> {
     let restore_id = restore_id::bind(options.restore_id.as_deref(), voters, archive.hash)?;
-    let founding = founding(&restore_id, &archive, voters);
+    let founding = derive_founding(&restore_id, &archive, voters);
     let tasks = archive.tasks();
 
     // Write the new cluster's first snapshot once. Every node gets a copy of it.
     let VerifiedArchive { manifest, mut machine, .. } = archive;
-    let now_ms = manifest.created_at.as_millisecond();
-    machine.begin_anew(now_ms, founding.membership()).map_err(BackupError::Refused)?;
-    let files = Snapshots::new(scratch);
-    let name = files.write_machine(&mut machine).map_err(|e| BackupError::Refused(e.to_string()))?;
-    let from = files.path(&name.file).unwrap_or_default();
+    let backup_time_ms = manifest.created_at.as_millisecond();
+    machine.begin_anew(backup_time_ms, founding.membership()).map_err(BackupError::Refused)?;
+    let snapshots = Snapshots::new(scratch);
+    let snapshot = snapshots.write_machine(&mut machine).map_err(|e| BackupError::Refused(e.to_string()))?;
+    let snapshot_path = snapshots.path(&snapshot.file).unwrap_or_default();
 
+    // Copy out what the directories need from the machine, and free its memory before the database is built.
     let mut effects = Some(machine.effects_for_rebuild());
     let mut finished_tasks = 0;
     let last_seq = machine.last_seq();
@@ -251,38 +259,40 @@ fn write_all(
         program::owner::create_for_owner_of(|| Some(data_dir.clone()));
         program::private::folder(data_dir).map_err(io(data_dir))?;
         locks.push(lock(data_dir).map_err(|e| BackupError::Refused(e.to_string()))?);
-        marks.leave(data_dir).map_err(io(data_dir))?;
+        marks.add(data_dir).map_err(io(data_dir))?;
 
         coordinator_store::failpoint!("restore_before_clear");
-        replaced.push(set_aside(config, &manifest)?);
+        replaced.push(quarantine_node_files(config, &manifest)?);
         coordinator_store::failpoint!("restore_after_clear");
 
-        write_log(config, &founding, &name, &from)?;
-        crate::revoked_tokens::write_copy(data_dir, name.index, &revocations).map_err(io(data_dir))?;
+        write_log(config, &founding, &snapshot, &snapshot_path)?;
+        crate::revoked_tokens::write_copy(data_dir, snapshot.index, &revocations).map_err(io(data_dir))?;
         coordinator_store::failpoint!("restore_after_log");
 
         // The first node's database is built from the archive, and the other nodes get copies of it.
         match effects.take() {
             Some(effects) => {
                 finished_tasks =
-                    write_database(config, &manifest, scratch, name.index, last_seq, effects, progress)?;
+                    write_database(config, &manifest, scratch, snapshot.index, last_seq, effects, progress)?;
             }
             None => copy_database(&options.configs[0].db_path(), &config.db_path(), progress)?,
         }
 
         // The identity comes last, because a directory without one is not taken for a node.
-        let own = founding.members.iter().find(|member| member.node_id == config.node_id);
-        let own = own.ok_or_else(|| BackupError::Refused(format!("{} is not a voter", config.node_id)))?;
+        let member = founding.members.iter().find(|member| member.node_id == config.node_id);
+        let member =
+            member.ok_or_else(|| BackupError::Refused(format!("{} is not a voter", config.node_id)))?;
         coordinator_store::failpoint!("restore_before_identity");
-        Identity::write_restored(data_dir, &locks[locks.len() - 1], own, &founding)
+        Identity::write_restored(data_dir, &locks[locks.len() - 1], member, &founding)
             .map_err(|e| BackupError::Refused(e.to_string()))?;
         coordinator_store::failpoint!("restore_after_identity");
     }
 
+    // Every directory is restored, so nothing must be undone when these values are dropped.
     marks.keep();
     let mut quarantined = Vec::new();
-    for aside in replaced {
-        quarantined.extend(aside.keep().map_err(io(&options.archive))?);
+    for files in replaced {
+        quarantined.extend(files.keep().map_err(io(&options.archive))?);
     }
 
     Ok(RestoreSummary {
@@ -296,7 +306,7 @@ fn write_all(
         partial: manifest.partial,
         tasks,
         finished_tasks,
-        index: name.index,
+        index: snapshot.index,
         quarantined,
     })
 }
@@ -304,24 +314,27 @@ fn write_all(
 /// The data directories to which the restore has added a stop mark. Dropping this value removes those marks, unless
 /// `keep` was called.
 #[derive(Default)]
-struct NewStopMarks(Vec<PathBuf>);
+struct NewStopMarks {
+    data_dirs: Vec<PathBuf>,
+}
 
 impl NewStopMarks {
-    fn leave(&mut self, data_dir: &Path) -> std::io::Result<()> {
+    /// Marks the directory as stopped. If it had no mark before, the new one is remembered for removal.
+    fn add(&mut self, data_dir: &Path) -> std::io::Result<()> {
         if !matches!(StopMark::read(data_dir), Ok(Some(_))) {
-            self.0.push(data_dir.to_owned());
+            self.data_dirs.push(data_dir.to_owned());
         }
         StopMark::leave(data_dir)
     }
 
     fn keep(&mut self) {
-        self.0.clear();
+        self.data_dirs.clear();
     }
 }
 
 impl Drop for NewStopMarks {
     fn drop(&mut self) {
-        for data_dir in &self.0 {
+        for data_dir in &self.data_dirs {
             // A failure is ignored: a leftover mark only keeps the node down until an operator starts it.
             let _ = StopMark::remove(data_dir);
         }
@@ -334,7 +347,7 @@ fn without_stop_mark(mut paths: Vec<PathBuf>) -> Vec<PathBuf> {
 }
 
 /// Node ids and addresses of all nodes that the configs name.
-fn voters(configs: &[Config]) -> Result<Voters, String> {
+fn configured_voters(configs: &[Config]) -> Result<Voters, String> {
     let mut voters: Voters =
         configs.iter().map(|config| (config.node_id.clone(), config.address())).collect();
     if voters.len() < configs.len() {
@@ -385,12 +398,13 @@ fn has_node_files(config: &Config, quarantine_existing: bool) -> Result<bool, St
 }
 
 /// Moves a node's existing files into quarantine. They are put back unless the caller keeps the result.
-fn set_aside(config: &Config, manifest: &Manifest) -> Result<QuarantinedFiles, BackupError> {
-    let state = without_stop_mark(state(config));
+fn quarantine_node_files(config: &Config, manifest: &Manifest) -> Result<QuarantinedFiles, BackupError> {
+    let state_paths = without_stop_mark(state(config));
     let root = config.data_dir.join("quarantine");
     let why = format!("replaced by the backup of {} at index {}", manifest.created_at, manifest.index);
-    let old = without_stop_mark(state_files(config).map_err(io(&config.data_dir))?);
-    QuarantinedFiles::until_replaced(&old, &state, &root, "restore", &why).map_err(io(&config.data_dir))
+    let existing_files = without_stop_mark(state_files(config).map_err(io(&config.data_dir))?);
+    QuarantinedFiles::until_replaced(&existing_files, &state_paths, &root, "restore", &why)
+        .map_err(io(&config.data_dir))
 }
 
 /// Copies the snapshot at `from` into the node's data directory, and creates a log that begins after it.
@@ -400,14 +414,14 @@ fn write_log(
     name: &SnapshotName,
     from: &Path,
 ) -> Result<(), BackupError> {
-    let own = Snapshots::new(&config.data_dir);
-    let to = own.path(&name.file).unwrap_or_default();
+    let snapshots = Snapshots::new(&config.data_dir);
+    let to = snapshots.path(&name.file).unwrap_or_default();
     let folder = config.data_dir.join("snapshots");
     create_volume(&folder).map_err(io(&folder))?;
     std::fs::copy(from, &to).map_err(io(&to))?;
     File::open(&to).and_then(|file| file.sync_all()).map_err(io(&to))?;
     File::open(&folder).and_then(|file| file.sync_all()).map_err(io(&folder))?;
-    own.check(name).map_err(|e| BackupError::Refused(e.to_string()))?;
+    snapshots.check(name).map_err(|e| BackupError::Refused(e.to_string()))?;
 
     let mut snapshot = Snapshot::default();
     let metadata = snapshot.mut_metadata();
@@ -442,15 +456,15 @@ fn write_database(
     });
     let count = slices.clone().count();
     for (number, (table, file)) in (1..).zip(slices) {
-        store.import(table, &file, STORE_LIMIT).map_err(failed)?;
+        store.import(table, &file, STORE_TIMEOUT).map_err(failed)?;
         // The unpacked archive shrinks as the database grows.
         let _ = std::fs::remove_file(&file);
         progress(format!("imported {number} of {count} files of history"));
     }
 
     store.rebuild(index, effects, Rebuild::Merge);
-    store.wait_for(index, STORE_LIMIT).map_err(failed)?;
-    store.flush(STORE_LIMIT).map_err(failed)?;
+    store.wait_for(index, STORE_TIMEOUT).map_err(failed)?;
+    store.flush(STORE_TIMEOUT).map_err(failed)?;
     store.history_restored(last_seq).map_err(failed)?;
     let finished_tasks = store.health().rows.get("results").copied().unwrap_or(0);
     store.close();
@@ -473,7 +487,8 @@ fn copy_database(from: &Path, to: &Path, progress: OnProgress) -> Result<(), Bac
 /// the name of the link to that file. The main file's suffix is empty.
 fn paths_by_suffix(database: &Path) -> Vec<(String, PathBuf)> {
     let paths = paths_of(database);
-    let names = [paths[0].to_string_lossy(), database.to_string_lossy()];
+    let main_file = &paths[0];
+    let names = [main_file.to_string_lossy(), database.to_string_lossy()];
     let with_suffix = |path: &PathBuf| {
         let text = path.to_string_lossy();
         let suffix =
@@ -483,6 +498,7 @@ fn paths_by_suffix(database: &Path) -> Vec<(String, PathBuf)> {
     paths.iter().filter_map(with_suffix).collect()
 }
 
+/// Copies a file in pieces, reports the progress, and syncs the copy and its folder to disk.
 fn copy_synced(from: &Path, to: &Path, progress: OnProgress) -> std::io::Result<()> {
     let folder = to.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     std::fs::create_dir_all(folder)?;

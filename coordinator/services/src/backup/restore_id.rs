@@ -20,19 +20,19 @@ pub(super) type Voters = BTreeMap<String, String>;
 
 /// Refuses a bound id that was made for other voters. An id that is not bound passes.
 pub(super) fn check_voters(id: Option<&str>, voters: &Voters) -> Result<(), BackupError> {
-    let here = listed(voters);
-    if id.and_then(hashes).is_none_or(|(members, _)| members == short_hash(here.as_bytes())) {
+    let configured = listed(voters);
+    if id.and_then(hashes).is_none_or(|(members, _)| members == short_hash(configured.as_bytes())) {
         return Ok(());
     }
     Err(BackupError::Refused(format!(
-        "this restore id was made for other members than the configs here name ({here}). Make `peers` name the same voters, at the same addresses, as the first host printed. If this node is not among those, start it with an empty data directory instead, and it joins; nothing was changed"
+        "this restore id was made for other members than the configs here name ({configured}). Make `peers` name the same voters, at the same addresses, as the first host printed. If this node is not among those, start it with an empty data directory instead, and it joins; nothing was changed"
     )))
 }
 
 /// Returns the id of this restore, given the id that the operator passed, if any.
 ///
-/// Without a given id, a random name is bound to the voters and the archive. A given name is bound too, except in
-/// the cases that the comments below explain.
+/// Without a given id, a random name is bound to the voters and the archive. A given id is bound too, unless it is
+/// bound already, comes from a release up to 0.1.1, or is for a single voter.
 pub(super) fn bind(given: Option<&str>, voters: &Voters, archive_hash: u128) -> Result<String, BackupError> {
     let archive = short_hash(&archive_hash.to_le_bytes());
     let bound = |name: &str| format!("{name}.{}.{archive}", short_hash(listed(voters).as_bytes()));

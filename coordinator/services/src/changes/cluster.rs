@@ -10,9 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// What operators can change in a cluster.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ClusterSample {
+    /// The value of each cluster setting, by name.
     pub(super) settings: BTreeMap<String, String>,
     /// `voter` or `learner`, by node id.
     pub(super) roles: BTreeMap<String, String>,
+    /// Each member's address, by node id.
     pub(super) addresses: BTreeMap<String, String>,
     /// Each worker's labels, by worker id.
     pub(super) labels: BTreeMap<String, BTreeMap<String, String>>,
@@ -21,7 +23,7 @@ pub(super) struct ClusterSample {
     pub(super) orders: BTreeSet<Order>,
 }
 
-/// An operator's order that is in force.
+/// An operator's instruction that is in force. It is unrelated to the API's `Order`, which is a request with a key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Order {
     Maintenance,
@@ -30,11 +32,20 @@ pub(super) enum Order {
     WorkerOutOfService(String),
 }
 
+/// What happened to an order between two samples.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OrderEvent {
+    Given,
+    Lifted,
+}
+
 impl Order {
     /// The change that says that this order was given or lifted. Its sentence names no actor, because a script may
     /// give an order, and a pause may end by itself.
-    fn change(&self, is_given: bool, at: Timestamp) -> Change {
-        let either = |given: &'static str, lifted: &'static str| if is_given { given } else { lifted };
+    fn change(&self, event: OrderEvent, at: Timestamp) -> Change {
+        let either = |given: &'static str, lifted: &'static str| {
+            if event == OrderEvent::Given { given } else { lifted }
+        };
         let (place, sentence) = match self {
             Order::Maintenance => ("", format!("Maintenance was {}", either("started", "ended"))),
             Order::Pause => ("", format!("Automatic repair was {}", either("paused", "resumed"))),
@@ -54,7 +65,7 @@ impl Order {
 pub(super) fn differences(before: &ClusterSample, after: &ClusterSample, at: Timestamp) -> Vec<Change> {
     let mut changes = Vec::new();
 
-    for (setting, old, new) in replaced(&before.settings, &after.settings) {
+    for (setting, old, new) in changed_values(&before.settings, &after.settings) {
         changes.push(Change::new(at, ChangeKind::Setting, "", setting).with_values(Some(old), Some(new)));
     }
 
@@ -65,14 +76,14 @@ pub(super) fn differences(before: &ClusterSample, after: &ClusterSample, at: Tim
             changes.push(Change::new(at, ChangeKind::Member, node, "role").with_values(old, new));
         }
     }
-    for (node, old, new) in replaced(&before.addresses, &after.addresses) {
+    for (node, old, new) in changed_values(&before.addresses, &after.addresses) {
         changes.push(Change::new(at, ChangeKind::Member, node, "address").with_values(Some(old), Some(new)));
     }
 
     // Workers come and go all day, so that is not recorded. Only a known worker whose labels differ is a change.
-    for (worker, old, new) in replaced(&before.labels, &after.labels) {
+    for (worker, old, new) in changed_values(&before.labels, &after.labels) {
         let change = Change::new(at, ChangeKind::WorkerLabels, worker, "labels");
-        changes.push(change.with_values(Some(&in_words(old)), Some(&in_words(new))));
+        changes.push(change.with_values(Some(&format_labels(old)), Some(&format_labels(new))));
     }
 
     for (id, owner) in &after.revoked_tokens {
@@ -85,13 +96,13 @@ pub(super) fn differences(before: &ClusterSample, after: &ClusterSample, at: Tim
         }
     }
 
-    changes.extend(after.orders.difference(&before.orders).map(|order| order.change(true, at)));
-    changes.extend(before.orders.difference(&after.orders).map(|order| order.change(false, at)));
+    changes.extend(after.orders.difference(&before.orders).map(|order| order.change(OrderEvent::Given, at)));
+    changes.extend(before.orders.difference(&after.orders).map(|order| order.change(OrderEvent::Lifted, at)));
     changes
 }
 
 /// Each key that both maps have with different values, and the two values.
-fn replaced<'a, V: PartialEq>(
+fn changed_values<'a, V: PartialEq>(
     before: &'a BTreeMap<String, V>,
     after: &'a BTreeMap<String, V>,
 ) -> impl Iterator<Item = (&'a String, &'a V, &'a V)> {
@@ -99,7 +110,7 @@ fn replaced<'a, V: PartialEq>(
     in_both.filter(|(_, old, new)| old != new)
 }
 
-fn in_words(labels: &BTreeMap<String, String>) -> String {
+fn format_labels(labels: &BTreeMap<String, String>) -> String {
     if labels.is_empty() {
         return "none".to_owned();
     }
