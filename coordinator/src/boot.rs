@@ -77,11 +77,11 @@ fn awaited_mount(data_dir: &Path, fstab: &str, mounts: &str) -> Option<PathBuf> 
             continue;
         }
 
-        let folder = match folder.read_link() {
+        let resolved = match folder.read_link() {
             Ok(target) => data_dir.join(target),
             Err(_) => folder,
         };
-        let volume_mount = not_mounted(&folder, fstab, mounts);
+        let volume_mount = not_mounted(&resolved, fstab, mounts);
         if volume_mount.is_some() && volume_mount != data_dir_mount {
             return volume_mount;
         }

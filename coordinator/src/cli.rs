@@ -108,12 +108,12 @@ async fn serve_until_exit(
         place: config.address(),
         node_id: Some(config.node_id.clone()),
     };
-    let started = config
+    let export_start = config
         .export(&environment)
         .map_err(Into::into)
         .and_then(|wanted| otlp::Export::start(wanted, &origin));
     // A node serves whether or not it can be monitored.
-    let (export, export_error) = match started {
+    let (export, export_error) = match export_start {
         Ok(export) => (export, None),
         Err(error) => (otlp::Export::off(), Some(error)),
     };

@@ -350,13 +350,13 @@ struct Listeners {
 
 impl Listeners {
     /// Begins to answer on the API's port.
-    fn begin(port: TcpListener, entrance: &Arc<Entrance>) -> Listeners {
+    fn begin(socket: TcpListener, entrance: &Arc<Entrance>) -> Listeners {
         let access = &entrance.access;
         let limit = Arc::clone(&entrance.connections);
         let stop_accepting = CancellationToken::new();
 
         let api = tokio::spawn(connections::serve(
-            port,
+            socket,
             entrance.routes(),
             limit,
             tls_of(access),
@@ -367,8 +367,8 @@ impl Listeners {
     }
 
     /// Begins to answer Prometheus, or warns that its port was taken.
-    fn serve_metrics(&mut self, port: Option<TcpListener>, app: &App) {
-        if app.config.enable_prometheus && port.is_none() {
+    fn serve_metrics(&mut self, socket: Option<TcpListener>, app: &App) {
+        if app.config.enable_prometheus && socket.is_none() {
             let port = app.config.prometheus_port;
             let warning = format!(
                 "{}: another process has port {port}; set `prometheus_port`",
@@ -378,11 +378,11 @@ impl Listeners {
             let _ = app.metrics_warning.set(warning);
         }
 
-        self.metrics = port.map(|port| {
+        self.metrics = socket.map(|socket| {
             let routes = coordinator_http::served_metrics(app);
             let limit = connections::Limit::new(SCRAPE_CONNECTIONS);
             tokio::spawn(connections::serve(
-                port,
+                socket,
                 routes,
                 limit,
                 tls_of(&app.access),
@@ -560,6 +560,7 @@ async fn listen(config: &Config, port: u16, key: &'static str) -> Result<TcpList
 /// If that fails, the node serves all the same, and reports the failure in its health. What it would have recorded in
 /// the database is still in its Raft log.
 fn open_store(config: &Config, telemetry: &Telemetry) -> Store {
+    // These three settings are SQLite's, and are not passed to DuckDB.
     let settings: BTreeMap<String, serde_json::Value> = config
         .db_pragma
         .iter()

@@ -11,7 +11,7 @@
 //! Terms in this file:
 //!
 //! - A *seat* is a worker that asks for work (is *on offer*), with the slots that it has left in this plan.
-//! - A *class* is the ready tasks that have the same requirements for a worker.
+//! - A *demand* is what a task requires of a worker. A *class* is the ready tasks with the same demand and [`Terms`].
 //! - A *lane* is the tasks of one run within a class, and its *head* is its first task.
 //!
 //! The scheduler examines only the heads. So a class that no seat can take is cheap to skip, however many tasks it
@@ -43,6 +43,9 @@ const OTHERS_FIRST_MS: u64 = 30_000;
 /// can't.
 const OTHERS_ONLY_MS: u64 = 600_000;
 
+/// The rank of a throttled or held worker, which is served before all others.
+const TRIAL_RANK: u32 = u32::MAX;
+
 /// A worker that asks for work.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Offer {
@@ -54,12 +57,16 @@ pub struct Offer {
 /// A worker on offer, with what this plan has already promised it.
 struct Seat<'a> {
     worker: &'a Worker,
+    /// How many more tasks the worker may get in this plan.
     slots: u32,
+    /// Whether the worker runs no task, and has been promised none.
     empty: bool,
+    /// The amount of each resource that the promised tasks need.
     promised: BTreeMap<&'a str, u64>,
 }
 
 impl<'a> Seat<'a> {
+    /// Whether enough resources are left for `demand`. A task that must run `alone` also needs an empty seat.
     fn can_take(&self, demand: &Demand, alone: bool) -> bool {
         (self.empty || !alone)
             && demand.resources.iter().all(|(name, amount)| {
@@ -68,6 +75,7 @@ impl<'a> Seat<'a> {
             })
     }
 
+    /// Reserves a slot and resources for one task. A task that must run `alone` takes all slots.
     fn promise(&mut self, demand: &'a Demand, alone: bool) {
         self.slots = if alone { 0 } else { self.slots - 1 };
         self.empty = false;
@@ -98,7 +106,7 @@ pub fn plan(machine: &Machine, now_log_ms: u64, offers: &[Offer], limit: usize) 
     // slots. The worker that is kept free is left out until it is empty, and a seat is removed once it is full.
     let rank = |at: usize, seat: &Seat| match seat.worker.probe_at_ms() {
         _ if kept == Some(at) => 0,
-        Some(_) => u32::MAX,
+        Some(_) => TRIAL_RANK,
         None if machine.yields_to_peers(seat.worker) => 0,
         None => seat.slots,
     };
@@ -123,7 +131,7 @@ pub fn plan(machine: &Machine, now_log_ms: u64, offers: &[Offer], limit: usize) 
         let Some(ranked_seat) = order.iter().copied().find(fits) else {
             // The class's other lanes are skipped too, except in two cases where the fit depends on the single
             // task: the tasks avoid workers that have tried them, or a held worker might take one as a trial.
-            let has_held_seat = order.first().is_some_and(|(rank, _)| rank.0 == u32::MAX);
+            let has_held_seat = order.first().is_some_and(|(Reverse(rank), _)| *rank == TRIAL_RANK);
             class.has_no_seat = class.terms.tried.is_empty() && !has_held_seat;
             if alone
                 && let Some(kept) = kept
@@ -136,19 +144,21 @@ pub fn plan(machine: &Machine, now_log_ms: u64, offers: &[Offer], limit: usize) 
             continue;
         };
 
-        let seat = &mut seats[ranked_seat.1];
-        if let Some(task_id) = pending.task_id(head.seq.0) {
+        let (_, seat_index) = ranked_seat;
+        let seat = &mut seats[seat_index];
+        let Reverse(seq) = head.seq;
+        if let Some(task_id) = pending.task_id(seq) {
             pairs.push((task_id.to_owned(), seat.worker.id().to_owned()));
             order.remove(&ranked_seat);
             seat.promise(demand, alone);
             if seat.slots > 0 {
-                order.insert((Reverse(seat.slots), ranked_seat.1));
+                order.insert((Reverse(seat.slots), seat_index));
             }
         }
 
         // The run's share has grown, so its next task goes behind those of runs that have had less.
-        let share = heads.gave(head.run);
-        heads.heap.extend(class.head(head.class, head.lane, share));
+        let share = heads.count_assignment(head.run);
+        heads.heap.extend(class.take_head(head.class, head.lane, share));
     }
     pairs
 }
@@ -165,11 +175,11 @@ fn scan_queue<'a>(machine: &'a Machine, now_log_ms: u64, seats: &[Seat<'a>]) -> 
         }
         let mut class = Class::new(ready.demand, ready.terms, machine, now_log_ms);
         for lane in ready.lanes {
-            let share = heads.shares.entry(lane.run).or_insert_with(|| Share::of(lane.run, machine));
+            let share = heads.shares.entry(lane.run).or_insert_with(|| Share::of_run(lane.run, machine));
             class.lanes.push(lane);
             class.others_first.push(false);
             class.next_seq.push(0);
-            heads.heap.extend(class.head(classes.len(), class.lanes.len() - 1, *share));
+            heads.heap.extend(class.take_head(classes.len(), class.lanes.len() - 1, *share));
         }
         classes.push(class);
     }
@@ -186,7 +196,7 @@ struct Share {
 }
 
 impl Share {
-    fn of(run: u64, machine: &Machine) -> Share {
+    fn of_run(run: u64, machine: &Machine) -> Share {
         Share { running: machine.running_tasks_of(run), last_turn: machine.last_turn_of(run) }
     }
 }
@@ -198,7 +208,9 @@ struct Head {
     share: Reverse<Share>,
     seq: Reverse<u64>,
     run: u64,
+    /// The index of the class among the classes of this plan.
     class: usize,
+    /// The index of the lane within its class.
     lane: usize,
 }
 
@@ -206,6 +218,7 @@ struct Head {
 struct Heads {
     heap: BinaryHeap<Head>,
     shares: BTreeMap<u64, Share>,
+    /// The `last_turn` that the next run to be served gets.
     next_turn: u64,
 }
 
@@ -222,8 +235,8 @@ impl Heads {
         }
     }
 
-    /// A task of this run goes to a worker. Returns the run's new share.
-    fn gave(&mut self, run: u64) -> Share {
+    /// Records that a task of this run goes to a worker. Returns the run's new share.
+    fn count_assignment(&mut self, run: u64) -> Share {
         let share = self.shares.entry(run).or_default();
         share.running += 1;
         share.last_turn = self.next_turn;
@@ -248,12 +261,12 @@ fn kept_free(machine: &Machine, heads: &Heads, classes: &mut [Class], seats: &[S
         let soonest = fitting.min_by_key(|seat| busy_until_ms(machine, seats[*seat].worker));
         // The seat is not kept free if a more urgent task could run on it. Those tasks are the heads before
         // `position`, none of which has to run alone.
-        let mut wanted = |seat: usize| {
+        let mut is_needed_more_urgently = |seat: usize| {
             let mut before = by_urgency[..position].iter();
             before.any(|head| classes[head.class].could_run(head.lane, seat, &seats[seat]))
         };
         if let Some(seat) = soonest
-            && !wanted(seat)
+            && !is_needed_more_urgently(seat)
         {
             return Some(seat);
         }
@@ -296,12 +309,12 @@ struct Class<'a> {
     machine: &'a Machine,
     now_log_ms: u64,
     /// By seat index: the cached result of `would_take` for this demand.
-    could_run: BTreeMap<usize, bool>,
+    meets_demand: BTreeMap<usize, bool>,
     /// True if a worker that has not tried these tasks yet could run them.
     another_could: bool,
     /// By lane: whether the head still waits for a worker that has not tried it.
     others_first: Vec<bool>,
-    /// By lane: the number of the next task.
+    /// By lane: the task number of the head.
     next_seq: Vec<u64>,
     /// True once no remaining seat can take any task of this class.
     has_no_seat: bool,
@@ -319,7 +332,7 @@ impl<'a> Class<'a> {
             lanes: Vec::new(),
             machine,
             now_log_ms,
-            could_run: BTreeMap::new(),
+            meets_demand: BTreeMap::new(),
             another_could,
             others_first: Vec::new(),
             next_seq: Vec::new(),
@@ -327,8 +340,9 @@ impl<'a> Class<'a> {
         }
     }
 
-    /// The next task of a lane; `share` is that of its run.
-    fn head(&mut self, class: usize, lane: usize, share: Share) -> Option<Head> {
+    /// Advances a lane to its next task, and returns that task. `class` is the index of this class, and `share` is the
+    /// share of the lane's run.
+    fn take_head(&mut self, class: usize, lane: usize, share: Share) -> Option<Head> {
         let (priority, seq) = self.lanes[lane].next()?;
         self.next_seq[lane] = seq;
         let patience_ms = if self.terms.not_run { OTHERS_ONLY_MS } else { OTHERS_FIRST_MS };
@@ -338,6 +352,7 @@ impl<'a> Class<'a> {
         Some(Head { priority, share: Reverse(share), seq: Reverse(seq), run, class, lane })
     }
 
+    /// Whether the lane's head may run on the seat with index `at`, and that seat has room for it.
     fn fits(&mut self, lane: usize, at: usize, seat: &Seat) -> bool {
         self.could_run(lane, at, seat) && seat.can_take(self.demand, self.terms.alone)
     }
@@ -363,6 +378,6 @@ impl<'a> Class<'a> {
         if self.others_first[lane] && seat.worker.probe_at_ms().is_none() && is_tried(seat.worker.id()) {
             return false;
         }
-        *self.could_run.entry(at).or_insert_with(|| seat.worker.spec().would_take(self.demand))
+        *self.meets_demand.entry(at).or_insert_with(|| seat.worker.spec().would_take(self.demand))
     }
 }

@@ -29,25 +29,26 @@ pub struct Verdicts {
 }
 
 impl Verdicts {
-    /// Reads the config and the result of a `tests` task; none if they are something else.
+    /// Reads the config and the result of a `tests` task; returns `None` if either can't be parsed.
     pub fn read(config: &str, result: &str) -> Option<Verdicts> {
         let batch: TestBatch = serde_json::from_str(config).ok()?;
         let BatchResult { mut tests, .. } = serde_json::from_str(result).ok()?;
         let asked: BTreeSet<&str> = batch.tests.iter().map(String::as_str).collect();
 
         // The list is filtered in reverse, so that the last verdict of each test is the one that stays.
-        let mut seen = BTreeSet::new();
-        let mut answered = BTreeSet::new();
+        let mut tests_with_verdict = BTreeSet::new();
+        let mut matched_names = BTreeSet::new();
         tests.reverse();
         tests.retain(|test| {
             // A rerun lists each test by its own name, so a match by file or package does not count there.
             let is_asked = |name: &str| asked.contains(name) && (batch.again.is_none() || name == test.test);
             let Some(name) = test.asked_as(is_asked) else { return false };
-            answered.insert(name.to_owned());
-            seen.insert(test.test.clone())
+            matched_names.insert(name.to_owned());
+            tests_with_verdict.insert(test.test.clone())
         });
         tests.reverse();
-        let more = (seen.len() - answered.len()) as u32;
+        // A file or package is one name in the batch, but may contain several tests.
+        let more = (tests_with_verdict.len() - matched_names.len()) as u32;
 
         tests.iter_mut().for_each(|test| test.seconds = test.seconds.clamp(0.0, MAX_TEST_SECONDS));
         if batch.again.is_some() {
@@ -56,6 +57,9 @@ impl Verdicts {
         Some(Verdicts { again: batch.again, tests, more })
     }
 
+    /// Returns how these verdicts change the run's counts.
+    ///
+    /// A rerun moves each test out of the count of its earlier outcome. A test that passes in a rerun counts as flaky.
     pub fn tally(&self) -> TestTally {
         let mut tally = TestTally { more: self.more, ..TestTally::default() };
         for test in &self.tests {

@@ -56,6 +56,7 @@ enum ExistingBackup {
     Verify(VerifyBackupCommand),
 }
 
+/// Parses the value of `--keep`.
 fn kept_backups(text: &str) -> Result<NonZeroUsize, &'static str> {
     text.parse().map_err(|_| "must be a number of at least 1, because the new backup always stays")
 }
@@ -128,7 +129,7 @@ impl BackupJob {
         let stored = if target.is_file() {
             file.sync_all().and_then(|()| store_part(&file, &part, out))
         } else {
-            file.rewind().and_then(|()| target.write(|out| std::io::copy(&mut file, out).map(drop)))
+            file.rewind().and_then(|()| target.write(|stream| std::io::copy(&mut file, stream).map(drop)))
         };
         stored.map_err(unwritable)?;
 
@@ -187,7 +188,8 @@ impl BackupJob {
         Ok(Received { manifest, bytes, tasks, receipt_to: wants_receipt.then_some(node) })
     }
 
-    /// Tells the node and the operator that the backup is stored at `out`. Returns the exit code.
+    /// Tells the node and the operator that the backup is stored at `out`. `show` prints the summary. Returns the exit
+    /// code.
     async fn announce(&self, received: &Received, out: &Path, show: fn(&str)) -> u8 {
         let manifest = &received.manifest;
         if let Some(node) = &received.receipt_to

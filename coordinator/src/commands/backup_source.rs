@@ -2,6 +2,8 @@
 //!
 //! The nodes are asked one at a time. The next one is asked only after the previous one has refused or stalled.
 //! A normal backup needs a quorum. Without one, `--allow-stale` takes the unconfirmed copy of a single node.
+//!
+//! A *fenced* node has been cut off from its cluster, and refuses ordinary requests.
 
 use super::progress::{NO_DEADLINE, while_working};
 use api::ErrorCode;
@@ -38,7 +40,9 @@ pub struct Download {
 /// The reasons to ask a node later than others, the weightiest first. The nodes are sorted by this value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Drawbacks {
+    /// Whether the node gave no usable report on its database in time.
     is_silent: bool,
+    /// Whether the backup needs the history, and the node's history has a gap.
     lacks_history: bool,
     /// Whether the node runs a release up to 0.1.1.
     is_old: bool,
@@ -74,11 +78,12 @@ impl BackupRequest {
 
         let knows_no_leader = survivors.iter().all(|(_, status)| status.current_leader.is_none());
         if !survivors.is_empty() && knows_no_leader {
+            let (_, furthest) = &survivors[0];
             return Err(CliError::CouldNotTell(format!(
                 "no backup was taken: without a quorum, no node can confirm that its state is current ({} of {} nodes answer: {error}). Start the missing nodes, or add --allow-stale to save the copy of {}, which may lack the last writes",
                 survivors.len(),
                 client.addresses().len(),
-                print::name(&survivors[0].1.node_id)
+                print::name(&furthest.node_id)
             )));
         }
         Err(error.into())
@@ -132,10 +137,10 @@ impl BackupRequest {
 
     /// Asks one node for a backup. `consistency` is the value of the query parameter of that name.
     async fn ask(self, node: &Client, consistency: &str) -> Result<Download, CliError> {
-        let plain = format!("/api/backup?consistency={consistency}");
+        let basic_path = format!("/api/backup?consistency={consistency}");
         let download =
             async |path: &str| while_working(node, "backup", node.download(path, NO_DEADLINE)).await;
-        match download(&format!("{plain}&receipt=true&state_only={}", self.state_only)).await {
+        match download(&format!("{basic_path}&receipt=true&state_only={}", self.state_only)).await {
             // Releases up to 0.1.1 refuse these parameters.
             Err(CliError::Client(error)) if error.code() == Some(ErrorCode::Validation) => {}
             outcome => return Ok(Download { node: node.clone(), response: outcome?, wants_receipt: true }),
@@ -143,7 +148,7 @@ impl BackupRequest {
 
         // The node's history is checked twice, because it may get a gap while the node prepares the archive.
         self.check_old_node(node).await?;
-        let response = download(&plain).await?;
+        let response = download(&basic_path).await?;
         self.check_old_node(node).await?;
         Ok(Download { node: node.clone(), response, wants_receipt: false })
     }

@@ -32,8 +32,8 @@ pub async fn check_config(mut reading: Reading) -> ExitCode {
         return ExitCode::SUCCESS;
     }
 
-    let faults = print::counted(faults.len(), "error");
-    print::say(&format!("the config is not valid; {faults}, {warnings}"));
+    let errors = print::counted(faults.len(), "error");
+    print::say(&format!("the config is not valid; {errors}, {warnings}"));
     ExitCode::from(EXIT_NOT_SO)
 }
 

@@ -107,9 +107,9 @@ impl RecoverQuorumCommand {
             silent.dedup();
         }
 
-        let chosen = examined.swap_remove(chosen);
+        let founder = examined.swap_remove(chosen);
         let others_may_run = !silent.is_empty();
-        let new_id = task_result(tokio::task::spawn_blocking(move || found(chosen, others_may_run)).await)?;
+        let new_id = task_result(tokio::task::spawn_blocking(move || found(founder, others_may_run)).await)?;
 
         if others_may_run {
             print::say(&format!(

@@ -55,6 +55,8 @@ fn subcommands(command: &Command) -> Vec<&Command> {
 }
 
 /// Writes the sections of a command and its subcommands. Options that all the subcommands take are listed once.
+///
+/// `common` has the rows of the common options, and `listed` has the rows that the parent's section already shows.
 fn write_tree(page: &mut String, command: &Command, parent: &str, common: &[String], listed: &[String]) {
     let path = format!("{parent} {}", command.get_name());
     write_section(page, command, &path, common, listed);
@@ -101,11 +103,13 @@ fn write_section(page: &mut String, command: &Command, path: &str, common: &[Str
     }
 }
 
+/// Returns a row for each argument of the command, except `--help` and `--version`.
 fn rows(command: &Command) -> Vec<String> {
     let shown = command.get_arguments().filter(|arg| !["help", "version"].contains(&arg.get_id().as_str()));
     shown.map(row).collect()
 }
 
+/// Formats one argument as a row with its name, its default and its help.
 fn row(arg: &Arg) -> String {
     let values: Vec<String> =
         arg.get_value_names().unwrap_or_default().iter().map(|name| format!(" {name}")).collect();

@@ -67,15 +67,15 @@ fn confirm(confirmation: &Confirmation, options: &RestoreOptions, is_stack: bool
 /// Verifies the backup, and describes what the restore would do, with one entry for each effect.
 fn effects(options: &RestoreOptions) -> Result<Vec<String>, BackupError> {
     let occupied = occupied_directories(options)?;
-    let found = preview(options, &printer())?;
-    let manifest = &found.manifest;
+    let previewed = preview(options, &printer())?;
+    let manifest = &previewed.manifest;
     warn_of_gaps(manifest.unconfirmed_copy_of.as_deref(), manifest.partial.as_deref());
 
     let mut effects = vec![format!(
         "The backup is verified. It was taken of cluster {} at {}, and has {}.",
         manifest.cluster_id,
         manifest.created_at.strftime("%Y-%m-%d %H:%M:%S UTC"),
-        print::counted(found.tasks as usize, "recent task")
+        print::counted(previewed.tasks as usize, "recent task")
     )];
     for Config { node_id, data_dir, .. } in &options.configs {
         effects.push(if occupied.contains(data_dir) {
@@ -89,7 +89,7 @@ fn effects(options: &RestoreOptions) -> Result<Vec<String>, BackupError> {
     }
     effects.push(format!(
         "The new cluster ({}) would start in maintenance mode, without anything that happened after the backup.",
-        found.members
+        previewed.members
     ));
     Ok(effects)
 }

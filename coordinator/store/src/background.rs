@@ -5,11 +5,11 @@ pub fn yield_to_others() {
     come_behind(10);
 }
 
-/// Lowers the calling thread's priority: adds `by` to its nice value, up to the maximum of 19.
-pub fn come_behind(by: i32) {
-    let own = Some(rustix::thread::gettid());
+/// Lowers the calling thread's priority: adds `nice_increment` to its nice value, up to the maximum of 19.
+pub fn come_behind(nice_increment: i32) {
+    let this_thread = Some(rustix::thread::gettid());
     // On Linux each thread has its own priority. Errors are ignored, because the work can run at any priority.
-    if let Ok(nice) = rustix::process::getpriority_process(own) {
-        let _ = rustix::process::setpriority_process(own, (nice + by).min(19));
+    if let Ok(nice) = rustix::process::getpriority_process(this_thread) {
+        let _ = rustix::process::setpriority_process(this_thread, (nice + nice_increment).min(19));
     }
 }

@@ -12,7 +12,7 @@ use coordinator_core::machine::Effect;
 use crossbeam_channel::{Receiver, Sender};
 
 /// The thread's added nice value. It gets about a third of a usual thread's share if both want the same core.
-const BEHIND: i32 = 5;
+const NICE_INCREMENT: i32 = 5;
 
 /// The writer, which is lent to the thread, and the entries to write.
 type Batch = (Writer, Vec<(u64, Vec<Effect>)>);
@@ -20,6 +20,7 @@ type Batch = (Writer, Vec<(u64, Vec<Effect>)>);
 /// The thread. It ends when this is dropped.
 pub(super) struct BackgroundIo {
     batches: Sender<Batch>,
+    /// Returns the writer once its batch is written.
     done: Receiver<Writer>,
 }
 
@@ -29,7 +30,7 @@ impl BackgroundIo {
         let (batches, queue) = crossbeam_channel::bounded::<Batch>(1);
         let (give_back, done) = crossbeam_channel::bounded(1);
         let work = move || {
-            crate::background::come_behind(BEHIND);
+            crate::background::come_behind(NICE_INCREMENT);
             for (mut writer, entries) in queue {
                 writer.write(entries, false);
                 if give_back.send(writer).is_err() {

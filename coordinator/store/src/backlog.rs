@@ -1,4 +1,7 @@
 //! The queue between the applier and the writer, which is bounded in effects and in bytes.
+//!
+//! The *applier* applies log entries to the state machine. An entry's *effects* are the changes that it caused, which
+//! the *writer* thread stores. A *rebuild* fills the database from the state machine instead of from the queue.
 
 use super::RebuildJob;
 use super::effects::{Entry, text_bytes};
@@ -16,6 +19,7 @@ const CROWDED_BYTES: u64 = 32 << 20;
 /// The approximate number of effects in one transaction.
 const BATCH_EFFECTS: usize = 20_000;
 
+/// The bytes of text that these effects keep in memory.
 pub(super) fn bytes_of(effects: &[Effect]) -> u64 {
     effects.iter().map(text_bytes).sum()
 }
@@ -24,6 +28,7 @@ pub(super) fn bytes_of(effects: &[Effect]) -> u64 {
 #[derive(Default)]
 pub(super) struct Backlog {
     pub(super) entries: VecDeque<Entry>,
+    /// The number of effects in `entries`.
     pub(super) effects: usize,
     /// The bytes of text in `entries`.
     pub(super) bytes: u64,
@@ -31,17 +36,23 @@ pub(super) struct Backlog {
     pub(super) full_since: Option<Instant>,
     /// The writer is in a rebuild.
     pub(super) rebuilding: bool,
+    /// A rebuild that the writer has not begun yet.
     pub(super) rebuild: Option<RebuildJob>,
+    /// The chores, such as a compaction, that wait for the writer.
     pub(super) maintenance: VecDeque<ChoreRequest>,
     /// Entries are kept and not written: a rebuild is being prepared.
     pub(super) held: bool,
+    /// The highest log index that the store has been given.
     pub(super) appended_index: u64,
     /// Highest index whose effects were dropped; 0 for none.
     pub(super) dropped_through: u64,
+    /// The number of effects that were dropped since the last rebuild.
     pub(super) dropped_effects: u64,
     /// The number of callers that wait for an index. While any caller waits, the writer writes without delay.
     pub(super) urgent: usize,
+    /// Whether a caller waits for the file to record the applied index.
     pub(super) flush_wanted: bool,
+    /// Whether the writer has been asked to finish its work and end.
     pub(super) closing: bool,
 }
 
@@ -64,7 +75,7 @@ impl Backlog {
         self.bytes > CROWDED_BYTES || self.effects > most_effects / 2
     }
 
-    /// Whether a few more batches of the log would overflow it.
+    /// Whether a few more batches of the log would overflow the queue.
     pub(super) fn is_nearly_full(&self, most_effects: usize) -> bool {
         self.bytes > BACKLOG_BYTES / 2 || self.effects > most_effects / 4 * 3
     }
@@ -76,11 +87,11 @@ impl Backlog {
         let mut bytes = 0;
         while effects < BATCH_EFFECTS
             && bytes < STEP_BYTES
-            && let Some(entry) = self.entries.pop_front()
+            && let Some((index, entry_effects)) = self.entries.pop_front()
         {
-            effects += entry.1.len();
-            bytes += bytes_of(&entry.1);
-            batch.push(entry);
+            effects += entry_effects.len();
+            bytes += bytes_of(&entry_effects);
+            batch.push((index, entry_effects));
         }
 
         self.effects -= effects;

@@ -60,8 +60,9 @@ impl Writer {
 
         let copy = with_suffix(&file, ".compacting");
         discard_copy(&file);
+        // `outcome` holds the bytes that were freed, which are 0 until the copy has replaced the file.
         let mut outcome =
-            copy_while_possible(open.reader()?, &copy, || obstacle(&shared, &file, reserve_bytes))
+            copy_while_possible(open.reader()?, &copy, || reason_to_abandon(&shared, &file, reserve_bytes))
                 .map(|()| 0);
 
         // Closing the file also detaches a copy that failed.
@@ -97,12 +98,13 @@ fn live_bytes(connection: &Connection) -> Result<Option<u64>, StoreError> {
     Ok((live_bytes < file_bytes * (1.0 - LEAST_WASTE)).then_some(live_bytes as u64))
 }
 
+/// The free space on the disk of `file`, or 0 if it is unknown.
 pub(super) fn free_bytes(file: &Path) -> u64 {
     rustix::fs::statvfs(file).map_or(0, |disk| disk.f_bavail * disk.f_frsize)
 }
 
 /// Why the copy must be abandoned now.
-fn obstacle(shared: &Shared, file: &Path, reserve_bytes: u64) -> Option<&'static str> {
+fn reason_to_abandon(shared: &Shared, file: &Path, reserve_bytes: u64) -> Option<&'static str> {
     let is_disk_short = free_bytes(file) < reserve_bytes;
     let backlog = shared.backlog.lock();
 
@@ -117,11 +119,11 @@ fn obstacle(shared: &Shared, file: &Path, reserve_bytes: u64) -> Option<&'static
     }
 }
 
-/// Copies on another thread, and interrupts that as soon as there is an obstacle.
+/// Copies on another thread, and interrupts that as soon as `reason_to_abandon` returns a reason.
 fn copy_while_possible(
     connection: Connection,
     copy: &Path,
-    obstacle: impl Fn() -> Option<&'static str>,
+    reason_to_abandon: impl Fn() -> Option<&'static str>,
 ) -> Result<(), String> {
     let interrupter = connection.interrupt_handle();
     let (sender, outcome) = crossbeam_channel::bounded(1);
@@ -134,7 +136,7 @@ fn copy_while_possible(
 
         let mut abandoned = None;
         loop {
-            abandoned = abandoned.or_else(&obstacle);
+            abandoned = abandoned.or_else(&reason_to_abandon);
             // An interrupt between two statements has no effect, so it is repeated.
             if abandoned.is_some() {
                 interrupter.interrupt();

@@ -13,14 +13,15 @@ use super::{Store, StoreError};
 use coordinator_core::machine::Effect;
 use std::collections::BTreeMap;
 
-/// Rows whose narrow columns are read at once.
-const ROWS: u64 = 32_768;
+/// The most rows that one pass of [`Store::verify`] reads.
+const ROWS_PER_PASS: u64 = 32_768;
 
 /// The hashes of a task's submission and of its result.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TaskFingerprint {
+    /// The hash of the task's submission.
     pub spec: u128,
-    /// How it ended, if it has.
+    /// The hash of the task's result, if the task has ended.
     pub result: Option<u128>,
 }
 
@@ -30,11 +31,12 @@ pub fn prints_of(effects: &[Effect]) -> BTreeMap<u64, TaskFingerprint> {
     let mut prints = BTreeMap::new();
     effects::rows(TASKS, &placed)
         .chain(effects::rows(RESULTS, &placed))
-        .for_each(|row| add(&mut prints, &row));
+        .for_each(|row| add_row(&mut prints, &row));
     prints
 }
 
-fn add(prints: &mut BTreeMap<u64, TaskFingerprint>, row: &Row) {
+/// Hashes a row of `tasks` or `results` into the fingerprint of its task.
+fn add_row(prints: &mut BTreeMap<u64, TaskFingerprint>, row: &Row) {
     // Skip the columns before `seq`. They hold the row's position in the log, which memory does not know.
     let content = postcard::to_stdvec(&row.cells[row.table.position("seq")..]).unwrap_or_default();
     let hash = xxhash_rust::xxh3::xxh3_128(&content);
@@ -50,7 +52,7 @@ impl Store {
     ) -> Result<BTreeMap<u64, TaskFingerprint>, StoreError> {
         let wanted = one_of("seq", &Vec::from_iter(seqs));
         let mut prints = BTreeMap::new();
-        let mut take = |row: Row| row.unpacked().map(|row| add(&mut prints, &row));
+        let mut take = |row: Row| row.unpacked().map(|row| add_row(&mut prints, &row));
         self.on_own_connection(|connection| {
             each_packed(connection, TASKS, &wanted, &mut take)?;
             each_packed(connection, RESULTS, &format!("{wanted} AND {VALID} ORDER BY log_index, place"), take)
@@ -61,7 +63,7 @@ impl Store {
     /// Reads every row and unpacks every text, which verifies their checksums. Returns the number of rows. `progress`
     /// gets that number after each step, and may end the work with an error.
     pub fn verify(&self, mut progress: impl FnMut(u64) -> Result<(), StoreError>) -> Result<u64, StoreError> {
-        let mut read = 0;
+        let mut rows_read = 0;
         for table in TABLES {
             let name = table.name;
             let end = self.on_own_connection(|connection| {
@@ -71,17 +73,20 @@ impl Store {
             let mut from = 0;
             let mut bounds = KeyBounds::default();
             while from < end {
-                (from, read) = self.on_own_connection(|connection| {
-                    bounds.cover(connection, table, &(from..from + ROWS))?;
-                    let rows = |to: u64| format!("FROM {name} t WHERE {}", bounds.within(&(from..to)));
+                (from, rows_read) = self.on_own_connection(|connection| {
+                    bounds.cover(connection, table, &(from..from + ROWS_PER_PASS))?;
+                    let from_clause = |to: u64| format!("FROM {name} t WHERE {}", bounds.within(&(from..to)));
+
+                    // Find where the texts of these rows are stored.
                     let sql = format!(
                         "SELECT rowid, {TEXT_COLUMNS} {} AND text_first IS NOT NULL ORDER BY rowid",
-                        rows(from + ROWS)
+                        from_clause(from + ROWS_PER_PASS)
                     );
                     let found =
                         all(connection, &sql, |row| Ok((row.get::<_, u64>(0)?, TextPlace::read(row, 1)?)))?;
                     let places: Vec<TextPlace> = found.iter().filter_map(|(_, place)| *place).collect();
 
+                    // Unpack the texts in steps of bounded size. One pass takes at most eight steps.
                     let mut unpacked = 0;
                     for step in steps(&places, |place| place.unpacked_bytes.into()).take(8) {
                         texts::frames(connection, step)?
@@ -92,14 +97,16 @@ impl Store {
 
                     // This pass ends before the first row whose text was not unpacked. The hash is not used: it only
                     // makes DuckDB read every column.
-                    let to = found.get(unpacked).map_or(from + ROWS, |(next, _)| *next);
-                    let count =
-                        number(connection, &format!("SELECT count(*), bit_xor(hash(t)) {}", rows(to)))?;
-                    Ok((to, read + count))
+                    let to = found.get(unpacked).map_or(from + ROWS_PER_PASS, |(next, _)| *next);
+                    let count = number(
+                        connection,
+                        &format!("SELECT count(*), bit_xor(hash(t)) {}", from_clause(to)),
+                    )?;
+                    Ok((to, rows_read + count))
                 })?;
-                progress(read)?;
+                progress(rows_read)?;
             }
         }
-        Ok(read)
+        Ok(rows_read)
     }
 }

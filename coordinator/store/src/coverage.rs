@@ -70,7 +70,8 @@ pub struct Milestone {
 
 impl Coverage {
     /// Whether the database in the quarantine folder `entry` is not needed, given that the history is complete. It is
-    /// still needed while a gap is recorded, or if it was set aside before the last waiver, since it may have that task.
+    /// still needed while a gap is recorded, or if it was set aside before the last waiver, since it may have the
+    /// waived task.
     pub fn supersedes(&self, entry: &Path) -> bool {
         let set_aside_at = entry.join(MANIFEST).metadata().and_then(|found| found.modified()).ok();
         self.gap_after.is_none() && (self.waived.is_empty() || set_aside_at > self.waived_at)
@@ -87,7 +88,7 @@ impl Coverage {
 /// Keeps the [`Coverage`] of one database, and the status of its history.
 pub(super) struct CoverageFile {
     database: PathBuf,
-    /// Locked while a file is written.
+    /// The content of the coverage file. The lock is held while that file is written.
     coverage: Mutex<Coverage>,
     /// Whether `coverage` has a migration, for readers that must not wait for its lock.
     is_migrating: AtomicBool,
@@ -102,8 +103,9 @@ impl CoverageFile {
         // Without the file, tasks that retention deleted count as missing, which errs on the safe side.
         let coverage: Coverage =
             stored.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
-        let is_wanted = wanted_path(database).exists() || coverage.migration.is_some();
-        let status = Mutex::new(if is_wanted { uncounted(&coverage) } else { HistoryStatus::default() });
+        let may_be_incomplete = wanted_path(database).exists() || coverage.migration.is_some();
+        let status =
+            Mutex::new(if may_be_incomplete { uncounted(&coverage) } else { HistoryStatus::default() });
         CoverageFile {
             database: database.to_owned(),
             is_migrating: coverage.migration.is_some().into(),
@@ -117,10 +119,12 @@ impl CoverageFile {
         self.coverage.lock().clone()
     }
 
+    /// Applies `change` to the coverage, and saves the result.
     pub(super) fn change(&self, change: impl FnOnce(&mut Coverage)) -> Result<(), StoreError> {
         self.write(&mut self.coverage.lock(), change)
     }
 
+    /// Applies `change` to the locked `coverage`. The change takes effect only once the file has been written.
     fn write(&self, coverage: &mut Coverage, change: impl FnOnce(&mut Coverage)) -> Result<(), StoreError> {
         let path = coverage_path(&self.database);
         let mut changed = coverage.clone();

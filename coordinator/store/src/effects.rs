@@ -20,9 +20,13 @@ pub(super) type Placed<'a> = (u64, u64, &'a Effect);
 /// The assumed size of a run's or a worker's record. Measuring the real size would slow down the applier.
 const RECORD_BYTES: usize = 8 << 10;
 
+/// Lists all effects of these entries, each with its log index and its place.
 pub(super) fn placed(entries: &[Entry]) -> Vec<Placed<'_>> {
-    let each = entries.iter().map(|(index, effects)| (0..).zip(effects).map(|(place, e)| (*index, place, e)));
-    each.flatten().collect()
+    let mut placed = Vec::new();
+    for (index, effects) in entries {
+        placed.extend((0..).zip(effects).map(|(place, effect)| (*index, place, effect)));
+    }
+    placed
 }
 
 /// The bytes of text that an effect keeps in memory.
@@ -52,9 +56,11 @@ pub(super) fn rows<'a>(
     effects: &'a [Placed],
 ) -> Box<dyn Iterator<Item = Row<'a>> + 'a> {
     if table != TESTS {
-        let own = effects.iter().filter(move |(.., effect)| table_of(effect) == Some(table));
-        return Box::new(own.map(move |placed| Row::new(table, cells(placed))));
+        let of_table = effects.iter().filter(move |(.., effect)| table_of(effect) == Some(table));
+        return Box::new(of_table.map(move |placed| Row::new(table, cells(placed))));
     }
+
+    // No effect has `tests` as its table. Those rows come from the results of finished batches.
     Box::new(effects.iter().flat_map(|placed| match placed.2 {
         Effect::TaskFinished { spec, .. } if spec.is_batch_of_run() => {
             test_rows(&spec.config, spec.run, &Row::new(RESULTS, cells(placed)))
@@ -63,6 +69,7 @@ pub(super) fn rows<'a>(
     }))
 }
 
+/// The table that gets one row for this effect, or `None` if the effect is not stored.
 fn table_of(effect: &Effect) -> Option<&'static Table> {
     match effect {
         Effect::TaskSubmitted { .. } => Some(TASKS),
@@ -151,6 +158,7 @@ fn text<'a>(value: impl Into<Cow<'a, str>>) -> Cell<'a> {
     Cell::Text(value.into())
 }
 
+/// A text cell, or NULL if there is no value.
 fn maybe<'a, T: Into<Cow<'a, str>>>(value: Option<T>) -> Cell<'a> {
     value.map_or(Cell::Null, text)
 }

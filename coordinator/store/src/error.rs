@@ -15,7 +15,7 @@ pub enum StoreError {
     #[error("database {path} is in use by another process ({detail}): stop it, or set another `db_path`")]
     Locked {
         path: PathBuf,
-        /// Who has it, as far as is known.
+        /// Who has the file open, as far as is known.
         detail: String,
     },
     /// The file was made by another program.
@@ -31,7 +31,7 @@ pub enum StoreError {
         "database {path} of an earlier release can't be moved aside for its migration ({why}); it keeps its rows. Fix that, and restart the node"
     )]
     Migration { path: PathBuf, why: String },
-    /// The file keeps its rows and its size.
+    /// A compaction failed. The file keeps its rows and its size.
     #[error("database {path} was not compacted: {why}")]
     Compaction { path: PathBuf, why: String },
     /// The file is ours and can't be read.
@@ -51,14 +51,14 @@ pub enum StoreError {
     Io {
         tried: &'static str,
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: std::io::Error,
     },
     /// A transaction or query failed.
     #[error("database: can't {tried}: {source}")]
     DuckDb {
         tried: &'static str,
-        /// Why not.
+        /// The underlying error.
         source: duckdb::Error,
     },
     /// The store is closed, stale or otherwise unavailable.
@@ -67,7 +67,7 @@ pub enum StoreError {
     /// The writer has other work, or gets no processor time. This says nothing about the file.
     #[error("the database's writer was busy for {seconds} s")]
     Busy {
-        /// How long it was waited for.
+        /// How long the caller waited.
         seconds: u64,
     },
     /// Imported rows unpack to more than this program ever writes.
@@ -94,7 +94,7 @@ pub enum StoreError {
     /// The effects of an index did not come in within the time.
     #[error("the database is at index {applied_index}; it did not reach {index} in time")]
     Behind {
-        /// What was waited for.
+        /// The log index that the caller waited for.
         index: u64,
         applied_index: u64,
     },

@@ -16,6 +16,7 @@ pub(super) const APPLICATION: &str = "holdfast";
 /// The suffixes of DuckDB's write-ahead logs.
 pub(super) const WALS: [&str; 3] = [".wal", ".wal.checkpoint", ".wal.recovery"];
 
+/// The folder into which a damaged database at `path` is moved.
 pub(super) fn quarantine_root(path: &Path, options: &StoreOptions) -> PathBuf {
     options.quarantine.clone().unwrap_or_else(|| super::quarantine::beside(path))
 }
@@ -41,7 +42,7 @@ pub(super) fn set_files_aside(
     let root = quarantine_root(path, options);
     let label = path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
 
-    // The entry's name is not known yet. Recording the quarantine itself lets the next start find it after a crash.
+    // The folder that the files will get is not known yet. Recording `root` lets the next start find them after a crash.
     coverage.mark_incomplete(|coverage| coverage.set_aside.push(root.clone()))?;
     failpoint!("database_before_move");
     let moved = quarantine(files, &root, &label, why);
@@ -114,10 +115,12 @@ pub(super) fn original_folder(path: &Path) -> PathBuf {
     with_suffix(&link_target(path), ".original")
 }
 
+/// The database file of an earlier release, within [`original_folder`].
 pub(super) fn original_path(path: &Path) -> PathBuf {
     original_folder(path).join(link_target(path).file_name().unwrap_or_default())
 }
 
+/// The file that records which tasks the history may lack; see [`super::Coverage`].
 pub(super) fn coverage_path(path: &Path) -> PathBuf {
     with_suffix(path, ".coverage")
 }
@@ -127,6 +130,7 @@ pub(super) fn wanted_path(path: &Path) -> PathBuf {
     with_suffix(path, ".history-wanted")
 }
 
+/// The marker file, which is locked while a store has the database open.
 pub(super) fn mark_path(path: &Path) -> PathBuf {
     with_suffix(path, ".owner")
 }

@@ -36,14 +36,14 @@ const RESULT_COLUMNS: [Column; 18] = {
 /// A part of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Slice {
-    /// It holds the rows up to and including this log index.
+    /// The slice holds the rows up to and including this log index.
     pub upto: u64,
-    /// Whether more follow.
+    /// Whether the table has rows for a further slice.
     pub more: bool,
     pub rows: u64,
 }
 
-/// A packed row on the wire: its cells, and its frame with the unpacked size.
+/// A packed row on the wire: its cells, and its *frame* (its compressed texts) with their unpacked size.
 type WireRow<'a> = (Vec<Cell<'static>>, Option<(&'a [u8], u32)>);
 
 impl Store {
@@ -66,10 +66,10 @@ impl Store {
         })?;
 
         let mut file = ParquetWriter::create(to, table.columns)?;
-        let mut key = 0;
-        while let Some((rows, last)) = self.next_rows(table, &between(after, upto), key)? {
+        let mut after_key = 0;
+        while let Some((rows, last)) = self.next_rows(table, &between(after, upto), after_key)? {
             rows.into_iter().try_for_each(|row| file.push(row.unpacked()?.cells))?;
-            key = last;
+            after_key = last;
         }
         Ok(Slice { upto, more, rows: file.finish()? })
     }
@@ -98,8 +98,8 @@ impl Store {
             return Ok(None);
         };
 
-        let frame = |frame: Frame| (RawBytes(frame.bytes), frame.unpacked_bytes);
-        let rows: Vec<_> = rows.into_iter().map(|row| (row.cells, row.frame.map(frame))).collect();
+        let to_wire = |frame: Frame| (RawBytes(frame.bytes), frame.unpacked_bytes);
+        let rows: Vec<_> = rows.into_iter().map(|row| (row.cells, row.frame.map(to_wire))).collect();
         let bytes =
             postcard::to_stdvec(&rows).map_err(|error| StoreError::Absent { why: error.to_string() })?;
         Ok(Some((bytes, last)))
@@ -112,9 +112,12 @@ impl Store {
         let rows = rows.filter(|rows| rows.iter().all(|(cells, _)| cells.len() == table.columns.len()));
         let rows = rows.ok_or(StoreError::BadRows { table: table.name })?;
 
-        let frame = |(bytes, unpacked_bytes): (&[u8], u32)| Frame { bytes: bytes.to_vec(), unpacked_bytes };
+        let from_wire =
+            |(bytes, unpacked_bytes): (&[u8], u32)| Frame { bytes: bytes.to_vec(), unpacked_bytes };
         self.add(
-            rows.into_iter().map(|(cells, packed)| Row { table, cells, frame: packed.map(frame) }).collect(),
+            rows.into_iter()
+                .map(|(cells, packed)| Row { table, cells, frame: packed.map(from_wire) })
+                .collect(),
             limit,
         )
     }
@@ -147,12 +150,12 @@ impl Store {
         filter: &ResultFilter,
         mut take: impl FnMut(Finished) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let bound = |which| {
+        let result_seq = |aggregate| {
             self.on_own_connection(|connection| {
-                number(connection, &format!("SELECT {which}(seq) FROM results"))
+                number(connection, &format!("SELECT {aggregate}(seq) FROM results"))
             })
         };
-        for first in (bound("min")?..=bound("max")?).step_by(EXPORT_TASKS) {
+        for first in (result_seq("min")?..=result_seq("max")?).step_by(EXPORT_TASKS) {
             let bounds = format!("AND r.seq >= {first} AND r.seq < {}", first + EXPORT_TASKS as u64);
             let found = self.on_own_connection(|connection| {
                 query::sizes(connection, filter, &bounds, u32::MAX as usize)

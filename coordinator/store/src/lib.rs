@@ -6,6 +6,9 @@
 //! exactly the effects up to the index it names. Rows are inserted and never updated. A finished task that
 //! has left memory exists only here and in the peers' stores.
 //!
+//! The *applier* applies log entries to the state machine, and an entry's *effects* are the changes that it caused. The
+//! thread `store` is the *writer*, and the *backlog* is the queue between the two.
+//!
 //! Invariants:
 //! - [`Store::append`] never blocks and never fails. What does not fit into the bounded backlog is
 //!   dropped, and from then on the store is *stale*: it says so and takes nothing until it is
@@ -119,15 +122,15 @@ impl Default for StoreOptions {
 /// The store's health and progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoreHealth {
-    /// True while it accepts effects and writes them.
+    /// True while the store accepts effects and writes them.
     pub healthy: bool,
-    /// What was seen and, if it is unhealthy, what to do.
+    /// The store's state in words and, if the store is unhealthy, what to do.
     pub detail: String,
-    /// Highest index whose effects it holds.
+    /// The highest index whose effects the store holds.
     pub applied_index: u64,
     /// The applied index that is recorded in the file. It may lag, because entries without effects are recorded lazily.
     pub durable_index: u64,
-    /// Highest index it was given.
+    /// The highest index that the store was given.
     pub appended_index: u64,
     /// Effects that wait to be written.
     pub backlog_effects: usize,
@@ -135,7 +138,7 @@ pub struct StoreHealth {
     pub backlog_bound: usize,
     /// Whether a rebuild waits or is under way.
     pub rebuilding: bool,
-    /// Whether it has to be rebuilt.
+    /// Whether the store has dropped effects, and so has to be rebuilt.
     pub needs_rebuild: bool,
     /// Whether opening or writing the file has shown that it is damaged: it has to be rebuilt.
     pub damaged: bool,
@@ -151,7 +154,7 @@ pub struct StoreHealth {
     pub rows: BTreeMap<String, u64>,
     /// Bytes of the file and its write-ahead log.
     pub file_bytes: u64,
-    /// Transactions since it was opened.
+    /// Transactions since the store was opened.
     pub transactions: u64,
     /// The last error, also one that was overcome.
     pub last_error: Option<String>,
@@ -185,7 +188,7 @@ struct RebuildJob {
 struct Status {
     rows: BTreeMap<String, u64>,
     transactions: u64,
-    /// Why it can't write now.
+    /// Why the writer can't write at present.
     fault: Option<String>,
     /// The fault is that the file is damaged.
     damaged: bool,
@@ -208,6 +211,7 @@ impl Status {
     }
 }
 
+/// The state that a [`Store`] shares with its writer thread.
 struct Shared {
     path: PathBuf,
     options: StoreOptions,
@@ -217,10 +221,12 @@ struct Shared {
     work: Condvar,
     /// Wakes the callers that wait for an index, or for room in the backlog.
     progress: Condvar,
+    /// See [`StoreHealth::applied_index`].
     applied: AtomicU64,
+    /// See [`StoreHealth::durable_index`].
     durable: AtomicU64,
     status: Mutex<Status>,
-    /// For queries; none while the file is not open.
+    /// The connection for queries, or `None` while the file is not open.
     reader: Mutex<Option<Connection>>,
     /// The file that `reader` reads.
     file: Mutex<std::sync::Weak<std::fs::File>>,
@@ -228,7 +234,17 @@ struct Shared {
     exports: RwLock<()>,
     /// Held by a query over many runs: several at once could leave the writer no memory.
     wide_query: Mutex<()>,
+    /// Whether the writer has ended.
     ended: AtomicBool,
+}
+
+/// The index that a caller waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WaitGoal {
+    /// The index up to which the effects are written.
+    Applied,
+    /// The applied index that the file records.
+    Durable,
 }
 
 /// A handle on the store. Dropping the last one ends the thread.
@@ -270,6 +286,7 @@ impl Store {
         };
         let shared =
             Arc::new(Shared::new(path.as_ref(), options, CoverageFile::load(path.as_ref()), 0, status, None));
+        // Any value above 0 makes the store stale.
         shared.backlog.lock().dropped_through = 1;
         let thread = writer::spawn(writer::Writer::new(Arc::clone(&shared), None)).ok();
         Store { shared, thread: Mutex::new(thread) }
@@ -354,13 +371,14 @@ impl Store {
             backlog.dropped_effects = 0;
         }
         backlog.rebuild = Some(RebuildJob { index, effects, mode, unwritten: Vec::new() });
+        // With an empty batch, this only hands the queued entries up to `index` to the rebuild.
         backlog.give_back(Vec::new());
         backlog.held = false;
         drop(backlog);
         self.shared.work.notify_one();
     }
 
-    /// Highest index whose effects it holds.
+    /// The highest index whose effects the store holds.
     pub fn applied_index(&self) -> u64 {
         self.shared.applied.load(Ordering::Acquire)
     }
@@ -382,36 +400,37 @@ impl Store {
 
     /// Waits at most `limit` until the effects up to `index` are written. Blocks the calling thread.
     pub fn wait_for(&self, index: u64, limit: Duration) -> Result<(), StoreError> {
-        self.wait(limit, |shared, _| shared.applied.load(Ordering::Acquire) >= index, index, false)
+        self.wait(limit, index, WaitGoal::Applied)
     }
 
     /// Waits until every appended entry is written, and the file records the last entry's index.
     pub fn flush(&self, limit: Duration) -> Result<(), StoreError> {
         let index = self.shared.backlog.lock().appended_index.max(self.applied_index());
-        self.wait(limit, |shared, _| shared.durable.load(Ordering::Acquire) >= index, index, true)
+        self.wait(limit, index, WaitGoal::Durable)
     }
 
-    fn wait(
-        &self,
-        limit: Duration,
-        done: impl Fn(&Shared, &Backlog) -> bool,
-        index: u64,
-        flush: bool,
-    ) -> Result<(), StoreError> {
+    /// Waits at most `limit` until the index that `goal` names has reached `index`.
+    fn wait(&self, limit: Duration, index: u64, goal: WaitGoal) -> Result<(), StoreError> {
         let shared = &self.shared;
+        let reached_index = match goal {
+            WaitGoal::Applied => &shared.applied,
+            WaitGoal::Durable => &shared.durable,
+        };
+        let is_reached = || reached_index.load(Ordering::Acquire) >= index;
+
         let deadline = Instant::now() + limit;
         let mut backlog = shared.backlog.lock();
-        if done(shared, &backlog) {
+        if is_reached() {
             return Ok(());
         }
 
         // While `urgent` is above zero, the writer writes at once instead of letting a batch grow.
         backlog.urgent += 1;
-        backlog.flush_wanted |= flush;
+        backlog.flush_wanted |= goal == WaitGoal::Durable;
         shared.work.notify_one();
 
         let mut outcome = Ok(());
-        while !done(shared, &backlog) {
+        while !is_reached() {
             let applied_index = shared.applied.load(Ordering::Acquire);
             if shared.ended.load(Ordering::Acquire) {
                 outcome = Err(StoreError::Absent { why: "it is closed".into() });
@@ -493,7 +512,7 @@ impl Store {
     }
 }
 
-/// As long as it lives, nothing is written; see [`Store::hold`].
+/// While this guard lives, the store writes nothing; see [`Store::hold`].
 pub struct Hold<'a> {
     store: &'a Store,
 }
@@ -501,7 +520,8 @@ pub struct Hold<'a> {
 impl Drop for Hold<'_> {
     fn drop(&mut self) {
         let mut backlog = self.store.shared.backlog.lock();
-        if std::mem::take(&mut backlog.held) && backlog.stale() {
+        let was_held = std::mem::take(&mut backlog.held);
+        if was_held && backlog.stale() {
             // No rebuild came, so the entries that were kept would follow a gap.
             backlog.drop_all();
         }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+/// One piece of work for the writer. Its outcome is a number of rows, or of freed bytes for `Compact`.
 pub(super) enum Chore {
     /// Reopens the file, so that what is read next comes from the disk.
     Reopen,
@@ -79,6 +80,7 @@ impl Store {
         receive(&self.queue(chore)?, limit)
     }
 
+    /// Queues a chore for the writer, and returns the channel on which its outcome arrives.
     fn queue(&self, chore: Chore) -> Result<Receiver<Result<u64, StoreError>>, StoreError> {
         let (done, outcome) = crossbeam_channel::bounded(1);
         {
@@ -93,6 +95,7 @@ impl Store {
     }
 }
 
+/// Waits at most `limit` for a chore's outcome.
 fn receive(outcome: &Receiver<Result<u64, StoreError>>, limit: Duration) -> Result<u64, StoreError> {
     outcome.recv_timeout(limit).map_err(|error| match error {
         RecvTimeoutError::Timeout => StoreError::Busy { seconds: limit.as_secs() },
@@ -101,8 +104,8 @@ fn receive(outcome: &Receiver<Result<u64, StoreError>>, limit: Duration) -> Resu
 }
 
 impl Writer {
-    pub(super) fn do_chore(&mut self, ordered: ChoreRequest) {
-        let outcome = match ordered.chore {
+    pub(super) fn do_chore(&mut self, request: ChoreRequest) {
+        let outcome = match request.chore {
             Chore::Reopen => self.reopen_checked(|| ()),
             Chore::Compact { reserve_bytes } => self.compact(reserve_bytes),
             Chore::Add { table, rows } => {
@@ -114,9 +117,10 @@ impl Writer {
             }
         };
         // The caller may have given up.
-        let _ = ordered.done.send(outcome);
+        let _ = request.done.send(outcome);
     }
 
+    /// Runs `work` in one transaction, and updates the store's status with the outcome.
     fn in_transaction(
         &mut self,
         work: impl FnOnce(&mut Transaction) -> Result<u64, StoreError>,
@@ -143,14 +147,14 @@ impl Writer {
         };
 
         self.save_if_unlinked()?;
-        let written = {
+        let checkpoint = {
             // An open transaction of a reader would make the checkpoint fail.
-            let _alone = (self.shared.exports.write(), self.shared.reader.lock());
+            let _readers_locked_out = (self.shared.exports.write(), self.shared.reader.lock());
             open.checkpoint()
         };
 
         self.reopen(|| {
-            if written.is_ok() {
+            if checkpoint.is_ok() {
                 while_closed();
             }
         })
@@ -158,11 +162,11 @@ impl Writer {
 
         // A failed checkpoint counts as a fault of the store only if it met damage. If it merely lacked space or
         // memory, no rows are lost: they are in the write-ahead log.
-        if let Err(error) = &written
+        if let Err(error) = &checkpoint
             && error.is_damage()
         {
             self.failed(error);
         }
-        written.map(|()| self.shared.status.lock().rows.values().sum())
+        checkpoint.map(|()| self.shared.status.lock().rows.values().sum())
     }
 }

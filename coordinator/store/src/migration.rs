@@ -55,7 +55,7 @@ pub(super) fn begin(
     // The marker is durable before the rename, so that a start after a crash knows to finish the move.
     let moved = std::fs::create_dir_all(&folder)
         .and_then(|()| File::create(folder.join(MOVING)).map(drop))
-        .and_then(|()| sync(&folder))
+        .and_then(|()| sync_with_parent(&folder))
         .and_then(|()| std::fs::rename(&file, &original));
     moved.map_err(|error| StoreError::Migration { path: path.to_owned(), why: error.to_string() })?;
     finish_move(path).map(|()| Some(applied_index))
@@ -82,9 +82,9 @@ pub(super) fn finish_move(path: &Path) -> Result<(), StoreError> {
         }
         // Delete the temporary files that DuckDB leaves when it is killed.
         let _ = std::fs::remove_dir_all(with_suffix(&file, ".tmp"));
-        sync(&folder)?;
+        sync_with_parent(&folder)?;
         std::fs::remove_file(folder.join(MOVING))?;
-        sync(&folder)
+        sync_with_parent(&folder)
     };
     finish().map_err(|error| StoreError::Migration { path: path.to_owned(), why: error.to_string() })
 }
@@ -113,11 +113,13 @@ pub(super) fn first_index(
     }
 }
 
-fn sync(folder: &Path) -> std::io::Result<()> {
+/// Syncs a folder and its parent.
+fn sync_with_parent(folder: &Path) -> std::io::Result<()> {
     File::open(folder)?.sync_all()?;
     File::open(folder.join(".."))?.sync_all()
 }
 
+/// Moves the original's folder into quarantine.
 fn set_original_aside(path: &Path, options: &StoreOptions, why: &str) -> Result<(), StoreError> {
     let folder = original_folder(path);
     let root = files::quarantine_root(path, options);

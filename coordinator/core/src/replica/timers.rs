@@ -54,10 +54,13 @@ impl<O: OlderEntries> Replica<O> {
     /// One tick of raft-rs' timers.
     pub(super) fn tick_raft(&mut self) {
         let longest = self.longest_timeout_ticks();
-        let factor = self.timer_factor.max(1 << self.leaderless_terms.saturating_sub(1).min(MAX_DOUBLINGS));
-        let head_start = if self.avoids_leadership { self.config.election_ticks_max } else { 0 };
+        // The larger stretch applies: that of a containment, or that of the failed elections.
+        let doublings = self.leaderless_terms.saturating_sub(1).min(MAX_DOUBLINGS);
+        let factor = self.timer_factor.max(1 << doublings);
+        let delay_ticks = if self.avoids_leadership { self.config.election_ticks_max } else { 0 };
         let raft = &mut self.raw.raft;
-        raft.set_randomized_election_timeout((head_start + self.drawn_ticks) * factor);
+        raft.set_randomized_election_timeout((delay_ticks + self.drawn_ticks) * factor);
+
         match raft.state {
             // On a leader, `election_elapsed` times the quorum check and the end of a transfer. To stretch both,
             // let it advance only once per `timer_factor` ticks, by cancelling the other ticks.
@@ -76,15 +79,17 @@ impl<O: OlderEntries> Replica<O> {
     /// would draw from the thread's random generator. The replica's own seeded generator makes a simulation
     /// repeatable.
     pub(super) fn draw_timeout(&mut self) {
-        let now = (self.raw.raft.term, self.raw.raft.state);
+        let term = self.raw.raft.term;
+        let role = self.raw.raft.state;
+        let (term_of_last_draw, _) = self.drawn_for;
         self.leaderless_terms = match self.raw.raft.leader_id {
-            raft::INVALID_ID => self.leaderless_terms.saturating_add(u32::from(now.0 > self.drawn_for.0)),
+            raft::INVALID_ID => self.leaderless_terms.saturating_add(u32::from(term > term_of_last_draw)),
             _ => 0,
         };
-        if now == self.drawn_for {
+        if (term, role) == self.drawn_for {
             return;
         }
-        self.drawn_for = now;
+        self.drawn_for = (term, role);
 
         // One step of the SplitMix64 generator.
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);

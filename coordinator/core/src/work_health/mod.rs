@@ -5,7 +5,8 @@
 //! `machine::worker_holds`). Its decisions take effect only as logged commands.
 //!
 //! A *charge* is the evidence that a worker does worse than the others. A *pool* is the workers that would take
-//! tasks with a given demand.
+//! tasks with a given *demand*, which is what a task requires of a worker. A *survey* is the state machine's summary of
+//! its workers and its queue. A worker under an automatic hold gets *trials*: single tasks that test it.
 //!
 //! Invariant: automatic holds leave at least half of every pool in service, and so never take the last worker that
 //! meets a requirement. They are lifted when a pool shrinks or a new requirement arrives.
@@ -27,6 +28,7 @@ use std::sync::Arc;
 #[derive(Default)]
 pub struct Reviewer {
     records: Records,
+    /// How many ended attempts the earlier surveys have reported.
     endings_seen: u64,
 }
 
@@ -45,15 +47,16 @@ impl Reviewer {
     }
 
     /// Decides which automatic holds to place, confirm or lift, and reports on the health of the work. If the
-    /// cluster can't hold workers yet, `obstacle` says why.
-    pub fn review(&mut self, survey: &Survey, obstacle: Option<&str>) -> Review {
+    /// cluster can't hold workers yet, `why_unsupported` says why.
+    pub fn review(&mut self, survey: &Survey, why_unsupported: Option<&str>) -> Review {
         self.endings_seen = survey.endings_seen;
         records::update(&mut self.records, survey);
         for (worker_id, charge) in outliers::find(&self.records, survey) {
             self.records.entry(worker_id).or_default().accuse(charge);
         }
 
-        let obstacle = if survey.automatic_off { Some("the automatic hold is off") } else { obstacle };
+        let why_no_holds =
+            if survey.automatic_off { Some("the automatic hold is off") } else { why_unsupported };
         let stall = progress::stall(survey);
         let backlog = if stall.is_none() { progress::backlog(survey) } else { None };
         let work = Work { stall, backlog, mismatch: progress::mismatch(survey), ..Work::default() };
@@ -74,7 +77,8 @@ impl Reviewer {
             }
 
             held.insert(id);
-            let objection = obstacle.map(str::to_owned).or_else(|| why_needed(worker, record, &held, survey));
+            let objection =
+                why_no_holds.map(str::to_owned).or_else(|| why_needed(worker, record, &held, survey));
             let worker_id = id.to_string();
             if let Some(why) = objection {
                 // The worker must be in service. Report any charge against it, and lift its hold if it has one.
@@ -126,27 +130,29 @@ fn why_needed(
 
         // At least as many workers must stay in service as are held. Unless the hold is confirmed, the same must be
         // true of their slots.
-        let mut out = 0;
-        let mut left = 0;
+        let mut held_count = 0;
+        let mut in_service_count = 0;
         let mut spare_slots = 0_i64;
         for other in held.iter().filter_map(|id| survey.workers.get(*id)).filter(|other| fits(other)) {
-            out += 1;
+            held_count += 1;
             spare_slots -= i64::from(other.spec.slots);
         }
         for (_, other) in survey.workers.iter().filter(|(id, other)| fits(other) && !held.contains(&***id)) {
-            left += 1;
+            in_service_count += 1;
             spare_slots += i64::from(other.spec.slots);
-            if left >= out && (is_confirmed || spare_slots >= 0) {
+            if in_service_count >= held_count && (is_confirmed || spare_slots >= 0) {
                 return None;
             }
         }
 
-        let with =
+        let with_requirement =
             || demand.map(|it| format!(" with {}", wanted(&it.kind, &it.requirements()))).unwrap_or_default();
-        match left {
-            0 => Some(format!("it is the last worker{}", with())),
-            _ if left < out => Some(format!("more than half of the workers{} would be held", with())),
-            _ => Some(format!("a suspicion would take most of the slots{}", with())),
+        match in_service_count {
+            0 => Some(format!("it is the last worker{}", with_requirement())),
+            _ if in_service_count < held_count => {
+                Some(format!("more than half of the workers{} would be held", with_requirement()))
+            }
+            _ => Some(format!("a suspicion would take most of the slots{}", with_requirement())),
         }
     };
 

@@ -43,6 +43,7 @@ const MAX_PEERS: usize = 16;
 /// A worker, or all workers of a host.
 type Group<'a> = [&'a Arc<str>];
 
+/// The results of all workers, with indexes for finding a worker's peers.
 struct Comparison<'a> {
     records: &'a Records,
     survey: &'a Survey,
@@ -80,25 +81,27 @@ pub(super) fn find(records: &Records, survey: &Survey) -> BTreeMap<Arc<str>, Cha
 }
 
 impl<'a> Comparison<'a> {
-    /// Returns the first charge that one of three checks finds. The first two judge the worker's current streak. The
-    /// third judges its results since its first failure, for the kinds of task that it has failed.
+    /// Returns the first charge that one of three checks finds. The first two judge the worker's current streak.
     fn failing_worker(&self, id: &Arc<str>, record: &Record) -> Option<Charge> {
         if record.has_recovered() {
             return None;
         }
         let streak: Vec<_> = record.samples.iter().rev().take_while(|sample| sample.failed()).collect();
-        let charge =
-            self.failing(&[id], &streak).or_else(|| self.failing_at_once(id, &streak)).or_else(|| {
-                let kinds: BTreeSet<_> =
-                    record.samples.iter().filter(|it| it.failed()).map(|it| it.like).collect();
-                let since_first = record.samples.iter().skip_while(|sample| !sample.failed());
-                self.failing(
-                    &[id],
-                    &Vec::from_iter(since_first.filter(|sample| kinds.contains(&sample.like))),
-                )
-            })?;
+        let charge = self
+            .compare_with_peers(&[id], &streak)
+            .or_else(|| self.failing_at_once(id, &streak))
+            .or_else(|| self.failing_some_kinds(id, record))?;
         let evidence = format!("it {}; see task {}", charge.evidence, record.last_failed_task.as_ref()?);
         Some(Charge { evidence, ..charge })
+    }
+
+    /// Judges a worker's results since its first failure, for the kinds of task that it has failed.
+    fn failing_some_kinds(&self, id: &Arc<str>, record: &Record) -> Option<Charge> {
+        let failures = record.samples.iter().filter(|sample| sample.failed());
+        let failed_kinds: BTreeSet<_> = failures.map(|sample| sample.like).collect();
+        let since_first = record.samples.iter().skip_while(|sample| !sample.failed());
+        let results: Vec<_> = since_first.filter(|sample| failed_kinds.contains(&sample.like)).collect();
+        self.compare_with_peers(&[id], &results)
     }
 
     /// Judges the past and present workers of a host together, because each may have too few results of its own.
@@ -113,17 +116,17 @@ impl<'a> Comparison<'a> {
         let mut streak: Vec<_> = samples().filter(|sample| sample.ended_ms > last_good_ms).collect();
         streak.sort_by_key(|sample| sample.ended_ms);
         streak.dedup_by(|later, earlier| later.was_lost_with(earlier));
-        let charge = self.failing(workers, &streak)?;
+        let charge = self.compare_with_peers(workers, &streak)?;
         let evidence = format!("the workers on host {host} {}", charge.evidence);
         Some(Charge { evidence, confirmed: false, ..charge })
     }
 
     /// Compares the results `own` of a group with those of its peers, and returns a charge if they are clearly worse.
-    fn failing(&self, group: &Group, own: &[&Sample]) -> Option<Charge> {
+    fn compare_with_peers(&self, group: &Group, own: &[&Sample]) -> Option<Charge> {
         let are_slow = own.iter().all(|sample| sample.grade != Grade::Failed);
-        let least = if are_slow { MIN_SLOW_FAILURES } else { MIN_FAILURES };
-        // Return early if there are fewer than `least` failures.
-        own.iter().filter(|sample| sample.failed()).nth(least - 1)?;
+        let min_failures = if are_slow { MIN_SLOW_FAILURES } else { MIN_FAILURES };
+        // Return early if there are fewer than `min_failures` failures.
+        own.iter().filter(|sample| sample.failed()).nth(min_failures - 1)?;
 
         let since_ms = own.iter().map(|sample| sample.assigned_ms).min()?;
         let mut peers =
@@ -142,14 +145,18 @@ impl<'a> Comparison<'a> {
         let failed = failures().count();
         let passed = passes().count();
         let peers_failed = peers.len() - passed;
-        let has_few_failures = failed < least || 2 * failed < own.len();
+
+        // The failure rates of the group and its peers are compared by cross-multiplying.
+        let has_few_failures = failed < min_failures || 2 * failed < own.len();
         if has_few_failures || failed * peers.len() < RATE_FACTOR * peers_failed * own.len() {
             return None;
         }
 
         let chance = chance_of(failed, own.len(), peers_failed, peers.len());
-        let row = failures().map(|sample| sample.seq).min()?..=failures().map(|sample| sample.seq).max()?;
-        let interleaved = passes().filter(|sample| row.contains(&sample.seq)).count();
+        // Count the tasks that peers passed between the first and the last task that the group failed.
+        let failed_seqs =
+            failures().map(|sample| sample.seq).min()?..=failures().map(|sample| sample.seq).max()?;
+        let interleaved = passes().filter(|sample| failed_seqs.contains(&sample.seq)).count();
         let verb = [(Grade::TimedOut, "timed out on"), (Grade::Lost, "went down during")]
             .into_iter()
             .find(|(grade, _)| failures().all(|sample| sample.grade == *grade))
@@ -162,7 +169,7 @@ impl<'a> Comparison<'a> {
             .all(|id| self.records.get(*id).is_some_and(|it| it.recent_releases(self.survey.now_ms) >= 2));
         // Reboots make a worker lose tasks too, so only a long series of losses needs no trial.
         let is_certain =
-            chance < CONFIRM_BELOW && failed >= 2 * least && interleaved >= MIN_INTERLEAVED_PASSES;
+            chance < CONFIRM_BELOW && failed >= 2 * min_failures && interleaved >= MIN_INTERLEAVED_PASSES;
         // Tasks are assigned in turn, so if every fourth task is broken, all of those can land on the same worker. A
         // charge therefore needs trials unless the worker fails at least three quarters of its tasks.
         let fails_nearly_all = 4 * failed >= 3 * own.len();
@@ -192,9 +199,9 @@ impl<'a> Comparison<'a> {
         let since_ms = own.iter().map(|sample| sample.assigned_ms).min()?.saturating_sub(OUTLAST_MS);
         let outlasts = |started_ms: u64| started_ms >= since_ms && self.age_ms(started_ms) >= long_ms;
         // The worker is suspected only if no peer has failed such a task, and a peer's task has run far longer.
-        let is_alone =
+        let no_peer_failed =
             !self.results_of_peers(&[id], &[like].into(), since_ms).concat().into_iter().any(Sample::failed);
-        (is_alone && self.starts_of_peers(id, like).any(outlasts)).then(|| Charge {
+        (no_peer_failed && self.starts_of_peers(id, like).any(outlasts)).then(|| Charge {
             evidence: format!(
                 "failed {} tasks at once, while tasks like them keep running on other workers",
                 own.len()
@@ -282,6 +289,7 @@ impl<'a> Comparison<'a> {
             .collect()
     }
 
+    /// Returns the field `runners`, which the first call builds.
     fn runners(&self) -> &BTreeMap<Likeness, Vec<(&'a str, u64)>> {
         self.runners.get_or_init(|| {
             let mut runners: BTreeMap<_, Vec<_>> = BTreeMap::new();

@@ -16,6 +16,7 @@ const BACKLOG_MS: u64 = 60_000;
 const MISMATCH_MS: u64 = 15_000;
 /// A worker that registers up to this long before another one leaves may be its replacement.
 const REPLACEMENT_MS: u64 = 60_000;
+/// How many of the longest-running tasks a stall lists.
 const SHOWN_TASKS: usize = 3;
 
 fn active(survey: &Survey) -> impl Iterator<Item = &SurveyedWorker> {
@@ -30,14 +31,19 @@ fn quiet_ms(worker: &SurveyedWorker, survey: &Survey) -> Option<u64> {
 /// Finds a stall: tasks wait while every worker of their pool is busy and shows no activity. Prefers a stall of all
 /// workers, and otherwise returns that of the pool which has been quiet longest.
 pub(super) fn stall(survey: &Survey) -> Option<Stall> {
+    // There is no stall unless some worker is quiet.
     active(survey).find_map(|worker| quiet_ms(worker, survey))?;
+
     let stalls: Vec<_> =
         survey.due.iter().filter_map(|(demand, waiting)| stall_of(demand, *waiting, survey)).collect();
     let all_waiting = stalls.iter().map(|stall| stall.waiting).sum();
     let worst = stalls.into_iter().max_by_key(|stall| (stall.requirement.is_none(), stall.quiet_ms))?;
-    Some(Stall { waiting: if worst.requirement.is_none() { all_waiting } else { worst.waiting }, ..worst })
+    let is_of_all_workers = worst.requirement.is_none();
+    let waiting = if is_of_all_workers { all_waiting } else { worst.waiting };
+    Some(Stall { waiting, ..worst })
 }
 
+/// Returns the stall of the pool for `demand`, if there is one. `waiting` is the number of tasks with that demand.
 fn stall_of(demand: &Demand, waiting: u64, survey: &Survey) -> Option<Stall> {
     // The pool is stalled only if every worker in it is quiet and has no room for the task.
     let mut least_ms = u64::MAX;
@@ -88,7 +94,7 @@ pub(super) fn mismatch(survey: &Survey) -> Option<Mismatch> {
     let is_old = |log_ms: u64| survey.now_ms.saturating_sub(log_ms) >= MISMATCH_MS;
     let is_idle = |worker: &SurveyedWorker| worker.running == 0 && is_old(worker.form.last_ended_ms);
     let unlimited = active(survey).filter(|worker| !worker.spec.is_limited());
-    let joined_ms = unlimited.map(|worker| worker.changed_ms).max()?;
+    let last_joined_ms = unlimited.map(|worker| worker.changed_ms).max()?;
     if !is_old(survey.waits_since_ms?)
         || !survey.workers.values().all(is_idle)
         || active(survey).any(|worker| worker.spec.would_take(demand))
@@ -99,13 +105,9 @@ pub(super) fn mismatch(survey: &Survey) -> Option<Mismatch> {
     // Look for a worker that could run the task before it changed its registration, or before it was replaced.
     let former = survey.workers.values().find(|worker| {
         let was_replaced =
-            worker.standing.is_gone() && worker.changed_ms <= joined_ms.saturating_add(REPLACEMENT_MS);
-        worker
-            .form
-            .former
-            .iter()
-            .chain(was_replaced.then_some(&worker.spec))
-            .any(|spec| !spec.is_limited() && spec.could_run(demand))
+            worker.standing.is_gone() && worker.changed_ms <= last_joined_ms.saturating_add(REPLACEMENT_MS);
+        let mut former_specs = worker.form.former.iter().chain(was_replaced.then_some(&worker.spec));
+        former_specs.any(|spec| !spec.is_limited() && spec.could_run(demand))
     });
     Some(Mismatch {
         requirement: wanted(&demand.kind, &demand.requirements()),

@@ -1,6 +1,7 @@
 //! Each worker's last results. They are kept by worker id, so a restart of the worker erases nothing.
 //!
-//! In this module, a worker is *released* when its hold ends. That clears its results.
+//! In this module, a worker is *released* when its hold ends. That clears its results. A *streak* is a series of
+//! consecutive failures.
 
 use crate::machine::survey::{ComparedTask, Grade};
 use crate::machine::{Demand, Survey};
@@ -14,10 +15,12 @@ const MAX_SAMPLES: usize = 32;
 const STREAK_HEAD: usize = 8;
 /// Releases of a worker are counted together if less than this time lies between them.
 const RELAPSE_MS: u64 = 600_000;
+/// Results that are older than this are dropped.
 const MAX_AGE_MS: u64 = 6 * 3_600_000;
 /// Passes in a row that end a confirmed charge.
-const PASSES: usize = 5;
+const PASSES_TO_RECOVER: usize = 5;
 
+/// The record of each worker, by worker id.
 pub(super) type Records = BTreeMap<Arc<str>, Record>;
 
 /// Tasks are alike if they have the same demand and belong to the same run.
@@ -34,6 +37,7 @@ pub(super) struct Sample {
     pub(super) like: Likeness,
     /// Lives for as long as any task in memory has this demand.
     pub(super) demand: Weak<Demand>,
+    /// The task's number.
     pub(super) seq: u64,
     pub(super) grade: Grade,
     pub(super) assigned_ms: u64,
@@ -63,6 +67,7 @@ pub(super) struct Charge {
     pub(super) confirmed: bool,
 }
 
+/// The last results of one worker, and any charge against it.
 #[derive(Default)]
 pub(super) struct Record {
     /// The oldest first.
@@ -71,7 +76,9 @@ pub(super) struct Record {
     /// would look better than it was, so other workers are not compared with it.
     pub(super) forgot_failures_ms: Option<u64>,
     pub(super) last_failed_task: Option<Arc<str>>,
+    /// The log time at which the worker's last hold ended, or 0 if none has.
     pub(super) released_ms: u64,
+    /// How many releases followed each other within `RELAPSE_MS`, up to the last one.
     releases: u32,
     pub(super) charge: Option<Charge>,
 }
@@ -88,8 +95,9 @@ impl Record {
         self.charge = Some(Charge { confirmed, ..charge });
     }
 
+    /// Whether the worker's last `PASSES_TO_RECOVER` results include no failure.
     pub(super) fn has_recovered(&self) -> bool {
-        !self.samples.iter().rev().take(PASSES).any(Sample::failed)
+        !self.samples.iter().rev().take(PASSES_TO_RECOVER).any(Sample::failed)
     }
 
     fn add(&mut self, sample: Sample) {
@@ -108,7 +116,7 @@ impl Record {
     }
 }
 
-/// Adds the survey's endings, and drops what is outdated. Unless the worker is held, a suspicion lasts for one review.
+/// Adds the attempts and holds that have ended, and drops what is outdated. Unless the worker is held, a suspicion lasts for one review.
 pub(super) fn update(records: &mut Records, survey: &Survey) {
     for (ending, task) in &survey.endings {
         let record = records.entry(Arc::clone(&ending.worker_id)).or_default();

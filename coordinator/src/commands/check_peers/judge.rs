@@ -10,23 +10,23 @@ use coordinator_config::access::comparison::Difference;
 const MAX_CLOCK_OFFSET_MS: i64 = 250;
 
 /// Returns a graded line for everything that was measured.
-pub fn judge(config: &Config, seen: &PeerMeasurements) -> Vec<Line> {
-    let mut lines = vec![judge_own_name(config, &seen.own_addresses)];
-    if let Err(why) = &seen.access {
+pub fn judge(config: &Config, measured: &PeerMeasurements) -> Vec<Line> {
+    let mut lines = vec![judge_own_name(config, &measured.own_addresses)];
+    if let Err(why) = &measured.access {
         let says = format!("{why}; so this node can't connect to its peers");
         lines.push(line(Grade::Failure, "access", says));
     }
-    if let Some(why) = &seen.certificate {
+    if let Some(why) = &measured.certificate {
         lines.push(line(Grade::Failure, "certificate", why.clone()));
     }
 
-    for port in &seen.ports {
+    for port in &measured.ports {
         lines.push(judge_port(config, port));
     }
-    for peer in &seen.peers {
+    for peer in &measured.peers {
         lines.extend(judge_peer(config, peer));
     }
-    lines.push(judge_disk(config, &seen.disk));
+    lines.push(judge_disk(config, &measured.disk));
     lines
 }
 
@@ -188,24 +188,24 @@ fn leads_to_itself(config: &Config, peer: &PeerObservation) -> bool {
     }
 }
 
-/// Grades the round-trip times against the shortest election timeout. The peer must have at least one.
+/// Grades the round-trip times against the shortest election timeout. At least one round trip must have been measured.
 fn judge_round_trips(config: &Config, peer: &PeerObservation, longest: f64) -> Line {
     let median = peer.round_trips_ms[peer.round_trips_ms.len() / 2];
-    let seen = format!("round trip: median {median:.1} ms, maximum {longest:.1} ms");
-    let least = config.election_timeout_min as f64;
+    let summary = format!("round trip: median {median:.1} ms, maximum {longest:.1} ms");
+    let timeout_ms = config.election_timeout_min as f64;
     let advice = |says: &str| {
         format!(
-            "{seen}: {says} `election_timeout_min` ({least} ms); for this network: {}",
+            "{summary}: {says} `election_timeout_min` ({timeout_ms} ms); for this network: {}",
             suggest_timers(median * 10.0)
         )
     };
 
-    if median > least / 3.0 {
+    if median > timeout_ms / 3.0 {
         line(Grade::Failure, &peer.name, advice("more than a third of"))
-    } else if median > least / 10.0 || longest > least {
+    } else if median > timeout_ms / 10.0 || longest > timeout_ms {
         line(Grade::Warning, &peer.name, advice("too much for"))
     } else {
-        line(Grade::Ok, &peer.name, seen)
+        line(Grade::Ok, &peer.name, summary)
     }
 }
 
@@ -226,32 +226,32 @@ fn judge_disk(config: &Config, disk: &Result<SyncTimes, String>) -> Line {
         Ok(times) => times,
         Err(why) => return line(Grade::Failure, "data_dir", why.clone()),
     };
-    let seen = format!(
+    let summary = format!(
         "{} syncs: median {:.1} ms, maximum {:.1} ms",
         times.count, times.median_ms, times.longest_ms
     );
 
-    let beat = config.heartbeat_interval as f64;
-    let least = config.election_timeout_min as f64;
-    if times.median_ms > least / 2.0 {
+    let heartbeat_ms = config.heartbeat_interval as f64;
+    let timeout_ms = config.election_timeout_min as f64;
+    if times.median_ms > timeout_ms / 2.0 {
         line(
             Grade::Failure,
             "data_dir",
             format!(
-                "{seen}: votes and writes wait for them, and `election_timeout_min` is {least} ms; use a faster disk, or set on every node: {}",
+                "{summary}: votes and writes wait for them, and `election_timeout_min` is {timeout_ms} ms; use a faster disk, or set on every node: {}",
                 suggest_timers(times.median_ms * 4.0)
             ),
         )
-    } else if times.median_ms > beat || times.longest_ms > least {
+    } else if times.median_ms > heartbeat_ms || times.longest_ms > timeout_ms {
         line(
             Grade::Warning,
             "data_dir",
             format!(
-                "{seen}: slow compared with the timers ({beat} and {least} ms); this may cause unnecessary elections"
+                "{summary}: slow compared with the timers ({heartbeat_ms} and {timeout_ms} ms); this may cause unnecessary elections"
             ),
         )
     } else {
-        line(Grade::Ok, "data_dir", seen)
+        line(Grade::Ok, "data_dir", summary)
     }
 }
 

@@ -56,7 +56,7 @@ pub(super) async fn compare(config: &Config) -> Vec<Line> {
 ///
 /// `found` holds each address that answered, with the identity of the node there.
 fn judge_member(member: &Member, configured: &[String], found: &[(&String, IdentityCard)]) -> Option<Line> {
-    let last = &member.address;
+    let recorded = &member.address;
     // If the member answers at several addresses, a configured one is preferred.
     let answer = found
         .iter()
@@ -67,13 +67,13 @@ fn judge_member(member: &Member, configured: &[String], found: &[(&String, Ident
         Some((address, _)) if !configured.contains(address) => {
             (Grade::Warning, format!("is a member at {address}, which `peers` does not list: add it"))
         }
-        Some((address, card)) if card.address != *last => {
-            (Grade::Ok, format!("has moved from {last} to {address}, where this node will find it"))
+        Some((address, card)) if card.address != *recorded => {
+            (Grade::Ok, format!("has moved from {recorded} to {address}, where this node will find it"))
         }
-        None if !configured.contains(last) => (
+        None if !configured.contains(recorded) => (
             Grade::Unknown,
             format!(
-                "is a member, but answers neither at {last} nor at any of `peers`: start it, or add its address"
+                "is a member, but answers neither at {recorded} nor at any of `peers`: start it, or add its address"
             ),
         ),
         _ => return None,

@@ -107,7 +107,7 @@ async fn bind_error(host: Option<&str>, port: u16) -> String {
 /// Resolves a peer's name and asks who is there. If another node answers, measures it too.
 async fn observe_peer(probe: Option<&PeerProbe>, config: &Config, peer: &Peer) -> PeerObservation {
     let address = peer.address();
-    let mut seen = PeerObservation {
+    let mut observation = PeerObservation {
         name: peer.id.clone().unwrap_or_else(|| address.clone()),
         expected_id: peer.id.clone(),
         resolved: lookup(&peer.host).await,
@@ -117,28 +117,29 @@ async fn observe_peer(probe: Option<&PeerProbe>, config: &Config, peer: &Peer) -
         access: None,
         address,
     };
-    if seen.resolved.is_err() {
-        return seen;
+    if observation.resolved.is_err() {
+        return observation;
     }
 
     let Some(probe) = probe else {
-        seen.answer = Answer::Unasked;
-        return seen;
+        observation.answer = Answer::Unasked;
+        return observation;
     };
-    let is_this_node = peer.id.as_ref() == Some(&config.node_id) || seen.address == config.address();
-    seen.answer = match ask_identity(probe, &seen.address).await {
+    let is_this_node = peer.id.as_ref() == Some(&config.node_id) || observation.address == config.address();
+    observation.answer = match ask_identity(probe, &observation.address).await {
         // The list of peers may include this node, which need not be running for this check.
         Answer::Refused if is_this_node => Answer::Node(config.node_id.clone()),
         other => other,
     };
 
-    let is_other_node = matches!(&seen.answer, Answer::Node(id) if *id != config.node_id);
+    let is_other_node = matches!(&observation.answer, Answer::Node(id) if *id != config.node_id);
     if is_other_node {
-        seen.round_trips_ms = round_trips_ms(probe, &seen.address).await;
-        seen.clock_offset_ms = clock_offset_ms(probe, &seen.address).await;
-        seen.access = comparison::compare(&probe.access, config, &seen.address, probe.limit).await;
+        observation.round_trips_ms = round_trips_ms(probe, &observation.address).await;
+        observation.clock_offset_ms = clock_offset_ms(probe, &observation.address).await;
+        observation.access =
+            comparison::compare(&probe.access, config, &observation.address, probe.limit).await;
     }
-    seen
+    observation
 }
 
 /// Returns the times of the round trips that succeeded, the shortest first.
