@@ -1,8 +1,10 @@
 //! The config of a running node, which is reloaded on SIGHUP.
 //!
-//! A component that can apply new values while it runs registers a callback with [`Live::follow`]. Such a callback is
-//! called a *follower* here, which has nothing to do with Raft. Other components keep the values that they started
-//! with, and [`Live::reload`] reports their changed keys as needing a restart.
+//! A component that can apply new values while it runs registers a callback with [`Live::follow`]. Other components
+//! keep the values that they started with, and [`Live::reload`] reports their changed keys as needing a restart.
+//!
+//! The config's *standing* is its status in the node's report: its file, and how the last reload went. *Drift* is a
+//! difference between the running config and the config that a restart would load.
 //!
 //! Invariant: if the reloaded config has an error, nothing changes.
 
@@ -18,7 +20,7 @@ use program::config::ConfigError;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-type Follower = Box<dyn Fn(&Config) + Send + Sync>;
+type ReloadCallback = Box<dyn Fn(&Config) + Send + Sync>;
 
 /// The running config. Cheap to clone.
 #[derive(Clone)]
@@ -30,7 +32,7 @@ struct Shared {
     path: Option<PathBuf>,
     environment: Environment,
     config: RwLock<Arc<Config>>,
-    followers: Mutex<Vec<Follower>>,
+    callbacks: Mutex<Vec<ReloadCallback>>,
     standing: Mutex<ConfigStanding>,
 }
 
@@ -48,7 +50,7 @@ impl Live {
                 path,
                 environment,
                 config: RwLock::new(Arc::new(config)),
-                followers: Mutex::default(),
+                callbacks: Mutex::default(),
                 standing: Mutex::new(standing),
             }),
         }
@@ -64,9 +66,9 @@ impl Live {
         self.shared.config.read().clone()
     }
 
-    /// Calls `follower` with the effective config after every successful reload.
-    pub fn follow(&self, follower: impl Fn(&Config) + Send + Sync + 'static) {
-        self.shared.followers.lock().push(Box::new(follower));
+    /// Calls `callback` with the effective config after every successful reload.
+    pub fn follow(&self, callback: impl Fn(&Config) + Send + Sync + 'static) {
+        self.shared.callbacks.lock().push(Box::new(callback));
     }
 
     /// Whether the file or the environment sets this key.
@@ -128,12 +130,16 @@ impl Live {
     /// Loads the secrets and certificates that the node would have after a restart. Returns `None` if one of their
     /// files can't be read a second time, such as a pipe.
     pub fn next_access(&self) -> Result<Option<Access>, AccessError> {
-        let next = self.on_disk().map_or_else(|| self.config(), Arc::new);
+        let next = self.read_from_disk().map_or_else(|| self.config(), Arc::new);
         let mut files = next.needed_files().into_iter().filter_map(|(_, file)| file);
-        files.all(|file| can_be_reread(file) || file.is_dir()).then(|| Access::from_config(&next)).transpose()
+        if !files.all(|file| can_be_reread(file) || file.is_dir()) {
+            return Ok(None);
+        }
+        Access::from_config(&next).map(Some)
     }
 
-    fn on_disk(&self) -> Option<Config> {
+    /// Reads the config that a restart would load. Returns `None` if there is no regular file, or it yields no config.
+    fn read_from_disk(&self) -> Option<Config> {
         let path = self.shared.path.as_deref().filter(|path| path.is_file())?;
         Config::read(Some(path), &self.shared.environment).config
     }
@@ -142,15 +148,19 @@ impl Live {
     /// nothing.
     pub fn drift(&self, access: &Access) -> Option<Drift> {
         let running = self.config();
-        let Some(next) = self.on_disk() else {
+        let Some(next) = self.read_from_disk() else {
             return access.drift(&running);
         };
         if next.data_dir != running.data_dir {
             return Some(Drift::Harmful(format!("another `data_dir`, {}", next.data_dir.display())));
         }
+
         let (_, changes) = reload::merge(&running, &next);
         let keys = [changes.restart, changes.live].concat().join("`, `");
-        access.drift(&next).or_else(|| (!keys.is_empty()).then(|| Drift::Pending(format!("`{keys}`"))))
+        if let Some(drift) = access.drift(&next) {
+            return Some(drift);
+        }
+        (!keys.is_empty()).then(|| Drift::Pending(format!("`{keys}`")))
     }
 
     /// Reads the config again, applies the keys that can change without a restart, and returns the outcome.
@@ -164,7 +174,7 @@ impl Live {
                 warnings.for_each(|remark| program::passing!(warn, "{remark}"));
                 outcome
             }
-            _ => refused(&faults),
+            _ => log_refused_reload(&faults),
         };
 
         let mut standing = self.shared.standing.lock();
@@ -174,11 +184,11 @@ impl Live {
         outcome
     }
 
-    /// Applies the keys of `fresh` that can change without a restart, and calls the followers.
+    /// Applies the keys of `fresh` that can change without a restart, and calls the callbacks.
     fn apply(&self, fresh: &Config) -> ConfigReload {
         let (merged, changes) = reload::merge(&self.config(), fresh);
         *self.shared.config.write() = Arc::new(merged.clone());
-        self.shared.followers.lock().iter().for_each(|follower| follower(&merged));
+        self.shared.callbacks.lock().iter().for_each(|callback| callback(&merged));
 
         if changes.live.is_empty() && changes.restart.is_empty() {
             tracing::info!("reloaded the config; nothing has changed");
@@ -200,7 +210,8 @@ impl Live {
     }
 }
 
-fn refused(faults: &[ConfigError]) -> ConfigReload {
+/// Logs the errors of a reloaded config, and returns the outcome of that reload.
+fn log_refused_reload(faults: &[ConfigError]) -> ConfigReload {
     let faults: Vec<String> = faults.iter().map(ToString::to_string).collect();
     program::diagnosed!(
         "HoldfastWouldNotStart",
@@ -229,8 +240,8 @@ mod tests {
         let (config, _) = Config::load(Some(file.path()), &Environment::new()).unwrap();
         let live = Live::new(config, Some(file.path().to_owned()), Environment::new());
         let seen = Arc::new(AtomicU64::new(0));
-        let follower = seen.clone();
-        live.follow(move |config| follower.store(config.snapshot_threshold, Ordering::Relaxed));
+        let callback = seen.clone();
+        live.follow(move |config| callback.store(config.snapshot_threshold, Ordering::Relaxed));
 
         write(2000, 8081);
         let outcome = live.reload();

@@ -9,27 +9,28 @@
 /// A clock that stops while this process does.
 #[derive(Debug)]
 pub struct Awake {
+    /// The most time that counts between two readings.
     step_ms: u64,
     /// The monotonic clock at the last reading.
-    seen_ms: u64,
+    last_reading_ms: u64,
     /// The total time that did not count, because the process was stopped.
-    stopped_ms: u64,
+    total_stopped_ms: u64,
 }
 
 impl Awake {
     /// Begins at 0. `step_ms` is the longest time that its owner lets pass between two readings while it runs.
     pub const fn new(step_ms: u64) -> Self {
-        Awake { step_ms, seen_ms: 0, stopped_ms: 0 }
+        Awake { step_ms, last_reading_ms: 0, total_stopped_ms: 0 }
     }
 
     /// Takes a reading of the monotonic clock. Returns this clock's time, and whether the process was stopped since the
     /// last reading.
     pub fn look(&mut self, clock_ms: u64) -> (u64, bool) {
-        let passed_ms = clock_ms.saturating_sub(self.seen_ms);
+        let passed_ms = clock_ms.saturating_sub(self.last_reading_ms);
         let stopped_ms = passed_ms.saturating_sub(self.step_ms);
-        self.seen_ms += passed_ms;
-        self.stopped_ms += stopped_ms;
-        (self.seen_ms - self.stopped_ms, stopped_ms > 0)
+        self.last_reading_ms += passed_ms;
+        self.total_stopped_ms += stopped_ms;
+        (self.last_reading_ms - self.total_stopped_ms, stopped_ms > 0)
     }
 }
 

@@ -11,9 +11,11 @@ use std::time::Duration;
 /// The number of recent samples that are kept, which covers a few seconds.
 const SAMPLES: usize = 32;
 
+/// The measurement from one pulse and its echo.
 #[derive(Debug, Clone, Copy)]
 struct Sample {
     rtt: Duration,
+    /// The peer's clock minus ours.
     offset_us: i64,
 }
 
@@ -21,6 +23,7 @@ struct Sample {
 #[derive(Debug, Default)]
 pub struct PeerClock {
     samples: VecDeque<Sample>,
+    /// A moving average of the round-trip time, in which the newest sample weighs one eighth.
     rtt: Option<Duration>,
 }
 

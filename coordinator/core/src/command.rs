@@ -31,6 +31,7 @@ pub struct Stamp {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskSpec {
     pub task_id: String,
+    /// The task type, such as `command`.
     pub kind: String,
     /// 0 to 9, higher first.
     pub priority: u8,
@@ -100,15 +101,15 @@ pub struct TestTally {
 /// Which finished tasks are put back into the queue at once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetryFilter {
-    /// Failed or cancelled ones.
+    /// The state of the tasks to retry: failed or cancelled.
     pub state: api::task::TaskState,
-    /// Only those of this type.
+    /// If set, only the tasks of this type are retried.
     pub kind: Option<String>,
-    /// Only those that this worker had last.
+    /// If set, only the tasks whose last attempt was on this worker are retried.
     pub worker: Option<String>,
     /// The maximum number of tasks, in order of submission.
     pub limit: u32,
-    /// Only those of this run.
+    /// If set, only the tasks of this run are retried.
     pub run: Option<u64>,
 }
 
@@ -196,6 +197,7 @@ pub enum Command {
     },
     /// The workers confirmed that they have these leases (by token).
     Delivered { tokens: Vec<u64> },
+    /// A worker reports the result of an attempt.
     Complete {
         task_id: String,
         worker_id: String,
@@ -351,9 +353,9 @@ impl Command {
     /// The bytes that go into a batch.
     pub fn encode(&self) -> Vec<u8> {
         // Most commands fit into 512 bytes, so the buffer rarely has to grow.
-        let capacity = Vec::with_capacity(512);
+        let buffer = Vec::with_capacity(512);
         // Serialising plain structs into memory has no failure.
-        postcard::to_extend(self, capacity).unwrap_or_default()
+        postcard::to_extend(self, buffer).unwrap_or_default()
     }
 
     /// Whether these bytes from [`Command::encode`] are a [`Command::RevokeToken`].

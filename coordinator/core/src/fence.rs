@@ -19,12 +19,14 @@ pub struct Knowledge {
     pub cluster_id: Option<String>,
     /// The epoch of the lease `recovery` in the node's state machine.
     pub lease_epoch: Option<u64>,
-    /// The last epoch issued, if the node's state machine is current.
+    /// The last epoch that the cluster has issued. `None` unless the node's state machine is current.
     pub last_epoch: Option<u64>,
 }
 
 /// Checks a repair call. Returns the call's epoch, if it has one, for the node to remember, or else the reason for
 /// refusing the call. `highest` is the newest epoch that the node has remembered.
+///
+/// A `destructive` call replaces data, so it needs an epoch unless an operator makes it by hand.
 pub fn judge(
     call: &AdminCall,
     known: &Knowledge,
@@ -49,12 +51,14 @@ pub fn judge(
         return Ok(None);
     };
 
-    let highest = highest.max(known.lease_epoch.unwrap_or(0));
-    if epoch < highest {
-        let why =
-            format!("epoch {epoch} is stale, this node has seen {highest}: another repair has started since");
+    let newest_seen = highest.max(known.lease_epoch.unwrap_or(0));
+    if epoch < newest_seen {
+        let why = format!(
+            "epoch {epoch} is stale, this node has seen {newest_seen}: another repair has started since"
+        );
         return Err((ErrorCode::StaleEpoch, why));
     }
+
     // Refuse an epoch that was never issued. If it were too high and the node remembered it, genuine calls would look
     // stale.
     if epoch == 0 || epoch >= EPOCH_BOUND || known.last_epoch.is_some_and(|last| epoch > last) {

@@ -74,25 +74,25 @@ impl Timing {
     }
 }
 
-/// A lease that was put into an answer.
+/// When a lease was put into an answer, and to which call.
 #[derive(Debug, Clone, Copy)]
-struct DeliveredLease {
+struct Sending {
     moment: u64,
     at_ms: u64,
     call: CallId,
     /// The worker had no other call open, so its next call must know of this lease.
-    alone: bool,
+    was_only_call: bool,
 }
 
 /// What is known of one lease.
 #[derive(Debug, Clone, Copy)]
-struct Track {
+struct TrackedLease {
     /// When its worker last renewed it, or else when this leader first saw it.
     renewed_ms: u64,
     /// The moment at which its worker last named it; 0 if the worker has not named it yet.
-    named: u64,
+    named_moment: u64,
     /// The last answer that the lease was put into.
-    handed: Option<DeliveredLease>,
+    last_sent: Option<Sending>,
 }
 
 /// A worker's open request for tasks.
@@ -106,14 +106,14 @@ struct Call {
     /// The tokens of the tasks that the worker has finished, and whose results it is sending or has sent.
     reporting: BTreeSet<u64>,
     /// The moment at which the call began.
-    since: u64,
+    began_moment: u64,
     /// The tokens of the leases in the call's answer. The call waits while this is empty.
-    given: Vec<u64>,
+    sent_tokens: Vec<u64>,
 }
 
 impl Call {
     fn waits(&self) -> bool {
-        self.given.is_empty()
+        self.sent_tokens.is_empty()
     }
 }
 
@@ -134,18 +134,21 @@ pub struct LeaseTracker {
     /// Since when this leader has been listening to workers: the start of the term, or the end of the last
     /// interruption.
     listening_since_ms: u64,
-    moment: u64,
+    /// The counter that orders events.
+    last_moment: u64,
     /// When each worker last contacted this leader.
     heard_ms: BTreeMap<String, u64>,
     /// The live leases, by token.
-    tracks: BTreeMap<u64, Track>,
+    tracks: BTreeMap<u64, TrackedLease>,
+    /// The open calls.
     calls: BTreeMap<CallId, Call>,
+    /// The ids of each worker's open calls, by worker id.
     calls_of: BTreeMap<String, BTreeSet<CallId>>,
-    last_call: CallId,
-    /// The tokens of leases that their workers have confirmed, but that are not yet logged as delivered.
+    last_call_id: CallId,
+    /// The tokens of leases that their workers have received, but that the log does not yet record as delivered.
     undelivered: BTreeSet<u64>,
     /// The time at which each recent result was accepted, by token.
-    reported: BTreeMap<u64, u64>,
+    accepted_at_ms: BTreeMap<u64, u64>,
     /// The test that runs now, by the token of its batch.
     tests: BTreeMap<u64, String>,
 }
@@ -157,14 +160,14 @@ impl LeaseTracker {
             timing,
             term,
             listening_since_ms: now_ms,
-            moment: 0,
+            last_moment: 0,
             heard_ms: BTreeMap::new(),
             tracks: BTreeMap::new(),
             calls: BTreeMap::new(),
             calls_of: BTreeMap::new(),
-            last_call: 0,
+            last_call_id: 0,
             undelivered: BTreeSet::new(),
-            reported: BTreeMap::new(),
+            accepted_at_ms: BTreeMap::new(),
             tests: BTreeMap::new(),
         }
     }
@@ -199,12 +202,12 @@ impl LeaseTracker {
             // Ignore a token that belongs to no known lease.
             if let Some(track) = self.tracks.get_mut(token) {
                 track.renewed_ms = now_ms;
-                track.named = moment;
+                track.named_moment = moment;
             }
         }
     }
 
-    /// A worker says which tests run now, by the tokens of their batches.
+    /// Records which test is running in each batch. `tests` maps the token of a batch to the name of the test.
     pub fn hear_tests(&mut self, tests: &BTreeMap<u64, String>) {
         for (token, test) in tests.iter().filter(|(token, _)| self.tracks.contains_key(token)) {
             let end = test.floor_char_boundary(MAX_TEST_BYTES);
@@ -252,12 +255,12 @@ impl LeaseTracker {
 
     /// Whether a result that came with this token was accepted lately.
     pub fn was_reported(&self, token: u64) -> bool {
-        self.reported.contains_key(&token)
+        self.accepted_at_ms.contains_key(&token)
     }
 
-    /// Results with these tokens were accepted: their slots are free for the calls that wait.
+    /// Records that the results with these tokens were accepted, which frees their slots in the worker's waiting calls.
     pub fn reported(&mut self, worker_id: &str, tokens: &[u64], now_ms: u64) {
-        self.reported.extend(tokens.iter().map(|token| (*token, now_ms)));
+        self.accepted_at_ms.extend(tokens.iter().map(|token| (*token, now_ms)));
         for id in self.calls_of.get(worker_id).into_iter().flatten() {
             let Some(call) = self.calls.get_mut(id).filter(|call| call.waits()) else { continue };
             for token in tokens {
@@ -289,20 +292,21 @@ impl LeaseTracker {
             return None;
         }
 
-        self.last_call += 1;
+        self.last_call_id += 1;
+        // A task whose result was accepted already takes no slot, although the worker still lists it.
         let (done, holds): (Vec<u64>, Vec<u64>) =
-            tokens.iter().partition(|token| self.reported.contains_key(token));
+            tokens.iter().partition(|token| self.accepted_at_ms.contains_key(token));
         let call = Call {
             worker_id: worker_id.to_owned(),
             slots: slots.saturating_add(done.len() as u32),
             holds: holds.into_iter().collect(),
             reporting: reporting.iter().copied().chain(done).collect(),
-            since: self.next_moment(),
-            given: Vec::new(),
+            began_moment: self.next_moment(),
+            sent_tokens: Vec::new(),
         };
-        self.calls_of.entry(worker_id.to_owned()).or_default().insert(self.last_call);
-        self.calls.insert(self.last_call, call);
-        Some(self.last_call)
+        self.calls_of.entry(worker_id.to_owned()).or_default().insert(self.last_call_id);
+        self.calls.insert(self.last_call_id, call);
+        Some(self.last_call_id)
     }
 
     /// Ends a call. If its answer was never sent, the leases in that answer can go to the worker's next call.
@@ -318,11 +322,11 @@ impl LeaseTracker {
         if answered {
             return;
         }
-        for token in &call.given {
+        for token in &call.sent_tokens {
             if let Some(track) = self.tracks.get_mut(token)
-                && track.handed.is_some_and(|handed| handed.call == id)
+                && track.last_sent.is_some_and(|last_sent| last_sent.call == id)
             {
-                track.handed = None;
+                track.last_sent = None;
             }
         }
     }
@@ -354,15 +358,15 @@ impl LeaseTracker {
     pub fn settle(&mut self, worker_id: &str, leases: &[LeaseView], now_ms: u64) -> Vec<(CallId, Vec<u64>)> {
         self.see(leases, now_ms);
         let open: Vec<CallId> = self.calls_of.get(worker_id).into_iter().flatten().copied().collect();
-        let alone = open.len() == 1;
+        let was_only_call = open.len() == 1;
 
-        let mut dealt = Vec::new();
+        let mut answers = Vec::new();
         for id in open {
             let Some(call) = self.calls.get(&id).filter(|call| call.waits()) else { continue };
             let tokens: Vec<u64> = leases
                 .iter()
                 .map(|lease| lease.token)
-                .filter(|token| self.may_hand(*token, call, now_ms))
+                .filter(|token| self.may_send(*token, call, now_ms))
                 .take(call.slots as usize)
                 .collect();
             if tokens.is_empty() {
@@ -372,29 +376,33 @@ impl LeaseTracker {
             let moment = self.next_moment();
             for token in &tokens {
                 if let Some(track) = self.tracks.get_mut(token) {
-                    track.handed = Some(DeliveredLease { moment, at_ms: now_ms, call: id, alone });
+                    track.last_sent = Some(Sending { moment, at_ms: now_ms, call: id, was_only_call });
                 }
             }
             if let Some(call) = self.calls.get_mut(&id) {
-                call.given = tokens.clone();
+                call.sent_tokens = tokens.clone();
             }
-            dealt.push((id, tokens));
+            answers.push((id, tokens));
         }
-        dealt
+        answers
     }
 
     /// Whether the lease with this token may be put into the answer to `call`.
-    fn may_hand(&self, token: u64, call: &Call, now_ms: u64) -> bool {
+    fn may_send(&self, token: u64, call: &Call, now_ms: u64) -> bool {
         let Some(track) = self.tracks.get(&token) else { return false };
         // The worker has the lease already if it named the lease in this call, or after this call began.
-        if call.holds.contains(&token) || call.reporting.contains(&token) || track.named > call.since {
+        if call.holds.contains(&token)
+            || call.reporting.contains(&token)
+            || track.named_moment > call.began_moment
+        {
             return false;
         }
         // A lease that was sent before is sent again only to a call that began after that answer. If the worker had
         // several calls open, the answer may still be on its way, so `redeliver_after_ms` must have passed too.
-        track.handed.is_none_or(|handed| {
-            let due = handed.alone || now_ms.saturating_sub(handed.at_ms) >= self.timing.redeliver_after_ms;
-            handed.moment < call.since && due
+        track.last_sent.is_none_or(|last_sent| {
+            let due = last_sent.was_only_call
+                || now_ms.saturating_sub(last_sent.at_ms) >= self.timing.redeliver_after_ms;
+            last_sent.moment < call.began_moment && due
         })
     }
 
@@ -428,7 +436,7 @@ impl LeaseTracker {
         self.tracks.retain(|token, _| live.contains(token));
         self.tests.retain(|token, _| live.contains(token));
         self.undelivered.retain(|token| live.contains(token));
-        self.reported.retain(|_, at| now_ms.saturating_sub(*at) < REPORTED_MS);
+        self.accepted_at_ms.retain(|_, at| now_ms.saturating_sub(*at) < REPORTED_MS);
         let known: BTreeSet<&str> = workers.iter().map(String::as_str).collect();
         self.heard_ms.retain(|worker, _| known.contains(worker.as_str()));
         self.see(leases, now_ms);
@@ -442,18 +450,18 @@ impl LeaseTracker {
         lost.truncate(MAX_LOST);
 
         // The leases of a lost worker end with that worker, so they are not expired one by one.
-        let given_up: BTreeSet<&str> = lost.iter().map(String::as_str).collect();
-        let why = |lease: &LeaseView| {
-            if given_up.contains(lease.worker_id.as_str()) {
+        let lost_ids: BTreeSet<&str> = lost.iter().map(String::as_str).collect();
+        let expire_reason = |lease: &LeaseView| {
+            if lost_ids.contains(lease.worker_id.as_str()) {
                 return None;
             }
             let track = self.tracks.get(&lease.token)?;
-            let unnamed_ms = now_ms.saturating_sub(track.renewed_ms);
+            let since_renewal_ms = now_ms.saturating_sub(track.renewed_ms);
             let limit_ms = lease.timeout_ms.saturating_add(self.timing.timeout_grace_ms);
-            let over_ms = now_log_ms.saturating_sub(lease.assigned_log_ms).saturating_sub(limit_ms);
+            let past_deadline_ms = now_log_ms.saturating_sub(lease.assigned_log_ms).saturating_sub(limit_ms);
             // The attempt has timed out only if its worker renewed the lease after the deadline, which shows that the
             // attempt was still running. Otherwise the worker may be gone, and the task is not to blame.
-            if track.named > 0 && unnamed_ms < over_ms {
+            if track.named_moment > 0 && since_renewal_ms < past_deadline_ms {
                 return Some(ExpireReason::TimedOut);
             }
             let silent_ms = now_ms.saturating_sub(track.renewed_ms.max(self.listening_since_ms));
@@ -461,19 +469,24 @@ impl LeaseTracker {
         };
         let mut ended: Vec<_> = leases
             .iter()
-            .filter_map(|lease| Some((lease.task_id.clone(), lease.token, why(lease)?)))
+            .filter_map(|lease| Some((lease.task_id.clone(), lease.token, expire_reason(lease)?)))
             .collect();
         ended.truncate(MAX_EXPIRE);
         Overdue { leases: ended, workers: lost }
     }
 
-    fn track(&mut self, token: u64, now_ms: u64) -> &mut Track {
-        self.tracks.entry(token).or_insert(Track { renewed_ms: now_ms, named: 0, handed: None })
+    /// Returns the lease's entry, and creates the entry if the lease is new to the tracker.
+    fn track(&mut self, token: u64, now_ms: u64) -> &mut TrackedLease {
+        self.tracks.entry(token).or_insert(TrackedLease {
+            renewed_ms: now_ms,
+            named_moment: 0,
+            last_sent: None,
+        })
     }
 
     fn next_moment(&mut self) -> u64 {
-        self.moment += 1;
-        self.moment
+        self.last_moment += 1;
+        self.last_moment
     }
 }
 

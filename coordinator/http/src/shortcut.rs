@@ -21,8 +21,10 @@ use listener::routes::Shortcut;
 use std::pin::pin;
 use std::sync::Arc;
 
+/// The route on which a task is submitted.
 const PATH: &str = "/api/tasks";
 
+/// Builds the shortcut, which either serves a request or returns it as `Err`, for the router to serve.
 pub(crate) fn for_submissions(app: App) -> Option<Shortcut> {
     let RouteMatch::Row(row) = table().find("POST", PATH) else { return None };
     Some(Arc::new(move |mut request: Request| {
@@ -32,7 +34,8 @@ pub(crate) fn for_submissions(app: App) -> Option<Shortcut> {
 
         let app = app.clone();
         Ok(Box::pin(async move {
-            let scope = RequestScope::begin(&app, &request, PATH, true);
+            let may_begin_trace = true;
+            let scope = RequestScope::begin(&app, &request, PATH, may_begin_trace);
             let answer = pin!(async {
                 submit(&app, row, &mut request).await.unwrap_or_else(IntoResponse::into_response)
             });
@@ -41,6 +44,7 @@ pub(crate) fn for_submissions(app: App) -> Option<Shortcut> {
     }))
 }
 
+/// Whether this node leads, and the request is a small submission that needs nothing from the router.
 fn can_skip_router(app: &App, request: &Request) -> bool {
     let is_submission = request.method() == Method::POST && request.uri().path() == PATH;
     if !is_submission {
@@ -59,6 +63,8 @@ fn can_skip_router(app: &App, request: &Request) -> bool {
     !has_order_key && !app.admission.traces_senders() && app.node.leads()
 }
 
+/// Makes the checks of the router's layers, and then calls the route's handler. `row` is the route's entry in the route
+/// table.
 async fn submit(app: &App, row: &Endpoint, request: &mut Request) -> ApiResult<Response> {
     guard::check(app, request)?;
     if let Err(refusal) = access::check_token(&app.access, row, request.headers()) {

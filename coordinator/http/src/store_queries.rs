@@ -30,13 +30,13 @@ impl App {
         };
 
         let store = Arc::clone(&self.store);
-        let answer = tokio::task::spawn_blocking(move || {
+        let query = tokio::task::spawn_blocking(move || {
             let answer = ask(&store);
             drop(turn);
             answer
         });
 
-        match answer.await {
+        match query.await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(error)) => {
                 Err(ApiError::new(ErrorCode::Unavailable, format!("the database can't answer: {error}")))
@@ -51,7 +51,8 @@ impl App {
     /// for the same read. Returns 0 if the read accepts a store of any age.
     pub async fn index_for_store(&self, consistency: Consistency, min_index: Option<u64>) -> ApiResult<u64> {
         let index = self.catch_up(consistency, min_index).await?;
-        Ok(if consistency == Consistency::Linearizable || min_index.is_some() { index } else { 0 })
+        let needs_fresh_store = consistency == Consistency::Linearizable || min_index.is_some();
+        Ok(if needs_fresh_store { index } else { 0 })
     }
 
     /// Queries the store once it holds the effects of `index`.

@@ -55,7 +55,8 @@ pub const MAX_FAULTS: usize = 20;
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Faults {
     list: Vec<String>,
-    more: usize,
+    /// The number of faults beyond [`MAX_FAULTS`].
+    unlisted: usize,
 }
 
 impl Faults {
@@ -64,7 +65,7 @@ impl Faults {
         if self.list.len() < MAX_FAULTS {
             self.list.push(format!("`{path}` {}", why.as_ref()));
         } else {
-            self.more += 1;
+            self.unlisted += 1;
         }
     }
 
@@ -77,7 +78,7 @@ impl Faults {
 impl Display for Faults {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.list.join("; "))?;
-        if self.more > 0 { write!(f, "; and {} more", self.more) } else { Ok(()) }
+        if self.unlisted > 0 { write!(f, "; and {} more", self.unlisted) } else { Ok(()) }
     }
 }
 
@@ -108,10 +109,12 @@ pub fn new_batch(
         faults.add("tasks", why);
         return Err(faults);
     }
+
     let mut specs = Vec::with_capacity(tasks.len());
     for (place, task) in tasks.into_iter().enumerate() {
         specs.push(check_task(task, &format!("tasks[{place}]."), limits, &mut fresh_id, &mut faults));
     }
+
     let mut places = BTreeMap::new();
     for (place, spec) in specs.iter().enumerate() {
         if let Some(first) = places.insert(spec.task_id.as_str(), place) {
@@ -121,20 +124,21 @@ pub fn new_batch(
     faults.or(specs)
 }
 
+/// Checks a request to start a run.
 pub fn new_run(run: NewRun) -> Result<RunSpec, Faults> {
     let mut faults = Faults::default();
-    text("run_id", &run.run_id, MAX_TEXT_BYTES, &mut faults);
+    check_name("run_id", &run.run_id, MAX_TEXT_BYTES, &mut faults);
     if run.run_id.parse::<u64>().is_ok() {
         faults.add("run_id", "is a number, and runs are found by theirs: put a word before it");
     }
-    text("name", &run.name, MAX_RUN_NAME_BYTES, &mut faults);
+    check_name("name", &run.name, MAX_RUN_NAME_BYTES, &mut faults);
     for (name, value) in [("project", &run.project), ("commit", &run.commit), ("started_by", &run.started_by)]
     {
         if let Some(value) = value {
-            text(name, value, MAX_TEXT_BYTES, &mut faults);
+            check_name(name, value, MAX_TEXT_BYTES, &mut faults);
         }
     }
-    pairs("labels", &run.labels, &mut faults);
+    check_labels("labels", &run.labels, &mut faults);
 
     let origin = run.origin.map(|raw| raw.get().to_owned());
     if let Some(origin) = origin.as_ref().filter(|text| text.len() > MAX_ORIGIN_BYTES) {
@@ -145,7 +149,8 @@ pub fn new_run(run: NewRun) -> Result<RunSpec, Faults> {
         faults.add("origin", format!("nests deeper than {MAX_DEPTH} levels"));
     }
 
-    let grace = |value| seconds("grace_seconds", value, MIN_GRACE_SECONDS, MAX_GRACE_SECONDS, &mut faults);
+    let grace =
+        |value| checked_millis("grace_seconds", value, MIN_GRACE_SECONDS, MAX_GRACE_SECONDS, &mut faults);
     let grace_ms = run.grace_seconds.map(grace);
 
     faults.or(RunSpec {
@@ -156,14 +161,14 @@ pub fn new_run(run: NewRun) -> Result<RunSpec, Faults> {
         started_by: run.started_by,
         labels: run.labels,
         tests: run.tests,
-        not_collected: bounded(run.not_collected),
+        not_collected: truncate_collection_errors(run.not_collected),
         origin,
         grace_ms,
     })
 }
 
 /// Keeps the collection errors that fit into [`MAX_NOT_COLLECTED_BYTES`], and adds a count of the rest.
-fn bounded(not_collected: Vec<NotCollected>) -> Vec<(String, String)> {
+fn truncate_collection_errors(not_collected: Vec<NotCollected>) -> Vec<(String, String)> {
     let all = not_collected.len();
     let mut bytes = 0;
     let fits = |one: &NotCollected| {
@@ -178,19 +183,20 @@ fn bounded(not_collected: Vec<NotCollected>) -> Vec<(String, String)> {
     kept
 }
 
+/// Checks a worker's registration.
 pub fn worker(register: Register) -> Result<WorkerSpec, Faults> {
     let mut faults = Faults::default();
-    text("worker_id", &register.worker_id, task::MAX_TASK_ID_BYTES, &mut faults);
+    check_name("worker_id", &register.worker_id, task::MAX_TASK_ID_BYTES, &mut faults);
 
-    pairs("labels", &register.labels, &mut faults);
+    check_labels("labels", &register.labels, &mut faults);
     if let Some(key) = register.labels.get(ONLY_LABEL)
         && (key == ONLY_LABEL || !register.labels.contains_key(key))
     {
-        let why = format!("is `{}`; must be the key of another label of this worker", shown(key));
+        let why = format!("is `{}`; must be the key of another label of this worker", printable_key(key));
         faults.add(format!("labels.{ONLY_LABEL}"), why);
     }
 
-    amounts("resources", &register.resources, &mut faults);
+    check_resources("resources", &register.resources, &mut faults);
     if register.slots == 0 || register.slots > MAX_SLOTS {
         faults.add("slots", format!("is {}; must be 1 to {MAX_SLOTS}", register.slots));
     }
@@ -199,11 +205,11 @@ pub fn worker(register: Register) -> Result<WorkerSpec, Faults> {
         faults.add("types", format!("has {} entries; must have 1 to {MAX_TYPES}", register.types.len()));
     }
     for (place, kind) in register.types.iter().enumerate() {
-        text(format!("types[{place}]"), kind, MAX_KIND_BYTES, &mut faults);
+        check_name(format!("types[{place}]"), kind, MAX_KIND_BYTES, &mut faults);
     }
     for (name, value) in [("host", &register.host), ("instance", &register.instance)] {
         if let Some(value) = value {
-            text(name, value, MAX_TEXT_BYTES, &mut faults);
+            check_name(name, value, MAX_TEXT_BYTES, &mut faults);
         }
     }
 
@@ -232,7 +238,7 @@ pub fn attempt_end(
         faults.add("error", format!("has more than {MAX_ERROR_BYTES} bytes"));
     }
     if let Some(resources) = resources {
-        amounts("resources", resources, &mut faults);
+        check_resources("resources", resources, &mut faults);
     }
     faults.or(())
 }
@@ -273,10 +279,10 @@ pub fn retry_filter(body: task::RetryMany) -> Result<RetryFilter, Faults> {
         faults.add("status", format!("is {}; only failed or cancelled tasks are retried", body.status));
     }
     if let Some(kind) = &body.kind {
-        text("type", kind, MAX_KIND_BYTES, &mut faults);
+        check_name("type", kind, MAX_KIND_BYTES, &mut faults);
     }
     if let Some(worker) = &body.worker {
-        text("worker", worker, task::MAX_TASK_ID_BYTES, &mut faults);
+        check_name("worker", worker, task::MAX_TASK_ID_BYTES, &mut faults);
     }
     let limit = body.limit.unwrap_or(task::RETRY_DEFAULT);
     if limit == 0 || limit > task::RETRY_MAX {
@@ -288,33 +294,36 @@ pub fn retry_filter(body: task::RetryMany) -> Result<RetryFilter, Faults> {
 /// Checks a name in a path or body (holder of a lease, worker id, …).
 pub fn named(path: &str, value: &str) -> Result<(), Faults> {
     let mut faults = Faults::default();
-    text(path, value, MAX_TEXT_BYTES, &mut faults);
+    check_name(path, value, MAX_TEXT_BYTES, &mut faults);
     faults.or(())
 }
 
 /// The name of a field; formatted only if something is wrong with it.
 #[derive(Clone, Copy)]
-struct Path<'a> {
-    at: &'a str,
+struct FieldPath<'a> {
+    /// The path of the field's task in a batch, such as `tasks[3].`. Empty for a single task.
+    prefix: &'a str,
     field: &'a str,
 }
 
-impl Display for Path<'_> {
+impl Display for FieldPath<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}{}", self.at, self.field)
+        write!(f, "{}{}", self.prefix, self.field)
     }
 }
 
+/// Checks a task and fills in its defaults. The result is valid only if no fault was added. `prefix` begins the path of
+/// each field.
 fn check_task(
     task: NewTask,
-    at: &str,
+    prefix: &str,
     limits: &Limits,
     fresh_id: impl FnOnce() -> String,
     faults: &mut Faults,
 ) -> TaskSpec {
-    let path = |field| Path { at, field };
+    let path = |field| FieldPath { prefix, field };
     if let Some(id) = &task.task_id {
-        text(path("task_id"), id, task::MAX_TASK_ID_BYTES, faults);
+        check_name(path("task_id"), id, task::MAX_TASK_ID_BYTES, faults);
         if ["batch", "retry"].contains(&id.as_str()) {
             faults.add(
                 path("task_id"),
@@ -322,7 +331,7 @@ fn check_task(
             );
         }
     }
-    text(path("type"), &task.kind, MAX_KIND_BYTES, faults);
+    check_name(path("type"), &task.kind, MAX_KIND_BYTES, faults);
 
     let priority = task.priority.unwrap_or(limits.default_priority as u8);
     if priority > task::MAX_PRIORITY {
@@ -332,18 +341,18 @@ fn check_task(
     check_config(path("config"), &task.kind, config, faults);
 
     let requirements = task.requirements.unwrap_or_default();
-    pairs(path("requirements.labels"), &requirements.labels, faults);
-    amounts(path("requirements.resources"), &requirements.resources, faults);
-    alternatives(path("requirements.any_of"), &requirements.any_of, faults);
+    check_labels(path("requirements.labels"), &requirements.labels, faults);
+    check_resources(path("requirements.resources"), &requirements.resources, faults);
+    check_any_of(path("requirements.any_of"), &requirements.any_of, faults);
 
-    let timeout = seconds(
+    let timeout_ms = checked_millis(
         path("timeout_seconds"),
         task.timeout_seconds.unwrap_or(limits.default_timeout_ms as f64 / 1000.0),
         MIN_TIMEOUT_SECONDS,
         MAX_TIMEOUT_SECONDS,
         faults,
     );
-    let backoff = seconds(
+    let retry_backoff_ms = checked_millis(
         path("retry_backoff_seconds"),
         task.retry_backoff_seconds.unwrap_or(limits.default_retry_backoff_ms as f64 / 1000.0),
         0.0,
@@ -357,6 +366,7 @@ fn check_task(
     if task.run == Some(0) {
         faults.add(path("run"), "is 0; runs are numbered from 1");
     }
+
     TaskSpec {
         task_id: task.task_id.unwrap_or_else(fresh_id),
         kind: task.kind,
@@ -364,25 +374,27 @@ fn check_task(
         config: config.to_owned(),
         labels: requirements.labels,
         resources: requirements.resources,
-        timeout_ms: timeout,
+        timeout_ms,
         default_timeout: task.timeout_seconds.is_none(),
         max_retries,
-        retry_backoff_ms: backoff,
+        retry_backoff_ms,
         any_of: requirements.any_of,
         run: task.run.unwrap_or(0),
     }
 }
 
-fn alternatives(path: impl Display + Copy, sets: &[BTreeMap<String, String>], faults: &mut Faults) {
+/// Checks the alternative sets of labels that a task accepts.
+fn check_any_of(path: impl Display + Copy, sets: &[BTreeMap<String, String>], faults: &mut Faults) {
     for (place, set) in sets.iter().enumerate() {
         let path = format!("{path}[{place}]");
         if set.is_empty() {
             faults.add(&path, "is empty, so it matches every worker; omit `any_of` instead");
         }
-        pairs(&path, set, faults);
+        check_labels(&path, set, faults);
     }
 }
 
+/// Checks the size and shape of a task's config, and also its content if the task type is built in.
 fn check_config(path: impl Display, kind: &str, config: &str, faults: &mut Faults) {
     if config.len() > MAX_CONFIG_BYTES {
         faults.add(path, format!("has {} bytes; at most {MAX_CONFIG_BYTES} are allowed", config.len()));
@@ -404,7 +416,7 @@ fn check_config(path: impl Display, kind: &str, config: &str, faults: &mut Fault
 }
 
 /// Parses the config of a built-in task type. If the config is invalid, adds a fault and returns `None`.
-fn parsed<T: DeserializeOwned>(
+fn parse_config<T: DeserializeOwned>(
     path: impl Display,
     kind: &str,
     config: &str,
@@ -415,9 +427,11 @@ fn parsed<T: DeserializeOwned>(
         Ok(parsed) => return Some(parsed),
         Err(error) => error,
     };
-    let inner = error.inner().to_string();
-    let inner = inner.rfind(" at line ").map_or(inner.as_str(), |end| &inner[..end]);
-    match (error.path().to_string().as_str(), inner) {
+
+    // The fault names the field, so drop the line and column from the parser's message. The path "." is the whole config.
+    let message = error.inner().to_string();
+    let without_position = message.rfind(" at line ").map_or(message.as_str(), |end| &message[..end]);
+    match (error.path().to_string().as_str(), without_position) {
         ("command", _) => faults.add(format!("{path}.command"), "must be a string or a list of strings"),
         (".", why) => faults.add(path, format!("is not valid for a {kind} task: {why}")),
         (field, why) => faults.add(format!("{path}.{field}"), format!("is not valid: {why}")),
@@ -425,8 +439,9 @@ fn parsed<T: DeserializeOwned>(
     None
 }
 
+/// Checks the config of a batch of tests.
 fn check_tests(path: impl Display, config: &str, faults: &mut Faults) {
-    let Some(batch) = parsed::<TestBatch>(&path, TESTS, config, faults) else { return };
+    let Some(batch) = parse_config::<TestBatch>(&path, TESTS, config, faults) else { return };
     // `again` marks a rerun, and holds the outcome of the first try.
     if batch.again.is_some_and(|before| !before.is_bad()) {
         let bad = [TestOutcome::Failed, TestOutcome::Error].map(TestOutcome::as_str).join(" or ");
@@ -443,8 +458,9 @@ fn check_tests(path: impl Display, config: &str, faults: &mut Faults) {
     }
 }
 
+/// Checks the config of a `command` task.
 fn check_command(path: impl Display, config: &str, faults: &mut Faults) {
-    let Some(parsed) = parsed::<CommandConfig>(&path, "command", config, faults) else { return };
+    let Some(parsed) = parse_config::<CommandConfig>(&path, "command", config, faults) else { return };
     let command = format!("{path}.command");
     match &parsed.command {
         CommandLine::Shell(line) if line.trim().is_empty() => faults.add(&command, "is empty"),
@@ -466,10 +482,13 @@ fn check_command(path: impl Display, config: &str, faults: &mut Faults) {
         key.is_empty() || key.contains(['=', '\0']) || value.contains('\0')
     };
     if let Some((key, _)) = parsed.env.iter().find(impossible) {
-        faults.add(format!("{path}.env"), format!("has `{}`, which no environment can hold", shown(key)));
+        faults.add(
+            format!("{path}.env"),
+            format!("has `{}`, which no environment can hold", printable_key(key)),
+        );
     } else if let Some(name) = parsed.dropped_variable() {
         let why = "which a shell does not pass on: rename it, or give the command as a list";
-        faults.add(format!("{path}.env"), format!("has `{}`, {why}", shown(name)));
+        faults.add(format!("{path}.env"), format!("has `{}`, {why}", printable_key(name)));
     }
 
     if parsed.output_limit_bytes.is_some_and(|bytes| bytes > MAX_OUTPUT_BYTES) {
@@ -478,44 +497,44 @@ fn check_command(path: impl Display, config: &str, faults: &mut Faults) {
 }
 
 /// Checks a name or an id.
-fn text(path: impl Display, value: &str, most_bytes: usize, faults: &mut Faults) {
+fn check_name(path: impl Display, value: &str, most_bytes: usize, faults: &mut Faults) {
     if let Some(why) = name::fault(value, most_bytes) {
         faults.add(path, why);
     }
 }
 
 /// Checks a map of labels.
-fn pairs(path: impl Display, map: &BTreeMap<String, String>, faults: &mut Faults) {
-    count(&path, map.len(), faults);
+fn check_labels(path: impl Display, map: &BTreeMap<String, String>, faults: &mut Faults) {
+    check_entry_count(&path, map.len(), faults);
     for (key, value) in map.iter().take(MAX_ENTRIES) {
-        text(format!("{path}.{}", shown(key)), key, MAX_TEXT_BYTES, faults);
+        check_name(format!("{path}.{}", printable_key(key)), key, MAX_TEXT_BYTES, faults);
         if let Some(why) = name::fault_of_text(value, MAX_TEXT_BYTES) {
-            faults.add(format!("{path}.{}", shown(key)), why);
+            faults.add(format!("{path}.{}", printable_key(key)), why);
         }
     }
 }
 
 /// Checks a map of resources.
-fn amounts(path: impl Display, map: &BTreeMap<String, u64>, faults: &mut Faults) {
-    count(&path, map.len(), faults);
+fn check_resources(path: impl Display, map: &BTreeMap<String, u64>, faults: &mut Faults) {
+    check_entry_count(&path, map.len(), faults);
     for key in map.keys().take(MAX_ENTRIES) {
-        text(format!("{path}.{}", shown(key)), key, MAX_TEXT_BYTES, faults);
+        check_name(format!("{path}.{}", printable_key(key)), key, MAX_TEXT_BYTES, faults);
     }
 }
 
-fn count(path: impl Display, entries: usize, faults: &mut Faults) {
+fn check_entry_count(path: impl Display, entries: usize, faults: &mut Faults) {
     if entries > MAX_ENTRIES {
         faults.add(path, format!("has {entries} entries; at most {MAX_ENTRIES} are allowed"));
     }
 }
 
 /// A key short and printable enough for a message.
-fn shown(key: &str) -> String {
+fn printable_key(key: &str) -> String {
     key.chars().take(40).flat_map(char::escape_debug).collect()
 }
 
 /// Checks that a number of seconds is in range, and converts it to milliseconds.
-fn seconds(path: impl Display, value: f64, least: f64, most: f64, faults: &mut Faults) -> u64 {
+fn checked_millis(path: impl Display, value: f64, least: f64, most: f64, faults: &mut Faults) -> u64 {
     if !(least..=most).contains(&value) {
         faults.add(path, format!("is {value:?}; must be {least} to {most}"));
         return 0;

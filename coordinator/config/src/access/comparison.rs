@@ -57,8 +57,9 @@ pub async fn compare(
     let mut request = http.get().get(format!("{}://{address}/api/auth/whoami", http.scheme())).timeout(limit);
     if let Some(tokens) = access.tokens() {
         let caller = Caller { subject: config.node_id.clone(), role: Role::Viewer, worker_id: None };
-        let (text, _) = tokens.issue(&caller, TOKEN_LIFE, token::now_s(), "comparison".into()).ok()?;
-        request = request.bearer_auth(text);
+        let (viewer_token, _) =
+            tokens.issue(&caller, TOKEN_LIFE, token::now_s(), "comparison".into()).ok()?;
+        request = request.bearer_auth(viewer_token);
     }
 
     let answer = request.send().await.ok()?;
@@ -72,6 +73,7 @@ pub async fn compare(
     Some(differences(access.requires_token(), &shared_rules(config), &theirs))
 }
 
+/// Compares this node's rules (`own`, from [`shared_rules`]) with the peer's answer to `whoami`.
 fn differences(requires_token: bool, own: &BTreeMap<String, String>, theirs: &NodeAccess) -> Vec<Difference> {
     // A rule is compared only if both nodes report it. A node omits a rule that does not apply to its config, or that
     // its version does not know.

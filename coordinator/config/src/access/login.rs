@@ -26,7 +26,8 @@ pub struct Logins {
     changes: RwLock<PasswordChanges>,
 }
 
-fn saved_changes(data_dir: &Path) -> PasswordChanges {
+/// Reads [`FILE`]. A missing or damaged file counts as an empty record.
+fn read_saved_changes(data_dir: &Path) -> PasswordChanges {
     let saved = std::fs::read(data_dir.join(FILE)).ok();
     saved.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
 }
@@ -44,10 +45,11 @@ impl Logins {
         Logins { roles, passwords: Passwords::new(hashes), changes }
     }
 
-    /// Compares the passwords with those of the node's last start, and saves them for its next one.
+    /// Detects which passwords have changed since the node's last start, and saves the result in `data_dir` for the
+    /// next start.
     pub fn recall_changes(&self, data_dir: &Path) {
         let file = data_dir.join(FILE);
-        let earlier = saved_changes(data_dir);
+        let earlier = read_saved_changes(data_dir);
 
         let changes = self.changes.read().after(&earlier, token::now_s());
         if changes != earlier {
@@ -66,7 +68,7 @@ impl Logins {
 
     /// Like [`Logins::recall_changes`], but saves nothing.
     pub fn read_changes(&self, data_dir: &Path) {
-        let changes = self.changes.read().after(&saved_changes(data_dir), token::now_s());
+        let changes = self.changes.read().after(&read_saved_changes(data_dir), token::now_s());
         *self.changes.write() = changes;
     }
 

@@ -11,8 +11,8 @@
 //! - [`outbound`]: sends requests to other nodes.
 //! - [`peers`]: nodes prove to each other that they know the cluster secret.
 //!
-//! A function named `state_…` publishes the result of a check through `program::checks`. It has nothing to do with the
-//! replicated state.
+//! A *keyring* is a list of secrets: the first one signs, and all of them are accepted. To *publish* an expiry means to
+//! add it to the node's checks (`program::checks`), so that observers can warn of it.
 //!
 //! The route table in `coordinator/http` declares what each role may do.
 //!
@@ -55,19 +55,24 @@ use tokens_in_use::{TokensInUse, is_short};
 const IS_SET: &str = "set";
 /// The most client tokens whose expiry is published. A program's list of expiries is short, and must also have room for
 /// its certificates.
-const MAX_STATED_TOKENS: usize = 3;
+const MAX_PUBLISHED_TOKENS: usize = 3;
 
 type IsRevoked = dyn Fn(&str) -> bool + Send + Sync;
 
 /// A node's access rules, and the secrets with which it checks callers and peers. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Access {
+    /// The secrets that sign and verify tokens; `None` if callers need no token.
     tokens: Option<Arc<TokenSecrets>>,
     logins: Option<Arc<Logins>>,
+    /// The secrets with which peers prove their membership.
     secret: Option<Arc<ClusterSecrets>>,
     tls: Option<Arc<Tls>>,
+    /// Whether a peer must present a certificate of the cluster's authority.
     certified_peers: bool,
+    /// Tells whether the token with a given id was revoked.
     is_revoked: Option<Arc<IsRevoked>>,
+    /// The tokens that clients have used lately.
     in_use: Arc<Mutex<TokensInUse>>,
 }
 
@@ -126,25 +131,27 @@ impl Access {
         };
 
         // A keyring that stays in the same file is reread while the node runs, so a restart changes nothing about it.
-        let is_followed = |old: &Keyring, new: &Keyring| old.file().is_some() && old.file() == new.file();
+        let is_reread = |old: &Keyring, new: &Keyring| old.file().is_some() && old.file() == new.file();
+        // The tokens that the old keyring has signed must stay valid.
+        let keeps_tokens = |old: &Keyring, new: &Keyring| is_reread(old, new) || new.accepts(old);
         // Running peers still have the old keyring, and each side must accept the other side's proofs.
         let fits_peers =
-            |old: &Keyring, new: &Keyring| is_followed(old, new) || old.accepts(new) && new.accepts(old);
-        let of_tokens = (self.tokens.as_ref().map(|secrets| secrets.keyring()), next.token_keys);
-        let of_peers = (self.secret.as_ref().map(|secrets| secrets.keyring()), next.cluster_keys);
+            |old: &Keyring, new: &Keyring| is_reread(old, new) || old.accepts(new) && new.accepts(old);
+        let old_token_keys = self.tokens.as_ref().map(|secrets| secrets.keyring());
+        let old_cluster_keys = self.secret.as_ref().map(|secrets| secrets.keyring());
 
-        // A restart is harmful if it turns authentication off, if it invalidates the tokens that are signed now, or if
-        // it drops or replaces the cluster secret so that the peers refuse this node. Each pair is (in force, after the
-        // restart).
-        let harm = match (&of_tokens, &of_peers) {
-            ((Some(_), None), _) => "authentication off (`enable_auth`)",
-            ((Some(old), Some(new)), _) if !is_followed(old, new) && !new.accepts(old) => {
-                "another `jwt_secret`, and refuse every token"
-            }
-            (_, (Some(old), new)) if !new.as_ref().is_some_and(|new| fits_peers(old, new)) => {
-                "another cluster secret, and its running peers would refuse it"
-            }
-            _ => return None,
+        let harm = if old_token_keys.is_some() && next.token_keys.is_none() {
+            "authentication off (`enable_auth`)"
+        } else if let (Some(old), Some(new)) = (&old_token_keys, &next.token_keys)
+            && !keeps_tokens(old, new)
+        {
+            "another `jwt_secret`, and refuse every token"
+        } else if let Some(old) = &old_cluster_keys
+            && !next.cluster_keys.as_ref().is_some_and(|new| fits_peers(old, new))
+        {
+            "another cluster secret, and its running peers would refuse it"
+        } else {
+            return None;
         };
         Some(Drift::Harmful(harm.into()))
     }
@@ -182,9 +189,10 @@ impl Access {
         self.in_use.lock().note(credential, Instant::now());
     }
 
-    /// Excludes this token from the clients' tokens, because its expiry is already published under its program's name.
+    /// Leaves this token out of [`Access::publish_tokens_in_use`], because another check already publishes its expiry
+    /// under the name of the program that uses it.
     pub fn note_own_check(&self, credential: &Credential) {
-        self.in_use.lock().leave_out(&credential.id);
+        self.in_use.lock().mark_checked_elsewhere(&credential.id);
     }
 
     /// Publishes the expiry times of the client tokens that expire first. Each entry lapses after three check
@@ -197,17 +205,17 @@ impl Access {
         // crowd out the long-lived ones, whose expiry does.
         let first_short = in_use.iter().find(|credential| is_short(credential));
         let long = in_use.iter().filter(|credential| !is_short(credential));
-        let kept = 3 * program::checks::INTERVAL;
-        for credential in first_short.into_iter().chain(long).take(MAX_STATED_TOKENS) {
+        let lapses_after = 3 * program::checks::INTERVAL;
+        for credential in first_short.into_iter().chain(long).take(MAX_PUBLISHED_TOKENS) {
             let if_unneeded = format!(
                 " If it is no longer needed, run `holdfast token revoke --id {}` on any machine, as an admin.",
                 program::shell_word(&credential.id)
             );
             if is_short(credential) {
                 let (name, end_s, remedy) = expiry_of(credential, "a client's short-lived", &if_unneeded);
-                program::checks::publish_planned_expiry(&name, end_s, &remedy, kept);
+                program::checks::publish_planned_expiry(&name, end_s, &remedy, lapses_after);
             } else {
-                publish_expiry(credential, "a client's", &if_unneeded, kept);
+                publish_expiry(credential, "a client's", &if_unneeded, lapses_after);
             }
         }
     }
@@ -250,12 +258,12 @@ impl Access {
     }
 }
 
-/// Publishes a token's expiry time, as an entry that lapses after `kept`.
+/// Publishes a token's expiry time, as an entry that lapses after the duration `lapses_after`.
 ///
 /// `whose` begins the token's name, as in "a client's". `more_advice` is appended to the advice to replace the token.
-pub fn publish_expiry(credential: &Credential, whose: &str, more_advice: &str, kept: Duration) {
+pub fn publish_expiry(credential: &Credential, whose: &str, more_advice: &str, lapses_after: Duration) {
     let (name, end_s, remedy) = expiry_of(credential, whose, more_advice);
-    program::checks::publish_expiry(&name, end_s, &remedy, kept);
+    program::checks::publish_expiry(&name, end_s, &remedy, lapses_after);
 }
 
 /// A token's name in checks, its end in Unix seconds, and how to replace it.

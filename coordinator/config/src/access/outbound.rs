@@ -16,16 +16,16 @@ pub enum PeerError {
     /// The request failed for a reason that no other variant covers, such as a timeout.
     #[error("{0}")]
     Unreachable(String),
-    /// Its host is there and nothing listens on the port.
+    /// The peer's host answers, but nothing listens on the port.
     #[error("{0}")]
     Refused(String),
-    /// Its name has no address.
+    /// The peer's host name has no address.
     #[error("{0}")]
     Unresolved(String),
     /// TLS failed: this node does not trust the peer's certificate, or the peer does not accept this node's.
     #[error("{0}")]
     Untrusted(String),
-    /// It did not prove that it knows the cluster secret.
+    /// The peer did not prove that it knows the cluster secret.
     #[error("{address} did not prove that it knows the cluster secret: {why}")]
     Unproved {
         /// Who was asked.
@@ -70,9 +70,16 @@ impl From<reqwest::Error> for PeerError {
 /// An HTTP client to other nodes that takes up a renewed certificate by itself.
 pub struct NodeClient {
     tls: Option<Arc<Tls>>,
+    /// Sets the timeouts and other options of each client that is built.
     tune: fn(reqwest::ClientBuilder) -> reqwest::ClientBuilder,
-    /// The client, and the generation of the certificate with which it was built.
-    built: Mutex<(u64, reqwest::Client)>,
+    built: Mutex<BuiltClient>,
+}
+
+/// An HTTP client that was built for one version of the node's certificate.
+struct BuiltClient {
+    /// The value of [`Tls::generation`] when the client was built.
+    generation: u64,
+    client: reqwest::Client,
 }
 
 impl NodeClient {
@@ -83,21 +90,26 @@ impl NodeClient {
     ) -> reqwest::Result<NodeClient> {
         let generation = tls.as_ref().map_or(0, |tls| tls.generation());
         let first = build(tls.as_deref(), tune)?;
-        Ok(NodeClient { tls, tune, built: Mutex::new((generation, first)) })
+        Ok(NodeClient { tls, tune, built: Mutex::new(BuiltClient { generation, client: first }) })
     }
 
     /// The client, built again if the certificate was renewed since.
     pub fn get(&self) -> reqwest::Client {
         let mut built = self.built.lock();
         if let Some(tls) = &self.tls
-            && tls.generation() != built.0
+            && tls.generation() != built.generation
         {
             let generation = tls.generation();
-            let failure = build(Some(tls), self.tune).map(|fresh| *built = (generation, fresh)).err();
-            let message = failure.map(|error| format!("can't call peers with the new certificate: {error}"));
+            let message = match build(Some(tls), self.tune) {
+                Ok(fresh) => {
+                    *built = BuiltClient { generation, client: fresh };
+                    None
+                }
+                Err(error) => Some(format!("can't call peers with the new certificate: {error}")),
+            };
             Reason::FileUnusable.about("client certificate").set(message, super::tls::REPLACE);
         }
-        built.1.clone()
+        built.client.clone()
     }
 
     /// `http` or `https`.
@@ -106,14 +118,15 @@ impl NodeClient {
     }
 }
 
+/// Builds a client that uses no proxy and follows no redirect.
 fn build(
     tls: Option<&Tls>,
     tune: fn(reqwest::ClientBuilder) -> reqwest::ClientBuilder,
 ) -> reqwest::Result<reqwest::Client> {
-    let begun = tune(client::http::marked().no_proxy().redirect(reqwest::redirect::Policy::none()));
+    let builder = tune(client::http::marked().no_proxy().redirect(reqwest::redirect::Policy::none()));
     match tls {
-        Some(tls) => begun.tls_backend_preconfigured(tls.client().as_ref().clone()).build(),
-        None => begun.build(),
+        Some(tls) => builder.tls_backend_preconfigured(tls.client().as_ref().clone()).build(),
+        None => builder.build(),
     }
 }
 
@@ -167,7 +180,7 @@ impl Outbound {
         path: &str,
         limit: Option<Duration>,
     ) -> Result<reqwest::Response, PeerError> {
-        self.ask(Method::GET, address, path, None, limit).await
+        self.send_with_proof(Method::GET, address, path, None, limit).await
     }
 
     /// POST of JSON to a peer's path.
@@ -180,7 +193,7 @@ impl Outbound {
     ) -> Result<reqwest::Response, PeerError> {
         let body = serde_json::to_vec(body).map_err(|e| PeerError::Own(e.to_string()))?;
         let payload = Payload { content_type: "application/json", bytes: &body };
-        self.ask(Method::POST, address, path, Some(payload), limit).await
+        self.send_with_proof(Method::POST, address, path, Some(payload), limit).await
     }
 
     /// PUT of bytes to a peer's path.
@@ -192,7 +205,7 @@ impl Outbound {
         limit: Option<Duration>,
     ) -> Result<reqwest::Response, PeerError> {
         let payload = Payload { content_type: "application/octet-stream", bytes };
-        self.ask(Method::PUT, address, path, Some(payload), limit).await
+        self.send_with_proof(Method::PUT, address, path, Some(payload), limit).await
     }
 
     /// Sends a request. If the peer answers with a challenge, sends the request again with a proof, and requires a
@@ -200,7 +213,7 @@ impl Outbound {
     ///
     /// `limit` applies to each of the two requests, up to the end of the response body. Without a limit, the caller
     /// must bound the wait.
-    async fn ask(
+    async fn send_with_proof(
         &self,
         method: Method,
         address: &str,
@@ -209,7 +222,7 @@ impl Outbound {
         limit: Option<Duration>,
     ) -> Result<reqwest::Response, PeerError> {
         let url = format!("{}://{address}{path}", self.client.scheme());
-        let request = |body: Option<Payload<'_>>| {
+        let build_request = |body: Option<Payload<'_>>| {
             let mut request = self.client.get().request(method.clone(), &url);
             if let Some(limit) = limit {
                 request = request.timeout(limit);
@@ -220,21 +233,21 @@ impl Outbound {
             }
         };
 
-        let of_peers = path.starts_with("/raft/");
+        let is_raft_route = path.starts_with("/raft/");
         let Some(secret) = &self.secret else {
             // Without a cluster secret, only the TLS certificate can identify this node as a peer. Outside `/raft/`,
             // where clients call too, a header asks the receiver to treat the certificate as that proof.
-            let by_certificate = !of_peers && self.tls.is_some();
-            let request = request(body);
+            let by_certificate = !is_raft_route && self.tls.is_some();
+            let request = build_request(body);
             let request = if by_certificate { request.header(PROOF, "certificate") } else { request };
             return Ok(request.send().await?);
         };
 
         // A `/raft/` route always needs a proof, so the first request only fetches the challenge and has an empty body.
         // Any other route gets the full request at once, and needs a proof only if it answers 401.
-        let first = request(if of_peers { body.map(|body| Payload { bytes: &[], ..body }) } else { body });
-        let first = first.send().await?;
-        if !of_peers && first.status() != StatusCode::UNAUTHORIZED {
+        let first_body = if is_raft_route { body.map(|body| Payload { bytes: &[], ..body }) } else { body };
+        let first = build_request(first_body).send().await?;
+        if !is_raft_route && first.status() != StatusCode::UNAUTHORIZED {
             return Ok(first);
         }
 
@@ -247,15 +260,15 @@ impl Outbound {
         // Read to its end, so that the connection can be used again.
         client::body::excerpt(first).await;
 
-        let (proof, number) = secret
+        let (proof, nonce) = secret
             .prove(&challenge, method.as_str(), path, &[body.map(|body| body.bytes).unwrap_or_default(), b""])
             .map_err(|e| PeerError::Own(e.to_string()))?;
-        let answer = request(body).header(PROOF, proof).send().await?;
+        let answer = build_request(body).header(PROOF, proof).send().await?;
 
         // The answer counts only if the peer proves in turn that it knows the secret.
         let answer_proof = answer.headers().get(ANSWER_PROOF).and_then(|v| v.to_str().ok());
         match answer_proof {
-            Some(proof) if secret.is_answer(&challenge, &number, proof) => Ok(answer),
+            Some(proof) if secret.is_answer(&challenge, &nonce, proof) => Ok(answer),
             Some(_) => Err(unproved("its proof is wrong: the cluster secrets differ")),
             None if answer.status() == StatusCode::UNAUTHORIZED => {
                 Err(unproved("it rejected our proof: the cluster secrets differ"))

@@ -20,7 +20,7 @@ const MAX_LOSSES: usize = 8;
 pub struct PasswordChanges {
     /// The stamp of each user's password hash.
     stamps: BTreeMap<String, String>,
-    /// By user, oldest first.
+    /// The stamps that each user has lost, the oldest first.
     losses: BTreeMap<String, Vec<Loss>>,
 }
 
@@ -28,6 +28,7 @@ pub struct PasswordChanges {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Loss {
     stamp: String,
+    /// When the node started without this stamp, in Unix seconds.
     at_s: u64,
 }
 
@@ -37,7 +38,8 @@ impl PasswordChanges {
         PasswordChanges { stamps, losses: BTreeMap::new() }
     }
 
-    /// The record of a node that starts at `now_s` with these stamps, and had the record `earlier`.
+    /// Returns the record for a node that starts at `now_s` with the stamps of `self`. Each stamp of the `earlier`
+    /// record that is gone becomes a loss.
     pub(super) fn after(&self, earlier: &PasswordChanges, now_s: u64) -> PasswordChanges {
         let mut losses = earlier.losses.clone();
         for (user, stamp) in &earlier.stamps {
@@ -48,17 +50,18 @@ impl PasswordChanges {
 
         // A loss matters only until every login from before it has expired.
         let kept_s = LOGIN_LIFE.as_secs() + 2 * LEEWAY_SECONDS;
-        for of_user in losses.values_mut() {
-            of_user.retain(|loss| now_s <= loss.at_s.saturating_add(kept_s));
-            of_user.drain(..of_user.len().saturating_sub(MAX_LOSSES));
+        for user_losses in losses.values_mut() {
+            user_losses.retain(|loss| now_s <= loss.at_s.saturating_add(kept_s));
+            let surplus = user_losses.len().saturating_sub(MAX_LOSSES);
+            user_losses.drain(..surplus);
 
             // Move a loss that is dated in the future back to now. It was recorded while the clock was ahead, and would
             // also end new logins.
-            for loss in of_user {
+            for loss in user_losses {
                 loss.at_s = loss.at_s.min(now_s);
             }
         }
-        losses.retain(|_, of_user| !of_user.is_empty());
+        losses.retain(|_, user_losses| !user_losses.is_empty());
 
         PasswordChanges { stamps: self.stamps.clone(), losses }
     }

@@ -3,13 +3,12 @@
 //! The exchange has three steps:
 //!
 //! 1. The caller sends a request without a proof, and the receiver answers with a *challenge*.
-//! 2. The caller sends the request again with a *proof*. That is an HMAC over the challenge, a random nonce (`number` in
-//!    the code) and the request, including the handshake if the request upgrades the connection.
+//! 2. The caller sends the request again with a *proof*. That is an HMAC over the challenge, a random nonce and the
+//!    request, including the handshake if the request upgrades the connection.
 //! 3. The receiver serves the request, and its answer has a proof that the receiver knows the secret too.
 //!
 //! No proof is accepted twice. A challenge is valid for [`CHALLENGE_LIFE`] by the receiver's monotonic clock, so the
 //! hosts' clocks need not agree.
-//! [`CHALLENGE_LIFE`] by this process's monotonic clock, so clocks that differ between hosts do no harm.
 //!
 //! A node may have several secrets. It makes a request's proof with the first, and accepts a proof made with any of
 //! them. It makes an answer's proof with the secret that the request used.
@@ -43,46 +42,49 @@ const MAX_USED_FOR_PIECES: usize = 65_536;
 
 /// The nonces of the accepted proofs. Each is kept for [`CHALLENGE_LIFE`], by which time its challenge has expired.
 struct UsedProofs {
-    numbers: HashSet<String>,
+    nonces: HashSet<String>,
     oldest_first: VecDeque<(Instant, String)>,
     limit: usize,
 }
 
 impl UsedProofs {
-    fn at_most(limit: usize) -> Mutex<UsedProofs> {
-        Mutex::new(UsedProofs { numbers: HashSet::new(), oldest_first: VecDeque::new(), limit })
+    fn with_limit(limit: usize) -> Mutex<UsedProofs> {
+        Mutex::new(UsedProofs { nonces: HashSet::new(), oldest_first: VecDeque::new(), limit })
     }
 
-    fn use_up(&mut self, number: &str) -> Result<(), &'static str> {
+    /// Records the nonce as used. Fails if it was used before, or if the list is full.
+    fn use_up(&mut self, nonce: &str) -> Result<(), &'static str> {
         let now = Instant::now();
         while let Some((at, old)) = self.oldest_first.front()
             && now.duration_since(*at) > CHALLENGE_LIFE
         {
-            self.numbers.remove(old);
+            self.nonces.remove(old);
             self.oldest_first.pop_front();
         }
 
-        if self.numbers.contains(number) {
+        if self.nonces.contains(nonce) {
             return Err("the proof has already been used");
         }
-        if self.numbers.len() >= self.limit {
+        if self.nonces.len() >= self.limit {
             return Err("too many proofs in a short time; try again");
         }
-        self.numbers.insert(number.to_owned());
-        self.oldest_first.push_back((now, number.to_owned()));
+        self.nonces.insert(nonce.to_owned());
+        self.oldest_first.push_back((now, nonce.to_owned()));
         Ok(())
     }
 }
 
 /// The cluster secrets, and a key that lives as long as the process.
 pub struct PeerSecret {
-    /// Never empty.
+    /// One key for each cluster secret. The list is never empty.
     keys: RwLock<Vec<[u8; 32]>>,
     /// Signs this process's challenges, so that it can recognize them without storing them.
-    boot_key: [u8; 32],
-    origin: Instant,
+    challenge_key: [u8; 32],
+    /// A challenge's time is counted in milliseconds from this instant.
+    created_at: Instant,
     used: Mutex<UsedProofs>,
-    /// Kept apart, so that a large transfer can't use up the proofs that Raft needs to connect.
+    /// The proofs used on [`PIECE_PATHS`]. They are kept apart, so that a large transfer can't use up the proofs that
+    /// Raft needs to connect.
     used_for_pieces: Mutex<UsedProofs>,
 }
 
@@ -92,10 +94,10 @@ impl PeerSecret {
         let keys = RwLock::new(vec![derive_key(secret)]);
         Ok(PeerSecret {
             keys,
-            boot_key: random()?,
-            origin: Instant::now(),
-            used: UsedProofs::at_most(MAX_USED),
-            used_for_pieces: UsedProofs::at_most(MAX_USED_FOR_PIECES),
+            challenge_key: random()?,
+            created_at: Instant::now(),
+            used: UsedProofs::with_limit(MAX_USED),
+            used_for_pieces: UsedProofs::with_limit(MAX_USED_FOR_PIECES),
         })
     }
 
@@ -106,10 +108,10 @@ impl PeerSecret {
 
     /// A fresh challenge.
     pub fn challenge(&self) -> Result<String, AccessError> {
-        let issued = (self.origin.elapsed().as_millis() as u64).to_be_bytes();
-        let number: [u8; 8] = random()?;
-        let seal = tag(&self.boot_key, &[&issued, &number]);
-        Ok(format!("{}{}{}", hex(&issued), hex(&number), hex(&seal[..16])))
+        let issued = (self.created_at.elapsed().as_millis() as u64).to_be_bytes();
+        let salt: [u8; 8] = random()?;
+        let seal = hmac_of(&self.challenge_key, &[&issued, &salt]);
+        Ok(format!("{}{}{}", hex(&issued), hex(&salt), hex(&seal[..16])))
     }
 
     /// Answers a challenge for this request. Returns the value of the [`PROOF`] header, and the nonce in it.
@@ -122,9 +124,9 @@ impl PeerSecret {
         path: &str,
         signed: &[&[u8]],
     ) -> Result<(String, String), AccessError> {
-        let number = hex(&random::<16>()?);
-        let proof = hex(&Self::over_request(&self.keys.read()[0], challenge, &number, method, path, signed));
-        Ok((format!("{challenge} {number} {proof}"), number))
+        let nonce = hex(&random::<16>()?);
+        let proof = hex(&Self::request_proof(&self.keys.read()[0], challenge, &nonce, method, path, signed));
+        Ok((format!("{challenge} {nonce} {proof}"), nonce))
     }
 
     /// Checks a request's [`PROOF`] header, and returns the value for the answer's [`ANSWER_PROOF`] header.
@@ -136,37 +138,39 @@ impl PeerSecret {
         signed: &[&[u8]],
     ) -> Result<String, &'static str> {
         let mut parts = header.split(' ');
-        let (Some(challenge), Some(number), Some(proof), None) =
+        let (Some(challenge), Some(nonce), Some(proof), None) =
             (parts.next(), parts.next(), parts.next(), parts.next())
         else {
             return Err("the proof can't be read");
         };
-        self.is_fresh(challenge)?;
+        self.check_challenge(challenge)?;
 
-        let fits =
-            |key: &[u8; 32]| same(&Self::over_request(key, challenge, number, method, path, signed), proof);
+        let fits = |key: &[u8; 32]| {
+            equals_hex(&Self::request_proof(key, challenge, nonce, method, path, signed), proof)
+        };
         let key = self.keys.read().iter().copied().find(fits);
         let key = match key {
-            Some(key) if number.len() == 32 => key,
+            Some(key) if nonce.len() == 32 => key,
             _ => return Err("the proof is wrong: the cluster secrets differ"),
         };
 
         // Each proof is accepted once, so that a recorded request can't be replayed.
         let used = if path.starts_with(PIECE_PATHS) { &self.used_for_pieces } else { &self.used };
-        used.lock().use_up(number)?;
-        Ok(hex(&over_answer(&key, challenge, number)))
+        used.lock().use_up(nonce)?;
+        Ok(hex(&answer_proof(&key, challenge, nonce)))
     }
 
     /// Whether the answer's proof was made with one of this node's secrets. Any secret is accepted, because the order
     /// of the secrets may have changed since the request.
-    pub fn is_answer(&self, challenge: &str, number: &str, proof: &str) -> bool {
-        self.keys.read().iter().any(|key| same(&over_answer(key, challenge, number), proof))
+    pub fn is_answer(&self, challenge: &str, nonce: &str, proof: &str) -> bool {
+        self.keys.read().iter().any(|key| equals_hex(&answer_proof(key, challenge, nonce), proof))
     }
 
-    fn over_request(
+    /// Computes the caller's proof.
+    fn request_proof(
         key: &[u8],
         challenge: &str,
-        number: &str,
+        nonce: &str,
         method: &str,
         path: &str,
         signed: &[&[u8]],
@@ -177,28 +181,29 @@ impl PeerSecret {
             digest.update(part);
         }
         let body = digest.finalize();
-        tag(
+        hmac_of(
             key,
-            &[b"request", challenge.as_bytes(), number.as_bytes(), method.as_bytes(), path.as_bytes(), &body],
+            &[b"request", challenge.as_bytes(), nonce.as_bytes(), method.as_bytes(), path.as_bytes(), &body],
         )
     }
 
-    fn is_fresh(&self, challenge: &str) -> Result<(), &'static str> {
+    /// Fails unless this process has issued the challenge within the last [`CHALLENGE_LIFE`].
+    fn check_challenge(&self, challenge: &str) -> Result<(), &'static str> {
         const STALE: &str = "the challenge is too old, or was not issued by this process; request another";
         if challenge.len() != 64 || !challenge.is_ascii() {
             return Err(STALE);
         }
 
-        // A challenge is the hex of its time (8 bytes), a random number (8) and a seal over both (16).
+        // A challenge is the hex of its time (8 bytes), a random salt (8) and a seal over both (16).
         let (plain, seal) = challenge.split_at(32);
         let bytes = unhex(plain).ok_or(STALE)?;
-        let expected = tag(&self.boot_key, &[&bytes[..8], &bytes[8..]]);
-        if !same(&expected[..16], seal) {
+        let expected = hmac_of(&self.challenge_key, &[&bytes[..8], &bytes[8..]]);
+        if !equals_hex(&expected[..16], seal) {
             return Err(STALE);
         }
 
         let issued = u64::from_be_bytes(bytes[..8].try_into().map_err(|_| STALE)?);
-        let age = (self.origin.elapsed().as_millis() as u64).saturating_sub(issued);
+        let age = (self.created_at.elapsed().as_millis() as u64).saturating_sub(issued);
         if u128::from(age) > CHALLENGE_LIFE.as_millis() { Err(STALE) } else { Ok(()) }
     }
 }
@@ -206,11 +211,12 @@ impl PeerSecret {
 /// Derives the key for peers' proofs. The same secret may also sign tokens, so the secret is not used as the key
 /// directly.
 fn derive_key(secret: &str) -> [u8; 32] {
-    tag(secret.as_bytes(), &[b"holdfast cluster secret 1"])
+    hmac_of(secret.as_bytes(), &[b"holdfast cluster secret 1"])
 }
 
-fn over_answer(key: &[u8], challenge: &str, number: &str) -> [u8; 32] {
-    tag(key, &[b"answer", challenge.as_bytes(), number.as_bytes()])
+/// Computes the receiver's proof.
+fn answer_proof(key: &[u8], challenge: &str, nonce: &str) -> [u8; 32] {
+    hmac_of(key, &[b"answer", challenge.as_bytes(), nonce.as_bytes()])
 }
 
 /// Lower-case hex.
@@ -229,7 +235,7 @@ fn random<const N: usize>() -> Result<[u8; N], AccessError> {
 }
 
 /// HMAC-SHA-256 over `parts`. Each part is prefixed with its length, so that `["ab", "c"]` and `["a", "bc"]` differ.
-fn tag(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
+fn hmac_of(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
     // This can't fail, because HMAC accepts a key of any length.
     let Ok(mut mac) = Hmac::<Sha256>::new_from_slice(key) else { return [0; 32] };
     for part in parts {
@@ -240,7 +246,7 @@ fn tag(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
 }
 
 /// Compares `expected` with the hex string `given` in constant time, so that timing does not reveal where they differ.
-fn same(expected: &[u8], given: &str) -> bool {
+fn equals_hex(expected: &[u8], given: &str) -> bool {
     let Some(given) = unhex(given) else { return false };
     given.len() == expected.len()
         && expected.iter().zip(&given).fold(0, |differ, (a, b)| differ | (a ^ b)) == 0
@@ -259,9 +265,9 @@ mod tests {
     fn a_proof_is_good_for_one_request_and_its_answer_proves_the_other_side() {
         let (asked, asking) = pair();
         let challenge = asked.challenge().unwrap();
-        let (proof, number) = asking.prove(&challenge, "POST", "/raft/found", &[b"{}"]).unwrap();
+        let (proof, nonce) = asking.prove(&challenge, "POST", "/raft/found", &[b"{}"]).unwrap();
         let answer = asked.verify(&proof, "POST", "/raft/found", &[b"{}"]).unwrap();
-        assert!(asking.is_answer(&challenge, &number, &answer));
+        assert!(asking.is_answer(&challenge, &nonce, &answer));
         assert!(!asking.is_answer(&challenge, &hex(&random::<16>().unwrap()), &answer));
         for (method, path, body) in [
             ("GET", "/raft/found", &b"{}"[..]),
@@ -288,8 +294,8 @@ mod tests {
         let (asked, asking) = pair();
         let challenge = asked.challenge().unwrap();
         asked.keys.write().insert(0, derive_key("a secret that only one of them has"));
-        let (proof, number) = asking.prove(&challenge, "GET", "/x", &[]).unwrap();
-        assert!(asking.is_answer(&challenge, &number, &asked.verify(&proof, "GET", "/x", &[]).unwrap()));
+        let (proof, nonce) = asking.prove(&challenge, "GET", "/x", &[]).unwrap();
+        assert!(asking.is_answer(&challenge, &nonce, &asked.verify(&proof, "GET", "/x", &[]).unwrap()));
         asked.keys.write().pop();
         assert!(asked.verify(&proof, "GET", "/x", &[]).unwrap_err().contains("secrets differ"));
     }
@@ -297,7 +303,7 @@ mod tests {
     #[test]
     fn a_flood_of_pieces_leaves_proofs_for_raft() {
         let (mut asked, asking) = pair();
-        asked.used_for_pieces = UsedProofs::at_most(1);
+        asked.used_for_pieces = UsedProofs::with_limit(1);
         let challenge = asked.challenge().unwrap();
         let prove = |path| asking.prove(&challenge, "GET", path, &[]).unwrap().0;
 
@@ -313,8 +319,10 @@ mod tests {
         let (mut asked, asking) = pair();
         let challenge = asked.challenge().unwrap();
         let (proof, _) = asking.prove(&challenge, "GET", "/x", &[]).unwrap();
-        let Some(earlier) = asked.origin.checked_sub(CHALLENGE_LIFE + Duration::from_secs(1)) else { return };
-        asked.origin = earlier;
+        let Some(earlier) = asked.created_at.checked_sub(CHALLENGE_LIFE + Duration::from_secs(1)) else {
+            return;
+        };
+        asked.created_at = earlier;
         assert!(asked.verify(&proof, "GET", "/x", &[]).unwrap_err().contains("too old"));
     }
 

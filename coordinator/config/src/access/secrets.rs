@@ -1,5 +1,7 @@
 //! The token secrets and cluster secrets that the node uses. They are reloaded when their keyring files change.
 //!
+//! A *keyring* is a list of secrets: the first one signs, and all of them are accepted.
+//!
 //! Invariant: if a keyring file can't be used, the node keeps its previous secrets. A change is applied only once two
 //! reads in a row agree, so that reading a half-written file does not drop a secret.
 
@@ -18,6 +20,7 @@ const READ_INTERVAL: Duration = Duration::from_millis(400);
 pub(super) struct Secrets<T> {
     keyring: RwLock<Keyring>,
     pub(super) built: T,
+    /// Updates `built` in place for a changed keyring.
     rebuild: fn(&T, &Keyring),
 }
 
@@ -25,11 +28,11 @@ pub(super) type TokenSecrets = Secrets<RwLock<Arc<Tokens>>>;
 pub(super) type ClusterSecrets = Secrets<Arc<PeerSecret>>;
 
 pub(super) fn for_tokens(keyring: Keyring) -> Arc<TokenSecrets> {
-    let built = RwLock::new(tokens(&keyring));
+    let built = RwLock::new(build_tokens(&keyring));
     Arc::new(TokenSecrets {
         keyring: RwLock::new(keyring),
         built,
-        rebuild: |built, keyring| *built.write() = tokens(keyring),
+        rebuild: |built, keyring| *built.write() = build_tokens(keyring),
     })
 }
 
@@ -43,7 +46,8 @@ pub(super) fn for_peers(keyring: Keyring) -> Result<Arc<ClusterSecrets>, AccessE
     }))
 }
 
-fn tokens(keyring: &Keyring) -> Arc<Tokens> {
+/// Builds a signer that signs with the keyring's first secret, and accepts all of its secrets.
+fn build_tokens(keyring: &Keyring) -> Arc<Tokens> {
     let others = keyring.secrets().iter().skip(1).map(String::as_bytes);
     Arc::new(others.fold(Tokens::new(keyring.first().as_bytes()), Tokens::accepting))
 }
@@ -53,6 +57,7 @@ impl<T> Secrets<T> {
         self.keyring.read().clone()
     }
 
+    /// The ids of the secrets in force.
     pub(super) fn ids(&self) -> Vec<String> {
         self.keyring.read().secrets().iter().map(|secret| key_id(secret.as_bytes())).collect()
     }
@@ -62,12 +67,14 @@ impl<T> Secrets<T> {
 pub(super) async fn watch<T>(secrets: Option<&Secrets<T>>, purpose: &str) {
     let Some(secrets) = secrets else { return };
     let at_start = secrets.keyring();
-    let Some((key, path)) = at_start.file() else { return };
+    let Some((config_key, path)) = at_start.file() else { return };
     let mut previous = Ok(at_start.clone());
     loop {
         tokio::time::sleep(READ_INTERVAL).await;
         let path = path.to_owned();
-        let Ok(read) = tokio::task::spawn_blocking(move || Keyring::read(key, &path)).await else { return };
+        let Ok(read) = tokio::task::spawn_blocking(move || Keyring::read(config_key, &path)).await else {
+            return;
+        };
         let read = read.map_err(|error| {
             format!("can't use the changed keyring; still using the previous secrets: {error}")
         });
@@ -78,13 +85,15 @@ pub(super) async fn watch<T>(secrets: Option<&Secrets<T>>, purpose: &str) {
             continue;
         }
 
-        Reason::FileUnusable.about(key).set(read.as_ref().err(), "Correct the file. No restart is needed.");
+        Reason::FileUnusable
+            .about(config_key)
+            .set(read.as_ref().err(), "Correct the file. No restart is needed.");
         if let Some(keyring) = read.ok().filter(|keyring| *keyring != secrets.keyring()) {
             // Replace the keyring last, because `ids` reads it: a caller who sees a new id may rely on that secret
             // being accepted already.
             (secrets.rebuild)(&secrets.built, &keyring);
             *secrets.keyring.write() = keyring;
-            tracing::info!(count = secrets.ids().len(), "reloaded the {purpose} secrets from `{key}`");
+            tracing::info!(count = secrets.ids().len(), "reloaded the {purpose} secrets from `{config_key}`");
         }
     }
 }

@@ -64,6 +64,7 @@ struct Material {
     authority: Option<Authority>,
     /// Why a peer that trusts the same CAs would reject this node's certificate; `None` if it would accept it.
     objection: Option<String>,
+    /// The ids of the node's certificate and of the CAs in `ca_path`.
     ids: KeyIds,
 }
 
@@ -71,6 +72,7 @@ struct Material {
 pub struct Tls {
     files: Files,
     material: RwLock<Arc<Material>>,
+    /// The number of successful reloads.
     generation: AtomicU64,
     /// The files' stamps at the last attempt to load them, whether or not it succeeded.
     last_stamps: RwLock<Vec<Option<FileStamp>>>,
@@ -141,7 +143,11 @@ impl Tls {
         material.authority.iter().for_each(Authority::publish);
         // If there was an objection, check again: a certificate that was not yet valid when it was loaded may have
         // become valid since.
-        let objection = material.objection.as_ref().and_then(|_| self.files.load().ok()?.objection);
+        let objection = if material.objection.is_some() {
+            self.files.load().ok().and_then(|fresh| fresh.objection)
+        } else {
+            None
+        };
         Reason::FileUnusable.about("chain").set(objection, REPLACE);
     }
 
@@ -150,8 +156,10 @@ impl Tls {
         let stamps = self.files.stamps();
         let loaded = self.files.load();
         *self.last_stamps.write() = stamps;
+
         let explain = |error| format!("can't use the new certificate; still using the previous one: {error}");
         Reason::FileUnusable.about("certificate").set(loaded.as_ref().err().map(explain), REPLACE);
+
         let material = Arc::new(loaded?);
         log_if_unusable(&material);
         *self.material.write() = material;
@@ -165,8 +173,8 @@ impl Tls {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let tls = Arc::clone(&self);
             let reloaded = tokio::task::spawn_blocking(move || {
-                let changed = tls.files.stamps() != *tls.last_stamps.read();
-                changed.then(|| tls.reload())
+                let has_changed = tls.files.stamps() != *tls.last_stamps.read();
+                has_changed.then(|| tls.reload())
             });
             // Only a success is logged here, because `reload` reports a failure itself.
             if let Ok(Some(Ok(()))) = reloaded.await {
@@ -191,7 +199,7 @@ fn log_if_unusable(material: &Material) {
 }
 
 impl Files {
-    fn all(&self) -> impl Iterator<Item = &Path> {
+    fn paths(&self) -> impl Iterator<Item = &Path> {
         [Some(self.cert.as_path()), Some(self.key.as_path()), self.ca.as_deref()].into_iter().flatten()
     }
 
@@ -201,14 +209,15 @@ impl Files {
             let meta = std::fs::metadata(path).ok()?;
             Some((meta.modified().ok()?, meta.len()))
         };
-        self.all().map(stamp).collect()
+        self.paths().map(stamp).collect()
     }
 
+    /// Reads and checks the files, and builds the server and client configurations from them.
     fn load(&self) -> Result<Material, AccessError> {
-        let chain = certificates("cert_path", &self.cert)?;
-        let private_key = private_key("key_path", &self.key)?;
+        let chain = read_certificates("cert_path", &self.cert)?;
+        let private_key = read_private_key("key_path", &self.key)?;
         let fault = |key, path: &Path, why: String| AccessError::Secret { key, path: path.to_owned(), why };
-        let of_pair = |e: rustls::Error| {
+        let key_pair_error = |e: rustls::Error| {
             let why = match e {
                 rustls::Error::InconsistentKeys(_) => {
                     "it was issued for another key; give that one".to_owned()
@@ -224,7 +233,8 @@ impl Files {
 
         let not_after_s = expiry_of(&chain[0]).map_err(|why| fault("cert_path", &self.cert, why))?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let authorities = self.ca.as_deref().map_or(Ok(Vec::new()), |path| certificates("ca_path", path))?;
+        let authorities =
+            self.ca.as_deref().map_or(Ok(Vec::new()), |path| read_certificates("ca_path", path))?;
         let parsed_cas = parse_cas(&authorities, &chain);
         let ids = key_ids_of(&chain, &authorities, &parsed_cas);
         let first_to_expire = first_ca_to_expire(&chain, &parsed_cas);
@@ -253,25 +263,26 @@ impl Files {
 
         let objection = self.host.as_deref().and_then(|host| {
             let error = verify_as_peer(&chain, host, &roots, verifier.as_deref()).err()?;
-            Some(self.explain(&error, &chain[0], host))
+            Some(self.explain_rejection(&error, &chain[0], host))
         });
 
         let server = ServerConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
-            .map_err(of_pair)?;
+            .map_err(key_pair_error)?;
         let server = match verifier {
             Some(verifier) => server.with_client_cert_verifier(verifier),
             None => server.with_no_client_auth(),
         };
-        let mut server = server.with_single_cert(chain.clone(), private_key.clone_key()).map_err(of_pair)?;
+        let mut server =
+            server.with_single_cert(chain.clone(), private_key.clone_key()).map_err(key_pair_error)?;
         server.alpn_protocols = vec![b"http/1.1".to_vec()];
 
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .map_err(of_pair)?
+            .map_err(key_pair_error)?
             .with_root_certificates(roots)
             .with_client_auth_cert(chain, private_key)
-            .map_err(of_pair)?;
+            .map_err(key_pair_error)?;
         client.alpn_protocols = vec![b"http/1.1".to_vec()];
 
         let server = Arc::new(server);
@@ -280,7 +291,12 @@ impl Files {
     }
 
     /// Turns the error with which peers would reject the certificate into a message for the operator.
-    fn explain(&self, error: &rustls::Error, certificate: &CertificateDer<'_>, host: &str) -> String {
+    fn explain_rejection(
+        &self,
+        error: &rustls::Error,
+        certificate: &CertificateDer<'_>,
+        host: &str,
+    ) -> String {
         let issuer = x509_parser::parse_x509_certificate(certificate)
             .map_or_else(|e| e.to_string(), |(_, parsed)| parsed.issuer().to_string());
         let why = match (error, &self.ca) {
@@ -420,7 +436,7 @@ fn read(key: &'static str, path: &Path) -> Result<Vec<u8>, AccessError> {
     })
 }
 
-fn certificates(key: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, AccessError> {
+fn read_certificates(key: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, AccessError> {
     let failed = |why: String| AccessError::Secret { key, path: path.to_owned(), why };
     let bytes = read(key, path)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
@@ -430,7 +446,7 @@ fn certificates(key: &'static str, path: &Path) -> Result<Vec<CertificateDer<'st
     }
 }
 
-fn private_key(key: &'static str, path: &Path) -> Result<PrivateKeyDer<'static>, AccessError> {
+fn read_private_key(key: &'static str, path: &Path) -> Result<PrivateKeyDer<'static>, AccessError> {
     let failed = |why: String| AccessError::Secret { key, path: path.to_owned(), why };
     let bytes = read(key, path)?;
     PrivateKeyDer::from_pem_slice(&bytes).map_err(|_| failed(pem::explain(&bytes, PemContent::PrivateKey)))

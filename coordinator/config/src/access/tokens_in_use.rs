@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// The maximum number of tokens that are remembered. `make_room` decides which to drop.
 const MAX_TOKENS: usize = 256;
 /// How long a token is remembered after its last use: a day, plus two hours for a nightly job that is late.
-const KEPT: Duration = Duration::from_secs(26 * 3_600);
+const REMEMBERED_FOR: Duration = Duration::from_secs(26 * 3_600);
 /// A token with at most this lifetime is *short*: its expiry is near enough for a warning from its first use on.
 const SHORT_LIFE_S: u64 = 14 * 86_400;
 /// After a short token has been renewed this many times in a row, a program is assumed to renew it, and no warning is
@@ -20,16 +20,17 @@ const AUTOMATIC_RENEWALS: u32 = 2;
 /// The tokens in use, by id.
 #[derive(Default)]
 pub struct TokensInUse {
-    by_id: HashMap<String, Seen>,
+    by_id: HashMap<String, TrackedToken>,
 }
 
-struct Seen {
+/// A token that a client has used, and what decides whether its expiry deserves a warning.
+struct TrackedToken {
     token: Credential,
     used_at: Instant,
     /// Whether a token with the same subject and role and a later expiry has appeared since this token's last use.
     is_replaced: bool,
     /// Whether another check warns of this token's expiry, under the name of the program that uses the token.
-    has_own_check: bool,
+    is_checked_elsewhere: bool,
     /// For a short token, the number of short tokens that came before it in a row of renewals. Otherwise 0.
     renewals: u32,
 }
@@ -46,9 +47,9 @@ impl TokensInUse {
         if token.life_s() <= LOGIN_LIFE.as_secs() {
             return;
         }
-        if let Some(seen) = self.by_id.get_mut(&token.id) {
-            seen.used_at = now;
-            seen.is_replaced = false;
+        if let Some(tracked) = self.by_id.get_mut(&token.id) {
+            tracked.used_at = now;
+            tracked.is_replaced = false;
             return;
         }
         if !self.make_room(token, now) {
@@ -59,37 +60,43 @@ impl TokensInUse {
         // nothing, because two jobs may share a subject: the job with the older token clears the mark by using that
         // token again, and the mark must then stay cleared.
         let mut renewals = 0;
-        for seen in self.by_id.values_mut() {
-            if seen.token.caller == token.caller && seen.token.expires_s < token.expires_s {
-                seen.is_replaced = true;
-                if is_short(token) && is_short(&seen.token) && seen.token.issued_s < token.issued_s {
-                    renewals = renewals.max(seen.renewals.saturating_add(1));
+        for tracked in self.by_id.values_mut() {
+            if tracked.token.caller == token.caller && tracked.token.expires_s < token.expires_s {
+                tracked.is_replaced = true;
+                if is_short(token) && is_short(&tracked.token) && tracked.token.issued_s < token.issued_s {
+                    renewals = renewals.max(tracked.renewals.saturating_add(1));
                 }
             }
         }
 
-        let seen =
-            Seen { token: token.clone(), used_at: now, is_replaced: false, has_own_check: false, renewals };
-        self.by_id.insert(token.id.clone(), seen);
+        let tracked = TrackedToken {
+            token: token.clone(),
+            used_at: now,
+            is_replaced: false,
+            is_checked_elsewhere: false,
+            renewals,
+        };
+        self.by_id.insert(token.id.clone(), tracked);
     }
 
     /// Excludes a token from `by_expiry`, because another check warns of its expiry.
-    pub fn leave_out(&mut self, id: &str) {
-        if let Some(seen) = self.by_id.get_mut(id) {
-            seen.has_own_check = true;
+    pub fn mark_checked_elsewhere(&mut self, id: &str) {
+        if let Some(tracked) = self.by_id.get_mut(id) {
+            tracked.is_checked_elsewhere = true;
         }
     }
 
     /// Returns the tokens whose expiry deserves a warning, sorted by expiry.
     pub fn by_expiry(&self, now: Instant) -> Vec<Credential> {
-        let counts = |seen: &&Seen| {
-            now.duration_since(seen.used_at) < KEPT
-                && !seen.is_replaced
-                && !seen.has_own_check
-                && seen.renewals < AUTOMATIC_RENEWALS
+        let deserves_warning = |tracked: &&TrackedToken| {
+            now.duration_since(tracked.used_at) < REMEMBERED_FOR
+                && !tracked.is_replaced
+                && !tracked.is_checked_elsewhere
+                && tracked.renewals < AUTOMATIC_RENEWALS
         };
 
-        let mut tokens = Vec::from_iter(self.by_id.values().filter(counts).map(|seen| seen.token.clone()));
+        let mut tokens =
+            Vec::from_iter(self.by_id.values().filter(deserves_warning).map(|tracked| tracked.token.clone()));
         tokens.sort_by(|a, b| (a.expires_s, &a.id).cmp(&(b.expires_s, &b.id)));
         tokens
     }
@@ -99,18 +106,19 @@ impl TokensInUse {
     /// If the list is full, this drops the replaced token that was used longest ago, or else the token that expires
     /// last. It returns false if no token is replaced and none expires after `new`.
     fn make_room(&mut self, new: &Credential, now: Instant) -> bool {
-        self.by_id.retain(|_, seen| now.duration_since(seen.used_at) < KEPT);
+        self.by_id.retain(|_, tracked| now.duration_since(tracked.used_at) < REMEMBERED_FOR);
         if self.by_id.len() < MAX_TOKENS {
             return true;
         }
 
-        let replaced = self.by_id.values().filter(|seen| seen.is_replaced).min_by_key(|seen| seen.used_at);
-        let later = self.by_id.values().filter(|seen| seen.token.expires_s > new.expires_s);
-        let Some(least) = replaced.or_else(|| later.max_by_key(|seen| seen.token.expires_s)) else {
+        let replaced =
+            self.by_id.values().filter(|tracked| tracked.is_replaced).min_by_key(|tracked| tracked.used_at);
+        let later = self.by_id.values().filter(|tracked| tracked.token.expires_s > new.expires_s);
+        let Some(to_drop) = replaced.or_else(|| later.max_by_key(|tracked| tracked.token.expires_s)) else {
             return false;
         };
 
-        let id = least.token.id.clone();
+        let id = to_drop.token.id.clone();
         self.by_id.remove(&id);
         true
     }
@@ -140,7 +148,7 @@ mod tests {
         uses.into_iter().for_each(|token| list.note(token, now));
 
         assert!(list.by_id.len() <= MAX_TOKENS);
-        assert!(list.by_expiry(now + KEPT).is_empty());
+        assert!(list.by_expiry(now + REMEMBERED_FOR).is_empty());
         list.by_expiry(now).into_iter().map(|token| token.id).collect()
     }
 

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 /// The first byte of such an entry.
 pub(crate) const VERSION: u8 = 1;
 
+/// A command of format 1. The conversion to [`Command`] below names the fields of each variant.
 #[derive(Deserialize)]
 pub(super) enum CommandV1 {
     Submit(Vec<TaskSpecV1>),

@@ -3,6 +3,9 @@
 //! Each attempt has a lease with a new fencing token. A result is accepted only with that token, and only from the
 //! worker that got the lease. If a worker was declared lost and reports after all, its result is refused. A task may
 //! therefore run twice, but only one result counts.
+//!
+//! A task's *present* attempt is the attempt that holds its live lease. `seq` is a task's sequence number, and `at` is
+//! the time of the log entry that is being applied.
 
 use super::effect::Effect;
 use super::past::Failure;
@@ -23,6 +26,7 @@ pub(super) struct AttemptEnd {
     result: Option<Arc<str>>,
     started_wall_ms: Option<i64>,
     finished_wall_ms: i64,
+    /// The resources that the attempt used, as its worker reported them.
     used: BTreeMap<String, u64>,
     tests: Option<TestTally>,
 }
@@ -43,6 +47,7 @@ impl AttemptEnd {
 }
 
 impl Machine {
+    /// Leases each task to its worker, and counts the pairs that took effect. Assigns nothing in maintenance.
     pub(super) fn assign(
         &mut self,
         pairs: &[(String, String)],
@@ -70,7 +75,7 @@ impl Machine {
         let ready_at_ms = task.ready_at_ms;
         let worker_id = Arc::clone(&worker.id);
         let token = self.next_token();
-        let keep = self.limits.attempts_per_task.max(1) as usize;
+        let max_kept_attempts = self.limits.attempts_per_task.max(1) as usize;
         let error_bytes = self.limits.superseded_error_bytes as usize;
 
         self.leases.insert(token, spec.seq);
@@ -83,12 +88,15 @@ impl Machine {
         self.change_task(spec.seq, |task| {
             task.state = TaskState::Assigned;
             task.attempt += 1;
+
+            // Make room for the new attempt: shorten the previous error, and drop the oldest attempts.
             if let Some(last) = task.attempts.last_mut() {
                 last.error = last.error.take().map(|error| shortened(error, error_bytes));
             }
-            if task.attempts.len() >= keep {
-                task.attempts.drain(..=task.attempts.len() - keep);
+            if task.attempts.len() >= max_kept_attempts {
+                task.attempts.drain(..=task.attempts.len() - max_kept_attempts);
             }
+
             task.attempts.push(Attempt {
                 attempt: task.attempt,
                 worker_id: attempt_worker,
@@ -110,6 +118,7 @@ impl Machine {
         true
     }
 
+    /// Marks the assigned tasks with these tokens as running, because their workers have received the leases.
     pub(super) fn delivered(&mut self, tokens: &[u64]) -> Reply {
         let mut count = 0;
         for token in tokens {
@@ -127,6 +136,7 @@ impl Machine {
         Reply::Count(count)
     }
 
+    /// Ends an attempt with its worker's result. `report` must be a [`Command::Complete`].
     pub(super) fn complete(&mut self, report: &Command, at: Stamp, effects: &mut Vec<Effect>) -> Reply {
         let Command::Complete {
             task_id,
@@ -152,20 +162,23 @@ impl Machine {
         };
 
         let present = task.present().map(|attempt| (attempt.token, Arc::clone(&attempt.worker_id)));
-        if !present.as_ref().is_some_and(|(t, w)| t == token && **w == **worker_id) {
+        let holds_lease = present
+            .as_ref()
+            .is_some_and(|(live_token, holder)| live_token == token && **holder == **worker_id);
+        if !holds_lease {
             // A worker that missed the reply sends its result again, and gets the same answer as the first time.
-            let same =
+            let is_same_report =
                 |a: &&Attempt| a.token == *token && *a.worker_id == **worker_id && a.outcome == Some(outcome);
-            if let Some(state) = task.attempts.iter().find(same).and_then(|a| a.led_to) {
+            if let Some(state) = task.attempts.iter().find(is_same_report).and_then(|a| a.led_to) {
                 return Reply::Task { state };
             }
 
-            let present = match present {
+            let lease_status = match present {
                 Some((token, worker)) => format!("its lease has token {token} and is held by `{worker}`"),
                 None => format!("it is {} and has no lease", task.state),
             };
             let detail = format!(
-                "token {token} of `{worker_id}` does not hold the lease of task `{task_id}`: {present}"
+                "token {token} of `{worker_id}` does not hold the lease of task `{task_id}`: {lease_status}"
             );
             return refused(ErrorCode::StaleToken, detail);
         }
@@ -183,6 +196,7 @@ impl Machine {
         Reply::Task { state }
     }
 
+    /// Ends the leases that the leader found overdue. Skips a lease that has ended since.
     pub(super) fn expire(
         &mut self,
         leases: &[(String, u64, ExpireReason)],
@@ -232,6 +246,8 @@ impl Machine {
         };
         let mut error = format!("worker `{worker_id}` {why}");
         self.change_task(seq, |task| task.lost_workers.push(worker_id));
+
+        // If the task has lost too many workers, the error lists all of them.
         let lost = self.tasks.get(seq).map_or(&[][..], |task| &task.lost_workers);
         if lost.len() > 1 && lost.len() as u64 >= self.limits.max_lost_leases {
             error = format!("lost {} workers: {} (setting max_lost_leases)", lost.len(), lost.join(", "));
@@ -256,7 +272,7 @@ impl Machine {
         let worker_id = Arc::clone(&present.worker_id);
         let run_ms = at.log_ms.saturating_sub(present.assigned_log_ms);
         let counted_attempts = task.attempt - task.uncounted;
-        let attempt = task.attempt;
+        let attempt_number = task.attempt;
 
         // Decide the task's next state. A task that this worker could not run is *passed on* if another worker can try
         // it. An attempt has no *verdict* if it says nothing about the task: the task was passed on, or the lease was
@@ -270,7 +286,7 @@ impl Machine {
         let state = if passed_on { TaskState::Pending } else { self.state_after(task, counts_as) };
         let no_verdict =
             passed_on || matches!(counts_as, AttemptOutcome::LeaseExpired | AttemptOutcome::HandedBack);
-        let could_not = task.not_run_on.clone();
+        let earlier_not_run_on = task.not_run_on.clone();
 
         self.remember_end(&spec, &worker_id, &end, state, at);
         self.leases.remove(&token);
@@ -280,14 +296,20 @@ impl Machine {
 
         // The error counts against this worker only if the task is passed on. With no other worker to try the task,
         // nothing shows that this worker is at fault.
-        let lacks = passed_on.then(|| end.error.as_deref().unwrap_or_default());
-        self.judge_workers(&worker_id, end.outcome, lacks, &could_not, at, effects);
+        let error_against_worker = passed_on.then(|| end.error.as_deref().unwrap_or_default());
+        self.judge_workers(&worker_id, end.outcome, error_against_worker, &earlier_not_run_on, at, effects);
 
         // An attempt without a verdict says nothing against the task, so the next one need not wait.
         let delay_ms = if no_verdict {
             0
         } else {
-            backoff_ms(spec.retry_backoff_ms, counted_attempts, self.limits.backoff_cap_ms, &spec.id, attempt)
+            backoff_ms(
+                spec.retry_backoff_ms,
+                counted_attempts,
+                self.limits.backoff_cap_ms,
+                &spec.id,
+                attempt_number,
+            )
         };
         let ready_at_ms = at.log_ms.saturating_add(delay_ms);
 
@@ -347,7 +369,9 @@ impl Machine {
         if spec.demand.names_workers() {
             return;
         }
-        let grade = Grade::of(end.outcome, end.tests, false);
+
+        let is_overdue = false;
+        let grade = Grade::of(end.outcome, end.tests, is_overdue);
         let could_run_nowhere = end.outcome == AttemptOutcome::NotRun && state == TaskState::Failed;
         if grade == Some(Grade::Passed) {
             self.past.results.note_pass();
@@ -387,7 +411,7 @@ impl Machine {
     /// separate limit `max_lost_leases`. A lease that was handed back counts against no limit. The caller deals with a
     /// task that is passed on to another worker.
     fn state_after(&self, task: &Task, outcome: AttemptOutcome) -> TaskState {
-        let again = match outcome {
+        let gets_another_attempt = match outcome {
             AttemptOutcome::Completed => return TaskState::Completed,
             AttemptOutcome::Cancelled => return TaskState::Cancelled,
             AttemptOutcome::HandedBack => true,
@@ -396,7 +420,7 @@ impl Machine {
                 task.attempt - task.uncounted <= task.spec.max_retries
             }
         };
-        if again { TaskState::Pending } else { TaskState::Failed }
+        if gets_another_attempt { TaskState::Pending } else { TaskState::Failed }
     }
 
     /// Brings a task that has no lease to its final state.

@@ -46,10 +46,15 @@ pub struct Waiting {
 
 /// The queue and the workers at one moment.
 pub struct Backlog {
+    /// The number of due tasks for each demand.
     due: BTreeMap<Arc<Demand>, u64>,
+    /// Groups of due tasks that a worker has tried and could not start.
     not_started: Vec<NotStarted>,
+    /// All registered workers. Empty if no task is due.
     workers: Vec<WorkerView>,
+    /// The number of pending tasks, due or not.
     pending: u64,
+    /// The number of tasks that wait for their retry time.
     not_due: u64,
     longest_ms: u64,
     maintenance: bool,
@@ -123,21 +128,22 @@ impl Backlog {
         Some(Unplaceable { tasks: group.tasks, why })
     }
 
+    /// Explains, for each misfit, why no running worker meets it.
     fn explained_misfits(&self) -> Vec<Unplaceable> {
         let misfits: Vec<_> = self.misfits().take(MAX_UNPLACEABLE).collect();
         if misfits.is_empty() {
             return Vec::new();
         }
 
-        let mut gone: Vec<_> = self.workers.iter().filter(|worker| !is_running(worker)).collect();
-        gone.sort_by_key(|worker| std::cmp::Reverse(worker.registered_wall_ms));
-        let former = Fleet::new(gone.iter().map(|worker| &*worker.spec));
-        let compared = self.kinds_of_worker();
+        let mut not_running: Vec<_> = self.workers.iter().filter(|worker| !is_running(worker)).collect();
+        not_running.sort_by_key(|worker| std::cmp::Reverse(worker.registered_wall_ms));
+        let not_running_fleet = Fleet::new(not_running.iter().map(|worker| &*worker.spec));
+        let compared = self.workers_to_compare();
 
         // If a worker that no longer takes tasks fits the demand, the explanation is based on that worker.
         let explained = misfits.into_iter().filter_map(|(demand, tasks)| {
-            let why = match former.find(demand) {
-                Some(at) => misfit(&demand.kind, &demand.requirements(), &[gone[at].record()]),
+            let why = match not_running_fleet.find(demand) {
+                Some(at) => misfit(&demand.kind, &demand.requirements(), &[not_running[at].record()]),
                 None => why_none_fits(demand, &compared),
             };
             Some(Unplaceable { tasks, why: why? })
@@ -147,7 +153,7 @@ impl Backlog {
 
     /// Returns up to `MAX_COMPARED` running workers to compare demands with. In a larger fleet, workers that differ
     /// only in id and host count as one. Limited workers come last, so that they are the first to be left out.
-    fn kinds_of_worker(&self) -> Vec<WorkerRecord> {
+    fn workers_to_compare(&self) -> Vec<WorkerRecord> {
         let mut running: Vec<_> = self.workers.iter().filter(is_running).collect();
         running.sort_by_key(|worker| worker.spec.is_limited());
 

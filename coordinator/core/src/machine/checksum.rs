@@ -59,14 +59,14 @@ impl Canon {
         self
     }
 
-    /// A text, after its length.
+    /// Writes a text's length, and then the text.
     pub fn text(&mut self, value: &str) -> &mut Self {
         self.u64(value.len() as u64);
         self.0.extend_from_slice(value.as_bytes());
         self
     }
 
-    /// Whether there is a text, and the text.
+    /// Writes 0 for `None`, or else 1 and the text.
     pub fn maybe_text(&mut self, value: Option<&str>) -> &mut Self {
         match value {
             None => self.u8(0),
@@ -74,7 +74,7 @@ impl Canon {
         }
     }
 
-    /// Whether there is a number, and the number.
+    /// Writes 0 for `None`, or else 1 and the number.
     pub fn maybe_i64(&mut self, value: Option<i64>) -> &mut Self {
         match value {
             None => self.u8(0),
@@ -82,7 +82,7 @@ impl Canon {
         }
     }
 
-    /// Pairs, after their count.
+    /// Writes the number of entries, and then each key and its text.
     pub fn texts(&mut self, map: &BTreeMap<String, String>) -> &mut Self {
         self.u64(map.len() as u64);
         for (key, value) in map {
@@ -91,7 +91,7 @@ impl Canon {
         self
     }
 
-    /// Amounts, after their count.
+    /// Writes the number of entries, and then each key and its amount.
     pub fn amounts(&mut self, map: &BTreeMap<String, u64>) -> &mut Self {
         self.u64(map.len() as u64);
         for (key, value) in map {

@@ -24,10 +24,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// One read stops once the texts of its tasks have reached this size.
 const READ_BYTES: u64 = 4 << 20;
 
-/// The tasks of a cut.
+/// How far the tasks of a cut have been read, and the old versions that the reader still needs.
 #[derive(Debug)]
 pub(crate) struct TaskCut {
     id: u64,
+    /// The sequence number of the newest task when the cut began.
     last_seq: u64,
     /// All tasks up to this sequence number have been read.
     cursor: u64,
@@ -52,28 +53,28 @@ impl TaskCut {
         }
     }
 
-    /// Returns the next `max` tasks, or fewer if they are large. `present` has the machine's current tasks.
-    pub(crate) fn read(&mut self, present: &BTreeMap<u64, Box<Task>>, max: usize) -> Vec<Task> {
+    /// Returns the next `max` tasks, or fewer if they are large. `current` has the machine's current tasks.
+    pub(crate) fn read(&mut self, current: &BTreeMap<u64, Box<Task>>, max: usize) -> Vec<Task> {
         if self.cursor >= self.last_seq {
             return Vec::new();
         }
 
         // Merge the live tasks with the kept ones by number. Where both have a task, the kept version counts.
         let range = (Excluded(self.cursor), Included(self.last_seq));
-        let mut live = present.range(range).peekable();
+        let mut live = current.range(range).peekable();
         let mut tasks = Vec::with_capacity(max.min(4096));
         let mut bytes = 0;
         while tasks.len() < max && bytes < READ_BYTES {
-            let kept = self.kept.first_key_value().map(|(seq, _)| *seq);
-            let next = match (live.peek().map(|(seq, _)| **seq), kept) {
+            let next_kept = self.kept.first_key_value().map(|(seq, _)| *seq);
+            let next = match (live.peek().map(|(seq, _)| **seq), next_kept) {
                 (None, None) => break,
-                (Some(live), Some(kept)) => live.min(kept),
+                (Some(live_seq), Some(kept_seq)) => live_seq.min(kept_seq),
                 (Some(seq), None) | (None, Some(seq)) => seq,
             };
-            let as_now = live.next_if(|(seq, _)| **seq == next);
+            let live_task = live.next_if(|(seq, _)| **seq == next);
             match self.kept.remove(&next) {
                 Some(task) => tasks.push(task),
-                None => tasks.extend(as_now.map(|(_, task)| Task::clone(task))),
+                None => tasks.extend(live_task.map(|(_, task)| Task::clone(task))),
             }
             bytes += tasks.last().map_or(0, Task::text_bytes);
             self.cursor = next;
@@ -121,9 +122,10 @@ impl Cut {
 
     /// Returns the state without its members, for an archive that belongs to no cluster.
     pub fn without_members(mut self) -> Cut {
-        let members = std::mem::take(&mut self.head.members).hash();
-        self.head.checksum = self.head.checksum.wrapping_sub(members);
-        self.head.standing_hash = self.head.standing_hash.wrapping_sub(members);
+        let members_hash = self.head.members.hash();
+        self.head.members = Default::default();
+        self.head.checksum = self.head.checksum.wrapping_sub(members_hash);
+        self.head.standing_hash = self.head.standing_hash.wrapping_sub(members_hash);
         self
     }
 
@@ -133,7 +135,7 @@ impl Cut {
     }
 }
 
-/// Tasks of a cut.
+/// The tasks that one call of [`Machine::read_cut`] returns.
 #[derive(Debug)]
 pub struct CutTasks(pub(crate) Vec<Task>);
 
@@ -154,7 +156,7 @@ pub struct CutSum {
     expected: u128,
     sum: u128,
     /// The id of the first task whose cached hash does not match its content.
-    damaged: Option<String>,
+    damaged_task_id: Option<String>,
 }
 
 impl CutSum {
@@ -173,15 +175,15 @@ impl CutSum {
         for run in &cut.runs {
             sum = sum.wrapping_add(run.recompute_hash());
         }
-        CutSum { expected: cut.head.checksum, sum, damaged: None }
+        CutSum { expected: cut.head.checksum, sum, damaged_task_id: None }
     }
 
     /// Adds tasks, recomputing their hashes.
     pub fn add(&mut self, tasks: &CutTasks) {
         for task in &tasks.0 {
             let hash = task.recompute_hash();
-            if hash != task.hash && self.damaged.is_none() {
-                self.damaged = Some(task.spec.id.to_string());
+            if hash != task.hash && self.damaged_task_id.is_none() {
+                self.damaged_task_id = Some(task.spec.id.to_string());
             }
             self.sum = self.sum.wrapping_add(hash);
         }
@@ -189,7 +191,7 @@ impl CutSum {
 
     /// Fails if a task was damaged, or if the sum differs from the cut's checksum.
     pub fn finish(self) -> Result<(), String> {
-        if let Some(id) = self.damaged {
+        if let Some(id) = self.damaged_task_id {
             return Err(format!("the record of task `{id}` does not match its hash"));
         }
         if self.sum != self.expected {
@@ -213,6 +215,7 @@ impl Machine {
         self.cut_of(id)
     }
 
+    /// Copies everything but the tasks into a cut with this id.
     pub(super) fn cut_of(&self, id: u64) -> Cut {
         let workers = self.workers.values().cloned().collect();
         let runs = self.runs.all().cloned().collect();

@@ -41,9 +41,9 @@ pub enum Effect {
         state: TaskState,
         /// How many attempts were made.
         attempt: u32,
-        /// Who had it last.
+        /// The worker of the task's last attempt, if there was one.
         worker_id: Option<Arc<str>>,
-        /// When, Unix milliseconds.
+        /// The time of this change, in Unix milliseconds.
         finished_wall_ms: i64,
         error: Option<Arc<str>>,
         result: Option<Arc<str>>,
@@ -51,14 +51,14 @@ pub enum Effect {
     /// A finished task was put back into the queue by hand: its last result is void.
     TaskReopened {
         spec: Arc<Spec>,
-        /// When, Unix milliseconds.
+        /// The time of this change, in Unix milliseconds.
         wall_ms: i64,
     },
     /// A worker was registered, drained, lost or forgotten.
     WorkerChanged {
         /// The worker as it is now.
         worker: Box<Worker>,
-        /// When, Unix milliseconds.
+        /// The time of this change, in Unix milliseconds.
         wall_ms: i64,
     },
     /// A run started, ended or resumed.
@@ -78,7 +78,7 @@ pub enum Effect {
         /// The task, run, worker or lease it is about; empty if it is about the cluster.
         subject: Arc<str>,
         detail: String,
-        /// When, Unix milliseconds.
+        /// The time of this change, in Unix milliseconds.
         wall_ms: i64,
     },
 }

@@ -18,6 +18,7 @@ use std::sync::Arc;
 /// The most tasks that are evicted when one task ends.
 const MAX_SURPLUS: usize = 64;
 
+/// All that the machine remembers of its evicted tasks: their number and a hash.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EvictedTotals {
     pub(crate) tasks: u64,
@@ -26,6 +27,7 @@ pub(crate) struct EvictedTotals {
 }
 
 impl Machine {
+    /// Applies an `Evict` command. The reply counts the tasks, workers and idempotency keys that were removed.
     pub(super) fn evict(
         &mut self,
         before_log_ms: u64,
@@ -33,16 +35,18 @@ impl Machine {
         at: Stamp,
         effects: &mut Vec<Effect>,
     ) -> Reply {
-        let remembered = self.workers.len() + self.request_keys();
+        let workers_and_keys_before = self.workers.len() + self.request_keys();
         let mut count = 0;
         while count < limit as usize && self.task_is_due(before_log_ms) {
-            self.evict_first();
+            self.evict_oldest_task();
             count += 1;
         }
+
         self.forget_workers(at, effects);
         self.forget_named_leases(at);
         self.forget_keys(at);
-        Reply::Count(count + remembered - self.workers.len() - self.request_keys())
+        let workers_and_keys_after = self.workers.len() + self.request_keys();
+        Reply::Count(count + workers_and_keys_before - workers_and_keys_after)
     }
 
     /// Whether an `Evict` command with this `before_log_ms` would remove anything at `now_log_ms`. The caller passes
@@ -65,6 +69,7 @@ impl Machine {
             || self.tasks.finished_bytes() > self.limits.finished_bytes && !self.format1_rules
     }
 
+    /// Whether the worker has been gone for so long that its record must be removed.
     fn worker_is_due(&self, worker: &Worker, log_ms: u64) -> bool {
         worker.standing.is_gone()
             && worker.changed_log_ms.saturating_add(self.limits.lost_worker_ms) <= log_ms
@@ -77,11 +82,11 @@ impl Machine {
             if !self.has_surplus() {
                 return;
             }
-            self.evict_first();
+            self.evict_oldest_task();
         }
     }
 
-    fn evict_first(&mut self) {
+    fn evict_oldest_task(&mut self) {
         let Some((_, seq)) = self.tasks.first_finished() else { return };
         let Some(task) = self.tasks.remove(seq) else { return };
         self.queue.release(&task.spec.demand);

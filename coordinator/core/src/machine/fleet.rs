@@ -19,6 +19,7 @@ const TRIED_FIRST: usize = 8;
 /// A set of workers, indexed on demand.
 pub(crate) struct Fleet<'a> {
     workers: Vec<&'a WorkerSpec>,
+    /// For each trait, the positions in `workers` of the workers that have it.
     index: OnceCell<BTreeMap<Trait<'a>, Vec<usize>>>,
 }
 
@@ -45,14 +46,18 @@ impl<'a> Fleet<'a> {
         }
 
         let index = self.index.get_or_init(|| self.build_index());
+
+        // These two return the positions of the workers that have a trait, or enough of a resource.
         let having = |wanted: Trait<'a>| index.get(&wanted).map_or(&[][..], Vec::as_slice);
         let having_enough = |(name, amount): (&'a String, &u64)| {
             let all = having(Trait::Resource(name));
             &all[..all.partition_point(|at| self.workers[*at].resources.get(name) >= Some(amount))]
         };
-        let with_labels = |more: &'a BTreeMap<String, String>| {
+
+        // A worker that fits is in the list of every trait that is asked for, so search only the shortest list.
+        let find_with_labels = |alternative: &'a BTreeMap<String, String>| {
             let labels =
-                demand.labels.iter().chain(more).map(|(key, value)| having(Trait::Label(key, value)));
+                demand.labels.iter().chain(alternative).map(|(key, value)| having(Trait::Label(key, value)));
             let lists = labels
                 .chain(demand.resources.iter().map(having_enough))
                 .chain([having(Trait::Type(&demand.kind))]);
@@ -60,9 +65,9 @@ impl<'a> Fleet<'a> {
         };
 
         if demand.any_of.is_empty() {
-            with_labels(&demand.labels)
+            find_with_labels(&demand.labels)
         } else {
-            demand.any_of.iter().find_map(with_labels)
+            demand.any_of.iter().find_map(find_with_labels)
         }
     }
 
@@ -72,12 +77,14 @@ impl<'a> Fleet<'a> {
         for (at, worker) in self.workers.iter().enumerate() {
             let types = worker.types.iter().map(|kind| Trait::Type(kind));
             let labels = worker.labels.iter().map(|(key, value)| Trait::Label(key, value));
-            for one in types.chain(labels).chain(worker.resources.keys().map(|name| Trait::Resource(name))) {
-                index.entry(one).or_default().push(at);
+            for offered in
+                types.chain(labels).chain(worker.resources.keys().map(|name| Trait::Resource(name)))
+            {
+                index.entry(offered).or_default().push(at);
             }
         }
-        for (one, workers) in &mut index {
-            if let Trait::Resource(name) = one {
+        for (offered, workers) in &mut index {
+            if let Trait::Resource(name) = offered {
                 workers.sort_by_cached_key(|at| Reverse(self.workers[*at].resources.get(*name)));
             }
         }

@@ -19,6 +19,7 @@ use crate::command::{Batch, Command, ExpireReason, Reply, Stamp, format1::VERSIO
 use api::ErrorCode;
 use api::task::AttemptOutcome;
 
+/// The settings that format 1 knew. A command of format 1 that names another setting is refused.
 const SETTINGS: [&str; 19] = [
     "attempts_per_task",
     "batch_tasks",
@@ -141,6 +142,7 @@ impl Machine {
     }
 }
 
+/// A task's hash as format 1 computed it.
 pub(super) fn task_hash(task: &Task) -> u128 {
     let spec = &task.spec;
     let demand = &spec.demand;
@@ -168,6 +170,7 @@ pub(super) fn task_hash(task: &Task) -> u128 {
     canon.hash()
 }
 
+/// A worker's hash as format 1 computed it.
 fn worker_hash(worker: &Worker) -> u128 {
     let spec = &worker.spec;
     let mut canon = Canon::new(2);

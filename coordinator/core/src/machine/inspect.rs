@@ -50,7 +50,8 @@ impl Machine {
                 let task = self.tasks.get(*seq)?;
                 // Text that is not valid JSON is shown as a string, so that a damaged record can be inspected too.
                 let parsed = |text: &str| serde_json::from_str(text).unwrap_or_else(|_| json!(text));
-                let mut fields = serde_json::to_value(task.record(false)).unwrap_or_default();
+                let detailed = false;
+                let mut fields = serde_json::to_value(task.record(detailed)).unwrap_or_default();
                 fields["config"] = parsed(&task.spec.config);
                 fields["result"] = json!(task.result.as_deref().map(parsed));
                 fields["ready_at_ms"] = json!(task.ready_at_ms);
@@ -58,7 +59,8 @@ impl Machine {
             }
             RecordKey::Run(number) => {
                 let run = self.runs.all().find(|run| run.number == *number)?;
-                (format!("run {number}"), serde_json::to_value(run.record(true)).ok()?)
+                let with_origin = true;
+                (format!("run {number}"), serde_json::to_value(run.record(with_origin)).ok()?)
             }
             RecordKey::Worker(id) => {
                 (format!("worker {id}"), serde_json::to_value(self.worker(id)?.record()).ok()?)
@@ -67,6 +69,7 @@ impl Machine {
         })
     }
 
+    /// The content of [`RecordKey::Cluster`]. Its *locks* are the named leases.
     fn cluster_fields(&self) -> Value {
         let locks: Value = self.named.iter().map(|(name, lock)| (name.clone(), lock.epoch)).collect();
         let mut fields = json!({"settings": self.limits, "members": self.members.all(), "lock_epochs": locks, "maintenance": self.maintenance()});

@@ -31,7 +31,9 @@ enum Answer {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DoneRequest {
     request_hash: u128,
+    /// The seed of the ids that were generated for the request.
     salt: u128,
+    /// The log index of the request.
     index: u64,
     done_log_ms: u64,
     answer: Answer,
@@ -68,6 +70,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
+    /// Remembers a request, and returns its hash for the state's checksum.
     fn insert(&mut self, key: &str, done: DoneRequest) -> u128 {
         let hash = done.compute_hash(key);
         self.order.insert((done.done_log_ms, key.to_owned()));
@@ -75,16 +78,19 @@ impl Keys {
         hash
     }
 
+    /// Forgets a request, and returns its hash for the state's checksum.
     fn remove(&mut self, key: &str) -> Option<u128> {
         let done = self.done.remove(key)?;
         self.order.remove(&(done.done_log_ms, key.to_owned()));
         Some(done.compute_hash(key))
     }
 
+    /// The sum of the hashes of all remembered requests.
     pub(super) fn sum(&self) -> u128 {
         self.done.iter().map(|(key, done)| done.compute_hash(key)).fold(0, u128::wrapping_add)
     }
 
+    /// The keys in the form in which a snapshot stores them.
     pub(super) fn to_body(&self) -> BTreeMap<String, DoneRequest> {
         self.done.clone()
     }
@@ -96,6 +102,7 @@ impl Keys {
 }
 
 impl Machine {
+    /// Applies a write and remembers its key. If the key is known, repeats the first reply instead.
     pub(super) fn keyed(
         &mut self,
         index: u64,
@@ -104,8 +111,8 @@ impl Machine {
         at: Stamp,
         effects: &mut Vec<Effect>,
     ) -> Reply {
-        let live_from = at.log_ms.saturating_sub(self.limits.request_key_ttl_ms);
-        match self.keys.done.get(&key.key).filter(|done| done.done_log_ms >= live_from) {
+        let expired_before_ms = at.log_ms.saturating_sub(self.limits.request_key_ttl_ms);
+        match self.keys.done.get(&key.key).filter(|done| done.done_log_ms >= expired_before_ms) {
             Some(done) if done.request_hash == key.request_hash => return done.reply(),
             Some(done) => {
                 let detail = format!(
@@ -118,8 +125,13 @@ impl Machine {
         }
 
         // Expired keys that `forget_keys` removes below don't count against the limit.
-        let expired =
-            self.keys.order.iter().take(MAX_FORGOTTEN).filter(|(done, _)| *done < live_from).count();
+        let expired = self
+            .keys
+            .order
+            .iter()
+            .take(MAX_FORGOTTEN)
+            .filter(|(done_log_ms, _)| *done_log_ms < expired_before_ms)
+            .count();
         if (self.keys.done.len() - expired) as u64 >= self.limits.request_keys {
             let detail = format!(
                 "the limit of {} idempotency keys is reached (setting request_keys); wait, or send the request without a key",
@@ -176,8 +188,8 @@ impl Machine {
 
     /// Whether the oldest key has expired.
     pub(super) fn key_is_due(&self, log_ms: u64) -> bool {
-        let live_from = log_ms.saturating_sub(self.limits.request_key_ttl_ms);
-        self.keys.order.first().is_some_and(|(done, _)| *done < live_from)
+        let expired_before_ms = log_ms.saturating_sub(self.limits.request_key_ttl_ms);
+        self.keys.order.first().is_some_and(|(done_log_ms, _)| *done_log_ms < expired_before_ms)
     }
 
     /// How many idempotency keys are remembered.

@@ -10,16 +10,17 @@ use serde::{Deserialize, Serialize};
 /// The limits and timeouts, which are the same on every replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
-    /// Finished tasks kept in memory; the oldest leaves when one more ends.
+    /// The maximum number of finished tasks in memory. Beyond it, the oldest one is evicted.
     pub finished_tasks: u64,
-    /// Tasks that have not ended; beyond it a submission is refused as overloaded.
+    /// The maximum number of tasks that have not ended. Beyond it, a submission is refused as overloaded.
     pub unfinished_tasks: u64,
     /// Attempts kept with a task; older ones are only in DuckDB.
     pub attempts_per_task: u32,
     /// Bytes of an attempt's error that are kept once another attempt has followed it.
     pub superseded_error_bytes: u32,
-    /// Registered workers, lost ones included.
+    /// The maximum number of registered workers, lost ones included.
     pub workers: u32,
+    /// The maximum number of named leases.
     pub named_leases: u32,
     /// The longest back-off before a retry.
     pub backoff_cap_ms: u64,
@@ -59,7 +60,7 @@ pub struct Limits {
     pub request_key_ttl_ms: u64,
     /// The maximum number of ended runs in memory. Beyond it, the run that ended first is evicted.
     pub finished_runs: u64,
-    /// Runs that have not ended; beyond it a new one is refused as overloaded.
+    /// The maximum number of runs that have not ended. Beyond it, a new run is refused as overloaded.
     pub unfinished_runs: u64,
     /// The maximum total size of the configs, results and errors of the finished tasks in memory. Beyond it, the oldest
     /// finished task is evicted.

@@ -5,6 +5,9 @@
 //! every replica learns both from one entry. A node that lost its disk has a new incarnation, and so a new Raft id. The
 //! same node id can then appear under two Raft ids, until the new member replaces the old member in one change.
 //!
+//! A change with several steps passes through a *joint configuration*, in which a decision needs a majority of both the
+//! old and the new voters.
+//!
 //! Invariants:
 //! - The sets of voters and learners are copied from what Raft computed for the entry. This module never computes them.
 //! - A Raft id that is in none of the sets has no record. It is listed among the removed members, so that a node that
@@ -33,7 +36,7 @@ pub struct MemberRecord {
     pub address: String,
     /// The Raft id of the voter that this member replaces once it has caught up.
     pub replaces: Option<u64>,
-    /// False for one that stays a learner.
+    /// Whether the member is to become a voter. If not, it stays a learner.
     pub wants_vote: bool,
 }
 
@@ -71,7 +74,7 @@ pub struct RemovedMember {
 /// The members at one index.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
-    /// Index of the last entry that changed it; 0 as it was founded.
+    /// The index of the last entry that changed the members; 0 if they are still the founders.
     pub changed_index: u64,
     /// Raft ids that vote.
     pub voters: BTreeSet<u64>,
@@ -83,7 +86,7 @@ pub struct Membership {
     pub learners_next: BTreeSet<u64>,
     /// Whether the joint configuration ends by itself.
     pub auto_leave: bool,
-    /// Who the Raft ids are.
+    /// Each member's record, by Raft id.
     pub records: BTreeMap<u64, MemberRecord>,
     /// The last members that were taken out, oldest first.
     pub removed: VecDeque<RemovedMember>,
@@ -95,14 +98,14 @@ impl MemberChange {
     pub fn to_raft(&self) -> ConfChangeV2 {
         let mut change = ConfChangeV2::default();
         let steps = self.steps.iter().map(|step| {
-            let (kind, node_id) = match *step {
+            let (kind, raft_id) = match *step {
                 MemberStep::Voter(id) => (ConfChangeType::AddNode, id),
                 MemberStep::Learner(id) => (ConfChangeType::AddLearnerNode, id),
                 MemberStep::Remove(id) => (ConfChangeType::RemoveNode, id),
             };
             let mut single = ConfChangeSingle::default();
             single.set_change_type(kind);
-            single.node_id = node_id;
+            single.node_id = raft_id;
             single
         });
         change.set_changes(steps.collect::<Vec<_>>().into());
@@ -181,6 +184,7 @@ impl Membership {
         self.removed.iter().any(|r| r.node_id == node_id)
     }
 
+    /// Takes over the change's records, and the sets of voters and learners that Raft computed (`conf`).
     fn apply_change(&mut self, index: u64, change: &MemberChange, conf: &ConfState) {
         self.changed_index = index;
         self.records.extend(change.records.iter().cloned());

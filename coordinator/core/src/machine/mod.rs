@@ -85,16 +85,20 @@ pub fn wall(ms: i64) -> jiff::Timestamp {
     jiff::Timestamp::from_millisecond(ms).unwrap_or(end)
 }
 
+/// The replicated state, as of the entry at `applied_index`.
 #[derive(Debug)]
 pub struct Machine {
     limits: Limits,
     applied_index: u64,
     applied_term: u64,
+    /// The log time of the last applied command.
     log_ms: u64,
+    /// A hash over all applied entries; see [`checksum`].
     log_chain: u128,
     /// Sum of the hashes of tasks, workers, runs, named leases and idempotency keys.
     records: u128,
     checkpoints: VecDeque<Checkpoint>,
+    /// Whether a command of the current entry has asked for a checkpoint.
     checkpoint_wanted: bool,
     /// The last seq given out.
     last_seq: u64,
@@ -104,7 +108,9 @@ pub struct Machine {
     queue: Queue,
     runs: Runs,
     workers: BTreeMap<Arc<str>, Worker>,
+    /// The workers that were taken out of service.
     holds: worker_holds::Holds,
+    /// The revoked access tokens.
     revocations: Arc<Revocations>,
     /// How the last attempts ended. Not replicated.
     endings: survey::Endings,
@@ -112,12 +118,14 @@ pub struct Machine {
     past: past::Past,
     /// The live leases: the task's `seq` by fencing token.
     leases: BTreeMap<u64, u64>,
+    /// The named leases, by name.
     named: BTreeMap<String, NamedLease>,
+    /// The idempotency keys of recent requests.
     keys: Keys,
     maintenance: bool,
     /// When maintenance was turned on, Unix milliseconds.
     maintenance_since: Option<i64>,
-    /// Who turned it on.
+    /// Who turned maintenance on.
     maintenance_by: Option<String>,
     evicted: EvictedTotals,
     members: Membership,
@@ -313,16 +321,18 @@ impl Machine {
 
     /// Changes a task, and updates the indexes, the task counts of its run and the checksum to match.
     fn change_task(&mut self, seq: u64, change: impl FnOnce(&mut Task)) {
-        let Some(TaskChange { run, states: (was, is), hashes: (old, new) }) = self.tasks.change(seq, change)
+        let Some(TaskChange { run, states: (old_state, new_state), hashes: (old, new) }) =
+            self.tasks.change(seq, change)
         else {
             return;
         };
         self.replace_hash(old, new);
-        if run != 0 && was != is {
-            self.count_task(run, seq, Some(was), is);
+        if run != 0 && old_state != new_state {
+            self.count_task(run, seq, Some(old_state), new_state);
         }
     }
 
+    /// Updates the checksum after a record's hash has changed from `old` to `new`.
     fn replace_hash(&mut self, old: u128, new: u128) {
         self.records = self.records.wrapping_sub(old).wrapping_add(new);
     }

@@ -40,6 +40,7 @@ impl LeaseView {
     }
 }
 
+/// A cluster-wide lock. Its name is its key in the machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NamedLease {
     pub(crate) holder: String,
@@ -55,6 +56,7 @@ impl NamedLease {
 }
 
 impl Machine {
+    /// Takes, renews or releases a named lease. Refuses if another holder has it.
     pub(super) fn named_lease(
         &mut self,
         name: &str,
@@ -74,7 +76,7 @@ impl Machine {
 
         // A time to live of zero releases the lease.
         if ttl_ms == 0 {
-            self.remove_named(name);
+            self.remove_named_lease(name);
             return match live {
                 Some(lease) => {
                     effects.push(event(EventKind::NamedLeaseReleased, name, format!("by {holder}"), at));
@@ -84,7 +86,7 @@ impl Machine {
             };
         }
 
-        if live.is_none() && !self.room_for_named_lease(name, at) {
+        if live.is_none() && !self.make_room_for_named_lease(name, at) {
             let detail = format!(
                 "the limit of {} named leases is reached (setting named_leases)",
                 self.limits.named_leases
@@ -93,7 +95,7 @@ impl Machine {
         }
 
         // A renewal keeps its epoch. A lease that was free or had expired gets a new one.
-        self.remove_named(name);
+        self.remove_named_lease(name);
         let epoch = live.as_ref().map_or_else(|| self.next_token(), |lease| lease.epoch);
         if live.is_none() {
             let detail = format!("by {holder}, epoch {epoch}");
@@ -107,7 +109,8 @@ impl Machine {
         Reply::Lease { epoch }
     }
 
-    fn room_for_named_lease(&mut self, name: &str, at: Stamp) -> bool {
+    /// Removes the expired leases if the limit is reached. Returns whether there is room for the lease `name`.
+    fn make_room_for_named_lease(&mut self, name: &str, at: Stamp) -> bool {
         let limit = self.limits.named_leases as usize;
         if self.named.len() >= limit && !self.named.contains_key(name) {
             self.forget_named_leases(at);
@@ -115,7 +118,7 @@ impl Machine {
         self.named.len() < limit || self.named.contains_key(name)
     }
 
-    fn remove_named(&mut self, name: &str) {
+    fn remove_named_lease(&mut self, name: &str) {
         if let Some(lease) = self.named.remove(name) {
             self.records = self.records.wrapping_sub(lease.compute_hash(name));
         }
@@ -127,7 +130,7 @@ impl Machine {
         let names: Vec<String> =
             self.named.iter().filter(|(_, lease)| expired(lease)).map(|(name, _)| name.clone()).collect();
         for name in names {
-            self.remove_named(&name);
+            self.remove_named_lease(&name);
         }
     }
 }

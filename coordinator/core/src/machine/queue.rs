@@ -8,6 +8,7 @@
 //! - A [`Lane`] has the tasks of one run within a class, ordered by priority and then by submission. Each run has its
 //!   own lane, because runs take turns. It is unrelated to a project's lanes of serial tests.
 //! - A *delayed* task waits for its retry time. It joins its class once the log time has reached that time.
+//! - A task is *ready*, or *due*, if it waits only for a worker.
 //!
 //! Invariant: a pending task is either in its class or among the delayed tasks, never in both. Tasks in other states
 //! are in neither.
@@ -71,6 +72,7 @@ pub(crate) struct NotStarted {
 /// A task's sort key in its lane: the higher priority first, and then the lower sequence number.
 pub(crate) type Place = (Reverse<u8>, u64);
 
+/// The tasks that have the same demand.
 #[derive(Debug, Default)]
 struct Class {
     /// Tasks in memory with this demand, in whatever state.
@@ -110,9 +112,10 @@ struct DelayedTask {
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     classes: BTreeMap<Arc<Demand>, Class>,
-    /// By (retry time, task).
+    /// The delayed tasks, by retry time and sequence number.
     delayed: BTreeMap<(u64, u64), DelayedTask>,
-    /// The tasks in their classes, by (log time since which each waits for a worker, task).
+    /// An index of the tasks that are in their classes, by the log time at which each became ready and its sequence
+    /// number.
     waiting: BTreeSet<(u64, u64)>,
 }
 
@@ -146,13 +149,13 @@ impl Queue {
         let spec = &task.spec;
         let terms = task.terms();
         if task.ready_at_ms > log_ms {
-            let waits = DelayedTask {
+            let delayed_task = DelayedTask {
                 demand: Arc::clone(&spec.demand),
                 priority: spec.priority,
                 run: spec.run,
                 terms,
             };
-            self.delayed.insert((task.ready_at_ms, spec.seq), waits);
+            self.delayed.insert((task.ready_at_ms, spec.seq), delayed_task);
         } else if let Some(class) = self.classes.get_mut(&*spec.demand) {
             class.insert(terms, spec.run, (Reverse(spec.priority), spec.seq));
             self.waiting.insert((task.ready_at_ms, spec.seq));
@@ -243,12 +246,12 @@ impl Queue {
         let mut classes = Vec::new();
         for (demand, class) in &self.classes {
             for (terms, runs) in &class.ready {
-                let mut due = due.remove(&(&**demand, terms)).unwrap_or_default();
-                let mut lanes = Vec::with_capacity(runs.len() + due.len());
+                let mut due_by_run = due.remove(&(&**demand, terms)).unwrap_or_default();
+                let mut lanes = Vec::with_capacity(runs.len() + due_by_run.len());
                 for (run, ready) in runs {
-                    lanes.push(Lane::new(*run, ready.iter(), due.remove(run).unwrap_or_default()));
+                    lanes.push(Lane::new(*run, ready.iter(), due_by_run.remove(run).unwrap_or_default()));
                 }
-                lanes.extend(due.into_iter().map(|(run, due)| Lane::new(run, Iter::default(), due)));
+                lanes.extend(due_by_run.into_iter().map(|(run, due)| Lane::new(run, Iter::default(), due)));
                 classes.push(ReadyClass { demand, terms, lanes });
             }
         }
@@ -300,6 +303,7 @@ impl Iterator for Lane<'_> {
     type Item = (u8, u64);
 
     fn next(&mut self) -> Option<(u8, u64)> {
+        // Merge the two sorted lists: take the task with the smaller sort key.
         let place = match (self.ready.peek(), self.due.last()) {
             (Some(ready), Some(due)) if due < *ready => self.due.pop(),
             (Some(_), _) => self.ready.next().copied(),

@@ -28,6 +28,7 @@ use std::sync::Arc;
 
 /// Counters stay below this, so that they can't overflow in the life of a cluster.
 const COUNTER_BOUND: u64 = 1 << 62;
+/// A task's number of attempts stays below this bound.
 const ATTEMPT_BOUND: u32 = 1 << 31;
 
 /// The first record of a snapshot: the counters, the limits, the members and other small parts of the state.
@@ -52,8 +53,8 @@ pub(crate) struct Head {
     pub(crate) keys: BTreeMap<String, DoneRequest>,
     pub(crate) version: u32,
     pub(crate) members: Membership,
-    /// The part of the checksum that is not a sum over records. It is not serialized, so it is 0 in a head that was
-    /// read from a snapshot.
+    /// The part of the checksum that covers the counters, limits, members, machine version, holds and revocations. It
+    /// is not serialized, so it is 0 in a head that was read from a snapshot.
     #[serde(skip)]
     pub(crate) standing_hash: u128,
 }
@@ -110,6 +111,7 @@ pub(crate) enum Item {
     /// A demand comes before the first task that has it. Tasks refer to a demand by its position, counted from 0.
     Demand(Demand),
     Task(TaskBody),
+    /// The last record, with the number of tasks that the snapshot must hold.
     End {
         tasks: u64,
     },
@@ -119,6 +121,7 @@ pub(crate) enum Item {
     Revocations(BTreeMap<String, Revoked>),
 }
 
+/// A worker as a snapshot stores it.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WorkerBody {
     spec: WorkerSpec,
@@ -128,6 +131,7 @@ pub(crate) struct WorkerBody {
     not_run: NotRun,
 }
 
+/// A task as it is written. Its fields must match those of [`TaskBody`].
 #[derive(Serialize)]
 pub(crate) struct TaskRef<'a> {
     seq: u64,
@@ -154,6 +158,7 @@ pub(crate) struct TaskRef<'a> {
     ended_wall_ms: Option<i64>,
 }
 
+/// A task as it is read. `demand` is the position of its demand among the snapshot's demands.
 #[derive(Deserialize)]
 pub(crate) struct TaskBody {
     seq: u64,
@@ -232,15 +237,15 @@ impl<'a> TaskRef<'a> {
 }
 
 impl TaskBody {
-    /// Builds the task. `texts` interns the worker ids, so that each is in memory once.
-    fn into_task(mut self, demand: Arc<Demand>, texts: &mut BTreeSet<Arc<str>>) -> Task {
+    /// Builds the task. `worker_ids` holds one shared copy of each worker id, to save memory.
+    fn into_task(mut self, demand: Arc<Demand>, worker_ids: &mut BTreeSet<Arc<str>>) -> Task {
         let mut lost_workers: Vec<Arc<str>> = self.lost_workers.into_iter().map(Arc::from).collect();
         let mut not_run_on: Vec<Arc<str>> = self.not_run_on.into_iter().map(Arc::from).collect();
         let of_attempts = self.attempts.iter_mut().map(|attempt| &mut attempt.worker_id);
         for worker_id in of_attempts.chain(&mut lost_workers).chain(&mut not_run_on) {
-            match texts.get(worker_id) {
+            match worker_ids.get(worker_id) {
                 Some(shared) => *worker_id = Arc::clone(shared),
-                None => drop(texts.insert(Arc::clone(worker_id))),
+                None => drop(worker_ids.insert(Arc::clone(worker_id))),
             }
         }
         self.attempts.shrink_to_fit();
@@ -276,15 +281,15 @@ impl TaskBody {
 
     /// Describes the first inconsistency in this record, if it has one.
     fn fault(&self, bounds: &Bounds) -> Option<String> {
-        let live = matches!(self.state, TaskState::Assigned | TaskState::Running);
-        let (last, before) = match self.attempts.split_last() {
-            Some((last, before)) => (Some(last), before),
+        let is_leased = matches!(self.state, TaskState::Assigned | TaskState::Running);
+        let (last, earlier) = match self.attempts.split_last() {
+            Some((last, earlier)) => (Some(last), earlier),
             None => (None, [].as_slice()),
         };
-        let open = last.is_some_and(|attempt| attempt.outcome.is_none());
+        let has_open_attempt = last.is_some_and(|attempt| attempt.outcome.is_none());
         let delivered = last.is_some_and(|attempt| attempt.delivered);
-        let counted = last.map_or(0, |attempt| attempt.attempt);
-        let rising = self.attempts.windows(2).all(|pair| {
+        let last_attempt_number = last.map_or(0, |attempt| attempt.attempt);
+        let attempts_are_in_order = self.attempts.windows(2).all(|pair| {
             pair[0].attempt.checked_add(1) == Some(pair[1].attempt) && pair[0].token < pair[1].token
         });
 
@@ -292,13 +297,13 @@ impl TaskBody {
             "its number was never assigned"
         } else if self.demand as usize >= bounds.demands {
             "its demand is missing"
-        } else if live != open {
+        } else if is_leased != has_open_attempt {
             "its state does not match its last attempt"
-        } else if live && (self.state == TaskState::Running) != delivered {
+        } else if is_leased && (self.state == TaskState::Running) != delivered {
             "its state does not match its delivery"
-        } else if before.iter().any(|attempt| attempt.outcome.is_none()) {
+        } else if earlier.iter().any(|attempt| attempt.outcome.is_none()) {
             "an attempt before the last one has no outcome"
-        } else if counted != self.attempt || !rising {
+        } else if last_attempt_number != self.attempt || !attempts_are_in_order {
             "its attempts are out of order"
         } else if self.attempt >= ATTEMPT_BOUND {
             "it has more attempts than a task can have"
@@ -328,9 +333,10 @@ struct Bounds {
 /// Puts a machine together from the records of a snapshot.
 pub(crate) struct Builder {
     machine: Machine,
+    /// The checksum that the head states, which the records must match.
     checksum: u128,
     demands: Vec<Demand>,
-    texts: BTreeSet<Arc<str>>,
+    worker_ids: BTreeSet<Arc<str>>,
     tasks: u64,
 }
 
@@ -371,14 +377,14 @@ impl Builder {
             machine,
             checksum: head.checksum,
             demands: Vec::new(),
-            texts: BTreeSet::new(),
+            worker_ids: BTreeSet::new(),
             tasks: 0,
         })
     }
 
     pub(crate) fn worker(&mut self, worker: WorkerBody) -> Result<(), String> {
         let worker = worker.into_worker();
-        self.texts.insert(Arc::clone(&worker.id));
+        self.worker_ids.insert(Arc::clone(&worker.id));
         match self.machine.workers.insert(Arc::clone(&worker.id), worker) {
             Some(twin) => Err(format!("worker `{}` appears twice", twin.id)),
             None => Ok(()),
@@ -422,7 +428,7 @@ impl Builder {
         }
         let demand = self.demands[task.demand as usize].clone();
         self.tasks += 1;
-        self.machine.restore(task, demand, &mut self.texts)
+        self.machine.restore(task, demand, &mut self.worker_ids)
     }
 
     /// Returns the machine if no task is missing and its records match the snapshot's checksum.
@@ -451,14 +457,14 @@ impl Machine {
         &mut self,
         task: TaskBody,
         demand: Demand,
-        texts: &mut BTreeSet<Arc<str>>,
+        worker_ids: &mut BTreeSet<Arc<str>>,
     ) -> Result<(), String> {
         if self.tasks.get(task.seq).is_some() || self.tasks.seq_of(&task.id).is_some() {
             return Err(format!("task `{}` appears twice", task.id));
         }
 
         let demand = self.queue.intern(demand);
-        let task = task.into_task(demand, texts);
+        let task = task.into_task(demand, worker_ids);
         let seq = task.spec.seq;
 
         // A snapshot holds no queue, leases or open tasks of runs. They are rebuilt from the tasks.

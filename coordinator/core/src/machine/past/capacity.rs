@@ -22,18 +22,19 @@ const CONSEQUENCE_MS: u64 = 10 * 60_000;
 const RETURN_MS: u64 = 10_000;
 /// A shorter wait is not reported.
 const MIN_WAIT_MS: u64 = 20_000;
-/// A loss is reported only if at least `1 / MIN_SHARE` of the slots are gone.
-const MIN_SHARE: u64 = 4;
+/// A loss is reported only if at least `1 / MIN_LOST_ONE_IN` of the slots are gone.
+const MIN_LOST_ONE_IN: u64 = 4;
 /// The maximum numbers of queue classes and of waves of losses that are examined.
 const MAX_CLASSES: usize = 64;
 const MAX_WAVES: usize = 8;
 
+/// A worker that was declared lost. Its times are log times.
 #[derive(Debug)]
 struct Loss {
     spec: Arc<WorkerSpec>,
     joined_ms: u64,
     lost_ms: u64,
-    /// How many tasks were waiting then.
+    /// How many tasks were waiting when the worker was lost.
     waiting: u64,
 }
 
@@ -97,47 +98,48 @@ impl Machine {
     /// worker is left for these tasks, which is a different incident.
     fn loss_for(&self, demand: &Demand, losses: &[&Loss], now_ms: u64) -> Option<LostCapacity> {
         let losses = Vec::from_iter(losses.iter().copied().filter(|loss| loss.spec.would_take(demand)));
-        let is_left =
+        let is_remaining =
             |worker: &&Worker| worker.standing == WorkerStatus::Active && worker.spec.would_take(demand);
-        let left = Vec::from_iter(self.workers.values().filter(is_left));
+        let remaining = Vec::from_iter(self.workers.values().filter(is_remaining));
 
         // Report nothing until a remaining worker has been active for `MIN_WAIT_MS`. After an outage the workers return
         // one by one, and those that are not back yet would look like a loss.
-        if !left.iter().any(|worker| worker.changed_log_ms + MIN_WAIT_MS <= now_ms) {
+        if !remaining.iter().any(|worker| worker.changed_log_ms + MIN_WAIT_MS <= now_ms) {
             return None;
         }
-        let slots_left: u64 = left.iter().map(|worker| u64::from(worker.spec.slots)).sum();
+        let slots_left: u64 = remaining.iter().map(|worker| u64::from(worker.spec.slots)).sum();
 
         // Reconstructs the fleet at the last sign of life of `losses[first]`. Returns that fleet's number of slots, and
         // its workers that were lost since. A worker that joined later is a replacement, and does not count even if it
         // was lost too.
-        let since = |first: usize| {
-            let heard_ms = losses[first].lost_ms.saturating_sub(self.limits.worker_lost_ms);
-            let missed = losses[first..].iter().filter(move |loss| loss.joined_ms <= heard_ms);
-            let stayed = left.iter().filter(|worker| worker.form.joined_ms <= heard_ms);
-            let specs = missed.clone().map(|loss| &loss.spec).chain(stayed.map(|worker| &worker.spec));
-            (specs.map(|spec| u64::from(spec.slots)).sum::<u64>(), missed)
+        let fleet_before = |first: usize| {
+            let last_contact_ms = losses[first].lost_ms.saturating_sub(self.limits.worker_lost_ms);
+            let lost_since = losses[first..].iter().filter(move |loss| loss.joined_ms <= last_contact_ms);
+            let stayed = remaining.iter().filter(|worker| worker.form.joined_ms <= last_contact_ms);
+            let specs = lost_since.clone().map(|loss| &loss.spec).chain(stayed.map(|worker| &worker.spec));
+            (specs.map(|spec| u64::from(spec.slots)).sum::<u64>(), lost_since)
         };
 
         // Reconstruct the fleet only before the first loss of each wave, to keep the time under the machine's lock
         // short.
         let begins_wave = |at: &usize| *at == 0 || losses[*at].lost_ms > losses[at - 1].lost_ms + RETURN_MS;
-        let waves = Vec::from_iter((0..losses.len()).filter(begins_wave).take(MAX_WAVES));
+        let wave_starts = Vec::from_iter((0..losses.len()).filter(begins_wave).take(MAX_WAVES));
 
         // Compare with the largest of these fleets. On a tie, take the earliest fleet, which lists the most lost
         // workers.
-        let (slots_before, missed) = waves.into_iter().rev().map(since).max_by_key(|(slots, _)| *slots)?;
-        let missed = Vec::from_iter(missed);
-        if slots_before.saturating_sub(slots_left) * MIN_SHARE < slots_before {
+        let (slots_before, lost_since) =
+            wave_starts.into_iter().rev().map(fleet_before).max_by_key(|(slots, _)| *slots)?;
+        let lost_since = Vec::from_iter(lost_since);
+        if slots_before.saturating_sub(slots_left) * MIN_LOST_ONE_IN < slots_before {
             return None;
         }
 
         let mut lost = LostCapacity::default();
-        lost.waiting_before = missed.first()?.waiting;
+        lost.waiting_before = lost_since.first()?.waiting;
         lost.waiting = self.queue.waiting_len();
-        lost.lost_workers = missed.len() as u64;
+        lost.lost_workers = lost_since.len() as u64;
         lost.worker_ids =
-            missed.iter().take(MAX_NAMED_WORKERS).map(|loss| loss.spec.worker_id.clone()).collect();
+            lost_since.iter().take(MAX_NAMED_WORKERS).map(|loss| loss.spec.worker_id.clone()).collect();
         lost.worker_ids.sort();
         lost.slots_before = slots_before;
         lost.slots_left = slots_left;

@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// The workers whose crashes are remembered.
+/// The maximum number of workers whose crashes are remembered.
 const MAX_WORKERS: usize = 512;
 /// Workers of one host that are declared lost within this time count as one crash. Their heartbeats are not
 /// synchronized, so they are declared lost at slightly different times.
@@ -33,19 +33,20 @@ impl Identity {
 }
 
 #[derive(Debug)]
-struct Record {
-    /// The process that went down last.
+struct CrashHistory {
+    /// The registration of the process that crashed last.
     spec: Arc<WorkerSpec>,
-    /// Log times, the oldest first.
+    /// The log times of the crashes, the oldest first.
     times_ms: VecDeque<u64>,
 }
 
 #[derive(Debug, Default)]
-pub(in crate::machine) struct Crashes(BTreeMap<Identity, Record>);
+pub(in crate::machine) struct Crashes(BTreeMap<Identity, CrashHistory>);
 
 impl Crashes {
+    /// Records a crash of this worker at `log_ms`.
     pub(super) fn note(&mut self, spec: &Arc<WorkerSpec>, log_ms: u64) {
-        let new = || Record { spec: Arc::clone(spec), times_ms: VecDeque::new() };
+        let new = || CrashHistory { spec: Arc::clone(spec), times_ms: VecDeque::new() };
         let record = self.0.entry(Identity::of(spec)).or_insert_with(new);
 
         // Several workers of one host can share an identity. If they go down together, that is one crash.
@@ -60,8 +61,8 @@ impl Crashes {
         record.spec = Arc::clone(spec);
 
         if self.0.len() > MAX_WORKERS {
-            let quietest = self.0.iter().min_by_key(|(_, record)| record.times_ms.back().copied());
-            if let Some(identity) = quietest.map(|(identity, _)| identity.clone()) {
+            let least_recent = self.0.iter().min_by_key(|(_, record)| record.times_ms.back().copied());
+            if let Some(identity) = least_recent.map(|(identity, _)| identity.clone()) {
                 self.0.remove(&identity);
             }
         }
@@ -81,7 +82,7 @@ impl Crashes {
 
     /// The workers that keep crashing, the worst first.
     pub(super) fn repeated(&self, now_ms: u64) -> Vec<CrashingWorker> {
-        let crashing = |record: &Record| {
+        let crashing = |record: &CrashHistory| {
             let ages_ms = record.times_ms.iter().map(|at_ms| now_ms.saturating_sub(*at_ms));
             let crashes = RepeatedCrashes::among(ages_ms)?;
 

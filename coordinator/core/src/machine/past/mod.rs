@@ -19,6 +19,7 @@ pub use results::Failure;
 use super::Machine;
 use api::past::WorkTrends;
 
+/// The recent history, in four independent parts.
 #[derive(Debug, Default)]
 pub(super) struct Past {
     pub(super) crashes: crashes::Crashes,
@@ -43,7 +44,7 @@ impl Machine {
         trends
     }
 
-    /// Notes that a worker has stopped responding. To be called before its standing changes.
+    /// Notes that a worker has stopped responding. To be called before the worker is marked as lost.
     pub(super) fn remember_loss(&mut self, worker_id: &str, log_ms: u64) {
         let Some(worker) = self.workers.get(worker_id).filter(|worker| worker.is_expected_to_stay()) else {
             return;

@@ -41,9 +41,11 @@ pub struct Failure {
 pub(in crate::machine) struct Results {
     /// The recent results, the oldest first. `None` stands for a pass.
     recent: VecDeque<Option<Failure>>,
+    /// The number of failures in `recent`.
     recent_failures: usize,
-    passed_before: u32,
-    total_before: u32,
+    /// How many of the results in the baseline are passes.
+    baseline_passes: u32,
+    baseline_total: u32,
 }
 
 impl Results {
@@ -60,6 +62,8 @@ impl Results {
         self.add(Some(failure));
     }
 
+    /// Adds a result (`None` for a pass) to the recent ones, and moves the oldest into the baseline if there are too
+    /// many.
     fn add(&mut self, result: Option<Failure>) {
         self.recent_failures += usize::from(result.is_some());
         self.recent.push_back(result);
@@ -67,20 +71,21 @@ impl Results {
             return;
         }
 
-        let has_passed = self.recent.pop_front().flatten().is_none();
+        let oldest_failure = self.recent.pop_front().flatten();
+        let has_passed = oldest_failure.is_none();
         self.recent_failures -= usize::from(!has_passed);
 
         // The oldest result moves into the totals, the baseline for how often tasks pass. During a wave of failures,
         // a failure is left out: the wave would otherwise lower the baseline until it looked normal, and the incident
         // would end while tasks still fail.
         if has_passed || self.recent_failures < MIN_FAILED {
-            self.passed_before += u32::from(has_passed);
-            self.total_before += 1;
+            self.baseline_passes += u32::from(has_passed);
+            self.baseline_total += 1;
         }
 
-        if self.total_before == MAX_TOTAL {
-            self.passed_before /= 2;
-            self.total_before /= 2;
+        if self.baseline_total == MAX_TOTAL {
+            self.baseline_passes /= 2;
+            self.baseline_total /= 2;
         }
     }
 
@@ -95,13 +100,14 @@ impl Machine {
         self.past.results.failures().rev().cloned().collect()
     }
 
+    /// Describes the recent failures, if most tasks fail on many workers although most tasks of the baseline passed.
     pub(super) fn failing_tasks(&self, now_ms: u64) -> Option<FailingTasks> {
         let results = &self.past.results;
         let is_stale = results.failures().next_back()?.ended_ms + STALE_MS < now_ms;
-        if is_stale || results.recent_failures < MIN_FAILED || results.passed_before < MIN_PASSED_BEFORE {
+        if is_stale || results.recent_failures < MIN_FAILED || results.baseline_passes < MIN_PASSED_BEFORE {
             return None;
         }
-        let passed_before_percent = results.passed_before * 100 / results.total_before;
+        let passed_before_percent = results.baseline_passes * 100 / results.baseline_total;
         if passed_before_percent < MIN_PASSED_PERCENT {
             return None;
         }

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 /// A run is starved after it has waited this long for a turn.
 const STARVED_MS: u64 = 60_000;
 const MAX_NAMED_RUNS: usize = 20;
-/// The classes of the queue that are examined.
+/// The maximum number of the queue's classes that are examined. A class holds the tasks with the same requirements, in
+/// one *lane* for each run.
 const MAX_CLASSES: usize = 64;
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -45,7 +46,7 @@ impl Turns {
         self.by_run.remove(&run);
     }
 
-    fn of(&self, run: u64) -> Turn {
+    fn last_turn(&self, run: u64) -> Turn {
         self.by_run.get(&run).copied().unwrap_or_default()
     }
 }
@@ -53,7 +54,7 @@ impl Turns {
 impl Machine {
     /// A number that is higher for a run that was served later; 0 if it has not been served.
     pub(crate) fn last_turn_of(&self, run: u64) -> u64 {
-        self.past.turns.of(run).token
+        self.past.turns.last_turn(run).token
     }
 
     /// A number above every [`Machine::last_turn_of`].
@@ -79,18 +80,19 @@ impl Machine {
             for mut lane in class.lanes {
                 let Some(run) = self.runs.get(lane.run) else { continue };
                 let Some((priority, seq)) = lane.next() else { continue };
-                let since_ms = self.pending().ready_at_ms(seq).max(turns.of(lane.run).active_ms);
-                if run.tasks.running > 0 || !is_long_ago(since_ms) || turns.last_start_ms <= since_ms {
+                let waits_since_ms = self.pending().ready_at_ms(seq).max(turns.last_turn(lane.run).active_ms);
+                let was_passed_over = turns.last_start_ms > waits_since_ms;
+                if run.tasks.running > 0 || !is_long_ago(waits_since_ms) || !was_passed_over {
                     continue;
                 }
 
-                let mut named = StarvedRun::default();
-                named.run = run.number;
-                named.run_id = run.spec.run_id.clone();
-                named.started_by = run.spec.started_by.clone();
-                named.waited_ms = now_ms - since_ms;
-                named.is_outranked = turns.last_priority > priority;
-                starved.entry(run.number).or_insert(named);
+                let mut starved_run = StarvedRun::default();
+                starved_run.run = run.number;
+                starved_run.run_id = run.spec.run_id.clone();
+                starved_run.started_by = run.spec.started_by.clone();
+                starved_run.waited_ms = now_ms - waits_since_ms;
+                starved_run.is_outranked = turns.last_priority > priority;
+                starved.entry(run.number).or_insert(starved_run);
             }
         }
 
