@@ -13,8 +13,9 @@ use std::collections::VecDeque;
 
 /// The first byte of a context with keys. A trace context begins with 1.
 const TAG: u8 = 2;
+/// The size of one command's position and key.
 const KEY_BYTES: usize = 4 + 8;
-/// Receipts that are kept; each takes less than 100 bytes.
+/// The most receipts that are kept. Each takes less than 100 bytes.
 const MAX_RECEIPTS: usize = 16_384;
 
 /// Puts the positions and keys of an entry's commands before its trace context.
@@ -32,7 +33,8 @@ pub fn join_context(keys: &[(u32, u64)], trace: Vec<u8>) -> Vec<u8> {
     context
 }
 
-/// Splits an entry's context into its keys and its trace context.
+/// Splits an entry's context into the (position, key) of its commands, and its trace context. A context that does not
+/// have this layout is returned whole as the trace context.
 pub fn split_context(context: &[u8]) -> (impl Iterator<Item = (u32, u64)>, &[u8]) {
     let split = || {
         let (count, rest) = context.strip_prefix(&[TAG])?.split_first_chunk()?;
@@ -55,13 +57,22 @@ pub enum Receipt {
     Unknown,
 }
 
+/// A keyed command that took effect at log index `index`.
+#[derive(Debug)]
+struct AppliedOrder {
+    key: u64,
+    index: u64,
+    reply: Reply,
+}
+
 /// The newest keyed commands that this node has applied.
 #[derive(Debug, Default)]
 pub struct Receipts {
-    /// Key, index and reply, oldest first. Only a repeated order searches them.
-    done: VecDeque<(u64, u64, Reply)>,
+    /// The receipts, oldest first. They are searched only when an order is repeated.
+    done: VecDeque<AppliedOrder>,
     /// `done` has a receipt for every keyed command that took effect after this index.
     complete_after: u64,
+    /// The index of the last entry that was noted.
     applied: u64,
 }
 
@@ -69,29 +80,30 @@ impl Receipts {
     /// Takes note of an applied entry. Entries that a snapshot replaced show as a gap in `index`.
     pub fn note(&mut self, index: u64, context: &[u8], replies: &[Reply]) {
         if index != self.applied + 1 {
-            self.done.retain(|(_, at, _)| *at < index);
+            self.done.retain(|order| order.index < index);
             self.complete_after = index.saturating_sub(1);
         }
         self.applied = index;
 
         // A refused command did nothing, so it gets no receipt and may be repeated.
-        for (position, key) in split_context(context).0 {
+        let (keys, _trace) = split_context(context);
+        for (position, key) in keys {
             let reply =
                 replies.get(position as usize).filter(|reply| !matches!(reply, Reply::Refused { .. }));
             let Some(reply) = reply else { continue };
             if self.done.len() == MAX_RECEIPTS
-                && let Some((_, forgotten, _)) = self.done.pop_front()
+                && let Some(forgotten) = self.done.pop_front()
             {
-                self.complete_after = self.complete_after.max(forgotten);
+                self.complete_after = self.complete_after.max(forgotten.index);
             }
-            self.done.push_back((key, index, reply.clone()));
+            self.done.push_back(AppliedOrder { key, index, reply: reply.clone() });
         }
     }
 
     /// Looks for a key that can only be in entries after `after_index`.
     pub fn find(&self, key: u64, after_index: u64) -> Receipt {
-        match self.done.iter().rev().find(|(known, ..)| *known == key) {
-            Some((_, index, reply)) => Receipt::Done(*index, reply.clone()),
+        match self.done.iter().rev().find(|order| order.key == key) {
+            Some(order) => Receipt::Done(order.index, order.reply.clone()),
             None if after_index >= self.complete_after => Receipt::NotDone,
             None => Receipt::Unknown,
         }

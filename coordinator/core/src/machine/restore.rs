@@ -13,6 +13,8 @@
 //! Run numbers jump too, by an amount that depends on the wall clock, so that two restores of one backup use different
 //! numbers. Hosts that restore separately would each read a different time. So this jump happens only when the
 //! maintenance ends, and uses the time in that log entry. No run can start before then.
+//!
+//! `Machine::records` is the sum of the hashes of all records, and is part of the machine's checksum.
 
 use super::Machine;
 use super::attempts::AttemptEnd;
@@ -27,13 +29,13 @@ const TOKEN_BOUND: u64 = 1 << 61;
 /// After a restore, run numbers continue from the number of seconds since this Unix time, the start of 2026. That is
 /// above the old cluster's numbers, if it started less than one run per second.
 const RUN_EPOCH_SECONDS: u64 = 1_767_225_600;
-/// How far run numbers jump if they are not below that number of seconds.
+/// How far run numbers jump if they have already reached the number of seconds since [`RUN_EPOCH_SECONDS`].
 const RUN_JUMP: u64 = 1_000_000;
 /// After a restore, tokens continue from at least the Unix time in milliseconds times this factor. The product is small
 /// enough for JSON readers to keep it exact.
 const TOKENS_PER_MS: u64 = 1_000;
-/// Who turned maintenance on in a cluster that took over the tasks of another one.
-const HELD_BY: &str = "the restore of this cluster";
+/// The value of `maintenance_by` which shows that a restore turned maintenance on.
+const MAINTENANCE_BY_RESTORE: &str = "the restore of this cluster";
 
 /// What an operator has to do before a cluster that took over the tasks of `cluster_id` runs them.
 pub fn how_to_go_on(cluster_id: &str) -> String {
@@ -53,8 +55,8 @@ impl Machine {
 
         // The attempts end as handed back, which costs their tasks no retry.
         let at = Stamp { log_ms: self.log_ms, wall_ms };
-        let live: Vec<u64> = self.leases.values().copied().collect();
-        for seq in live {
+        let leased_seqs: Vec<u64> = self.leases.values().copied().collect();
+        for seq in leased_seqs {
             let why = "the cluster was restored from a backup".to_owned();
             let end = AttemptEnd::silent(AttemptOutcome::HandedBack, Some(why), at);
             self.end_attempt(seq, end, at, &mut Vec::new());
@@ -66,7 +68,7 @@ impl Machine {
         for (name, lease) in std::mem::take(&mut self.named) {
             self.records = self.records.wrapping_sub(lease.compute_hash(&name));
         }
-        // Keep only the operators' holds. The automatic holds, which have trials, go with the workers.
+        // A hold takes a worker out of service. Keep the operators' holds, which are those without trials.
         self.holds.by_worker.retain(|_, hold| hold.trials.is_none());
         self.leave_runs_unattended();
 
@@ -82,11 +84,11 @@ impl Machine {
     pub fn skip_lost_numbers(&mut self, wall_ms: i64) {
         let wall_ms = u64::try_from(wall_ms).unwrap_or(0);
 
-        let by_clock = (wall_ms / 1000).saturating_sub(RUN_EPOCH_SECONDS);
-        self.runs.last = if by_clock > self.runs.last { by_clock } else { self.runs.last + RUN_JUMP };
+        let run_by_clock = (wall_ms / 1000).saturating_sub(RUN_EPOCH_SECONDS);
+        self.runs.last = if run_by_clock > self.runs.last { run_by_clock } else { self.runs.last + RUN_JUMP };
 
-        let by_clock = wall_ms.saturating_mul(TOKENS_PER_MS).min(TOKEN_BOUND / 2);
-        self.last_token = self.last_token.max(by_clock);
+        let token_by_clock = wall_ms.saturating_mul(TOKENS_PER_MS).min(TOKEN_BOUND / 2);
+        self.last_token = self.last_token.max(token_by_clock);
     }
 
     /// Turns maintenance on, so that nothing is assigned until an operator confirms that no other cluster runs these
@@ -94,12 +96,12 @@ impl Machine {
     pub fn hold_back(&mut self) {
         self.maintenance = true;
         self.maintenance_since = None;
-        self.maintenance_by = Some(HELD_BY.to_owned());
+        self.maintenance_by = Some(MAINTENANCE_BY_RESTORE.to_owned());
     }
 
     /// True until an operator has turned off what [`Machine::hold_back`] turned on.
     pub fn is_held_back(&self) -> bool {
-        self.maintenance && self.maintenance_by.as_deref() == Some(HELD_BY)
+        self.maintenance && self.maintenance_by.as_deref() == Some(MAINTENANCE_BY_RESTORE)
     }
 }
 

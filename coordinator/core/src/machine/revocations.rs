@@ -20,15 +20,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const MAX_REVOCATIONS: usize = 10_000;
+/// The longest id, subject or revoker's name. A longer id is refused, and the other two are truncated.
 const MAX_TEXT_BYTES: usize = 128;
 /// A revocation is kept this long after its token has expired, because a node's clock may be behind the leader's.
 const KEPT_AFTER_EXPIRY_MS: i64 = 24 * 3_600_000;
 
+/// The record of one revoked token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Revoked {
+    /// To whom the token was issued, if that is known.
     subject: Option<String>,
+    /// Who revoked the token.
     by: String,
     revoked_wall_ms: i64,
+    /// When the token expires, in Unix milliseconds.
     expires_wall_ms: i64,
 }
 
@@ -36,15 +41,17 @@ pub(crate) struct Revoked {
 #[derive(Debug, Default)]
 pub struct Revocations {
     by_id: BTreeMap<String, Revoked>,
+    /// The sum of the revocations' hashes, which is part of the machine's checksum.
     hash: u128,
 }
 
 impl Revocations {
+    /// Wraps the revocations and computes their hash.
     pub(super) fn of(by_id: BTreeMap<String, Revoked>) -> Arc<Revocations> {
-        let hashes = by_id.iter().map(|(id, it)| {
+        let hashes = by_id.iter().map(|(id, revoked)| {
             let mut canon = Canon::new(13);
-            canon.text(id).maybe_text(it.subject.as_deref()).text(&it.by);
-            canon.i64(it.revoked_wall_ms).i64(it.expires_wall_ms).hash()
+            canon.text(id).maybe_text(revoked.subject.as_deref()).text(&revoked.by);
+            canon.i64(revoked.revoked_wall_ms).i64(revoked.expires_wall_ms).hash()
         });
         let hash = hashes.fold(0, u128::wrapping_add);
         Arc::new(Revocations { by_id, hash })
@@ -80,6 +87,7 @@ impl Machine {
         &self.revocations
     }
 
+    /// Revokes the token `id` on behalf of `by`. Revoking a token again changes nothing.
     pub(super) fn revoke_token(
         &mut self,
         id: &str,
@@ -109,8 +117,9 @@ impl Machine {
 
         // Requests share the current value, so the change is made on a copy, without the expired entries.
         let mut by_id = self.revocations.by_id.clone();
-        by_id.retain(|_, it| {
-            it.expires_wall_ms.max(it.revoked_wall_ms).saturating_add(KEPT_AFTER_EXPIRY_MS) > at.wall_ms
+        by_id.retain(|_, revoked| {
+            let kept_from_ms = revoked.expires_wall_ms.max(revoked.revoked_wall_ms);
+            kept_from_ms.saturating_add(KEPT_AFTER_EXPIRY_MS) > at.wall_ms
         });
         if by_id.len() >= MAX_REVOCATIONS {
             return refused(

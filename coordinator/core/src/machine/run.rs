@@ -1,4 +1,7 @@
 //! A run's record, and the table of the runs in memory. [`super::runs`] describes how runs start and end.
+//!
+//! A task is *open* until it has ended. A run is *over* once it is finished or cancelled and has no open task. A task's
+//! `seq` is its number in the order of submission.
 
 use super::checksum::Canon;
 use super::tasks::seconds;
@@ -18,11 +21,13 @@ pub struct Run {
     #[serde(with = "shared_spec")]
     pub(crate) spec: Arc<RunSpec>,
     pub(crate) state: RunState,
-    /// Why it was cancelled.
+    /// Why the run was cancelled.
     pub(crate) reason: Option<String>,
+    /// The run's tests, counted by outcome.
     pub(crate) outcomes: TestCounts,
-    /// Tests that were found beyond those that its list names.
+    /// How many tests the workers found in addition to the `spec.tests` that the client listed.
     pub(crate) more_tests: u32,
+    /// The run's tasks, counted by state.
     pub(crate) tasks: RunTasks,
     /// Whether the run takes no further tasks, because its client has ended it or a requeued task has resumed it.
     pub(crate) closed: bool,
@@ -33,10 +38,13 @@ pub struct Run {
     pub(crate) alive_log_ms: u64,
     pub(crate) alive_wall_ms: i64,
     pub(crate) started_wall_ms: i64,
+    /// The log time at which the run was finished or cancelled, or 0 while it is running.
     pub(crate) ended_log_ms: u64,
     pub(crate) ended_wall_ms: Option<i64>,
+    /// The cached hash of `spec`.
     #[serde(skip)]
     spec_hash: u128,
+    /// The hash of the whole record, which is part of the machine's checksum.
     #[serde(skip)]
     pub(crate) hash: u128,
 }
@@ -85,21 +93,20 @@ impl Run {
         self.ended_wall_ms.unwrap_or(self.started_wall_ms)
     }
 
-    /// Records a sign of life.
-    pub(crate) fn lives(&mut self, at: Stamp) {
+    pub(crate) fn note_sign_of_life(&mut self, at: Stamp) {
         self.alive_log_ms = at.log_ms;
         self.alive_wall_ms = at.wall_ms;
     }
 
-    /// Its tasks that have not ended.
+    /// The number of tasks that have not ended.
     pub(crate) fn open_tasks(&self) -> u32 {
         self.tasks.waiting.saturating_add(self.tasks.running)
     }
 
     /// Whether the run has tests, each listed test has an outcome, and no task is open.
     pub(crate) fn is_complete(&self) -> bool {
-        let listed = self.outcomes.ended().saturating_sub(self.more_tests);
-        self.spec.tests > 0 && listed >= self.spec.tests && self.open_tasks() == 0
+        let listed_and_ended = self.outcomes.ended().saturating_sub(self.more_tests);
+        self.spec.tests > 0 && listed_and_ended >= self.spec.tests && self.open_tasks() == 0
     }
 
     /// Whether the run is finished or cancelled, and none of its tasks is still open.
@@ -107,7 +114,7 @@ impl Run {
         self.state != RunState::Running && self.open_tasks() == 0
     }
 
-    /// Returns the run as the API shows it. Lists leave the origin out.
+    /// Returns the run as the API shows it. Lists of runs pass `with_origin: false`, which leaves out `spec.origin`.
     pub fn record(&self, with_origin: bool) -> RunRecord {
         let spec = &*self.spec;
         let not_collected = spec
@@ -201,7 +208,7 @@ impl RunSpec {
 }
 
 /// Returns the counter in `tasks` for the tasks in this state.
-pub(crate) fn count_of(tasks: &mut RunTasks, state: TaskState) -> &mut u32 {
+pub(crate) fn counter_for(tasks: &mut RunTasks, state: TaskState) -> &mut u32 {
     match state {
         TaskState::Pending => &mut tasks.waiting,
         TaskState::Assigned | TaskState::Running => &mut tasks.running,
@@ -214,15 +221,16 @@ pub(crate) fn count_of(tasks: &mut RunTasks, state: TaskState) -> &mut u32 {
 /// The runs in memory.
 #[derive(Debug, Default)]
 pub(crate) struct Runs {
-    /// The last number that was given out.
+    /// The last run number that was given out.
     pub(crate) last: u64,
     pub(crate) by_number: BTreeMap<u64, Run>,
+    /// Each run's number, by the `run_id` that its client chose.
     pub(crate) by_id: BTreeMap<String, u64>,
-    /// (run, task) of the tasks that have not ended.
+    /// (run number, task `seq`) of the open tasks.
     pub(crate) open: BTreeSet<(u64, u64)>,
     /// (log time of the end, run number) of the runs that are over.
     pub(crate) over: BTreeSet<(u64, u64)>,
-    /// Tasks of all runs that are with workers.
+    /// How many tasks of all runs are leased to workers.
     pub(crate) running_tasks: u64,
 }
 
@@ -246,13 +254,13 @@ impl Runs {
 
     /// Describes the first run whose counts disagree with its open tasks. Used to validate a snapshot.
     pub(crate) fn fault(&self) -> Option<String> {
-        let open = |run: &Run| self.open_of(run.number).count() as u64;
-        let wrong =
-            self.all().find(|run| open(run) != u64::from(run.tasks.waiting) + u64::from(run.tasks.running));
-        wrong.map(|run| format!("run {} has {} open tasks", run.number, open(run)))
+        let indexed = |run: &Run| self.open_task_seqs(run.number).count() as u64;
+        let counted = |run: &Run| u64::from(run.tasks.waiting) + u64::from(run.tasks.running);
+        let wrong = self.all().find(|run| indexed(run) != counted(run));
+        wrong.map(|run| format!("run {} has {} open tasks", run.number, indexed(run)))
     }
 
-    pub(crate) fn open_of(&self, run: u64) -> impl Iterator<Item = u64> {
+    pub(crate) fn open_task_seqs(&self, run: u64) -> impl Iterator<Item = u64> {
         self.open.range((run, 0)..=(run, u64::MAX)).map(|(_, seq)| *seq)
     }
 
@@ -261,8 +269,8 @@ impl Runs {
     }
 
     /// Changes a run and updates the indexes. Returns the run's old and new hash.
-    pub(crate) fn change(&mut self, run: u64, change: impl FnOnce(&mut Run)) -> Option<(u128, u128)> {
-        let run = self.by_number.get_mut(&run)?;
+    pub(crate) fn change(&mut self, number: u64, change: impl FnOnce(&mut Run)) -> Option<(u128, u128)> {
+        let run = self.by_number.get_mut(&number)?;
         let old_hash = run.hash;
         let old_running = run.tasks.running;
         if run.is_over() {
@@ -280,6 +288,7 @@ impl Runs {
         Some((old_hash, run.hash))
     }
 
+    /// Removes the run that ended first, among those that are over.
     pub(crate) fn remove_first_over(&mut self) -> Option<Run> {
         let (_, number) = self.over.pop_first()?;
         let run = self.by_number.remove(&number)?;

@@ -3,7 +3,8 @@
 //! A run's record counts its tasks by state and its tests by outcome, so that listing runs reads no task. The record
 //! stays in memory after its tasks are evicted. The results of the single tests are in DuckDB.
 //!
-//! A task is *open* until it has ended. A run is *unattended* if it needs no signs of life from a client.
+//! A task is *open* until it has ended. A run is *unattended* if it needs no signs of life from a client, *closed* if
+//! it takes no further tasks, and *over* once it is finished or cancelled and has no open task.
 //!
 //! A run ends in one of three ways:
 //! - Its client ends it. If the client gives no reason, the run takes no further tasks, and is finished once its open
@@ -25,7 +26,7 @@
 //! - A run number is never used twice.
 
 use super::effect::{Effect, EventKind};
-use super::run::{Run, count_of};
+use super::run::{Run, counter_for};
 use super::tasks::Task;
 use super::{Machine, at_limit, event, refused, unknown_run};
 use crate::command::{Command, Reply, RunSpec, Stamp, TestTally};
@@ -41,9 +42,17 @@ const IDLE_MS: u64 = 10_000;
 /// The maximum number of commands that `overdue_runs` returns at once.
 const MAX_OVERDUE: usize = 32;
 /// The most ended runs that are dropped from memory in one step.
-const MAX_SURPLUS: usize = 64;
+const MAX_EVICTED: usize = 64;
+
+/// Whether the command that is being applied has created the run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RunAge {
+    New,
+    Existing,
+}
 
 impl Machine {
+    /// Creates a run, or resumes the run that has the same `run_id`.
     pub(super) fn start_run(&mut self, spec: &RunSpec, at: Stamp, effects: &mut Vec<Effect>) -> Reply {
         // A known run id means that the client repeats its request, or has been restarted.
         if let Some(run) = self.runs.by_id.get(&spec.run_id).and_then(|run| self.runs.get(*run)) {
@@ -59,14 +68,15 @@ impl Machine {
             // Resume a run that ended without its client asking for that. For a run that is still running, the request
             // is a sign of life.
             if run.is_over() && !run.closed {
-                self.reopen_run(number, false, spec.grace_ms, at, effects);
+                let closed = false;
+                self.reopen_run(number, closed, spec.grace_ms, at, effects);
             } else if run.state == RunState::Running {
                 self.change_run(number, |run| {
                     run.grace_ms = spec.grace_ms;
-                    run.lives(at);
+                    run.note_sign_of_life(at);
                 });
             }
-            return self.standing_of_run(number, false);
+            return self.run_reply(number);
         }
 
         if self.maintenance {
@@ -90,18 +100,22 @@ impl Machine {
         self.runs.insert(run);
 
         effects.push(event(EventKind::RunStarted, &number.to_string(), spec.name.clone(), at));
-        self.record_run(number, effects);
-        self.standing_of_run(number, true)
+        self.store_run(number, effects);
+        self.run_reply_with(number, RunAge::New)
     }
 
+    /// Records a sign of life from the run's client.
     pub(super) fn attend_run(&mut self, number: u64, at: Stamp) -> Reply {
         let Some(run) = self.runs.get(number) else { return unknown_run(number) };
         if run.state == RunState::Running && run.grace_ms.is_some() {
-            self.change_run(number, |run| run.lives(at));
+            self.change_run(number, |run| run.note_sign_of_life(at));
         }
-        self.standing_of_run(number, false)
+        self.run_reply(number)
     }
 
+    /// Cancels the run if `cancelled_because` is given, and otherwise finishes it if no task is open. `silent_since_ms`
+    /// is given if the leader ends a silent run: it is the last sign of life that the leader saw. Without it, the run
+    /// is also closed.
     pub(super) fn end_run(
         &mut self,
         number: u64,
@@ -113,7 +127,7 @@ impl Machine {
         let Some(run) = self.runs.get(number) else { return unknown_run(number) };
         // A sign of life that arrived after the leader proposed this command keeps the run.
         if silent_since_ms.is_some_and(|since| since != run.alive_log_ms) {
-            return self.standing_of_run(number, false);
+            return self.run_reply(number);
         }
 
         if run.state == RunState::Running {
@@ -122,25 +136,25 @@ impl Machine {
                 self.change_run(number, |run| run.closed = true);
             }
             if cancelled_because.is_some() {
-                self.close_run(number, RunState::Cancelled, cancelled_because, at, effects);
+                self.mark_run_ended(number, RunState::Cancelled, cancelled_because, at, effects);
             } else if is_done {
-                self.close_run(number, RunState::Finished, None, at, effects);
+                self.mark_run_ended(number, RunState::Finished, None, at, effects);
             }
         }
 
         // One command cancels a bounded number of tasks. `overdue_runs` repeats it until none is left.
         if self.runs.get(number).is_some_and(|run| run.state == RunState::Cancelled) {
-            let open: Vec<u64> = self.runs.open_of(number).take(MAX_CANCELLED).collect();
+            let open: Vec<u64> = self.runs.open_task_seqs(number).take(MAX_CANCELLED).collect();
             for seq in open {
                 self.cancel_task(seq, at, effects);
             }
         }
-        self.forget_runs();
-        self.standing_of_run(number, false)
+        self.evict_surplus_runs();
+        self.run_reply(number)
     }
 
     /// Returns the refusal if the run takes no further tasks, and `None` if it accepts tasks.
-    pub(super) fn run_refuses(&self, number: u64) -> Option<Reply> {
+    pub(super) fn refusal_of_new_task(&self, number: u64) -> Option<Reply> {
         // Number 0 stands for a task without a run.
         if number == 0 {
             return None;
@@ -158,14 +172,19 @@ impl Machine {
     }
 
     /// Returns the reason why the task's run forbids requeuing the task, or `None` if the run allows it.
-    pub(super) fn run_keeps(&self, task: &Task) -> Option<String> {
+    pub(super) fn why_run_forbids_requeue(&self, task: &Task) -> Option<String> {
         let id = &task.spec.id;
         let number = task.spec.run;
-        match self.runs.get(number) {
-            _ if number == 0 => None,
-            _ if task.spec.demand.kind == TESTS => Some(format!(
+        if number == 0 {
+            return None;
+        }
+        if task.spec.demand.kind == TESTS {
+            return Some(format!(
                 "task `{id}` is a batch of tests of run {number}, and their verdicts stand; to run them again: holdfast runs retry {number}"
-            )),
+            ));
+        }
+
+        match self.runs.get(number) {
             None => Some(format!("run {number} of task `{id}` has left memory: submit the task again")),
             Some(run) if run.state == RunState::Cancelled && !run.is_over() => {
                 Some(format!("run {number} of task `{id}` is still being cancelled: try again"))
@@ -177,11 +196,14 @@ impl Machine {
     /// A requeued task resumes its run, which is unattended from then on.
     pub(super) fn resume_run(&mut self, number: u64, at: Stamp, effects: &mut Vec<Effect>) {
         if self.runs.get(number).is_some_and(|run| run.state != RunState::Running) {
-            self.reopen_run(number, true, None, at, effects);
+            let closed = true;
+            let grace_ms = None;
+            self.reopen_run(number, closed, grace_ms, at, effects);
         }
     }
 
-    /// Counts a task of a run that is new or has changed its state.
+    /// Updates the run's counts for a task that has changed from state `was` to state `is`. `was` is `None` for a new
+    /// task.
     pub(super) fn count_task(&mut self, number: u64, seq: u64, was: Option<TaskState>, is: TaskState) {
         if self.runs.get(number).is_none() {
             return;
@@ -195,10 +217,10 @@ impl Machine {
 
         self.change_run(number, |run| {
             if let Some(was) = was {
-                let count = count_of(&mut run.tasks, was);
+                let count = counter_for(&mut run.tasks, was);
                 *count = count.saturating_sub(1);
             }
-            let count = count_of(&mut run.tasks, is);
+            let count = counter_for(&mut run.tasks, is);
             *count = count.saturating_add(1);
         });
     }
@@ -232,17 +254,18 @@ impl Machine {
     pub(super) fn run_moved(&mut self, number: u64, at: Stamp, effects: &mut Vec<Effect>) {
         let Some(run) = self.runs.get(number) else { return };
         if run.state != RunState::Running {
-            self.record_run(number, effects);
-            self.forget_runs();
+            self.store_run(number, effects);
+            self.evict_surplus_runs();
         } else if run.closed && run.open_tasks() == 0 {
-            self.close_run(number, RunState::Finished, None, at, effects);
-            self.forget_runs();
+            self.mark_run_ended(number, RunState::Finished, None, at, effects);
+            self.evict_surplus_runs();
         } else if run.grace_ms.is_none() {
-            self.change_run(number, |run| run.lives(at));
+            self.change_run(number, |run| run.note_sign_of_life(at));
         }
     }
 
-    fn close_run(
+    /// Sets the run to `state`, which is `Finished` or `Cancelled`, and emits the event.
+    fn mark_run_ended(
         &mut self,
         number: u64,
         state: RunState,
@@ -261,7 +284,7 @@ impl Machine {
         let detail = reason.map_or_else(|| self.summary_of_run(number), str::to_owned);
         let kind =
             if state == RunState::Cancelled { EventKind::RunCancelled } else { EventKind::RunFinished };
-        self.record_run(number, effects);
+        self.store_run(number, effects);
         effects.push(event(kind, &number.to_string(), detail, at));
     }
 
@@ -279,14 +302,14 @@ impl Machine {
             run.reason = None;
             run.closed = closed;
             run.grace_ms = grace_ms;
-            run.lives(at);
+            run.note_sign_of_life(at);
             run.ended_log_ms = 0;
             run.ended_wall_ms = None;
         });
 
         let name = self.runs.get(number).map_or("", |run| &run.spec.name);
         effects.push(event(EventKind::RunStarted, &number.to_string(), format!("{name} (resumed)"), at));
-        self.record_run(number, effects);
+        self.store_run(number, effects);
     }
 
     /// Makes every running run unattended. A cluster that took over another one's tasks needs this, because
@@ -304,10 +327,12 @@ impl Machine {
     }
 
     /// Emits the effect that stores the run's record. A cancelled run is not stored until its last open task has ended.
-    fn record_run(&self, number: u64, effects: &mut Vec<Effect>) {
-        let settled = |run: &&Run| run.state == RunState::Running || run.is_over();
-        let run = self.runs.get(number).filter(settled).map(|run| Box::new(run.clone()));
-        effects.extend(run.map(|run| Effect::RunChanged { run }));
+    fn store_run(&self, number: u64, effects: &mut Vec<Effect>) {
+        if let Some(run) = self.runs.get(number)
+            && (run.state == RunState::Running || run.is_over())
+        {
+            effects.push(Effect::RunChanged { run: Box::new(run.clone()) });
+        }
     }
 
     fn summary_of_run(&self, number: u64) -> String {
@@ -323,6 +348,7 @@ impl Machine {
         }
     }
 
+    /// Changes a run, and updates the machine's checksum.
     fn change_run(&mut self, number: u64, change: impl FnOnce(&mut Run)) {
         if let Some((old, new)) = self.runs.change(number, change) {
             self.replace_hash(old, new);
@@ -330,8 +356,8 @@ impl Machine {
     }
 
     /// Evicts the oldest ended runs beyond the limit `finished_runs`. They stay in DuckDB.
-    fn forget_runs(&mut self) {
-        for _ in 0..MAX_SURPLUS {
+    fn evict_surplus_runs(&mut self) {
+        for _ in 0..MAX_EVICTED {
             if self.runs.over.len() as u64 <= self.limits.finished_runs {
                 return;
             }
@@ -342,8 +368,13 @@ impl Machine {
         }
     }
 
-    /// Builds the reply that tells the client the run's current state.
-    fn standing_of_run(&self, number: u64, is_new: bool) -> Reply {
+    /// Builds the reply that tells the client the current state of a run that existed before this command.
+    fn run_reply(&self, number: u64) -> Reply {
+        self.run_reply_with(number, RunAge::Existing)
+    }
+
+    fn run_reply_with(&self, number: u64, age: RunAge) -> Reply {
+        let is_new = age == RunAge::New;
         match self.runs.get(number) {
             Some(run) => Reply::Run { run: number, state: run.state, is_new, open_tasks: run.open_tasks() },
             // The run was evicted when this command cancelled its last task.
@@ -355,20 +386,20 @@ impl Machine {
 /// Which runs a list shows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RunFilter {
-    /// Only those with a lower number.
+    /// Only runs with a lower number than this.
     pub before: Option<u64>,
-    /// Only those in this state.
+    /// Only runs in this state.
     pub state: Option<RunState>,
-    /// Only those with this in their name.
+    /// Only runs whose name contains this text, ignoring case.
     pub name: Option<String>,
-    /// Only those of this project.
+    /// Only runs of this project.
     pub project: Option<String>,
     /// The page size, between 1 and [`PAGE_MAX`].
     pub limit: usize,
 }
 
 impl RunFilter {
-    fn takes(&self, run: &Run) -> bool {
+    fn matches(&self, run: &Run) -> bool {
         self.state.is_none_or(|state| state == run.state)
             && self.project.as_ref().is_none_or(|project| run.spec.project.as_ref() == Some(project))
             && self
@@ -384,7 +415,7 @@ pub struct RunningTask {
     pub spec: Arc<super::Spec>,
     pub worker_id: Arc<str>,
     pub token: u64,
-    /// Since when, Unix milliseconds.
+    /// When the task was assigned, in Unix milliseconds.
     pub since_wall_ms: i64,
 }
 
@@ -403,9 +434,10 @@ impl Machine {
     pub fn runs(&self, filter: &RunFilter) -> RunPage {
         let limit = filter.limit.clamp(1, PAGE_MAX);
         let older = self.runs.by_number.range(..filter.before.unwrap_or(u64::MAX)).rev();
-        let mut fitting = older.map(|(_, run)| run).filter(|run| filter.takes(run));
+        let mut fitting = older.map(|(_, run)| run).filter(|run| filter.matches(run));
         let runs: Vec<RunRecord> = fitting.by_ref().take(limit).map(|run| run.record(false)).collect();
-        let next = fitting.next().and_then(|_| runs.last()).map(|run| run.run);
+        let has_more = fitting.next().is_some();
+        let next = if has_more { runs.last().map(|record| record.run) } else { None };
         RunPage { runs, next }
     }
 
@@ -446,36 +478,40 @@ impl Machine {
     /// Returns the commands that end abandoned, idle and partly cancelled runs. `listening_ms` is how long this
     /// leader has been able to hear their clients.
     pub fn overdue_runs(&self, now_log_ms: u64, listening_ms: u64) -> Vec<Command> {
-        let end = |run: &Run| {
-            let silent_ms = now_log_ms.saturating_sub(run.alive_log_ms);
-            // A client that has ended its run need not respond any more.
-            let grace_ms = if run.closed { None } else { run.grace_ms };
-            let cancelled_because = match (run.state, grace_ms) {
-                // Some of its tasks are still to be cancelled.
-                (RunState::Cancelled, _) => {
-                    return Some(Command::EndRun {
-                        run: run.number,
-                        cancelled_because: None,
-                        silent_since_ms: None,
-                    });
-                }
-                // The client was silent for the whole grace period while this leader was listening. Finish the run if
-                // it is complete, and cancel it otherwise.
-                (_, Some(grace_ms)) if silent_ms > grace_ms && listening_ms > grace_ms => {
-                    let why = "its client did not respond for";
-                    let seconds = grace_ms.div_ceil(1000);
-                    (!run.is_complete()).then(|| format!("{why} {seconds} s (grace_seconds of the run)"))
-                }
-                // No client is expected and the run is idle, so finish it.
-                (_, None) if silent_ms >= IDLE_MS && run.open_tasks() == 0 => None,
-                _ => return None,
-            };
-            Some(Command::EndRun {
-                run: run.number,
-                cancelled_because,
-                silent_since_ms: Some(run.alive_log_ms),
-            })
-        };
-        self.runs.all().filter(|run| !run.is_over()).filter_map(end).take(MAX_OVERDUE).collect()
+        let unfinished = self.runs.all().filter(|run| !run.is_over());
+        unfinished.filter_map(|run| end_if_overdue(run, now_log_ms, listening_ms)).take(MAX_OVERDUE).collect()
     }
+}
+
+/// Returns the command that ends `run` if it is partly cancelled, abandoned by its client, or idle. The run must not
+/// be over.
+fn end_if_overdue(run: &Run, now_log_ms: u64, listening_ms: u64) -> Option<Command> {
+    // Some of the run's tasks are still to be cancelled.
+    if run.state == RunState::Cancelled {
+        return Some(Command::EndRun { run: run.number, cancelled_because: None, silent_since_ms: None });
+    }
+
+    let silent_ms = now_log_ms.saturating_sub(run.alive_log_ms);
+    // A client that has ended its run need not respond any more.
+    let grace_ms = if run.closed { None } else { run.grace_ms };
+    let is_overdue = match grace_ms {
+        // The client was silent for the whole grace period while this leader was listening.
+        Some(grace_ms) => silent_ms > grace_ms && listening_ms > grace_ms,
+        // No client is expected, and the run is idle.
+        None => silent_ms >= IDLE_MS && run.open_tasks() == 0,
+    };
+    if !is_overdue {
+        return None;
+    }
+
+    // An abandoned run that is incomplete is cancelled. Any other run is finished.
+    let cancelled_because = match grace_ms {
+        Some(grace_ms) if !run.is_complete() => {
+            let why = "its client did not respond for";
+            let seconds = grace_ms.div_ceil(1000);
+            Some(format!("{why} {seconds} s (grace_seconds of the run)"))
+        }
+        _ => None,
+    };
+    Some(Command::EndRun { run: run.number, cancelled_because, silent_since_ms: Some(run.alive_log_ms) })
 }

@@ -10,27 +10,28 @@ use crate::command::{Reply, Stamp};
 use api::ErrorCode;
 use std::collections::BTreeMap;
 
-/// A setting.
+/// A field of [`Limits`] that an operator can change.
 pub struct Setting {
-    /// Its name on the wire.
+    /// The setting's name in the API.
     pub name: &'static str,
-    /// What it is, for people.
+    /// The description that users see.
     pub help: &'static str,
-    /// The least it may be.
+    /// The lowest valid value.
     pub min: u64,
-    /// The most it may be.
+    /// The highest valid value.
     pub max: u64,
     get: fn(&Limits) -> u64,
     set: fn(&mut Limits, u64),
 }
 
 impl Setting {
-    /// Its value.
+    /// The setting's value in `limits`.
     pub fn value(&self, limits: &Limits) -> u64 {
         (self.get)(limits)
     }
 }
 
+// Defines `SETTINGS`. Each row is `name = field of Limits: type of that field, valid range, help text;`.
 macro_rules! settings {
     ($( $name:ident = $field:ident : $type:ty, $min:literal ..= $max:literal, $help:literal; )*) => {
         /// Every setting, by name.

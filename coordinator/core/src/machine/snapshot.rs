@@ -15,6 +15,9 @@
 //! The decoder trusts nothing. It checks the magic string, version, lengths and hashes first, and then the bounds
 //! of every number. Finally it compares the stored checksum with the checksum of the decoded records. Hostile bytes
 //! cause a [`SnapshotError`], never a panic.
+//!
+//! The *head* is the record with the machine's counters and settings. A *demand* is what a task requires of a worker:
+//! its type, labels and resources.
 
 use super::Machine;
 use super::cut::{Cut, CutSum, CutTasks};
@@ -29,7 +32,8 @@ use xxhash_rust::xxh3::xxh3_64;
 const MAGIC: &[u8; 8] = b"HOLDFAST";
 /// The snapshot version that this program writes. It also reads version 2, whose records are in the old format 1.
 pub const SNAPSHOT_VERSION: u16 = 4;
-const BLOCK_HEAD_BYTES: usize = 4 + 4 + 8;
+/// The size of the two lengths and the hash with which each block begins.
+const BLOCK_PREFIX_BYTES: usize = 4 + 4 + 8;
 /// A block ends after the record that brings it to this size.
 const BLOCK_BYTES: usize = 1024 * 1024;
 /// The largest valid block. It leaves room for the largest records: a task with its config, result and errors, and
@@ -92,11 +96,15 @@ pub enum SnapshotError {
 /// Turns a [`Cut`] into bytes, block by block.
 #[derive(Debug)]
 pub struct SnapshotEncoder {
+    /// The finished bytes that the caller has not taken yet.
     out: Vec<u8>,
+    /// The uncompressed records of the current block.
     block: Vec<u8>,
     /// The demands written so far, each with the index by which tasks refer to it.
     demand_indexes: BTreeMap<Arc<Demand>, u32>,
+    /// The number of tasks written so far.
     tasks: u64,
+    /// Adds up the records' hashes, for comparison with the cut's checksum.
     sum: CutSum,
 }
 
@@ -134,13 +142,13 @@ impl SnapshotEncoder {
     pub fn add(&mut self, tasks: &CutTasks) {
         self.sum.add(tasks);
         for task in &tasks.0 {
-            let next = self.demand_indexes.len() as u32;
+            let unused_index = self.demand_indexes.len() as u32;
             let demand_index = match self.demand_indexes.get(&task.spec.demand) {
                 Some(demand_index) => *demand_index,
                 None => {
                     self.put(&ItemRef::Demand(&task.spec.demand));
-                    self.demand_indexes.insert(Arc::clone(&task.spec.demand), next);
-                    next
+                    self.demand_indexes.insert(Arc::clone(&task.spec.demand), unused_index);
+                    unused_index
                 }
             };
             self.put(&ItemRef::Task(TaskRef::of(task, demand_index)));
@@ -157,22 +165,23 @@ impl SnapshotEncoder {
     /// cut.
     pub fn finish(mut self) -> Result<Vec<u8>, SnapshotError> {
         self.put(&ItemRef::End { tasks: self.tasks });
-        self.seal();
+        self.finish_block();
         self.sum.finish().map_err(SnapshotError::Inconsistent)?;
         Ok(self.out)
     }
 
+    /// Appends a record to the current block, and finishes the block if it is full.
     fn put(&mut self, item: &ItemRef) {
         let block = std::mem::take(&mut self.block);
         // Serialising plain structs into memory has no failure.
         self.block = postcard::to_extend(item, block).unwrap_or_default();
         if self.block.len() >= BLOCK_BYTES {
-            self.seal();
+            self.finish_block();
         }
     }
 
     /// Compresses the current block and appends it to the output.
-    fn seal(&mut self) {
+    fn finish_block(&mut self) {
         let packed = lz4_flex::block::compress(&self.block);
         self.out.extend_from_slice(&(self.block.len() as u32).to_le_bytes());
         self.out.extend_from_slice(&(packed.len() as u32).to_le_bytes());
@@ -205,7 +214,7 @@ impl Machine {
         let mut blocks = Blocks::open(from)?;
         let mut builder: Option<Builder> = None;
 
-        while let Some(block) = blocks.next()? {
+        while let Some(block) = blocks.next_block()? {
             let mut rest = block.as_slice();
             while !rest.is_empty() {
                 let decoded = if blocks.is_format1 {
@@ -223,7 +232,7 @@ impl Machine {
                     if !rest.is_empty() {
                         return Err(SnapshotError::Malformed(format!("{} bytes after the end", rest.len())));
                     }
-                    blocks.end()?;
+                    blocks.expect_end()?;
                     return builder.finish(tasks, blocks.is_format1);
                 }
 
@@ -272,18 +281,20 @@ fn add_record(builder: &mut Option<Builder>, item: Item) -> Result<(), String> {
 /// Reads block after block.
 struct Blocks<R> {
     from: R,
+    /// The byte offset of the next block.
     at: u64,
     is_format1: bool,
 }
 
 impl<R: Read> Blocks<R> {
+    /// Reads and checks the magic string and the version.
     fn open(mut from: R) -> Result<Self, SnapshotError> {
-        let mut head = [0; 10];
-        let count = read_full(&mut from, &mut head)?;
-        if count < 10 || &head[..8] != MAGIC {
+        let mut start = [0; 10];
+        let count = read_full(&mut from, &mut start)?;
+        if count < 10 || &start[..8] != MAGIC {
             return Err(SnapshotError::Foreign);
         }
-        let found = u16::from_le_bytes([head[8], head[9]]);
+        let found = u16::from_le_bytes([start[8], start[9]]);
         match found {
             SNAPSHOT_VERSION | format1::SNAPSHOT_VERSION => {
                 Ok(Blocks { from, at: 10, is_format1: found == format1::SNAPSHOT_VERSION })
@@ -294,20 +305,19 @@ impl<R: Read> Blocks<R> {
     }
 
     /// The content of the next block; none at the end of the bytes.
-    fn next(&mut self) -> Result<Option<Vec<u8>>, SnapshotError> {
+    fn next_block(&mut self) -> Result<Option<Vec<u8>>, SnapshotError> {
         let at = self.at;
-        let mut head = [0; BLOCK_HEAD_BYTES];
-        match read_full(&mut self.from, &mut head)? {
+        let mut prefix = [0; BLOCK_PREFIX_BYTES];
+        match read_full(&mut self.from, &mut prefix)? {
             0 => return Ok(None),
-            BLOCK_HEAD_BYTES => {}
+            BLOCK_PREFIX_BYTES => {}
             _ => return Err(SnapshotError::Short { at }),
         }
 
         // The hash does not cover the two lengths, so they are checked before they size any buffer.
-        let word =
-            |from: usize| u32::from_le_bytes([head[from], head[from + 1], head[from + 2], head[from + 3]]);
-        let length = word(0) as usize;
-        let packed_length = word(4) as usize;
+        let u32_at = |i: usize| u32::from_le_bytes([prefix[i], prefix[i + 1], prefix[i + 2], prefix[i + 3]]);
+        let length = u32_at(0) as usize;
+        let packed_length = u32_at(4) as usize;
         let max_packed_length = lz4_flex::block::get_maximum_output_size(length);
         let max_length = packed_length.saturating_mul(LZ4_MAX_EXPANSION);
         if length == 0 || length > BLOCK_BOUND_BYTES.min(max_length) || packed_length > max_packed_length {
@@ -322,7 +332,7 @@ impl<R: Read> Blocks<R> {
         }
 
         let mut hash = [0; 8];
-        hash.copy_from_slice(&head[8..]);
+        hash.copy_from_slice(&prefix[8..]);
         if xxh3_64(&packed) != u64::from_le_bytes(hash) {
             return Err(SnapshotError::Damaged { at });
         }
@@ -333,12 +343,12 @@ impl<R: Read> Blocks<R> {
             return Err(SnapshotError::Malformed(format!("a block at byte {at} with a different length")));
         }
 
-        self.at += (BLOCK_HEAD_BYTES + packed_length) as u64;
+        self.at += (BLOCK_PREFIX_BYTES + packed_length) as u64;
         Ok(Some(block))
     }
 
     /// Checks that no bytes follow the last block.
-    fn end(&mut self) -> Result<(), SnapshotError> {
+    fn expect_end(&mut self) -> Result<(), SnapshotError> {
         match read_full(&mut self.from, &mut [0])? {
             0 => Ok(()),
             _ => Err(SnapshotError::Long { at: self.at }),

@@ -2,6 +2,9 @@
 //!
 //! A submission is all or nothing. A known task id with the same body creates no new task, so a client that never
 //! got the response may submit again. A known task id with a different body is refused.
+//!
+//! A task's *body* is everything that was submitted except its id. Its `seq` is its number in the order of submission.
+//! Run number 0 means that the task belongs to no run.
 
 use super::attempts::AttemptEnd;
 use super::effect::{Effect, EventKind};
@@ -17,79 +20,75 @@ use std::sync::Arc;
 
 impl Machine {
     pub(super) fn submit(&mut self, tasks: &[TaskSpec], at: Stamp, effects: &mut Vec<Effect>) -> Reply {
-        let fresh = match self.fresh_of(tasks) {
-            Ok(fresh) => fresh,
+        let new_tasks = match self.new_tasks_in(tasks) {
+            Ok(new_tasks) => new_tasks,
             Err(refusal) => return refusal,
         };
 
         // A submission that only repeats known tasks succeeds even in maintenance or at the limit.
-        if !fresh.is_empty() && self.maintenance {
+        if !new_tasks.is_empty() && self.maintenance {
             return refused(
                 ErrorCode::Maintenance,
                 "no new tasks are accepted until `holdfast maintenance disable`",
             );
         }
         let capacity = self.limits.unfinished_tasks.saturating_sub(self.tasks.unfinished_len());
-        if fresh.len() as u64 > capacity {
+        if new_tasks.len() as u64 > capacity {
             return at_limit(
                 ReachedLimit::UNFINISHED_TASKS,
                 self.limits.unfinished_tasks,
                 format!(
                     "{} tasks are unfinished, and {} more would exceed the limit of {} (setting unfinished_tasks); wait until some have finished",
                     self.tasks.unfinished_len(),
-                    fresh.len(),
+                    new_tasks.len(),
                     self.limits.unfinished_tasks
                 ),
             );
         }
 
-        let created = fresh.len();
-        for task in fresh {
-            self.take(task, at, effects);
+        let created = new_tasks.len();
+        for task in new_tasks {
+            self.create_task(task, at, effects);
         }
         Reply::Submitted { created }
     }
 
     /// Returns the new tasks of a submission, without duplicates, or the reply that refuses the whole submission.
-    fn fresh_of<'a>(&self, tasks: &'a [TaskSpec]) -> Result<Vec<&'a TaskSpec>, Reply> {
-        let mut seen: BTreeMap<&str, &TaskSpec> = BTreeMap::new();
-        let mut fresh = Vec::new();
+    fn new_tasks_in<'a>(&self, tasks: &'a [TaskSpec]) -> Result<Vec<&'a TaskSpec>, Reply> {
+        let mut earlier_by_id: BTreeMap<&str, &TaskSpec> = BTreeMap::new();
+        let mut new_tasks = Vec::new();
         for task in tasks {
-            let known = self.tasks.by_id(&task.task_id).map(|known| known.spec.same_body(task));
-            let twin = seen.get(task.task_id.as_str()).map(|twin| same_task(twin, task));
-
-            // `known` compares the task with a stored task of the same id, and `twin` with an earlier one in this
-            // submission. Each is `None` if there is no such task, and otherwise says whether the bodies are equal.
-            match (known, twin) {
-                (Some(false), _) => {
-                    let detail =
-                        format!("task id `{}` is already used by a task with a different body", task.task_id);
-                    return Err(refused(ErrorCode::TaskIdTaken, detail));
-                }
-                (_, Some(false)) => {
-                    let detail = format!(
-                        "task id `{}` appears twice in the batch, with different bodies",
-                        task.task_id
-                    );
-                    return Err(refused(ErrorCode::TaskIdTaken, detail));
-                }
-                (Some(true), _) | (_, Some(true)) => {}
-                (None, None) => {
-                    if let Some(refusal) = self.run_refuses(task.run) {
-                        return Err(refusal);
-                    }
-                    if tasks.len() > 1 {
-                        seen.insert(&task.task_id, task);
-                    }
-                    fresh.push(task);
-                }
+            // The id may be in use by a stored task, or by an earlier task of this submission.
+            let stored = self.tasks.by_id(&task.task_id);
+            let earlier = earlier_by_id.get(task.task_id.as_str()).copied();
+            if stored.is_some_and(|stored| !stored.spec.same_body(task)) {
+                let detail =
+                    format!("task id `{}` is already used by a task with a different body", task.task_id);
+                return Err(refused(ErrorCode::TaskIdTaken, detail));
             }
+            if earlier.is_some_and(|earlier| !same_task(earlier, task)) {
+                let detail =
+                    format!("task id `{}` appears twice in the batch, with different bodies", task.task_id);
+                return Err(refused(ErrorCode::TaskIdTaken, detail));
+            }
+            if stored.is_some() || earlier.is_some() {
+                continue;
+            }
+
+            if let Some(refusal) = self.refusal_of_new_task(task.run) {
+                return Err(refusal);
+            }
+            // A single task can't have a duplicate, so it needs no entry.
+            if tasks.len() > 1 {
+                earlier_by_id.insert(&task.task_id, task);
+            }
+            new_tasks.push(task);
         }
-        Ok(fresh)
+        Ok(new_tasks)
     }
 
     /// Creates the task and queues it.
-    fn take(&mut self, task: &TaskSpec, at: Stamp, effects: &mut Vec<Effect>) {
+    fn create_task(&mut self, task: &TaskSpec, at: Stamp, effects: &mut Vec<Effect>) {
         self.last_seq += 1;
         let demand = self.queue.intern(Demand {
             kind: task.kind.clone(),
@@ -152,7 +151,7 @@ impl Machine {
                 format!("task `{id}` is {}; only failed or cancelled tasks can be retried", task.state);
             return refused(ErrorCode::InvalidState, detail);
         }
-        if let Some(why) = self.run_keeps(task) {
+        if let Some(why) = self.why_run_forbids_requeue(task) {
             return refused(ErrorCode::InvalidState, why);
         }
         if self.tasks.unfinished_len() >= self.limits.unfinished_tasks {
@@ -181,7 +180,7 @@ impl Machine {
             filter.kind.as_ref().is_none_or(|kind| *kind == task.spec.demand.kind)
                 && filter.worker.as_ref().is_none_or(|id| last.is_some_and(|a| *a.worker_id == **id))
                 && filter.run.is_none_or(|run| run == task.spec.run)
-                && self.run_keeps(task).is_none()
+                && self.why_run_forbids_requeue(task).is_none()
         };
         let in_state = self.tasks.in_state(filter.state).iter();
         let mut fitting = in_state.filter_map(|seq| self.tasks.get(*seq)).filter(fits).map(|t| t.spec.seq);
@@ -203,6 +202,7 @@ impl Machine {
         Reply::Retried { count: seqs.len(), more }
     }
 
+    /// Puts a failed or cancelled task back into the queue, and resumes its run.
     fn reopen(&mut self, seq: u64, at: Stamp, effects: &mut Vec<Effect>) {
         let Some(task) = self.tasks.get(seq) else { return };
         let spec = Arc::clone(&task.spec);
@@ -232,6 +232,7 @@ impl Machine {
     }
 }
 
+/// Whether two submitted tasks have the same body.
 fn same_task(a: &TaskSpec, b: &TaskSpec) -> bool {
     a.kind == b.kind
         && a.priority == b.priority

@@ -3,6 +3,9 @@
 //! An [`Ending`] records how one attempt ended. A worker's [`Form`] sums up its recent results. A [`Survey`] is a
 //! copy of both, and of the queue's totals, that the leader can examine without the machine's lock.
 //!
+//! A task's *demand* is what it requires of a worker: its type, labels and resources. A worker's *peers* are the other
+//! workers. All times are log times.
+//!
 //! Invariants:
 //! - The recent endings and a worker's [`Form`] are not replicated. They are in no checksum or snapshot, so they may
 //!   decide what the leader proposes, and never what `apply` does.
@@ -21,12 +24,14 @@ use std::sync::Arc;
 
 /// The most endings that are kept between two surveys. If more attempts end, the leader sees only the newest.
 const MAX_ENDINGS: usize = 1_024;
+/// The most demands for which a survey counts the due tasks.
 const MAX_DEMANDS: usize = 200;
 /// A run with fewer shell tasks is too small to compare workers within it.
 const SMALLEST_COMPARED_RUN: u32 = 10;
-/// After this many failures in a row, a worker is the scheduler's last choice until [`TURNS_OF_PEERS`] tasks have ended.
-const FAILURES_BEFORE_PEERS: u32 = 5;
-const TURNS_OF_PEERS: u64 = 16;
+/// After this many failures in a row, a worker becomes the scheduler's last choice.
+const FAILURES_BEFORE_YIELDING: u32 = 5;
+/// The worker stays the last choice until this many further attempts have ended in the cluster.
+const YIELD_FOR_ENDINGS: u64 = 16;
 /// How many of the newest waiting tasks [`Machine::largest_waiting_group`] examines.
 const GROUPED_TASKS: usize = 500;
 
@@ -43,8 +48,8 @@ pub(crate) enum Grade {
 }
 
 impl Grade {
-    /// Grades an attempt. A batch passes only if its tests do. Returns `None` if the attempt says nothing about the
-    /// worker.
+    /// Grades an attempt. A batch passes only if its tests do. A failure counts as a timeout if the attempt
+    /// `is_overdue`. Returns `None` if the attempt says nothing about the worker.
     pub(super) fn of(outcome: AttemptOutcome, tests: Option<TestTally>, is_overdue: bool) -> Option<Grade> {
         match (outcome, tests) {
             (AttemptOutcome::Completed, Some(tests)) if tests.failed > 0 || tests.errors > 0 => {
@@ -64,15 +69,18 @@ impl Grade {
 #[derive(Debug, Clone)]
 pub(crate) struct Ending {
     pub(crate) worker_id: Arc<str>,
+    /// The task's number.
     pub(crate) seq: u64,
     pub(crate) grade: Grade,
     pub(crate) assigned_ms: u64,
     pub(crate) ended_ms: u64,
 }
 
+/// The newest endings, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Endings {
     recent: VecDeque<Ending>,
+    /// How many endings this process has recorded, including those that have left `recent`.
     total: u64,
 }
 
@@ -83,9 +91,9 @@ pub(crate) struct Form {
     /// The value of `Endings::total` at this worker's last ending.
     last_ending: u64,
     pub(crate) last_ended_ms: u64,
-    /// When its id was first registered; 0 if that was before the snapshot.
+    /// When the worker's id was first registered, or 0 if the worker was loaded from a snapshot.
     pub(crate) joined_ms: u64,
-    /// What it had registered as before its labels, resources or types changed.
+    /// The worker's spec before its labels, resources or types last changed.
     pub(crate) former: Option<Arc<WorkerSpec>>,
 }
 
@@ -101,14 +109,18 @@ pub(crate) struct RunningAttempt {
     pub(crate) assigned_ms: u64,
 }
 
+/// One worker at the time of a survey.
 pub(crate) struct SurveyedWorker {
     pub(crate) spec: Arc<WorkerSpec>,
     pub(crate) standing: WorkerStatus,
+    /// When the worker last registered or changed its status.
     pub(crate) changed_ms: u64,
     pub(crate) form: Form,
-    /// The state of its automatic hold.
+    /// The progress of the worker's automatic hold, if it has one.
     pub(crate) trials: Option<Trials>,
+    /// The number of its running attempts.
     pub(crate) running: u32,
+    /// Whether the worker has no free slot.
     pub(crate) is_full: bool,
     pub(crate) oldest: Option<RunningAttempt>,
     pub(crate) newest: Option<RunningAttempt>,
@@ -133,6 +145,7 @@ pub struct Survey {
     pub(crate) now_ms: u64,
     /// The endings since the last survey, each with its task if that is still in memory.
     pub(crate) endings: Vec<(Ending, Option<ComparedTask>)>,
+    /// How many endings were recorded up to this survey. The next call of [`Machine::survey`] takes this number.
     pub(crate) endings_seen: u64,
     pub(crate) workers: BTreeMap<Arc<str>, SurveyedWorker>,
     /// The tasks that could be assigned now, by demand.
@@ -140,6 +153,7 @@ pub struct Survey {
     pub(crate) waits_since_ms: Option<u64>,
     /// The demand of the task that was submitted last, if it waits.
     pub(crate) newest_demand: Option<Arc<Demand>>,
+    /// Whether an operator has turned automatic holds off.
     pub(crate) automatic_off: bool,
 }
 
@@ -177,21 +191,23 @@ impl Machine {
     /// Whether a worker that keeps failing should let its peers go first. Under a light load it could otherwise get
     /// every task, and there would be nothing to compare it with.
     pub(crate) fn yields_to_peers(&self, worker: &Worker) -> bool {
-        worker.form.failures_in_a_row >= FAILURES_BEFORE_PEERS
-            && self.endings.total < worker.form.last_ending + TURNS_OF_PEERS
+        worker.form.failures_in_a_row >= FAILURES_BEFORE_YIELDING
+            && self.endings.total < worker.form.last_ending + YIELD_FOR_ENDINGS
     }
 
     /// Takes a survey at log time `now_ms`. `endings_seen` comes from the previous survey, so only newer endings
     /// are included.
     pub fn survey(&self, now_ms: u64, endings_seen: u64) -> Survey {
         let Endings { recent, total } = &self.endings;
-        let seen = recent.len().saturating_sub(total.saturating_sub(endings_seen) as usize);
-        let with_task =
-            |ending: &Ending| (ending.clone(), self.tasks.get(ending.seq).map(|task| self.compared(task)));
+        let new_endings = total.saturating_sub(endings_seen) as usize;
+        let first_new = recent.len().saturating_sub(new_endings);
+        let with_task = |ending: &Ending| {
+            (ending.clone(), self.tasks.get(ending.seq).map(|task| self.with_comparison_group(task)))
+        };
         let newest = self.tasks.get(self.last_seq).filter(|task| task.state == TaskState::Pending);
         Survey {
             now_ms,
-            endings: recent.range(seen..).map(with_task).collect(),
+            endings: recent.range(first_new..).map(with_task).collect(),
             endings_seen: *total,
             workers: self
                 .workers
@@ -212,7 +228,10 @@ impl Machine {
     fn surveyed(&self, worker: &Worker) -> SurveyedWorker {
         let running = |(_, seq): &(u64, u64)| {
             let task = self.tasks.get(*seq)?;
-            Some(RunningAttempt { task: self.compared(task), assigned_ms: task.present()?.assigned_log_ms })
+            Some(RunningAttempt {
+                task: self.with_comparison_group(task),
+                assigned_ms: task.present()?.assigned_log_ms,
+            })
         };
         SurveyedWorker {
             spec: Arc::clone(&worker.spec),
@@ -230,7 +249,7 @@ impl Machine {
 
     /// A batch of tests, or a task of a large run, is compared within its run. Any other task is compared by
     /// demand.
-    fn compared(&self, task: &Task) -> ComparedTask {
+    fn with_comparison_group(&self, task: &Task) -> ComparedTask {
         let spec = Arc::clone(&task.spec);
         let is_large = self.runs.get(spec.run).is_some_and(|run| {
             let RunTasks { waiting, running, completed, failed, cancelled } = run.tasks;
@@ -242,6 +261,7 @@ impl Machine {
 
     /// Says who started the runs that have the most waiting tasks.
     pub fn owner_of_backlog(&self) -> Option<String> {
+        // For each owner: (waiting tasks, runs).
         let mut owners: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
         for run in self.runs.all().filter(|run| run.tasks.waiting > 0) {
             if let Some(by) = &run.spec.started_by {
@@ -263,10 +283,11 @@ impl Machine {
         // letters of their config, so that configs that differ only in numbers fall together.
         let mut groups: BTreeMap<(u64, Vec<u8>), (usize, &Spec)> = BTreeMap::new();
         for task in pending.iter().rev().take(GROUPED_TASKS).filter_map(|seq| self.tasks.get(*seq)) {
-            let run = self.compared(task).run;
+            let run = self.with_comparison_group(task).run;
             let letters = task.spec.config.bytes().take(128).filter(u8::is_ascii_alphabetic).take(48);
             let shape = if run == 0 { letters.collect() } else { Vec::new() };
-            groups.entry((run, shape)).or_insert((0, &task.spec)).0 += 1;
+            let (count, _example) = groups.entry((run, shape)).or_insert((0, &task.spec));
+            *count += 1;
         }
 
         let (count, example) = groups.into_values().max_by_key(|(count, _)| *count)?;

@@ -131,7 +131,7 @@ pub struct Attempt {
 
 impl Attempt {
     /// Whether it ended badly, through the fault of the task or of the worker.
-    pub(super) fn was_in_vain(&self) -> bool {
+    pub(super) fn ended_badly(&self) -> bool {
         use AttemptOutcome::{Failed, LeaseExpired, NotRun, TimedOut};
         matches!(self.outcome, Some(Failed | LeaseExpired | NotRun | TimedOut))
     }
@@ -150,16 +150,19 @@ impl Attempt {
         }
     }
 
+    /// Feeds the attempt into its task's hash.
     pub(super) fn write(&self, canon: &mut Canon) {
         canon.u64(u64::from(self.attempt)).text(&self.worker_id).u64(self.token);
         canon.u64(self.assigned_log_ms).i64(self.assigned_wall_ms).u8(u8::from(self.delivered));
         canon.maybe_i64(self.started_wall_ms).maybe_i64(self.finished_wall_ms);
         canon.u8(self.outcome.map_or(0, outcome_byte));
+        // One is added to the index, because 0 stands for no state.
         canon.u8(self.led_to.map_or(0, |state| state_index(state) as u8 + 1));
         canon.maybe_text(self.error.as_deref()).amounts(&self.used);
     }
 }
 
+/// The outcome's code in a task's hash. Code 0 stands for no outcome.
 fn outcome_byte(outcome: AttemptOutcome) -> u8 {
     match outcome {
         AttemptOutcome::Completed => 1,
@@ -180,9 +183,10 @@ const LOST_BEFORE_ALONE: usize = 2;
 #[derive(Debug, Clone)]
 pub(crate) struct Task {
     pub(crate) spec: Arc<Spec>,
+    /// The cached hash of `spec`.
     pub(crate) spec_hash: u128,
     pub(crate) state: TaskState,
-    /// Attempts made so far.
+    /// The number of attempts made so far.
     pub(crate) attempt: u32,
     /// Attempts that don't count against `max_retries`: those before the last retry by hand, and
     /// those that ended without a verdict on the task.
@@ -198,6 +202,7 @@ pub(crate) struct Task {
     pub(crate) result: Option<Arc<str>>,
     /// Hash of `result`, 0 without one.
     pub(crate) result_hash: u128,
+    /// The log time at which the task ended, or 0 if it has not ended.
     pub(crate) ended_log_ms: u64,
     pub(crate) ended_wall_ms: Option<i64>,
     /// Hash of the whole task.
@@ -238,7 +243,7 @@ impl Task {
 
     /// What the task requires of its next worker because of its earlier attempts, in addition to its demand.
     pub(crate) fn terms(&self) -> Terms {
-        let of_attempts = self.attempts.iter().filter(|a| a.was_in_vain()).map(|a| &a.worker_id);
+        let of_attempts = self.attempts.iter().filter(|a| a.ended_badly()).map(|a| &a.worker_id);
         let mut tried: Vec<_> = of_attempts.chain(&self.not_run_on).cloned().collect();
         tried.sort_unstable();
         tried.dedup();
@@ -337,19 +342,19 @@ pub(crate) fn raw_json(text: &str) -> Box<RawValue> {
         .unwrap_or_else(|_| RawValue::NULL.to_owned())
 }
 
-/// The delay before the next attempt, after `made` attempts that count against the retries.
+/// The delay before the next attempt, after `counted_attempts` attempts that count against the retries.
 ///
 /// It doubles with each attempt, has a jitter of up to a fifth in either direction, and is at most `cap_ms`. The
 /// jitter comes from the task's id and its attempt, so that every replica finds the same one.
-pub(crate) fn backoff_ms(base_ms: u64, made: u32, cap_ms: u64, id: &str, attempt: u32) -> u64 {
-    let factor = 1u64.checked_shl(made.saturating_sub(1)).unwrap_or(u64::MAX);
-    let plain = base_ms.saturating_mul(factor).min(cap_ms);
+pub(crate) fn backoff_ms(base_ms: u64, counted_attempts: u32, cap_ms: u64, id: &str, attempt: u32) -> u64 {
+    let factor = 1u64.checked_shl(counted_attempts.saturating_sub(1)).unwrap_or(u64::MAX);
+    let doubled_ms = base_ms.saturating_mul(factor).min(cap_ms);
 
     let mut bytes = id.as_bytes().to_vec();
     bytes.extend_from_slice(&attempt.to_le_bytes());
     let per_mille = 800 + xxh3_64(&bytes) % 401;
-    let moved = u128::from(plain) * u128::from(per_mille) / 1000;
-    u64::try_from(moved).unwrap_or(u64::MAX).min(cap_ms)
+    let jittered_ms = u128::from(doubled_ms) * u128::from(per_mille) / 1000;
+    u64::try_from(jittered_ms).unwrap_or(u64::MAX).min(cap_ms)
 }
 
 /// The index of a state in [`TaskState::ALL`].
@@ -370,11 +375,14 @@ pub(crate) const fn state_index(state: TaskState) -> usize {
 /// is locked. The small tables grow at different times, each in less than a millisecond. They store the hashes, so
 /// growing does not read the ids.
 #[derive(Debug)]
-struct Ids([HashTable<(u64, u64)>; 256]);
+struct Ids {
+    /// Each entry is (hash of the id, `seq`).
+    tables: [HashTable<(u64, u64)>; 256],
+}
 
 impl Default for Ids {
     fn default() -> Ids {
-        Ids(std::array::from_fn(|_| HashTable::new()))
+        Ids { tables: std::array::from_fn(|_| HashTable::new()) }
     }
 }
 
@@ -384,25 +392,26 @@ impl Ids {
     }
 
     /// Chooses the table for a hash, by bits that the table itself does not use.
-    fn table(hash: u64) -> usize {
+    fn table_index(hash: u64) -> usize {
         usize::from((hash >> 32) as u8)
     }
 
     fn insert(&mut self, id: &str, seq: u64) {
         let hash = Ids::hash(id);
-        self.0[Ids::table(hash)].insert_unique(hash, (hash, seq), |(hash, _)| *hash);
+        self.tables[Ids::table_index(hash)].insert_unique(hash, (hash, seq), |(hash, _)| *hash);
     }
 
     /// The tasks whose ids have the same hash.
     fn candidates(&self, id: &str) -> impl Iterator<Item = u64> {
         let hash = Ids::hash(id);
-        let near = self.0[Ids::table(hash)].iter_hash(hash);
+        let near = self.tables[Ids::table_index(hash)].iter_hash(hash);
         near.filter(move |(known, _)| *known == hash).map(|(_, seq)| *seq)
     }
 
     fn remove(&mut self, id: &str, seq: u64) {
         let hash = Ids::hash(id);
-        if let Ok(found) = self.0[Ids::table(hash)].find_entry(hash, |known| *known == (hash, seq)) {
+        if let Ok(found) = self.tables[Ids::table_index(hash)].find_entry(hash, |known| *known == (hash, seq))
+        {
             found.remove();
         }
     }
@@ -423,6 +432,7 @@ pub(crate) struct TaskChange {
 pub(crate) struct Tasks {
     by_seq: BTreeMap<u64, Box<Task>>,
     ids: Ids,
+    /// The `seq` of the tasks in each state, indexed by [`state_index`].
     by_state: [BTreeSet<u64>; 6],
     /// (end in log time, seq) of the finished ones.
     finished: BTreeSet<(u64, u64)>,
@@ -540,8 +550,8 @@ impl Tasks {
         self.cut = Some(TaskCut::new(id, last_seq));
     }
 
-    /// The next tasks of the cut as they were when it began. The list is empty at the end of the cut, and `None`
-    /// means that the cut has been ended or replaced.
+    /// Returns up to `max` further tasks of the cut `id`, as they were when the cut began. The list is empty at the end
+    /// of the cut, and `None` means that the cut has been ended or replaced.
     pub(crate) fn read_cut(&mut self, id: u64, max: usize) -> Option<Vec<Task>> {
         let cut = self.cut.as_mut().filter(|cut| cut.id() == id)?;
         Some(cut.read(&self.by_seq, max))
@@ -553,6 +563,7 @@ impl Tasks {
         }
     }
 
+    /// The tasks whose number is above `seq`, in order.
     pub(crate) fn after(&self, seq: u64) -> impl Iterator<Item = &Task> {
         self.within((Bound::Excluded(seq), Bound::Unbounded))
     }

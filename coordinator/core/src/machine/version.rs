@@ -8,9 +8,13 @@
 use super::Machine;
 use crate::command::{Command, Reply};
 
-/// The newest version this program knows. 1: tasks, workers, leases, settings, idempotency keys. 2: changes of the
-/// membership. 3: holds on workers. 4: revoked access tokens. 5: a task that could not be started waits for lost workers,
-/// and a restored cluster skips run numbers.
+/// The newest version that this program knows. The versions add:
+///
+/// 1. Tasks, workers, leases, settings and idempotency keys.
+/// 2. Changes of the membership.
+/// 3. Holds on workers.
+/// 4. Revoked access tokens.
+/// 5. A task that could not be started waits for lost workers, and a restored cluster skips run numbers.
 pub const MACHINE_VERSION: u32 = 5;
 /// The version that a cluster reaches by itself. It goes higher only when a newer feature is first needed, so that
 /// nodes of the previous software release can run in the cluster until then.
@@ -51,10 +55,11 @@ impl Machine {
     }
 }
 
-/// Returns the version to raise the cluster to, if it is above `present`. `known` lists the newest version that
+/// Returns the version to raise the cluster to, if it is above `current`. `supported` lists the newest version that
 /// each member supports. The result is the lowest of these, and at most [`BASE_VERSION`].
-pub fn rise_due(present: u32, known: impl IntoIterator<Item = u32>) -> Option<u32> {
-    known.into_iter().min().map(|lowest| lowest.min(BASE_VERSION)).filter(|to| *to > present)
+pub fn rise_due(current: u32, supported: impl IntoIterator<Item = u32>) -> Option<u32> {
+    let target = supported.into_iter().min()?.min(BASE_VERSION);
+    (target > current).then_some(target)
 }
 
 #[cfg(test)]

@@ -1,11 +1,14 @@
 //! Read-only queries on the state machine: records, lists, counts, leases, and the queue as the scheduler sees it.
+//!
+//! A task's `seq`, also called its number, is its position in the order of submission. A *checkpoint* is the machine's
+//! checksum at one log index, by which nodes compare their states.
 
 use super::checksum::{Checkpoint, hex};
 use super::effect::Effect;
 use super::named_leases::LeaseView;
 use super::queue::ReadyClass;
 use super::run::Run;
-use super::tasks::{Task, raw_json, seconds, state_index};
+use super::tasks::{Task, raw_json, seconds};
 use super::workers::{Worker, WorkerStatus, WorkerView};
 use super::{Cut, CutTasks, Limits, Machine, wall};
 use api::cluster::{CheckpointRecord, Maintenance, StateChecksum};
@@ -16,7 +19,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// The most throttled workers that a status report lists.
-const SHOWN_HELD: usize = 20;
+const MAX_LISTED_THROTTLED: usize = 20;
 
 /// Which tasks a list shows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,26 +27,26 @@ pub struct TaskFilter {
     /// Only tasks in this state. `Running` includes assigned tasks, whose processes may already run before their
     /// workers report it.
     pub state: Option<TaskState>,
-    /// Only those whose id begins with this.
+    /// Only tasks whose id begins with this.
     pub id_prefix: Option<String>,
-    /// Only those of this type.
+    /// Only tasks of this type.
     pub kind: Option<String>,
-    /// Only those that this worker has, or had last.
+    /// Only tasks that this worker has, or had last.
     pub worker: Option<String>,
     /// Only tasks that follow the task with this number. It is the `next` of the previous page.
     pub after: Option<u64>,
     /// The last submitted one first.
     pub newest_first: bool,
-    /// Only those of this run.
+    /// Only tasks of this run.
     pub run: Option<u64>,
     /// The page size, between 1 and [`PAGE_MAX`].
     pub limit: usize,
 }
 
 impl TaskFilter {
-    fn takes(&self, task: &Task) -> bool {
-        let handed_out = self.state == Some(TaskState::Running) && task.state == TaskState::Assigned;
-        (handed_out || self.state.is_none_or(|state| state == task.state))
+    fn matches(&self, task: &Task) -> bool {
+        let counts_as_running = self.state == Some(TaskState::Running) && task.state == TaskState::Assigned;
+        (counts_as_running || self.state.is_none_or(|state| state == task.state))
             && self.kind.as_ref().is_none_or(|kind| *kind == task.spec.demand.kind)
             && self.id_prefix.as_ref().is_none_or(|prefix| task.spec.id.starts_with(prefix.as_str()))
             && self.run.is_none_or(|run| run == task.spec.run)
@@ -112,7 +115,7 @@ impl Machine {
         self.checkpoints.iter()
     }
 
-    /// As `/api/health/state_checksum` shows it.
+    /// The checksum and the checkpoints, as `/api/health/state_checksum` shows them.
     pub fn state_checksum(&self) -> StateChecksum {
         StateChecksum {
             checksum: hex(self.checksum()),
@@ -162,17 +165,17 @@ impl Machine {
         let rest = page.rest(filter);
         let get = |seq: &u64| self.tasks.get(*seq);
         let named_worker = filter.worker.as_ref().and_then(|id| self.workers.get(id.as_str()));
-        let live = matches!(filter.state, Some(TaskState::Assigned | TaskState::Running));
         match filter.state {
-            Some(_) if live => {
+            // These tasks have leases, so the leases serve as the index.
+            Some(TaskState::Assigned | TaskState::Running) => {
                 let seqs: BTreeSet<u64> = match named_worker {
                     Some(worker) => worker.leases.iter().map(|(_, seq)| *seq).collect(),
                     None => self.leases.values().copied().collect(),
                 };
-                page.take(seqs.range(rest).filter_map(get), filter)
+                page.add_matching(seqs.range(rest).filter_map(get), filter)
             }
-            Some(state) => page.take(self.tasks.in_state(state).range(rest).filter_map(get), filter),
-            None => page.take(self.tasks.within(rest), filter),
+            Some(state) => page.add_matching(self.tasks.in_state(state).range(rest).filter_map(get), filter),
+            None => page.add_matching(self.tasks.within(rest), filter),
         }
     }
 
@@ -193,8 +196,11 @@ impl Machine {
     /// The first workers that are throttled, and why.
     pub fn held_workers(&self) -> BTreeMap<String, String> {
         let held = self.workers.values().filter(|worker| worker.standing() == WorkerStatus::Held);
+        // The status `Held` also covers workers that were taken out of service. Those have a hold.
         let held = held.filter(|worker| self.hold_of(worker.id()).is_none());
-        held.take(SHOWN_HELD).map(|worker| (worker.id().to_owned(), worker.not_run.why.clone())).collect()
+        held.take(MAX_LISTED_THROTTLED)
+            .map(|worker| (worker.id().to_owned(), worker.not_run.why.clone()))
+            .collect()
     }
 
     /// Returns (slots in use, all slots) of the active workers.
@@ -285,7 +291,7 @@ impl Machine {
         let mut effects = Vec::with_capacity(self.tasks.len() * 2 + self.workers.len());
         effects.extend(self.workers.values().map(worker_effect));
         effects.extend(self.runs.all().map(run_effect));
-        self.tasks.all().for_each(|task| effects_of(task, &mut effects));
+        self.tasks.all().for_each(|task| push_task_effects(task, &mut effects));
         effects
     }
 }
@@ -361,7 +367,7 @@ impl Machine {
 impl CutTasks {
     /// Adds the effects that write these tasks to a store, as [`Machine::effects_for_rebuild`] does.
     pub fn effects(&self, effects: &mut Vec<Effect>) {
-        self.0.iter().for_each(|task| effects_of(task, effects));
+        self.0.iter().for_each(|task| push_task_effects(task, effects));
     }
 }
 
@@ -381,14 +387,15 @@ fn worker_effect(worker: &Worker) -> Effect {
     Effect::WorkerChanged { worker: Box::new(worker.clone()), wall_ms }
 }
 
-fn effects_of(task: &Task, effects: &mut Vec<Effect>) {
+/// Adds the effects that write a task and its ended attempts to a store.
+fn push_task_effects(task: &Task, effects: &mut Vec<Effect>) {
     let spec = &task.spec;
     effects.push(Effect::TaskSubmitted { spec: Arc::clone(spec) });
     for attempt in task.attempts.iter().filter(|a| a.outcome.is_some()) {
         effects.push(Effect::AttemptEnded {
             spec: Arc::clone(spec),
             attempt: Box::new(attempt.clone()),
-            retried: attempt.led_to.map(state_index) == Some(0),
+            retried: attempt.led_to == Some(TaskState::Pending),
             run_ms: 0,
             result: None,
         });
@@ -423,34 +430,47 @@ pub struct PageSoFar {
 
 impl PageSoFar {
     /// The number of tasks examined in one step, which takes about a millisecond.
-    const AT_ONCE: usize = 10_000;
+    const TASKS_PER_STEP: usize = 10_000;
 
     /// The numbers of the tasks that were not examined yet.
     fn rest(&self, filter: &TaskFilter) -> (Bound<u64>, Bound<u64>) {
         let cursor = if self.examined == 0 { filter.after.unwrap_or(0) } else { self.examined };
-        match (filter.newest_first, cursor) {
-            (false, cursor) => (Bound::Excluded(cursor), Bound::Unbounded),
-            (true, 0) => (Bound::Unbounded, Bound::Unbounded),
-            (true, cursor) => (Bound::Unbounded, Bound::Excluded(cursor)),
-        }
-    }
-
-    fn take<'a>(&mut self, tasks: impl DoubleEndedIterator<Item = &'a Task>, filter: &TaskFilter) -> bool {
-        if filter.newest_first {
-            self.take_in_order(tasks.rev(), filter)
+        if !filter.newest_first {
+            (Bound::Excluded(cursor), Bound::Unbounded)
+        } else if cursor == 0 {
+            // Tasks are numbered from 1, so this is the start of the first page.
+            (Bound::Unbounded, Bound::Unbounded)
         } else {
-            self.take_in_order(tasks, filter)
+            (Bound::Unbounded, Bound::Excluded(cursor))
         }
     }
 
-    fn take_in_order<'a>(&mut self, tasks: impl Iterator<Item = &'a Task>, filter: &TaskFilter) -> bool {
+    /// Examines one step's worth of `tasks`, which are in ascending order, and adds those that match the filter.
+    /// Returns true when the page is complete.
+    fn add_matching<'a>(
+        &mut self,
+        tasks: impl DoubleEndedIterator<Item = &'a Task>,
+        filter: &TaskFilter,
+    ) -> bool {
+        if filter.newest_first {
+            self.add_matching_in_order(tasks.rev(), filter)
+        } else {
+            self.add_matching_in_order(tasks, filter)
+        }
+    }
+
+    fn add_matching_in_order<'a>(
+        &mut self,
+        tasks: impl Iterator<Item = &'a Task>,
+        filter: &TaskFilter,
+    ) -> bool {
         let limit = filter.limit.clamp(1, PAGE_MAX);
-        for (examined, task) in tasks.enumerate() {
-            if examined == PageSoFar::AT_ONCE {
+        for (count, task) in tasks.enumerate() {
+            if count == PageSoFar::TASKS_PER_STEP {
                 return false;
             }
             self.examined = task.spec.seq;
-            if !filter.takes(task) {
+            if !filter.matches(task) {
                 continue;
             }
             if self.tasks.len() == limit {

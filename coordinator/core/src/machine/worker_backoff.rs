@@ -11,9 +11,12 @@
 //!   task needs. The task waits until the lost worker is forgotten (setting `lost_worker_ms`), or until the
 //!   scheduler stops waiting for other workers.
 //! - A retry goes to another worker first ([`Terms::tried`]).
-//! - A worker is *throttled* once [`HELD_AFTER`] of its attempts in a row were passed on, and another worker has
+//! - A worker is *throttled* once [`THROTTLED_AFTER`] of its attempts in a row were passed on, and another worker has
 //!   run one of these tasks. A throttled worker has the status `Held`. It gets one task per [`PROBE_INTERVAL_MS`],
 //!   and becomes active again as soon as it manages to run one.
+//!
+//! A *hold* (see `worker_holds`) also gives a worker the status `Held`, but follows other rules. A worker's status is
+//! in its field `standing`. A task's *demand* is what it requires of a worker.
 //!
 //! Invariant: a worker is throttled only after another worker has run a task that it could not. So a task that no
 //! worker can run throttles no worker.
@@ -34,7 +37,7 @@ use std::sync::Arc;
 /// This many workers may be unable to run a task before that counts as its failure.
 pub(super) const MAX_TRIED: usize = 10;
 /// A worker is throttled after this many attempts in a row that it could not run.
-const HELD_AFTER: u32 = 3;
+const THROTTLED_AFTER: u32 = 3;
 /// A throttled worker gets one task per interval of this length.
 pub(crate) const PROBE_INTERVAL_MS: u64 = 10_000;
 /// Bytes of an error that are kept with its worker.
@@ -63,7 +66,8 @@ impl Machine {
         workers.any(|w| w.standing == WorkerStatus::Active && !tried.contains(&w.id) && w.could_run(demand))
     }
 
-    /// Like [`Machine::another_could_run`], but leaves out the workers that are limited to other tasks.
+    /// Like [`Machine::another_could_run`], but leaves out the workers that are *limited* to other tasks. The
+    /// worker of a CI job, for example, takes only the tasks that require one of its labels.
     ///
     /// Only the scheduler calls this. `apply` counts limited workers too, so it may pass a task on although no
     /// other worker will take it. The scheduler then gives the task at once to a worker that has already tried it.
@@ -125,7 +129,7 @@ impl Machine {
     /// be to blame.
     pub fn failing_stand_ins(&self) -> Vec<BadWorker> {
         let active = || self.workers.values().filter(|worker| worker.standing == WorkerStatus::Active);
-        let all_fail = active().all(|worker| worker.not_run.in_a_row >= HELD_AFTER);
+        let all_fail = active().all(|worker| worker.not_run.in_a_row >= THROTTLED_AFTER);
         if !all_fail || !self.workers.values().any(|worker| worker.standing == WorkerStatus::Lost) {
             return Vec::new();
         }
@@ -143,15 +147,15 @@ impl Machine {
         active().map(describe).collect()
     }
 
-    /// Starts or ends the throttling of workers after an attempt has ended. `could_not` lists the workers that
-    /// could not run the task before. `lacks` is the attempt's error, and is given only if the task is passed on to
-    /// another worker.
+    /// Starts or ends the throttling of workers after an attempt on `worker_id` has ended. `unable_workers` lists the
+    /// workers that could not run the task before. `passed_on_because` is the attempt's error, and is given only if
+    /// the task is passed on to another worker.
     pub(super) fn judge_workers(
         &mut self,
         worker_id: &str,
         outcome: AttemptOutcome,
-        lacks: Option<&str>,
-        could_not: &[Arc<str>],
+        passed_on_because: Option<&str>,
+        unable_workers: &[Arc<str>],
         at: Stamp,
         effects: &mut Vec<Effect>,
     ) {
@@ -159,10 +163,11 @@ impl Machine {
             // The trials of a worker with a hold are judged in `worker_holds`.
             AttemptOutcome::NotRun if self.hold_of(worker_id).is_some() => {}
             AttemptOutcome::NotRun => self.change_worker(worker_id, |worker| {
-                if let Some(why) = lacks {
+                if let Some(why) = passed_on_because {
                     worker.not_run.why = why[..why.floor_char_boundary(MAX_WHY_BYTES)].to_owned();
                     worker.not_run.in_a_row = worker.not_run.in_a_row.saturating_add(1);
                 }
+                // The wait for a throttled worker's next task starts again.
                 if worker.standing == WorkerStatus::Held {
                     worker.changed_log_ms = at.log_ms;
                 }
@@ -171,8 +176,8 @@ impl Machine {
                 self.clear_not_run(worker_id, at, effects);
 
                 // The task can be run, so the workers that could not run it are at fault.
-                for other in could_not.iter().filter(|other| ***other != *worker_id) {
-                    self.hold_worker(other, at, effects);
+                for other in unable_workers.iter().filter(|other| ***other != *worker_id) {
+                    self.throttle_if_due(other, at, effects);
                 }
             }
             _ => {}
@@ -184,23 +189,23 @@ impl Machine {
         let Some(worker) = self.workers.get(worker_id).filter(|worker| worker.not_run.in_a_row > 0) else {
             return;
         };
-        let was_held = worker.standing == WorkerStatus::Held;
+        let was_throttled = worker.standing == WorkerStatus::Held;
         self.change_worker(worker_id, |worker| worker.not_run = NotRun::default());
-        if was_held {
+        if was_throttled {
             self.set_standing(worker_id, WorkerStatus::Active, at, effects);
             effects.push(event(EventKind::WorkerReleased, worker_id, String::new(), at));
         }
     }
 
-    /// Throttles an active worker that could not run [`HELD_AFTER`] attempts in a row, unless automatic holds are
+    /// Throttles an active worker that could not run [`THROTTLED_AFTER`] attempts in a row, unless automatic holds are
     /// off.
-    fn hold_worker(&mut self, worker_id: &str, at: Stamp, effects: &mut Vec<Effect>) {
-        let should_hold = |worker: &&Worker| {
+    fn throttle_if_due(&mut self, worker_id: &str, at: Stamp, effects: &mut Vec<Effect>) {
+        let should_throttle = |worker: &&Worker| {
             !self.holds.automatic_off
                 && worker.standing == WorkerStatus::Active
-                && worker.not_run.in_a_row >= HELD_AFTER
+                && worker.not_run.in_a_row >= THROTTLED_AFTER
         };
-        let Some(worker) = self.workers.get(worker_id).filter(should_hold) else { return };
+        let Some(worker) = self.workers.get(worker_id).filter(should_throttle) else { return };
         let why = worker.not_run.why.clone();
         self.set_standing(worker_id, WorkerStatus::Held, at, effects);
         effects.push(event(EventKind::WorkerHeld, worker_id, why, at));

@@ -8,6 +8,9 @@
 //! - A failed trial becomes a *proof* against the worker when a peer then passes a task with the same demand.
 //! - [`PROOFS`] proofs confirm the hold. After that, it takes [`PASSES`] passed trials in a row to end it.
 //!
+//! A task's *demand* is what it requires of a worker. A worker's *standing* is its [`WorkerStatus`]. A *throttled*
+//! worker (see `worker_backoff`) has the status `Held` but no hold.
+//!
 //! Invariants:
 //! - A hold outlasts the worker's process. A registered worker that has a hold is never active.
 //! - Holds add nothing to the checksum or the snapshot until they are used. So a cluster that never uses them stays
@@ -34,18 +37,21 @@ const PASSES: u32 = 3;
 const FIRST_PAUSE_MS: u64 = 1_000;
 const LONGEST_PAUSE_MS: u64 = 20_000;
 /// Under a confirmed hold, each failed trial adds this much to the wait for a task that has no retry, up to
-/// [`LONGEST_RISK_WAIT_MS`].
-const RISK_STEP_MS: u64 = 10_000;
-const LONGEST_RISK_WAIT_MS: u64 = 300_000;
+/// [`LONGEST_NO_RETRY_WAIT_MS`].
+const NO_RETRY_WAIT_STEP_MS: u64 = 10_000;
+const LONGEST_NO_RETRY_WAIT_MS: u64 = 300_000;
 const MAX_HOLDS: usize = 5_000;
 const MAX_WHY_BYTES: usize = 512;
 
+/// All holds of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Holds {
+    /// Whether an operator has turned automatic holds off.
     pub(crate) automatic_off: bool,
     pub(crate) by_worker: BTreeMap<String, Hold>,
 }
 
+/// One worker's hold.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hold {
     why: String,
@@ -58,12 +64,15 @@ pub(crate) struct Hold {
 /// The progress of an automatic hold.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Trials {
+    /// The log time at which the hold began.
     since_ms: u64,
     /// Log time from which the worker may get its next task.
     next_ms: u64,
+    /// The pause between a failure and the next trial.
     pause_ms: u64,
+    /// All failures of the worker that are reported, including those that led to the hold.
     pub(crate) failures: u32,
-    /// Failed trials; `failures` also counts what led to the hold.
+    /// The number of failed trials, which are a part of `failures`.
     failed: u32,
     last_failed: Option<FailedTrial>,
     /// The proofs against the worker. The count restarts when a peer also fails a task with the same demand.
@@ -74,6 +83,7 @@ pub(crate) struct Trials {
 /// A failed trial. It is compared with the peers' later results on tasks with the same demand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct FailedTrial {
+    /// The task's number.
     seq: u64,
     assigned_ms: u64,
     /// How many proofs this trial is worth: normally 1, but 2 if it timed out while an earlier failed trial was
@@ -88,7 +98,7 @@ impl Trials {
         let wait_ms = if has_retry || self.passes_in_a_row > 0 {
             0
         } else if self.is_confirmed() {
-            (RISK_STEP_MS * u64::from(self.failed.max(1))).min(LONGEST_RISK_WAIT_MS)
+            (NO_RETRY_WAIT_STEP_MS * u64::from(self.failed.max(1))).min(LONGEST_NO_RETRY_WAIT_MS)
         } else {
             FIRST_PAUSE_MS
         };
@@ -169,6 +179,7 @@ impl Machine {
         work
     }
 
+    /// Applies an operator's or the leader's change to the holds.
     pub(super) fn change_holds(
         &mut self,
         change: &HoldChange,
@@ -181,6 +192,7 @@ impl Machine {
 
         match change {
             HoldChange::Hold { worker_id, why } => return self.place_hold(worker_id, why, None, at, effects),
+            // The leader confirms an automatic hold, or places a new one.
             HoldChange::Suspect { worker_id, why, failures, confirmed } => {
                 let proofs = if *confirmed { PROOFS } else { 0 };
                 if let Some(trials) = self.holds.trials_mut(worker_id) {
@@ -197,7 +209,10 @@ impl Machine {
                     return self.place_hold(worker_id, why, Some(trials), at, effects);
                 }
             }
-            HoldChange::Release { worker_id, why } => self.acquit(worker_id, why, at, effects),
+            HoldChange::Release { worker_id, why } => {
+                self.lift_hold_and_forget_failures(worker_id, why, at, effects)
+            }
+            // The leader needs the worker. It may end an automatic hold, but never an operator's.
             HoldChange::Reprieve { worker_id, why } => {
                 if self.holds.trials(worker_id).is_some() {
                     self.lift_hold(worker_id, why, at, effects);
@@ -208,6 +223,8 @@ impl Machine {
         Reply::Done
     }
 
+    /// Turns automatic holds on or off. Turning them off releases the registered workers that are throttled or have an
+    /// automatic hold.
     fn switch_automatic_hold(&mut self, enabled: bool, at: Stamp, effects: &mut Vec<Effect>) {
         self.holds.automatic_off = !enabled;
         let state = if enabled { "on" } else { "off" };
@@ -223,6 +240,7 @@ impl Machine {
         }
     }
 
+    /// Places a hold, replacing any earlier one. `trials` is `None` for an operator's hold.
     fn place_hold(
         &mut self,
         worker_id: &str,
@@ -251,7 +269,13 @@ impl Machine {
     }
 
     /// Ends a hold, and tells the leader's review to disregard the worker's earlier failures.
-    fn acquit(&mut self, worker_id: &str, why: &str, at: Stamp, effects: &mut Vec<Effect>) {
+    fn lift_hold_and_forget_failures(
+        &mut self,
+        worker_id: &str,
+        why: &str,
+        at: Stamp,
+        effects: &mut Vec<Effect>,
+    ) {
         self.lift_hold(worker_id, why, at, effects);
         self.record_ending(Ending {
             worker_id: worker_id.into(),
@@ -284,8 +308,12 @@ impl Machine {
         at: Stamp,
         effects: &mut Vec<Effect>,
     ) {
-        let own = self.hold_of(&spec.worker_id).cloned();
-        let Some(hold) = own.or_else(|| if is_new { self.inherit_hold(spec) } else { None }) else { return };
+        let mut hold = self.hold_of(&spec.worker_id).cloned();
+        if hold.is_none() && is_new {
+            hold = self.inherit_hold(spec);
+        }
+        let Some(hold) = hold else { return };
+
         let trials = hold.trials.map(|trials| Trials { next_ms: trials.next_ms.min(at.log_ms), ..trials });
         self.place_hold(&spec.worker_id, &hold.why, trials, at, effects);
     }
@@ -317,6 +345,7 @@ impl Machine {
         if self.holds.by_worker.is_empty() {
             return;
         }
+        // A task that names its workers allows no comparison with peers.
         let Some(task) = self.tasks.get(ending.seq).filter(|task| !task.spec.demand.names_workers()) else {
             return;
         };
@@ -334,6 +363,7 @@ impl Machine {
                 if !trials.is_confirmed()
                     && let Some(failed) = trials.last_failed.as_mut().filter(is_alike)
                 {
+                    // Each failed trial is counted only once.
                     let weight = std::mem::take(&mut failed.weight);
                     trials.proofs = if has_passed { trials.proofs.saturating_add(weight) } else { 0 };
                 }
@@ -346,7 +376,7 @@ impl Machine {
         if has_passed {
             trials.passes_in_a_row = trials.passes_in_a_row.saturating_add(1);
             if !trials.is_confirmed() || trials.passes_in_a_row >= PASSES {
-                self.acquit(&ending.worker_id, "it passes tasks again", at, effects);
+                self.lift_hold_and_forget_failures(&ending.worker_id, "it passes tasks again", at, effects);
             }
             return;
         }
@@ -355,8 +385,8 @@ impl Machine {
         // out. Other failures are part of what raised the suspicion, so they must not also confirm it.
         let timed_out = ending.grade == Grade::TimedOut;
         if timed_out || ending.assigned_ms > trials.since_ms {
-            let weight =
-                if timed_out && trials.last_failed.is_some_and(|failed| failed.weight > 0) { 2 } else { 1 };
+            let has_uncounted_trial = trials.last_failed.is_some_and(|trial| trial.weight > 0);
+            let weight = if timed_out && has_uncounted_trial { 2 } else { 1 };
             trials.last_failed =
                 Some(FailedTrial { seq: ending.seq, assigned_ms: ending.assigned_ms, weight });
             trials.failed = trials.failed.saturating_add(1);

@@ -2,6 +2,10 @@
 //!
 //! Heartbeats are not replicated. They stay in the leader's memory, and the leader logs a command only when they
 //! stop.
+//!
+//! A worker's *standing* is its [`WorkerStatus`]. Its *instance* is an id of its process. A task's *demand* is what it
+//! requires of a worker. `Machine::records` is the sum of the hashes of all records, and is part of the machine's
+//! checksum.
 
 use super::attempts::AttemptEnd;
 use super::checksum::Canon;
@@ -40,6 +44,7 @@ impl WorkerStatus {
     }
 }
 
+/// A registered worker.
 #[derive(Debug, Clone)]
 pub struct Worker {
     pub(crate) id: Arc<str>,
@@ -53,10 +58,13 @@ pub struct Worker {
     pub(crate) taken: BTreeMap<String, u64>,
     /// Its leases, as (fencing token, task `seq`).
     pub(crate) leases: BTreeSet<(u64, u64)>,
-    /// It runs a task beside which nothing else may run.
+    /// Whether the worker runs a task that must run alone.
     pub(crate) alone: bool,
+    /// The attempts in a row that the worker could not run.
     pub(crate) not_run: NotRun,
+    /// The worker's recent results. They are not replicated.
     pub(crate) form: Form,
+    /// The hash of this record, which is part of the machine's checksum.
     pub(crate) hash: u128,
 }
 
@@ -167,6 +175,7 @@ impl Worker {
         self.view().record()
     }
 
+    /// Records a new lease, and reserves the resources of its task.
     pub(crate) fn take(&mut self, token: u64, task: &Task) {
         self.leases.insert((token, task.spec.seq));
         self.alone = task.must_run_alone();
@@ -176,6 +185,7 @@ impl Worker {
         }
     }
 
+    /// Removes a lease, and frees the resources of its task.
     pub(crate) fn give_back(&mut self, token: u64, seq: u64, demand: &Demand) {
         if !self.leases.remove(&(token, seq)) {
             return;
@@ -254,8 +264,9 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) -> Reply {
         let id = spec.worker_id.as_str();
-        let other = |w: &&Worker| !w.standing.is_gone() && w.spec.instance != spec.instance;
-        if self.workers.get(id).filter(other).is_some() {
+        let is_other_live_process =
+            |worker: &Worker| !worker.standing.is_gone() && worker.spec.instance != spec.instance;
+        if self.workers.get(id).is_some_and(is_other_live_process) {
             return refused(
                 ErrorCode::WorkerIdTaken,
                 format!("another process is registered as worker `{id}`"),
@@ -269,8 +280,8 @@ impl Machine {
             self.lose_leases(id, "was restarted", at, effects);
         }
 
-        let known = self.workers.remove(id);
-        if known.is_none() && self.workers.len() >= self.limits.workers as usize {
+        let previous = self.workers.remove(id);
+        if previous.is_none() && self.workers.len() >= self.limits.workers as usize {
             let detail = format!(
                 "the limit of {} registered workers is reached (setting workers)",
                 self.limits.workers
@@ -280,25 +291,26 @@ impl Machine {
 
         let mut worker = Worker::new(spec.clone(), at.wall_ms, at.log_ms);
         worker.form.joined_ms = at.log_ms;
-        let is_new = known.is_none();
-        if let Some(known) = known {
-            self.records = self.records.wrapping_sub(known.hash);
-            worker.id = known.id;
-            worker.taken = known.taken;
-            worker.leases = known.leases;
-            worker.alone = known.alone;
-            worker.form = known.form;
-            if (&known.spec.labels, &known.spec.resources, &known.spec.types)
-                != (&spec.labels, &spec.resources, &spec.types)
-            {
-                worker.form.former = Some(Arc::clone(&known.spec));
+        let is_new = previous.is_none();
+        if let Some(previous) = previous {
+            self.records = self.records.wrapping_sub(previous.hash);
+            worker.id = previous.id;
+            worker.taken = previous.taken;
+            worker.leases = previous.leases;
+            worker.alone = previous.alone;
+            worker.form = previous.form;
+            let offer_changed = previous.spec.labels != spec.labels
+                || previous.spec.resources != spec.resources
+                || previous.spec.types != spec.types;
+            if offer_changed {
+                worker.form.former = Some(Arc::clone(&previous.spec));
             }
-            if spec.instance.is_some() && spec.instance == known.spec.instance {
+            if spec.instance.is_some() && spec.instance == previous.spec.instance {
                 // This is the same process, so it still can't run what it could not run before.
-                worker.not_run = known.not_run;
-                if known.standing == WorkerStatus::Held {
-                    worker.standing = known.standing;
-                    worker.changed_log_ms = known.changed_log_ms;
+                worker.not_run = previous.not_run;
+                if previous.standing == WorkerStatus::Held {
+                    worker.standing = previous.standing;
+                    worker.changed_log_ms = previous.changed_log_ms;
                 }
                 worker.hash = worker.compute_hash();
             }
@@ -323,6 +335,7 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) -> Reply {
         let Some(worker) = self.workers.get(id) else { return unknown_worker(id) };
+        // Only the tokens of this worker's own leases count.
         let leases = hand_back.iter().filter_map(|token| Some((*token, *self.leases.get(token)?)));
         let handed: Vec<_> = leases.filter(|lease| worker.leases.contains(lease)).collect();
         if matches!(worker.standing, WorkerStatus::Active | WorkerStatus::Held) {

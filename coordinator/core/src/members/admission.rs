@@ -4,6 +4,8 @@
 //! entries. Every peer therefore compares the process's term and log with what the member had reported as synced. A
 //! commit index alone would not do: a healthy node may know that an entry is committed before its own disk has it.
 //!
+//! A process is identified by its *boot*: a counter on its disk that grows with each start, and a random nonce.
+//!
 //! Invariant: only a process that has taken part in Raft is remembered. A clone that the leader refuses has promised
 //! nothing, and must not make the original look old.
 
@@ -23,7 +25,7 @@ pub struct Synced {
 pub struct Arrival {
     /// Its boot counter and nonce.
     pub boot: (u64, u64),
-    /// It knows that its log lost its end, and does not vote.
+    /// Whether the process knows that its log lost its last entries. Such a process does not vote.
     pub suspect: bool,
     pub term: Option<u64>,
     pub last_index: Option<u64>,
@@ -46,6 +48,7 @@ pub enum OlderCopy {
 pub struct PeerRecord {
     /// Boot counter and nonce of the last process that took part. An old identity file has no nonce.
     process: Option<(u64, Option<u64>)>,
+    /// What the member last reported as synced.
     synced: Synced,
 }
 
@@ -57,10 +60,12 @@ impl PeerRecord {
 
     /// Records that this process takes part in Raft. Returns true if the record named another process, or none.
     pub fn takes_part(&mut self, (counter, nonce): (u64, u64)) -> bool {
-        self.process.replace((counter, Some(nonce))) != self.process
+        let previous = self.process;
+        self.process = Some((counter, Some(nonce)));
+        previous != self.process
     }
 
-    /// Remembers what a process has synced, if it takes part.
+    /// Records what the process with this boot has synced, unless the record names another process.
     pub fn hear(&mut self, (counter, nonce): (u64, u64), synced: Synced) {
         if self.process == Some((counter, Some(nonce))) {
             self.synced = synced;
@@ -77,11 +82,12 @@ impl PeerRecord {
         }
 
         // A lower boot counter, or the same counter with another nonce, shows that the disk missed a start.
-        let (found, nonce) = arrival.boot;
-        if let Some((seen, known)) = self.process
-            && (found < seen || found == seen && known.is_some_and(|known| known != nonce))
-        {
-            return Err(OlderCopy::Boot { seen, found });
+        let (counter, nonce) = arrival.boot;
+        if let Some((recorded_counter, recorded_nonce)) = self.process {
+            let has_other_nonce = recorded_nonce.is_some_and(|recorded| recorded != nonce);
+            if counter < recorded_counter || (counter == recorded_counter && has_other_nonce) {
+                return Err(OlderCopy::Boot { seen: recorded_counter, found: counter });
+            }
         }
 
         // Admit a suspect process even with a short log. It knows that it lost entries, and votes only for a

@@ -4,6 +4,8 @@
 //! promotion also counts voters that can't persist. That is safe because a promotion never lowers the number of
 //! voters that can, and it is needed to replace a node whose disk is too small. Each refusal includes the numbers,
 //! so that an operator can see what to repair first.
+//!
+//! A *spare* is a learner that gets a vote only when it replaces a voter. `MemberStatus::own` marks this node.
 
 use super::MemberStatus;
 use api::cluster::{CAUGHT_UP_ENTRIES, CanLose};
@@ -26,7 +28,7 @@ pub const fn quorum(voters: usize) -> usize {
 
 /// Why a member is not healthy, or `None` if it is.
 pub fn unsound(member: &MemberStatus) -> Option<String> {
-    out_of_step(member).or_else(|| match member {
+    why_not_following(member).or_else(|| match member {
         MemberStatus { damaged: true, .. } => Some("has a damaged log".into()),
         MemberStatus { cannot_persist: true, .. } => Some("can't persist writes".into()),
         _ => None,
@@ -34,7 +36,7 @@ pub fn unsound(member: &MemberStatus) -> Option<String> {
 }
 
 /// Why a member does not follow the leader's log.
-fn out_of_step(member: &MemberStatus) -> Option<String> {
+fn why_not_following(member: &MemberStatus) -> Option<String> {
     if member.own {
         return None;
     }
@@ -81,7 +83,8 @@ fn split_voters<'a>(
     (healthy, others)
 }
 
-fn listed(healthy: &[&str], others: &[String]) -> String {
+/// Lists the healthy voters and the faults of the others, for a message.
+fn describe_voters(healthy: &[&str], others: &[String]) -> String {
     let names = if healthy.is_empty() { "none".to_owned() } else { healthy.join(", ") };
     match others {
         [] => names,
@@ -117,7 +120,7 @@ pub fn can_lose(members: &[MemberStatus], node: &str) -> Option<CanLose> {
     let why = format!(
         "without {node}, {} of {count} voters are up and caught up ({}); a quorum is {needed}",
         healthy.len(),
-        listed(&healthy, &others)
+        describe_voters(&healthy, &others)
     );
     verdict(healthy.len() >= needed, why)
 }
@@ -128,18 +131,18 @@ pub fn may_remove(members: &[MemberStatus], node: &str) -> Result<Vec<u64>, Stri
     if !voters(members).any(|v| v.node_id == node) {
         return Ok(ids);
     }
-    let left = voters(members).filter(|v| v.node_id != node).count();
-    if left == 0 {
+    let remaining = voters(members).filter(|v| v.node_id != node).count();
+    if remaining == 0 {
         return Err(format!("{node} is the only voter; a cluster needs one"));
     }
 
     let (healthy, others) = split_voters(members, &ids, unsound);
-    let needed = quorum(left);
+    let needed = quorum(remaining);
     if healthy.len() < needed {
         return Err(format!(
-            "of the {left} remaining voters, {} are up and caught up ({}), but a quorum is {needed}: bring the others back first, or add a member",
+            "of the {remaining} remaining voters, {} are up and caught up ({}), but a quorum is {needed}: bring the others back first, or add a member",
             healthy.len(),
-            listed(&healthy, &others)
+            describe_voters(&healthy, &others)
         ));
     }
     Ok(ids)
@@ -155,13 +158,18 @@ pub fn may_replace<'a>(
     if members.iter().any(|m| m.node_id == voter && (m.own || m.reachable)) {
         return Err(format!("{voter} responds, and only an unreachable voter is replaced"));
     }
+
+    // The spare must be a learner that is not about to get some other vote.
     let is_free = |m: &&MemberStatus| !m.voter && (!m.wants_vote || m.replaces == Some(old.raft_id));
     let new = members.iter().filter(is_free).find(|m| m.node_id == spare);
     let new = new.ok_or(format!("`{spare}` is not a spare: add it with `holdfast members add --learner`"))?;
     if let Some(other) = members.iter().find(|m| m.replaces == Some(old.raft_id) && !m.voter && *m != new) {
         return Err(format!("{} is already taking the place of {voter}", other.node_id));
     }
-    unsound(new).map_or(Ok(new), |why| Err(format!("the spare {spare} {why}")))
+    match unsound(new) {
+        None => Ok(new),
+        Some(why) => Err(format!("the spare {spare} {why}")),
+    }
 }
 
 /// What is to be done with a node that asks to join.
@@ -265,13 +273,13 @@ pub fn next_promotion(members: &[MemberStatus]) -> Option<Result<Promotion, Stri
         if old.own {
             return Some(Ok(Promotion::MoveLeadership));
         }
-        let (healthy, others) = split_voters(members, &[old.raft_id], out_of_step);
+        let (healthy, others) = split_voters(members, &[old.raft_id], why_not_following);
         if healthy.len() + 1 < quorum(count) {
             return Some(Err(format!(
                 "{} has caught up, but with it only {} of {count} voters would be healthy ({})",
                 learner.node_id,
                 healthy.len() + 1,
-                listed(&healthy, &others)
+                describe_voters(&healthy, &others)
             )));
         }
         return Some(Ok(Promotion::Replace { new: learner.raft_id, old: old.raft_id }));
@@ -284,14 +292,14 @@ pub fn next_promotion(members: &[MemberStatus]) -> Option<Result<Promotion, Stri
             learner.node_id
         )));
     }
-    let (healthy, others) = split_voters(members, &[], out_of_step);
+    let (healthy, others) = split_voters(members, &[], why_not_following);
     let after = count + 1;
     let healthy_after = healthy.len() + 1;
     if healthy_after < quorum(after) {
         return Some(Err(format!(
             "{} has caught up, but with it only {healthy_after} of {after} voters would be healthy ({})",
             learner.node_id,
-            listed(&healthy, &others)
+            describe_voters(&healthy, &others)
         )));
     }
     Some(Ok(Promotion::Vote(learner.raft_id)))
@@ -308,9 +316,9 @@ pub fn dead_member(members: &[MemberStatus], after_ms: u64) -> Option<u64> {
         if !member.voter {
             return Some(member.raft_id);
         }
-        let left = voters(members).count() - 1;
+        let remaining = voters(members).count() - 1;
         let (healthy, _) = split_voters(members, &[member.raft_id], unsound);
-        (left > 0 && !is_being_replaced && healthy.len() > quorum(left)).then_some(member.raft_id)
+        (remaining > 0 && !is_being_replaced && healthy.len() > quorum(remaining)).then_some(member.raft_id)
     })
 }
 
@@ -324,6 +332,6 @@ pub fn forgotten(
     // A silence of `u64::MAX` does not count. It means that this node is not taking part in Raft, so it has no
     // connections and can't tell who stopped responding.
     let is_silent = |m: &MemberStatus| m.silent_ms >= after_ms && m.silent_ms < u64::MAX;
-    let left = |m: &&MemberStatus| !m.own && !m.reachable && is_silent(m) && !configured(m);
-    voters(members).filter(left).collect()
+    let is_forgotten = |m: &&MemberStatus| !m.own && !m.reachable && is_silent(m) && !configured(m);
+    voters(members).filter(is_forgotten).collect()
 }

@@ -19,17 +19,17 @@ pub mod watch;
 pub struct MemberStatus {
     pub raft_id: u64,
     pub node_id: String,
-    /// Where it is reached.
+    /// The address at which the member is reached.
     pub address: String,
     /// True for a voter, including an outgoing voter of a joint configuration.
     pub voter: bool,
-    /// Raft id of the voter whose place it takes.
+    /// For a learner, the Raft id of the voter that it is to replace.
     pub replaces: Option<u64>,
     /// True for a learner that is to get a vote.
     pub wants_vote: bool,
     /// True if the member is this node.
     pub own: bool,
-    /// True while it answers.
+    /// True while the member answers this node.
     pub reachable: bool,
     /// Whether it says that its log is damaged.
     pub damaged: bool,

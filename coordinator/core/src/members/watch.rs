@@ -13,17 +13,26 @@ const PAUSE_MS: u64 = 2_000;
 /// The rounds that one leader has watched without a break.
 #[derive(Debug, Default)]
 pub struct Watch {
-    /// The times of the first and the last round, by any monotonic clock.
-    rounds: Option<(u64, u64)>,
+    /// The current unbroken series of rounds, or `None` if this node does not lead.
+    rounds: Option<Rounds>,
+}
+
+/// The times of the first and the last round of a series, by any monotonic clock.
+#[derive(Debug, Clone, Copy)]
+struct Rounds {
+    first_ms: u64,
+    last_ms: u64,
 }
 
 impl Watch {
     /// Records a round as the leader. Returns true once it has watched long enough to trust a member's silence.
     pub fn look(&mut self, now_ms: u64) -> bool {
-        let unbroken = |(_, last): &(u64, u64)| now_ms.saturating_sub(*last) <= PAUSE_MS;
-        let since = self.rounds.filter(unbroken).map_or(now_ms, |(since, _)| since);
-        self.rounds = Some((since, now_ms));
-        now_ms - since >= LOOK_MS
+        let first_ms = match self.rounds {
+            Some(rounds) if now_ms.saturating_sub(rounds.last_ms) <= PAUSE_MS => rounds.first_ms,
+            _ => now_ms,
+        };
+        self.rounds = Some(Rounds { first_ms, last_ms: now_ms });
+        now_ms - first_ms >= LOOK_MS
     }
 
     /// Ends the watch, because this node does not lead.

@@ -32,24 +32,26 @@ pub struct ConfOutcome {
 impl<O: OlderEntries> Replica<O> {
     /// Proposes a change of the membership (see `machine::members::MemberChange::to_raft`).
     ///
-    /// `looked_at` is the log index at which the caller checked that the change is safe. If the membership has
+    /// `checked_at_index` is the log index at which the caller checked that the change is safe. If the membership has
     /// changed since then, that check is out of date and the change is refused.
     pub fn change_members(
         &mut self,
         change: &ConfChangeV2,
-        looked_at: u64,
+        checked_at_index: u64,
         tag: Tag,
     ) -> Result<(), ProposeRefused> {
         if self.raw.raft.state != StateRole::Leader {
             return Err(ProposeRefused::NotLeader);
         }
-        if self.change_pending() || self.releases_somebody() || looked_at < self.sets_index {
+        // The voters must also stay fixed while one with a damaged log is allowed to stop (see `release`).
+        if self.change_pending() || self.has_granted_release() || checked_at_index < self.sets_index {
             return Err(ProposeRefused::ChangePending);
         }
+        // A leadership transfer may still complete.
         if self.successor_may_come() {
             return Err(ProposeRefused::Busy);
         }
-        if let Err(e) = self.try_change(change) {
+        if let Err(e) = self.check_change(change) {
             return Err(ProposeRefused::Impossible(e));
         }
 
@@ -68,12 +70,13 @@ impl<O: OlderEntries> Replica<O> {
         self.raw.raft.has_pending_conf() || self.joint()
     }
 
+    /// Whether the configuration is joint: both the old and the new voters have to agree.
     pub(super) fn joint(&self) -> bool {
         !self.raw.raft.prs().conf().to_conf_state().voters_outgoing.is_empty()
     }
 
     /// Checks that Raft would accept the change, without making it.
-    fn try_change(&self, change: &ConfChangeV2) -> Result<(), String> {
+    fn check_change(&self, change: &ConfChangeV2) -> Result<(), String> {
         let mut changer = raft::Changer::new(self.raw.raft.prs());
         let tried = if change.leave_joint() {
             changer.leave_joint()
@@ -90,6 +93,7 @@ impl<O: OlderEntries> Replica<O> {
         sorted(self.raw.raft.prs().conf().to_conf_state())
     }
 
+    /// Whether this replica is a voter, a learner or not a member.
     pub(super) fn place(&self) -> Place {
         let id = self.config.raft_id;
         let sets = self.raw.raft.prs().conf();
@@ -104,7 +108,7 @@ impl<O: OlderEntries> Replica<O> {
 
     /// Applies a committed membership change to Raft. Returns `None` for any other entry, and for a change that
     /// can't be decoded, which the node must not apply.
-    pub(super) fn take_change(&mut self, entry: &Entry) -> Option<ConfOutcome> {
+    pub(super) fn apply_if_membership_change(&mut self, entry: &Entry) -> Option<ConfOutcome> {
         let change = match entry.get_entry_type() {
             // Holdfast never writes the older entry type `EntryConfChange`.
             EntryType::EntryNormal | EntryType::EntryConfChange => return None,

@@ -24,11 +24,12 @@ const MAX_DEFERRED_TICKS: u64 = 100;
 /// A write that was handed out and is not reported durable.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct UnsyncedWrite {
+    /// The [`LogWrite::number`] of the write.
     pub(super) number: u64,
     /// The last index of its entries, 0 without any.
     pub(super) last: u64,
     /// True if there was nothing to write or send. The write counts as durable as soon as all earlier writes are.
-    pub(super) only_counts: bool,
+    pub(super) is_empty: bool,
     /// The term that is durable once this write is.
     pub(super) term: u64,
     /// When it was handed out, or when the disk finished the write before it, whichever is later.
@@ -39,14 +40,16 @@ pub(super) struct UnsyncedWrite {
 #[derive(Debug, Clone)]
 pub(super) struct DeferredCommit {
     state: HardState,
+    /// The tick at which the oldest unwritten commit index was deferred.
     since_tick: u64,
 }
 
 impl<O: OlderEntries> Replica<O> {
-    /// Hands out a write, or skips it if nothing in it has to be durable.
+    /// Adds a write to `turn`, or skips the write if nothing in it has to be durable.
     pub(super) fn hand_out(&mut self, mut write: LogWrite, turn: &mut Turn) {
         let number = write.number;
         let must_persist = !write.entries.is_empty() || write.install.is_some() || write.must_sync;
+        // A write that goes to disk takes the deferred commit index along. Any other write defers its own.
         if must_persist {
             let deferred = self.deferred.take().map(|deferred| deferred.state);
             write.hard_state = write.hard_state.or(deferred);
@@ -62,12 +65,12 @@ impl<O: OlderEntries> Replica<O> {
             turn.send.extend(write.then_send.extract_if(.., promises_nothing));
         }
 
-        let only_counts = !must_persist && write.then_send.is_empty();
+        let is_empty = !must_persist && write.then_send.is_empty();
         let last = write.entries.last().map_or(0, |entry| entry.index);
         self.unsynced.push_back(UnsyncedWrite {
             number,
             last,
-            only_counts,
+            is_empty,
             term: self.raw.raft.term,
             since_tick: self.ticks,
         });
@@ -78,7 +81,8 @@ impl<O: OlderEntries> Replica<O> {
             // There is nothing to write and no older write to wait for, so the messages may leave now.
             turn.send.append(&mut write.then_send);
             self.on_durable(number);
-        } else if !only_counts {
+        } else if !is_empty {
+            // The write only makes its messages wait for the older writes.
             turn.writes.push(write);
         }
     }
@@ -90,7 +94,7 @@ impl<O: OlderEntries> Replica<O> {
     }
 
     /// Returns a write of the deferred commit index once it has waited for [`MAX_DEFERRED_TICKS`].
-    pub(super) fn settle_if_due(&mut self) -> Option<LogWrite> {
+    pub(super) fn deferred_write_if_due(&mut self) -> Option<LogWrite> {
         let due = self
             .deferred
             .as_ref()

@@ -2,8 +2,8 @@
 //!
 //! The kernel closes a dead process's connections and refuses new ones. A follower that sees both forgets its
 //! leader at once, so that it can answer candidates. The remaining voters then campaign one after another, in the
-//! order of their ids, because random timeouts this short would split the vote. In this file, a *turn* is one
-//! voter's time slot for campaigning. After one election timeout, the usual timers take over.
+//! order of their ids, because random timeouts this short would split the vote. Each voter has a *slot*, the
+//! time in which only it campaigns. After one election timeout, the usual timers take over.
 //!
 //! Invariant: a replica acts only on what it saw itself, and starts with a pre-vote. Voters that still hear from
 //! the leader ignore the pre-vote, so a leader that reaches a majority keeps its term.
@@ -12,16 +12,20 @@ use super::{OlderEntries, Replica};
 use raft::StateRole;
 use raft::eraftpb::Message;
 
-/// Turns that fit into the shortest election timeout. Operators size that timeout for their round trips.
-const TURNS_PER_TIMEOUT: usize = 6;
+/// Slots that fit into the shortest election timeout. Operators size that timeout for their round trips.
+const SLOTS_PER_TIMEOUT: usize = 6;
 
 /// When this replica campaigns, after the leader of `term` exited.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct CampaignTurns {
+pub(super) struct CampaignSlots {
     term: u64,
+    /// The tick at which this replica's next slot begins.
     next_tick: u64,
-    turn_ticks: u64,
+    /// The length of one slot.
+    slot_ticks: u64,
+    /// The time in which every remaining voter has one slot.
     period_ticks: u64,
+    /// The tick after which the usual timers take over.
     last_tick: u64,
 }
 
@@ -37,46 +41,46 @@ impl<O: OlderEntries> Replica<O> {
         raft.leader_id = raft::INVALID_ID;
         let term = raft.term;
 
-        // Every follower sorts the remaining voters in the same way, so each gets a turn of its own.
+        // Every follower sorts the remaining voters in the same way, so each gets a slot of its own.
         let mut voters = self.conf_state().voters;
         voters.retain(|voter| *voter != raft_id);
         voters.sort_unstable();
         let rank = voters.iter().position(|voter| *voter == self.config.raft_id);
         let timeout_ticks = self.shortest_timeout_ticks();
-        let turn_ticks = (timeout_ticks / TURNS_PER_TIMEOUT).max(1);
+        let slot_ticks = (timeout_ticks / SLOTS_PER_TIMEOUT).max(1);
         let eager = fit && !self.avoids_leadership && !self.is_damaged();
         if !eager {
-            self.campaign_turns = None;
+            self.campaign_slots = None;
             return;
         }
-        self.campaign_turns = rank.map(|rank| CampaignTurns {
+        self.campaign_slots = rank.map(|rank| CampaignSlots {
             term,
-            next_tick: self.ticks + 1 + (rank * turn_ticks) as u64,
-            turn_ticks: turn_ticks as u64,
-            period_ticks: (voters.len() * turn_ticks) as u64,
+            next_tick: self.ticks + 1 + (rank * slot_ticks) as u64,
+            slot_ticks: slot_ticks as u64,
+            period_ticks: (voters.len() * slot_ticks) as u64,
             last_tick: self.ticks + timeout_ticks as u64,
         });
     }
 
-    /// Delays this replica's campaign by one turn if the candidate in `request` may get its vote. The candidate
+    /// Delays this replica's campaign by one slot if the candidate in `request` may get its vote. The candidate
     /// needs that time to sync its own vote, and a second candidate could split the vote.
     pub(super) fn give_way_to(&mut self, request: &Message) {
         let may_win = self.raw.raft.raft_log.is_up_to_date(request.index, request.log_term);
-        if may_win && let Some(turns) = &mut self.campaign_turns {
-            turns.next_tick += turns.turn_ticks;
+        if may_win && let Some(slots) = &mut self.campaign_slots {
+            slots.next_tick += slots.slot_ticks;
         }
     }
 
-    /// Campaigns if this replica's turn has come and there is still no leader. Turns repeat, because the other
+    /// Campaigns if this replica's slot has come and there is still no leader. Slots repeat, because the other
     /// voters may have noticed the exit later, or may have a shorter log.
     pub(super) fn campaign_in_turn(&mut self) {
         let raft = &self.raw.raft;
-        let undecided = |turns: &CampaignTurns| {
-            raft.term == turns.term && raft.leader_id == raft::INVALID_ID && self.ticks <= turns.last_tick
+        let undecided = |slots: &CampaignSlots| {
+            raft.term == slots.term && raft.leader_id == raft::INVALID_ID && self.ticks <= slots.last_tick
         };
-        self.campaign_turns = self.campaign_turns.filter(undecided);
-        if let Some(turns) = self.campaign_turns.as_mut().filter(|turns| turns.next_tick <= self.ticks) {
-            turns.next_tick += turns.period_ticks;
+        self.campaign_slots = self.campaign_slots.filter(undecided);
+        if let Some(slots) = self.campaign_slots.as_mut().filter(|slots| slots.next_tick <= self.ticks) {
+            slots.next_tick += slots.period_ticks;
             self.campaign();
         }
     }

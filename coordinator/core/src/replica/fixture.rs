@@ -70,12 +70,14 @@ pub(super) fn replica(config: ReplicaConfig, entries: Vec<Entry>, recovered: Rec
 /// Voters 1 to 3 and learner 4; messages take `delay` ticks.
 pub struct Group {
     pub replicas: Vec<Replica<Disk>>,
+    /// The undelivered messages, each with the tick at which it arrives.
     in_flight: Vec<(u64, Message)>,
     /// The Raft id of a member that can neither send nor receive, or 0 if all are connected.
     pub cut_off: u64,
     pub delay: u64,
     /// Extra ticks of delay for vote requests and responses, because each of them waits for a sync.
     pub vote_delay: u64,
+    /// The current tick.
     now: u64,
 }
 
@@ -110,8 +112,8 @@ impl Group {
                 replica.tick();
                 for message in settle(replica) {
                     let is_vote = matches!(message.get_msg_type(), MsgRequestVote | MsgRequestVoteResponse);
-                    self.in_flight
-                        .push((self.now + self.delay + u64::from(is_vote) * self.vote_delay, message));
+                    let extra_delay = if is_vote { self.vote_delay } else { 0 };
+                    self.in_flight.push((self.now + self.delay + extra_delay, message));
                 }
             }
             for (_, message) in self.in_flight.extract_if(.., |(due, _)| *due <= self.now) {

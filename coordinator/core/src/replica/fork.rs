@@ -6,6 +6,9 @@
 //!
 //! A *dispute* is this replica's record that a peer's log contradicts its own. *The other side* is all such peers.
 //!
+//! A [`Landmark`] is the index, term and, if known, hash of one entry. One landmark *excludes* another if no log can
+//! contain both. A [`TruncationPoint`] is used here as a plain index and term.
+//!
 //! Invariants:
 //! - A replica takes no entry, snapshot or vote from a peer whose log contradicts what is committed here.
 //! - Raft never appends one leader's entries after those of another leader of the same term. A lost vote allows two
@@ -51,6 +54,7 @@ struct Dispute {
     /// Limits the dispute to one term. It is set if the only contradiction is an uncommitted entry from the leader
     /// of that term, which may simply be a deposed leader. `None` means that the fork is proven.
     only_in_term: Option<u64>,
+    /// The tick of the peer's last report, or else of the start of the dispute.
     heard_tick: u64,
     /// The peer leads, and has committed in its term.
     leads: bool,
@@ -61,12 +65,12 @@ struct Dispute {
 pub(super) struct Disputes {
     peers: BTreeMap<u64, Dispute>,
     /// For how many ticks in a row only the other side has had a leader.
-    led_ticks: usize,
+    other_side_led_ticks: usize,
 }
 
 impl Disputes {
     /// Whether there is a dispute with `peer` that applies to its messages of `term`.
-    fn concern(&self, peer: u64, term: u64) -> bool {
+    fn apply_to(&self, peer: u64, term: u64) -> bool {
         self.peers.get(&peer).is_some_and(|dispute| dispute.only_in_term.is_none_or(|only| only == term))
     }
 }
@@ -83,7 +87,8 @@ impl<O: OlderEntries> Replica<O> {
         let disputes = &self.disputes;
         let timeout = self.longest_timeout_ticks();
         let (peer, dispute) = disputes.peers.iter().max_by_key(|(_, dispute)| dispute.leads)?;
-        (disputes.led_ticks > LED_TIMEOUTS * timeout).then_some(Fork { peer: *peer, index: dispute.index })
+        (disputes.other_side_led_ticks > LED_TIMEOUTS * timeout)
+            .then_some(Fork { peer: *peer, index: dispute.index })
     }
 
     /// The peers that are proven to hold other committed entries.
@@ -101,21 +106,26 @@ impl<O: OlderEntries> Replica<O> {
     }
 
     /// Compares a peer's report with this log, and with the newest checkpoint of this node's machine.
-    pub fn compare_commit(&mut self, peer: u64, told: PeerCommit, own: Option<Checkpoint>) {
-        let chains_differ =
-            own.zip(told.checkpoint).is_some_and(|(a, b)| a.index == b.index && a.log_chain != b.log_chain);
-        if chains_differ || self.is_fork(told.committed) {
-            self.dispute(peer, None);
+    pub fn compare_commit(&mut self, peer: u64, report: PeerCommit, own_checkpoint: Option<Checkpoint>) {
+        let chains_differ = own_checkpoint
+            .zip(report.checkpoint)
+            .is_some_and(|(ours, theirs)| ours.index == theirs.index && ours.log_chain != theirs.log_chain);
+        if chains_differ || self.is_fork(report.committed) {
+            self.record_proven_fork(peer);
         }
-        let leads =
-            told.leads.is_some_and(|term| term == told.committed.term && self.disputes.concern(peer, term));
+
+        // The peer counts as the other side's leader only once it has committed an entry of its own term.
+        let leads = report
+            .leads
+            .is_some_and(|term| term == report.committed.term && self.disputes.apply_to(peer, term));
         if let Some(dispute) = self.disputes.peers.get_mut(&peer) {
             dispute.heard_tick = self.ticks;
             dispute.leads = leads;
         }
     }
 
-    /// Whether the message comes from the other side of a fork, and must not reach Raft.
+    /// Records a dispute if the message contradicts this log. Returns whether the message comes from the other side of
+    /// a fork, and so must not reach Raft.
     pub(super) fn crosses_fork(&mut self, message: &Message) -> bool {
         match message.msg_type {
             MessageType::MsgAppend => self.compare_append(message),
@@ -124,7 +134,7 @@ impl<O: OlderEntries> Replica<O> {
                 let end = snapshot.get_metadata();
                 let end = Landmark { index: end.index, term: end.term, hash: None };
                 if carried_by(snapshot).into_iter().chain([end]).any(|mark| self.contradicts(mark)) {
-                    self.dispute(message.from, None);
+                    self.record_proven_fork(message.from);
                 }
             }
             // Responses are let through. A peer that has not noticed the fork detects it in the leader's next
@@ -132,7 +142,7 @@ impl<O: OlderEntries> Replica<O> {
             MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse => return false,
             _ => {}
         }
-        self.disputes.concern(message.from, message.term)
+        self.disputes.apply_to(message.from, message.term)
     }
 
     /// Puts the hash of the preceding entry into an append's context, so that the receiver can detect a fork. The
@@ -154,6 +164,9 @@ impl<O: OlderEntries> Replica<O> {
     /// been acknowledged, and Raft would never replace them.
     fn shows_second_leader(&self, message: &Message) -> bool {
         let log = &self.raw.raft.raft_log;
+
+        // Two entries are compared: the one that precedes the append, if its hash was sent, and the last uncommitted
+        // entry that both logs have.
         let hash = message.context[..].try_into().ok().map(u64::from_be_bytes);
         let previous = hash.map(|_| Landmark { index: message.index, term: message.log_term, hash });
         let uncommitted = message.entries.iter().skip_while(|entry| entry.index <= log.committed);
@@ -167,15 +180,18 @@ impl<O: OlderEntries> Replica<O> {
     /// Records a dispute if the append contradicts this log.
     fn compare_append(&mut self, message: &Message) {
         if self.shows_second_leader(message) {
-            return self.dispute(message.from, None);
+            return self.record_proven_fork(message.from);
         }
         let previous = Landmark { index: message.index, term: message.log_term, hash: None };
+        // The last entry of the append whose index is committed here.
         let overlap = message.entries.iter().rfind(|entry| entry.index <= self.raw.raft.raft_log.committed);
         match [previous].into_iter().chain(overlap.map(Landmark::of)).find(|mark| self.contradicts(*mark)) {
             // The sender has committed the contradicting entry, so the fork is proven.
-            Some(mark) if mark.index <= message.commit => self.dispute(message.from, None),
+            Some(mark) if mark.index <= message.commit => self.record_proven_fork(message.from),
             // The entry is uncommitted, so only this term is disputed. Raft itself refuses older terms.
-            Some(_) if message.term >= self.raw.raft.term => self.dispute(message.from, Some(message.term)),
+            Some(_) if message.term >= self.raw.raft.term => {
+                self.record_dispute(message.from, Some(message.term))
+            }
             _ => {}
         }
     }
@@ -183,13 +199,15 @@ impl<O: OlderEntries> Replica<O> {
     /// Whether a log with this entry can't hold all that is committed here.
     fn contradicts(&self, theirs: Landmark) -> bool {
         let own = Landmark::from(self.committed());
-        // Nearly every call is decided by the last committed entry alone, without reading the log. Their entry
-        // either conflicts with it, or lies beyond it, or has the same term and no hash to compare.
-        if theirs.excludes(own)
-            || theirs.index > own.index
-            || theirs.term == own.term && theirs.hash.is_none()
-        {
-            return theirs.excludes(own);
+
+        // Nearly every call is decided by the last committed entry alone, without reading the log.
+        if theirs.excludes(own) {
+            return true;
+        }
+        let is_beyond_commit = theirs.index > own.index;
+        let is_same_term_without_hash = theirs.term == own.term && theirs.hash.is_none();
+        if is_beyond_commit || is_same_term_without_hash {
+            return false;
         }
 
         // Compare with the stored entry at that index, or else with the snapshot's landmarks. A stored entry beyond
@@ -200,13 +218,20 @@ impl<O: OlderEntries> Replica<O> {
         }
     }
 
-    fn dispute(&mut self, peer: u64, only_in_term: Option<u64>) {
+    fn record_proven_fork(&mut self, peer: u64) {
+        self.record_dispute(peer, None);
+    }
+
+    /// Records that the log of `peer` contradicts this one. See [`Dispute::only_in_term`].
+    fn record_dispute(&mut self, peer: u64, only_in_term: Option<u64>) {
         let index = self.raw.raft.raft_log.committed;
         let new = Dispute { index, only_in_term, heard_tick: self.ticks, leads: false };
         let known = self.disputes.peers.entry(peer).or_insert(new);
         // The fork is proven if this contradiction is not limited to a term, or is in a second term: a leader that
         // was merely deposed would not be elected again.
-        known.only_in_term.take_if(|term| Some(*term) != only_in_term);
+        if known.only_in_term != only_in_term {
+            known.only_in_term = None;
+        }
     }
 
     /// Drops disputes that are settled or whose peer is silent, and counts for how long only the other side has had
@@ -219,9 +244,14 @@ impl<O: OlderEntries> Replica<O> {
             !is_settled && self.ticks < dispute.heard_tick + SILENT_TICKS
         });
 
-        let is_alone = raft.leader_id == raft::INVALID_ID || disputes.concern(raft.leader_id, raft.term);
-        let is_led = disputes.peers.values().any(|dispute| dispute.leads);
-        disputes.led_ticks = if is_alone && is_led { disputes.led_ticks + 1 } else { 0 };
+        let own_side_has_no_leader =
+            raft.leader_id == raft::INVALID_ID || disputes.apply_to(raft.leader_id, raft.term);
+        let other_side_has_leader = disputes.peers.values().any(|dispute| dispute.leads);
+        disputes.other_side_led_ticks = if own_side_has_no_leader && other_side_has_leader {
+            disputes.other_side_led_ticks + 1
+        } else {
+            0
+        };
     }
 }
 

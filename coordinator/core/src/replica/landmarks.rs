@@ -32,9 +32,10 @@ impl Landmark {
     /// Whether no log can contain both entries: either the term would decrease along the log, or they have the same
     /// index but different hashes. Term 0 stands for an unknown term.
     pub fn excludes(self, other: Landmark) -> bool {
-        let falls = |a: Landmark, b: Landmark| a.index <= b.index && a.term > b.term && b.term > 0;
-        let differs = self.index == other.index && self.hash.zip(other.hash).is_some_and(|(a, b)| a != b);
-        falls(self, other) || falls(other, self) || differs
+        let term_decreases = |a: Landmark, b: Landmark| a.index <= b.index && a.term > b.term && b.term > 0;
+        let hashes_differ =
+            self.index == other.index && self.hash.zip(other.hash).is_some_and(|(a, b)| a != b);
+        term_decreases(self, other) || term_decreases(other, self) || hashes_differ
     }
 }
 
@@ -62,7 +63,8 @@ impl<O: OlderEntries> Replica<O> {
         entries.ok()?.first().map(Landmark::of)
     }
 
-    /// The hash of this entry, if Raft's log has it, written or not.
+    /// The hash of the entry with this index and term. It is looked up among the entries that are not stored yet, or
+    /// else in the stored log and then in the landmarks.
     pub(super) fn hash_of(&self, index: u64, term: u64) -> Option<u64> {
         let unstable = &self.raw.raft.raft_log.unstable;
         let found = match index.checked_sub(unstable.offset) {
@@ -74,12 +76,15 @@ impl<O: OlderEntries> Replica<O> {
         found.filter(|mark| mark.term == term)?.hash
     }
 
-    /// Gives a new snapshot the first, second and last entry of each term. A term's first entry is always empty.
+    /// Gives a new snapshot the first, second and last entry of each term. The second is needed because a term's
+    /// first entry is always empty, so its hash can't tell two leaders apart.
     pub(super) fn add_landmarks(&self, snapshot: &mut Snapshot) {
         let mut marks = self.landmarks();
         let end = snapshot.get_metadata().index;
 
-        let mut next = marks.last().map_or(0, |mark| mark.index + 1).max(self.raw.store().bounds().0);
+        // Continue after the previous snapshot's landmarks, one term at a time.
+        let (first_stored, _) = self.raw.store().bounds();
+        let mut next = marks.last().map_or(0, |mark| mark.index + 1).max(first_stored);
         while next <= end
             && let Some(first) = self.landmark_at(next)
         {
@@ -88,7 +93,7 @@ impl<O: OlderEntries> Replica<O> {
             indexes.dedup();
             for mark in indexes.into_iter().filter_map(|index| self.landmark_at(index)) {
                 // The term has its three landmarks already, so this one replaces the last of them.
-                if matches!(marks[..], [.., begin, _, _] if begin.term == mark.term) {
+                if matches!(marks[..], [.., third_last, _, _] if third_last.term == mark.term) {
                     marks.pop();
                 }
                 marks.push(mark);

@@ -25,10 +25,10 @@ pub trait OlderEntries {
     fn fetch(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Entry>, String>;
 }
 
-/// The point up to which the log was compacted away.
+/// The index and term of one log entry. It names the last entry that was compacted away, and also other positions, such
+/// as the end of a log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TruncationPoint {
-    /// Index of the last entry that is gone.
     pub index: u64,
     pub term: u64,
 }
@@ -39,13 +39,14 @@ pub struct LogView<O> {
     /// The voters and learners at the start, or of the last installed snapshot. Raft itself tracks the current
     /// ones.
     conf_state: ConfState,
+    /// The last entry that was compacted away.
     truncated: TruncationPoint,
     snapshot: Option<Snapshot>,
     /// True once Raft has asked for a snapshot and the newest one was not good enough.
     snapshot_wanted: Cell<bool>,
     /// Entries up to this index are not sent, because one of them can't be read back. A peer that needs them gets
     /// a snapshot of this index or a later one.
-    unsendable: Cell<u64>,
+    unsendable_up_to: Cell<u64>,
     /// Consecutive entries that end with the log's last one.
     cache: VecDeque<Entry>,
     cache_bytes: u64,
@@ -53,7 +54,7 @@ pub struct LogView<O> {
     cache_limit_bytes: u64,
     /// Last entry that is on disk.
     durable_index: u64,
-    /// Last index of the log.
+    /// The index and term of the log's last entry.
     last: TruncationPoint,
     older: O,
 }
@@ -83,7 +84,7 @@ impl<O: OlderEntries> LogView<O> {
             truncated: recovered.truncated,
             snapshot: recovered.snapshot,
             snapshot_wanted: Cell::new(false),
-            unsendable: Cell::new(0),
+            unsendable_up_to: Cell::new(0),
             cache: VecDeque::new(),
             cache_bytes: 0,
             cache_limit_bytes,
@@ -158,7 +159,7 @@ impl<O: OlderEntries> LogView<O> {
         }
     }
 
-    /// The whole state was replaced by a snapshot.
+    /// Replaces the whole log with a snapshot.
     pub fn install(&mut self, snapshot: &Snapshot) {
         let metadata = snapshot.get_metadata();
         self.cache.clear();
@@ -166,7 +167,7 @@ impl<O: OlderEntries> LogView<O> {
         self.truncated = TruncationPoint { index: metadata.index, term: metadata.term };
         self.last = self.truncated;
         self.durable_index = metadata.index;
-        self.unsendable.set(0);
+        self.unsendable_up_to.set(0);
         self.conf_state = metadata.get_conf_state().clone();
         self.snapshot = Some(snapshot.clone());
         if self.hard_state.commit < metadata.index {
@@ -195,7 +196,7 @@ impl<O: OlderEntries> LogView<O> {
         }
     }
 
-    /// Where the log begins and ends.
+    /// The indexes of the log's first and last entry.
     pub fn bounds(&self) -> (u64, u64) {
         (self.truncated.index + 1, self.last.index)
     }
@@ -208,7 +209,7 @@ impl<O: OlderEntries> LogView<O> {
     /// Notes that the entry at `index` can't be read back. The next one can't be sent either, because an append
     /// names the term of the entry before it.
     fn note_unreadable(&self, index: u64) {
-        self.unsendable.set(self.unsendable.get().max(index + 1));
+        self.unsendable_up_to.set(self.unsendable_up_to.get().max(index + 1));
     }
 
     fn cached(&self, index: u64) -> Option<&Entry> {
@@ -217,11 +218,12 @@ impl<O: OlderEntries> LogView<O> {
     }
 }
 
+/// An entry's approximate size in memory.
 fn entry_bytes(entry: &Entry) -> u64 {
     (entry.data.len() + entry.context.len() + 48) as u64
 }
 
-fn broken(why: String) -> Error {
+fn storage_error(why: String) -> Error {
     Error::Store(StorageError::Other(why.into()))
 }
 
@@ -237,8 +239,9 @@ impl<O: OlderEntries> Storage for LogView<O> {
         max_size: impl Into<Option<u64>>,
         context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
+        // raft-rs allows an asynchronous fetch only for entries that it is going to send to a peer.
         let for_peer = context.can_async();
-        if low <= self.truncated.index || for_peer && low <= self.unsendable.get() {
+        if low <= self.truncated.index || (for_peer && low <= self.unsendable_up_to.get()) {
             return Err(Error::Store(StorageError::Compacted));
         }
         if high > self.last.index + 1 {
@@ -256,7 +259,7 @@ impl<O: OlderEntries> Storage for LogView<O> {
         if next < cached_from {
             let older = self.older.fetch(next, high.min(cached_from), limit).map_err(|why| {
                 if !for_peer {
-                    return broken(why);
+                    return storage_error(why);
                 }
                 self.note_unreadable(next);
                 Error::Store(StorageError::Compacted)
@@ -310,7 +313,7 @@ impl<O: OlderEntries> Storage for LogView<O> {
                 self.note_unreadable(index);
                 Ok(0)
             }
-            Err(why) => Err(broken(why)),
+            Err(why) => Err(storage_error(why)),
         }
     }
 
@@ -330,14 +333,14 @@ impl<O: OlderEntries> Storage for LogView<O> {
             let mut named = sets.voters.iter().chain(&sets.learners).chain(&sets.voters_outgoing);
             named.any(|id| *id == to)
         };
-        let least = request_index.max(self.unsendable.get());
+        let min_index = request_index.max(self.unsendable_up_to.get());
         match &self.snapshot {
-            Some(snapshot) if snapshot.get_metadata().index >= least && lists_receiver(snapshot) => {
+            Some(snapshot) if snapshot.get_metadata().index >= min_index && lists_receiver(snapshot) => {
                 Ok(snapshot.clone())
             }
             _ => {
-                // A new snapshot can reach `least` only once that index is committed.
-                self.snapshot_wanted.set(self.snapshot_wanted.get() || least <= self.hard_state.commit);
+                // A new snapshot can reach `min_index` only once that index is committed.
+                self.snapshot_wanted.set(self.snapshot_wanted.get() || min_index <= self.hard_state.commit);
                 Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
             }
         }

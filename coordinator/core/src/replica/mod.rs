@@ -42,7 +42,7 @@ pub use release::{Release, ReleaseObstacle};
 pub use suspicion::{PeerLogEnd, VoterSets};
 
 use deferred::{DeferredCommit, UnsyncedWrite};
-use failover::CampaignTurns;
+use failover::CampaignSlots;
 use proposals::last_log_ms;
 use raft::eraftpb::{Entry, HardState, Message, MessageType, Snapshot};
 use raft::{Config, RawNode, ReadOnlyOption, StateRole};
@@ -115,6 +115,7 @@ pub struct Committed {
 /// What is to be done after a turn.
 #[derive(Debug, Default)]
 pub struct Turn {
+    /// Messages that may be sent at once.
     pub send: Vec<Message>,
     /// Make durable, then send.
     pub writes: Vec<LogWrite>,
@@ -188,15 +189,18 @@ pub struct ReplicaStatus {
 
 /// One member of the Raft group.
 pub struct Replica<O: OlderEntries> {
+    /// The raft-rs node.
     raw: RawNode<LogView<O>>,
     config: ReplicaConfig,
+    /// The last index that the state machine has applied.
     applied: u64,
-    /// This replica's proposals, by index.
+    /// This replica's unresolved proposals in log order: each entry's index, term and hash, and who waits for it.
     proposals: VecDeque<(landmarks::Landmark, Tag)>,
     /// The proposals that change the membership.
     changes: BTreeSet<Tag>,
     /// The index of the membership change or snapshot from which the current voters and learners come.
     sets_index: u64,
+    /// Collected for [`Turn::refused`].
     refused: Vec<Tag>,
     /// Reads that have not been sent to Raft yet.
     new_reads: Vec<Tag>,
@@ -205,11 +209,13 @@ pub struct Replica<O: OlderEntries> {
     snapshots_sent: BTreeMap<u64, u32>,
     /// Reads on their way, by context counter, with the age of each.
     reads: BTreeMap<u64, PendingRead>,
+    /// The counter for the next read request.
     next_read: u64,
     /// The newest log time seen in any entry.
     last_log_ms: u64,
     /// The (log time, monotonic ms) at this leader's first proposal. Later log times are measured from there.
     lead_since: Option<(u64, u64)>,
+    /// The progress of the recovery, while this replica is suspect.
     suspect: Option<Suspicion>,
     /// While this replica is suspect: the voters that have not yet reported where their logs end.
     awaited: Vec<u64>,
@@ -218,8 +224,11 @@ pub struct Replica<O: OlderEntries> {
     installing: Option<u64>,
     /// Ticks since a leader was heard, while this replica's own timer is paused.
     silent_ticks: usize,
+    /// Collected for [`Turn::unknown`].
     unknown: Vec<Tag>,
+    /// Collected for [`Turn::lost`].
     lost: Vec<Tag>,
+    /// Collected for [`Turn::expired_reads`].
     expired: Vec<Tag>,
     /// Writes handed out and not reported durable.
     unsynced: VecDeque<UnsyncedWrite>,
@@ -227,6 +236,7 @@ pub struct Replica<O: OlderEntries> {
     durable_term: u64,
     /// A commit index that the disk does not have yet.
     deferred: Option<DeferredCommit>,
+    /// The number of elections that this replica has started.
     elections: u64,
     /// Ticks since the start.
     ticks: u64,
@@ -236,6 +246,7 @@ pub struct Replica<O: OlderEntries> {
     told_to_lead: Option<(u64, u64)>,
     /// What is known of damaged logs.
     releases: Releases,
+    /// The peers whose logs contradict this one.
     disputes: fork::Disputes,
     /// The state of the random generator for election timeouts.
     random: u64,
@@ -243,11 +254,14 @@ pub struct Replica<O: OlderEntries> {
     drawn_for: (u64, StateRole),
     /// The election timeout before it is stretched.
     drawn_ticks: usize,
+    /// The factor by which the election timeouts are stretched.
     timer_factor: usize,
     /// Terms that this replica has entered since it last knew a leader.
     leaderless_terms: u32,
+    /// Whether this replica campaigns later than the others.
     avoids_leadership: bool,
-    campaign_turns: Option<CampaignTurns>,
+    /// When this replica campaigns, during a failover after the leader's process has exited.
+    campaign_slots: Option<CampaignSlots>,
 }
 
 impl<O: OlderEntries> Replica<O> {
@@ -322,7 +336,7 @@ impl<O: OlderEntries> Replica<O> {
             timer_factor: 1,
             leaderless_terms: 0,
             avoids_leadership: false,
-            campaign_turns: None,
+            campaign_slots: None,
             config,
         };
         replica.draw_timeout();
@@ -369,8 +383,10 @@ impl<O: OlderEntries> Replica<O> {
     /// Counts an election if this replica has entered a term after `term_before` as a candidate. It may be the
     /// leader already, if it is the only voter.
     fn count_election(&mut self, term_before: u64) {
-        let asks = matches!(self.raw.raft.state, StateRole::Candidate | StateRole::Leader);
-        self.elections += u64::from(asks && self.raw.raft.term != term_before);
+        let is_candidate_or_leader = matches!(self.raw.raft.state, StateRole::Candidate | StateRole::Leader);
+        if is_candidate_or_leader && self.raw.raft.term != term_before {
+            self.elections += 1;
+        }
     }
 
     /// Takes a peer's message.
@@ -391,31 +407,8 @@ impl<O: OlderEntries> Replica<O> {
             message.commit = message.commit.min(trusted_index).min(self.raw.raft.raft_log.last_index());
         }
 
-        let may_lead = || self.installing.is_none() && !self.is_damaged() && !self.would_win_unpersisted();
-        if message.get_msg_type() == MessageType::MsgTimeoutNow && !may_lead() {
+        if self.must_drop(&message) {
             return;
-        }
-        // Only a leader accepts a peer's read request. raft-rs would forward it under the original sender's id, and
-        // the leader would then close the connection. Dropping it is safe, because the sender repeats it.
-        if message.get_msg_type() == MessageType::MsgReadIndex && self.raw.raft.state != StateRole::Leader {
-            return;
-        }
-        // Drop an append whose preceding entry has term 0, which means that the sender could not read that entry.
-        // raft-rs reports term 0 for every index beyond the log's end, so the append would wrongly match there.
-        if message.get_msg_type() == MessageType::MsgAppend && message.index > 0 && message.log_term == 0 {
-            return;
-        }
-        if let Some(suspicion) = self.suspect {
-            match message.get_msg_type() {
-                MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
-                    let candidate = TruncationPoint { index: message.index, term: message.log_term };
-                    if !suspicion.may_elect(candidate) {
-                        return;
-                    }
-                }
-                MessageType::MsgTimeoutNow => return,
-                _ => {}
-            }
         }
 
         // Only these messages show that the leader still leads. One that stepped down may send vote requests.
@@ -447,21 +440,59 @@ impl<O: OlderEntries> Replica<O> {
         }
     }
 
+    /// Whether it would be unsafe to pass this message to Raft.
+    fn must_drop(&self, message: &Message) -> bool {
+        // `MsgTimeoutNow` tells this replica to take over leadership.
+        let may_lead = || self.installing.is_none() && !self.is_damaged() && !self.would_win_unpersisted();
+        if message.get_msg_type() == MessageType::MsgTimeoutNow && !may_lead() {
+            return true;
+        }
+        // Only a leader accepts a peer's read request. raft-rs would forward it under the original sender's id, and
+        // the leader would then close the connection. Dropping it is safe, because the sender repeats it.
+        if message.get_msg_type() == MessageType::MsgReadIndex && self.raw.raft.state != StateRole::Leader {
+            return true;
+        }
+        // Drop an append whose preceding entry has term 0, which means that the sender could not read that entry.
+        // raft-rs reports term 0 for every index beyond the log's end, so the append would wrongly match there.
+        if message.get_msg_type() == MessageType::MsgAppend && message.index > 0 && message.log_term == 0 {
+            return true;
+        }
+
+        // A suspect never takes over, and votes only for a candidate that has the entries which it lost.
+        if let Some(suspicion) = self.suspect {
+            match message.get_msg_type() {
+                MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
+                    let candidate = TruncationPoint { index: message.index, term: message.log_term };
+                    if !suspicion.may_elect(candidate) {
+                        return true;
+                    }
+                }
+                MessageType::MsgTimeoutNow => return true,
+                _ => {}
+            }
+        }
+        false
+    }
+
     /// The write of this number, and all before it, are durable.
-    pub fn on_durable(&mut self, mut number: u64) {
-        let mut durable = None;
-        while let Some(write) = self.unsynced.pop_front_if(|w| w.number <= number || w.only_counts) {
-            number = number.max(write.number);
+    pub fn on_durable(&mut self, number: u64) {
+        let mut durable_number = number;
+        let mut durable_index = None;
+        // An empty write is durable as soon as the writes before it are.
+        while let Some(write) = self.unsynced.pop_front_if(|w| w.number <= durable_number || w.is_empty) {
+            durable_number = durable_number.max(write.number);
             self.durable_term = write.term;
             if let Some(next) = self.unsynced.front_mut() {
                 next.since_tick = self.ticks;
             }
-            durable = Some(write.last).filter(|last| *last > 0).or(durable);
+            if write.last > 0 {
+                durable_index = Some(write.last);
+            }
         }
-        if let Some(index) = durable {
+        if let Some(index) = durable_index {
             self.raw.mut_store().set_durable(index);
         }
-        self.raw.on_persist_ready(number);
+        self.raw.on_persist_ready(durable_number);
         self.clear_suspicion();
     }
 
@@ -537,9 +568,9 @@ impl<O: OlderEntries> Replica<O> {
         self.issue_reads();
         let mut turn = Turn::default();
         while self.raw.has_ready() {
-            self.one_ready(&mut turn);
+            self.handle_next_ready(&mut turn);
         }
-        turn.writes.extend(self.settle_if_due());
+        turn.writes.extend(self.deferred_write_if_due());
         turn.unknown.append(&mut self.unknown);
         turn.lost.append(&mut self.lost);
         turn.expired_reads.append(&mut self.expired);
@@ -548,7 +579,8 @@ impl<O: OlderEntries> Replica<O> {
         turn
     }
 
-    fn one_ready(&mut self, turn: &mut Turn) {
+    /// Takes one `Ready` from raft-rs, and adds its messages, reads, writes and committed entries to `turn`.
+    fn handle_next_ready(&mut self, turn: &mut Turn) {
         let mut ready = self.raw.ready();
         let mut messages = ready.take_messages();
         messages.iter_mut().for_each(|message| self.add_previous_hash(message));
@@ -594,8 +626,8 @@ impl<O: OlderEntries> Replica<O> {
         let committed = ready.take_committed_entries();
         self.raw.advance_append_async(ready);
         for entry in committed {
-            let tag = self.tag_of(&entry);
-            let conf = self.take_change(&entry);
+            let tag = self.resolve_proposals(&entry);
+            let conf = self.apply_if_membership_change(&entry);
             turn.apply.push(Committed { entry, tag, conf });
         }
 

@@ -1,4 +1,7 @@
 //! Proposals: commands that become entries, who waits for them, and the log's time.
+//!
+//! A [`Tag`] identifies the caller that waits for a proposal. *Log time* is the clock in the entries: the leader
+//! advances it, and it never runs backwards.
 
 use super::landmarks::Landmark;
 use super::{OlderEntries, ProposeRefused, Replica, Tag};
@@ -31,25 +34,28 @@ impl<O: OlderEntries> Replica<O> {
         if self.raw.raft.state != StateRole::Leader {
             return Err(ProposeRefused::NotLeader);
         }
+        // A leadership transfer may still complete.
         if self.successor_may_come() {
             return Err(ProposeRefused::Busy);
         }
 
         // Log time continues from the newest entry by this leader's monotonic clock, so it never runs backwards.
-        let (from_log, from_mono) = *self.lead_since.get_or_insert((self.last_log_ms, mono_ms));
-        let log_ms = (from_log + mono_ms.saturating_sub(from_mono)).max(self.last_log_ms);
+        let (start_log_ms, start_mono_ms) = *self.lead_since.get_or_insert((self.last_log_ms, mono_ms));
+        let log_ms = (start_log_ms + mono_ms.saturating_sub(start_mono_ms)).max(self.last_log_ms);
         let data = Batch::pack(Stamp { log_ms, wall_ms }, commands);
 
-        let before = self.raw.raft.raft_log.last_index();
+        let last_index_before = self.raw.raft.raft_log.last_index();
         // raft-rs drops the proposal during a leadership transfer, and when too many bytes are in flight.
-        if self.raw.propose(context, data).is_err() || self.raw.raft.raft_log.last_index() != before + 1 {
+        if self.raw.propose(context, data).is_err()
+            || self.raw.raft.raft_log.last_index() != last_index_before + 1
+        {
             return Err(ProposeRefused::Busy);
         }
         self.last_log_ms = log_ms;
 
         // Proposals of an earlier term at this index or later are gone from this log. Their outcome is unknown,
         // because another node may still have them, become leader and commit them.
-        while let Some((_, tag)) = self.proposals.pop_back_if(|(entry, _)| entry.index > before) {
+        while let Some((_, tag)) = self.proposals.pop_back_if(|(entry, _)| entry.index > last_index_before) {
             self.changes.remove(&tag);
             self.unknown.push(tag);
         }
@@ -71,7 +77,7 @@ impl<O: OlderEntries> Replica<O> {
 
     /// Returns the tag that waits for this committed entry. Proposals that the entry rules out are reported as lost
     /// or unknown.
-    pub(super) fn tag_of(&mut self, entry: &Entry) -> Option<Tag> {
+    pub(super) fn resolve_proposals(&mut self, entry: &Entry) -> Option<Tag> {
         while let Some((proposed @ Landmark { index, term, .. }, tag)) = self.proposals.front().copied() {
             // Terms never decrease along a log. So once an entry of a later term is committed at or before the
             // proposal's index, the proposal can never be committed.
@@ -80,10 +86,10 @@ impl<O: OlderEntries> Replica<O> {
                 return None;
             }
             self.proposals.pop_front();
-            let change = self.changes.remove(&tag);
+            let is_membership_change = self.changes.remove(&tag);
             if proposed == Landmark::of(entry) {
                 // Raft refuses a membership change by replacing it with an empty normal entry.
-                if change && entry.get_entry_type() == EntryType::EntryNormal {
+                if is_membership_change && entry.get_entry_type() == EntryType::EntryNormal {
                     self.refused.push(tag);
                     continue;
                 }
@@ -101,6 +107,7 @@ impl<O: OlderEntries> Replica<O> {
         self.changes.clear();
     }
 
+    /// Advances the newest known log time to that of `entries`.
     pub(super) fn note_log_time(&mut self, entries: &[Entry]) {
         if let Some(stamp) = entries.iter().rev().find_map(stamp_of) {
             self.last_log_ms = self.last_log_ms.max(stamp.log_ms);
@@ -108,6 +115,7 @@ impl<O: OlderEntries> Replica<O> {
     }
 }
 
+/// The times in an entry. Only entries with commands have them.
 fn stamp_of(entry: &Entry) -> Option<Stamp> {
     if entry.get_entry_type() != EntryType::EntryNormal || entry.data.is_empty() {
         return None;
@@ -115,7 +123,8 @@ fn stamp_of(entry: &Entry) -> Option<Stamp> {
     Batch::stamp(&entry.data)
 }
 
-/// The log time of the newest entry that has one, looking back a bounded way.
+/// The log time of the newest entry up to index `last` that has one. Returns 0 if there is none among the last entries,
+/// or if they are unreadable.
 pub(super) fn last_log_ms(older: &impl OlderEntries, last: u64) -> u64 {
     const LOOK_BACK: u64 = 1024;
     let from = last.saturating_sub(LOOK_BACK).max(1);

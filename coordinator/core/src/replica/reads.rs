@@ -47,38 +47,45 @@ impl<O: OlderEntries> Replica<O> {
         context
     }
 
+    /// The counter in a context, or `None` if the context is from another process.
     pub(super) fn counter_of(&self, context: &[u8]) -> Option<u64> {
         let prefix = self.context_of(0);
         let counter = context.strip_prefix(&prefix[..16])?;
         counter.try_into().ok().map(u64::from_be_bytes)
     }
 
+    /// Advances the requests by one tick. A request that is due to be repeated is sent again, or expires if it is too
+    /// old.
     pub(super) fn age_reads(&mut self) {
-        let repeat = READ_REPEAT_HEARTBEATS * self.config.heartbeat_ticks as u32;
-        let expiry = READ_EXPIRY_ELECTIONS * self.longest_timeout_ticks() as u32;
-        let mut again = Vec::new();
+        let repeat_ticks = READ_REPEAT_HEARTBEATS * self.config.heartbeat_ticks as u32;
+        let expiry_ticks = READ_EXPIRY_ELECTIONS * self.longest_timeout_ticks() as u32;
+        let mut due = Vec::new();
         for (counter, read) in &mut self.reads {
             read.age_ticks += 1;
-            if read.age_ticks == repeat || (read.age_ticks > repeat && read.age_ticks.is_multiple_of(repeat))
-            {
-                again.push(*counter);
+            if read.age_ticks.is_multiple_of(repeat_ticks) {
+                due.push(*counter);
             }
         }
 
-        for counter in again {
+        for counter in due {
             let Some(read) = self.reads.get(&counter) else { continue };
-            if read.age_ticks > expiry {
+            if read.age_ticks > expiry_ticks {
                 if let Some(read) = self.reads.remove(&counter) {
                     self.expired.extend(read.tags);
                 }
-            } else if self.raw.raft.leader_id != 0 && self.raw.raft.state != StateRole::Leader {
+            } else if self.raft_accepts_reads() {
                 // Repeat the request with the same context. If the first request is still pending, Raft merges the
                 // two.
                 self.raw.read_index(self.context_of(counter));
-            } else if self.raw.raft.state == StateRole::Leader && self.raw.raft.commit_to_current_term() {
-                self.raw.read_index(self.context_of(counter));
             }
         }
+    }
+
+    /// Whether Raft would handle a request: a leader must have committed in its term, and any other replica must know
+    /// a leader.
+    fn raft_accepts_reads(&self) -> bool {
+        let raft = &self.raw.raft;
+        if raft.state == StateRole::Leader { raft.commit_to_current_term() } else { raft.leader_id != 0 }
     }
 }
 

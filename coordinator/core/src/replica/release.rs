@@ -41,6 +41,7 @@ const FRESH_TICKS: u64 = 100;
 /// A replica asks whether it may stop voting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
+    /// The Raft id of the asking replica.
     member: u64,
     /// The boot nonce of the asking process, so that a release does not outlive that process.
     boot: u64,
@@ -77,17 +78,21 @@ pub enum ReleaseObstacle {
 #[derive(Debug)]
 struct Peer {
     at_tick: u64,
+    /// False if the peer is suspect, damaged or in other trouble.
     fit: bool,
-    told: Release,
+    pulse: Release,
 }
 
 /// What a replica knows of damaged logs.
 #[derive(Debug, Default)]
 pub(super) struct Releases {
     /// This replica's request. It is set while its log is damaged.
-    own: Option<Request>,
+    own_request: Option<Request>,
+    /// Whether the leader has granted `own_request`.
     released: bool,
+    /// The request that the leader examines, whether that is this replica or another.
     examined: Option<Request>,
+    /// Whether this replica leads and grants `examined`.
     granted: bool,
     peers: BTreeMap<u64, Peer>,
     /// Until when a damaged leader waits for the successor it chose.
@@ -99,8 +104,9 @@ impl<O: OlderEntries> Replica<O> {
     /// part is purged.
     pub fn set_damaged(&mut self, damaged: bool) {
         if damaged != self.is_damaged() {
-            self.releases.own = damaged.then(|| self.new_request());
+            self.releases.own_request = damaged.then(|| self.new_request());
             self.releases.released = false;
+            // A damaged replica campaigns later. Overwrite the term of the last draw to force a new election timeout.
             self.drawn_for.0 = u64::MAX;
             self.draw_timeout();
         }
@@ -108,7 +114,7 @@ impl<O: OlderEntries> Replica<O> {
 
     /// Whether its log is known to be damaged.
     pub fn is_damaged(&self) -> bool {
-        self.releases.own.is_some()
+        self.releases.own_request.is_some()
     }
 
     /// True once the replica is released. It must then stop, and send no further messages.
@@ -122,31 +128,31 @@ impl<O: OlderEntries> Replica<O> {
 
     /// What this replica's next pulse says about damaged logs.
     pub fn release(&self) -> Release {
-        let Releases { own, examined, granted, .. } = self.releases;
-        if own.is_some() || self.suspect.is_some() {
+        let Releases { own_request, examined, granted, .. } = self.releases;
+        if own_request.is_some() || self.suspect.is_some() {
             // A damaged or suspect replica neither vouches nor grants.
-            return Release { request: own, examined: None, granted: false };
+            return Release { request: own_request, examined: None, granted: false };
         }
         Release { request: None, examined, granted }
     }
 
     /// Takes what a peer's pulse says. `fit` is false for one that is suspect, damaged or in other trouble.
-    pub fn hear_release(&mut self, from: u64, told: Release, fit: bool) {
+    pub fn hear_release(&mut self, from: u64, pulse: Release, fit: bool) {
         if from == self.raw.raft.leader_id {
-            self.releases.examined = told.examined;
+            self.releases.examined = pulse.examined;
             // The replica does not stop before its own proposals have their outcomes.
-            let may_stop = told.granted && self.is_damaged() && self.proposals.is_empty();
-            self.releases.released |= may_stop && told.examined == self.releases.own;
+            let may_stop = pulse.granted && self.is_damaged() && self.proposals.is_empty();
+            self.releases.released |= may_stop && pulse.examined == self.releases.own_request;
         }
-        self.releases.peers.insert(from, Peer { at_tick: self.ticks, fit, told });
+        self.releases.peers.insert(from, Peer { at_tick: self.ticks, fit, pulse });
     }
 
     /// Expires old reports and requests. A leader then hands over if it is damaged, or else examines a request.
     pub(super) fn tick_release(&mut self) {
         let now = self.ticks;
         self.releases.peers.retain(|_, peer| now - peer.at_tick <= FRESH_TICKS);
-        if self.releases.own.is_some_and(|own| now - own.tick >= VALID_TICKS) {
-            self.releases.own = Some(self.new_request());
+        if self.releases.own_request.is_some_and(|own| now - own.tick >= VALID_TICKS) {
+            self.releases.own_request = Some(self.new_request());
         }
 
         self.releases.granted = false;
@@ -170,11 +176,12 @@ impl<O: OlderEntries> Replica<O> {
     /// Decides whether the current request, or the next one, can be granted.
     fn examine(&mut self) {
         let Releases { peers, examined, .. } = &self.releases;
-        let mut requests = peers.values().filter_map(|peer| peer.told.request);
+        // Stay with the examined request as long as its sender repeats it.
+        let mut requests = peers.values().filter_map(|peer| peer.pulse.request);
         let request = requests.clone().find(|r| Some(*r) == *examined).or_else(|| requests.next());
         let vouches = |id: u64| {
-            let told = peers.get(&id).filter(|peer| peer.fit).and_then(|peer| peer.told.examined);
-            id == self.config.raft_id || (told == request && self.nearly_caught_up(id))
+            let vouched_for = peers.get(&id).filter(|peer| peer.fit).and_then(|peer| peer.pulse.examined);
+            id == self.config.raft_id || (vouched_for == request && self.nearly_caught_up(id))
         };
         let granted = request.is_some_and(|request| {
             let voters = self.conf_state().voters;
@@ -186,7 +193,7 @@ impl<O: OlderEntries> Replica<O> {
     }
 
     /// True while a leader is releasing a member: the voters must not change meanwhile.
-    pub(super) fn releases_somebody(&self) -> bool {
+    pub(super) fn has_granted_release(&self) -> bool {
         self.releases.granted
     }
 
@@ -197,11 +204,11 @@ impl<O: OlderEntries> Replica<O> {
 
     /// Why this replica still votes with a damaged log; none if its log is intact.
     pub fn release_obstacle(&self) -> Option<ReleaseObstacle> {
-        self.releases.own?;
+        self.releases.own_request?;
         let ConfState { voters, voters_outgoing, .. } = self.conf_state();
-        let own = self.config.raft_id;
+        let own_id = self.config.raft_id;
         let peer = |id: &u64| self.releases.peers.get(id);
-        let damaged = |id: &u64| *id == own || peer(id).is_some_and(|peer| peer.told.request.is_some());
+        let damaged = |id: &u64| *id == own_id || peer(id).is_some_and(|peer| peer.pulse.request.is_some());
         let missing = |id: &&u64| !damaged(id) && !peer(id).is_some_and(|peer| peer.fit);
         let needed = quorum(voters.len());
         let healthy = voters.iter().filter(|id| !damaged(id) && !missing(id)).count();

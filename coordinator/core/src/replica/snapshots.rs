@@ -26,8 +26,10 @@ impl<O: OlderEntries> Replica<O> {
         self.add_landmarks(&mut snapshot);
         let view = self.raw.mut_store();
         let upto = upto.min(index);
+        let (first_index, _) = view.bounds();
+        // Compact nothing further if the entry at `upto` is already gone, or is unreadable and so has term 0.
         let truncated = match view.term(upto) {
-            Ok(term) if term > 0 && upto >= view.bounds().0 => TruncationPoint { index: upto, term },
+            Ok(term) if term > 0 && upto >= first_index => TruncationPoint { index: upto, term },
             _ => view.truncated(),
         };
         view.set_snapshot(snapshot.clone());
@@ -40,18 +42,19 @@ impl<O: OlderEntries> Replica<O> {
     /// installed.
     pub fn compactable(&self) -> Option<(u64, u64)> {
         let view = self.raw.store();
-        let begin = view.truncated().index;
-        let snapshot = view.snapshot_index();
-        (begin < snapshot && self.installing.is_none()).then_some((begin, snapshot))
+        let compacted_index = view.truncated().index;
+        let snapshot_index = view.snapshot_index();
+        (compacted_index < snapshot_index && self.installing.is_none())
+            .then_some((compacted_index, snapshot_index))
     }
 
     /// Drops the entries up to `upto`, which the newest snapshot holds, once no peer needs them. None if that
     /// drops nothing new.
     pub fn compact_behind_snapshot(&mut self, upto: u64) -> Option<LogWrite> {
-        let (begin, newest) = self.compactable()?;
-        let upto = upto.min(newest).min(self.applied);
+        let (compacted_index, snapshot_index) = self.compactable()?;
+        let upto = upto.min(snapshot_index).min(self.applied);
         let view = self.raw.mut_store();
-        if upto <= begin {
+        if upto <= compacted_index {
             return None;
         }
         let term = view.term(upto).ok().filter(|term| *term > 0)?;
@@ -88,6 +91,7 @@ impl<O: OlderEntries> Replica<O> {
             *age += 1;
             if *age > SNAPSHOT_TICKS {
                 *age = 0;
+                // Raft sends the snapshot again after a reported failure.
                 self.raw.report_snapshot(id, raft::SnapshotStatus::Failure);
             }
         }

@@ -36,25 +36,32 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Suspicion {
     /// The replica's term before the crash. No lost entry is from a later term.
-    lost_in: u64,
-    /// (leader, term, index to reach). The index is the leader's last index when the suspect first heard from it in
-    /// that term.
-    pub(super) met: Option<(u64, u64, u64)>,
+    term_at_crash: u64,
+    /// What the suspect must copy from its leader in order to be trusted again.
+    target: Option<CatchUpTarget>,
     /// (term, index): this log is verified to match the log of that term's leader up to that index.
     pub(super) verified: Option<(u64, u64)>,
-    /// The best log end among all voters, once every one of them has told its own.
+    /// The most up-to-date log end among the voters, once all of them have reported theirs.
     pub(super) floor: Option<Floor>,
 }
 
+/// The end of a leader's log when the suspect first heard from that leader in `term`.
+#[derive(Debug, Clone, Copy)]
+struct CatchUpTarget {
+    leader: u64,
+    term: u64,
+    index: u64,
+}
+
 impl Suspicion {
-    /// The initial state for a replica that lost the end of its log in term `lost_in`.
-    pub(super) fn in_term(lost_in: u64) -> Self {
-        Suspicion { lost_in, ..Suspicion::default() }
+    /// The initial state for a replica that lost the end of its log in term `term_at_crash`.
+    pub(super) fn in_term(term_at_crash: u64) -> Self {
+        Suspicion { term_at_crash, ..Suspicion::default() }
     }
 
     /// Whether a candidate whose log ends there certainly has what was lost here.
     pub(super) fn may_elect(&self, end: TruncationPoint) -> bool {
-        end.term > self.lost_in || self.floor.is_some_and(|floor| !behind(end, floor.end))
+        end.term > self.term_at_crash || self.floor.is_some_and(|floor| !behind(end, floor.end))
     }
 }
 
@@ -63,7 +70,7 @@ impl Suspicion {
 pub(super) struct Floor {
     pub(super) end: TruncationPoint,
     /// The [`VoterSets::index`] of the voters whose log ends were compared.
-    of_sets: u64,
+    sets_index: u64,
 }
 
 /// The voters, according to the last membership change that a replica has applied to Raft.
@@ -137,9 +144,9 @@ impl<O: OlderEntries> Replica<O> {
     /// may have acknowledged to that leader before the crash.
     pub fn meet_leader(&mut self, leader: u64, term: u64, last_index: u64) {
         if let Some(suspicion) = &mut self.suspect
-            && suspicion.met.is_none_or(|(id, t, _)| (id, t) != (leader, term))
+            && suspicion.target.is_none_or(|target| target.leader != leader || target.term != term)
         {
-            suspicion.met = Some((leader, term, last_index));
+            suspicion.target = Some(CatchUpTarget { leader, term, index: last_index });
         }
         self.clear_suspicion();
     }
@@ -156,6 +163,7 @@ impl<O: OlderEntries> Replica<O> {
         matches.then(|| (message.term, message.index + message.entries.len() as u64))
     }
 
+    /// Records that this log matches that of the leader of `term` up to `index`.
     pub(super) fn note_verified(&mut self, term: u64, index: u64) {
         if let Some(suspicion) = &mut self.suspect {
             let known = suspicion.verified.filter(|(t, _)| *t == term).map_or(0, |(_, known)| known);
@@ -205,21 +213,21 @@ impl<O: OlderEntries> Replica<O> {
         VoterSets { index: self.sets_index, voters: sets.voters, outgoing: sets.voters_outgoing }
     }
 
-    /// `told` is what each peer reported about itself. Once every voter has reported, and none knows a
+    /// `reports` has the last report of each peer. Once every voter has reported, and none knows a
     /// leader, the best of their log ends is the floor below which a suspect neither campaigns nor votes.
-    pub fn compare_log_ends(&mut self, told: &BTreeMap<u64, PeerLogEnd>) {
+    pub fn compare_log_ends(&mut self, reports: &BTreeMap<u64, PeerLogEnd>) {
         if self.suspect.is_none() || self.raw.raft.leader_id != raft::INVALID_ID {
             self.awaited.clear();
             return;
         }
 
         // The lost entries may have changed the membership, so the newest sets that any node reports count.
-        let own = self.voter_sets();
-        let newest = told.values().map(|t| &t.sets).max_by_key(|sets| sets.index);
-        let sets = newest.filter(|sets| sets.index > own.index).unwrap_or(&own);
-        let best = self.best_end(&sets.voters, told).or_else(|| self.best_end(&sets.outgoing, told));
+        let own_sets = self.voter_sets();
+        let newest = reports.values().map(|t| &t.sets).max_by_key(|sets| sets.index);
+        let sets = newest.filter(|sets| sets.index > own_sets.index).unwrap_or(&own_sets);
+        let best = self.best_end(&sets.voters, reports).or_else(|| self.best_end(&sets.outgoing, reports));
 
-        let silent = |voter: &u64| *voter != self.config.raft_id && !told.contains_key(voter);
+        let silent = |voter: &u64| *voter != self.config.raft_id && !reports.contains_key(voter);
         self.awaited = match best {
             Some(_) => Vec::new(),
             None => sets.voters.iter().copied().filter(silent).collect(),
@@ -227,9 +235,9 @@ impl<O: OlderEntries> Replica<O> {
 
         let Some(suspicion) = &mut self.suspect else { return };
         match best {
-            Some(end) => suspicion.floor = Some(Floor { end, of_sets: sets.index }),
+            Some(end) => suspicion.floor = Some(Floor { end, sets_index: sets.index }),
             // A floor from older sets is dropped, because it did not take the voters added since into account.
-            None => suspicion.floor = suspicion.floor.filter(|floor| floor.of_sets >= sets.index),
+            None => suspicion.floor = suspicion.floor.filter(|floor| floor.sets_index >= sets.index),
         }
     }
 
@@ -240,12 +248,15 @@ impl<O: OlderEntries> Replica<O> {
 
     /// The most up-to-date log end among `voters` and this replica. Returns `None` if `voters` is empty, or if one
     /// of them has not reported yet or knows a leader.
-    fn best_end(&self, voters: &[u64], told: &BTreeMap<u64, PeerLogEnd>) -> Option<TruncationPoint> {
-        let mut best = (!voters.is_empty()).then(|| self.log_end())?;
+    fn best_end(&self, voters: &[u64], reports: &BTreeMap<u64, PeerLogEnd>) -> Option<TruncationPoint> {
+        if voters.is_empty() {
+            return None;
+        }
+        let mut best = self.log_end();
         for voter in voters.iter().filter(|voter| **voter != self.config.raft_id) {
-            let told = told.get(voter).filter(|told| !told.knows_leader)?;
-            if behind(best, told.end) {
-                best = told.end;
+            let report = reports.get(voter).filter(|report| !report.knows_leader)?;
+            if behind(best, report.end) {
+                best = report.end;
             }
         }
         Some(best)
@@ -258,9 +269,10 @@ impl<O: OlderEntries> Replica<O> {
         if raft.state == StateRole::Leader {
             // The replica could campaign only because its log reached the floor, and a quorum has elected it.
             self.suspect = None;
-        } else if let Some((leader, term, target)) = suspicion.met
-            && (raft.leader_id, raft.term) == (leader, term)
-            && self.raw.store().durable_index().min(self.verified_index()) >= target
+        } else if let Some(target) = suspicion.target
+            && raft.leader_id == target.leader
+            && raft.term == target.term
+            && self.raw.store().durable_index().min(self.verified_index()) >= target.index
         {
             self.suspect = None;
         }

@@ -1,4 +1,7 @@
 //! The records of a snapshot of format 1 (snapshot version 2). Frozen: the order of variants and fields is the format.
+//!
+//! This program only reads the format. Each type with the suffix `V1` is converted to the current type of the same
+//! name, which documents the fields.
 
 use super::{
     Attempt, Checkpoint, Demand, DoneRequest, EvictedTotals, Head, Item, Limits, Membership, NamedLease,
@@ -31,12 +34,15 @@ pub(crate) fn take_item(bytes: &[u8]) -> postcard::Result<(Item, &[u8])> {
     Ok((item, rest))
 }
 
+/// One record of a snapshot.
 #[derive(Deserialize)]
 enum ItemV1 {
     Head(HeadV1),
+    /// The spec, the status, the wall time of the registration, and the log time of the last change of status.
     Worker(WorkerSpecV1, WorkerStatus, i64, u64),
     Demand(Demand),
     Task(TaskV1),
+    /// The last record, with the number of tasks.
     End(u64),
 }
 
@@ -102,6 +108,7 @@ struct TaskV1 {
     created_wall_ms: i64,
     state: TaskState,
     attempt: u32,
+    /// The number of attempts that don't count against `max_retries`.
     budget_base: u32,
     ready_at_ms: u64,
     attempts: Vec<Attempt>,
