@@ -72,28 +72,42 @@ pub struct Parts {
     pub(crate) live: Live,
     pub(crate) started_at: Instant,
 
+    /// Decides whether this node would accept a submission.
     pub(crate) admission: Arc<Admission>,
+    /// Frees descriptors, disk space and memory that the node uses.
     pub(crate) clean_up: Arc<CleanUp>,
+    /// Explains a divergence by comparing this node's records with a peer's.
     pub comparisons: Arc<Comparisons>,
+    /// The check-ins of the recovery daemons.
     pub(crate) daemons: Daemons,
+    /// The conditions that daemons and workers have sent to this node.
     pub(crate) statements: Statements,
+    /// The leader's side of the worker protocol.
     pub(crate) dispatch: Dispatch,
     /// The drill that was announced to this node.
     pub drill: AnnouncedDrill,
     /// This node's own crashes.
     pub crash_log: Arc<CrashLog>,
+    /// Refuses a late repair call from a sender that has lost the right to repair.
     pub(crate) fence: Fence,
     pub health: Arc<NodeHealth>,
+    /// Answers the peers' requests for this node's history.
     pub(crate) history: HistorySource,
     pub integrity: Integrity,
+    /// Maintains this node's history, and carries out an operator's commands about it.
     pub keeper: Arc<HistoryKeeper>,
     pub piece_cache: Arc<PieceCache>,
+    /// Tests whether a submission would succeed.
     pub(crate) probes: Arc<Probes>,
     pub revoked_tokens: Arc<RevokedTokens>,
+    /// The newest measurements of this node.
     pub(crate) sampler: Sampler,
     pub self_repair: SelfRepair,
+    /// Watches the config, the files and the program that the next start needs.
     pub start_watch: Arc<StartWatch>,
+    /// The recent changes that this node has noticed.
     pub(crate) changes: program::changes::RecentChanges,
+    /// Counts failed submissions.
     pub(crate) submissions: Arc<Submissions>,
 
     /// Who may do what.
@@ -122,7 +136,9 @@ impl FromRef<App> for Node {
     }
 }
 
-/// Updates the entrance's access rules, once the data directory is locked and the state machine exists.
+/// Completes the access rules with the saved changes to logins and with the revoked tokens. The *entrance* holds the
+/// parts of a node that exist once it binds its port. Call this when the data directory is locked and the state machine
+/// exists.
 fn open_access(entrance: &Entrance, config: &Config, node: &Node) -> (Access, Arc<RevokedTokens>) {
     let access = entrance.access.clone();
     if let Some(logins) = access.logins() {
@@ -130,8 +146,8 @@ fn open_access(entrance: &Entrance, config: &Config, node: &Node) -> (Access, Ar
     }
 
     let revoked = Arc::new(RevokedTokens::open(node, &config.data_dir));
-    let asked = Arc::clone(&revoked);
-    (access.with_revocations(move |id| asked.contains(id)), revoked)
+    let revoked_for_check = Arc::clone(&revoked);
+    (access.with_revocations(move |id| revoked_for_check.contains(id)), revoked)
 }
 
 impl App {
@@ -317,8 +333,9 @@ impl App {
     /// machine refuses the command.
     pub(crate) async fn propose(&self, command: Command) -> ApiResult<AppliedCommand> {
         let ids = task_log::Ids::of(&command);
-        let submits = submissions::submits(&command);
-        if (submits || matches!(command, Command::Complete { .. })) && self.store.is_crowded() {
+        let is_submission = submissions::submits(&command);
+        let fills_database = is_submission || matches!(command, Command::Complete { .. });
+        if fills_database && self.store.is_crowded() {
             Box::pin(self.wait_for_store()).await;
         }
         if let Command::Complete { token, status: ReportedStatus::NotRun, .. } = &command {
@@ -326,16 +343,17 @@ impl App {
         }
 
         let outcome = self.node.propose(command).await;
-        if submits {
+        if is_submission {
             self.submissions.count(&self.node, &outcome);
         }
 
         let applied = outcome.map_err(|error| problem::of_proposal(&error, self.leader_address()))?;
         task_log::proposed(request_id::current().as_deref(), &ids, applied.index);
         match applied.reply {
-            Reply::Refused { code, detail, .. } => Err(ApiError::new(code, detail).with_leader(
-                matches!(code, ErrorCode::Overloaded | ErrorCode::Maintenance).then(|| self.config.address()),
-            )),
+            Reply::Refused { code, detail, .. } => {
+                let names_leader = matches!(code, ErrorCode::Overloaded | ErrorCode::Maintenance);
+                Err(ApiError::new(code, detail).with_leader(names_leader.then(|| self.config.address())))
+            }
             _ => Ok(applied),
         }
     }

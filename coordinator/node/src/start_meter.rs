@@ -19,9 +19,12 @@ struct RunningStage {
     stage: StartStage,
     /// The kernel's counters of the stage's thread. Without them, only a new stage counts as progress.
     counters: Option<File>,
+    /// The thread's byte count when the stage began.
     bytes_at_begin: u64,
+    /// The bytes that the thread has read and written during the stage.
     bytes: u64,
-    moved_at: Instant,
+    /// When the stage began, or `bytes` last changed.
+    progressed_at: Instant,
 }
 
 impl StartMeter {
@@ -33,7 +36,7 @@ impl StartMeter {
         let bytes_at_begin =
             counters.as_ref().and_then(read_counters).map_or(0, |read| read.bytes + read.length);
         *self.0.lock() =
-            Some(RunningStage { stage, counters, bytes_at_begin, bytes: 0, moved_at: Instant::now() });
+            Some(RunningStage { stage, counters, bytes_at_begin, bytes: 0, progressed_at: Instant::now() });
 
         let outcome = work();
         *self.0.lock() = None;
@@ -49,13 +52,18 @@ impl StartMeter {
             let bytes = read.bytes.saturating_sub(running.bytes_at_begin);
             if bytes != running.bytes {
                 running.bytes = bytes;
-                running.moved_at = Instant::now();
+                running.progressed_at = Instant::now();
             }
         }
-        Some(StartProgress::new(running.stage, running.bytes, running.moved_at.elapsed().as_millis() as u64))
+        Some(StartProgress::new(
+            running.stage,
+            running.bytes,
+            running.progressed_at.elapsed().as_millis() as u64,
+        ))
     }
 }
 
+/// One reading of a thread's counters.
 struct Reading {
     /// The bytes that the thread has read and written since it began.
     bytes: u64,

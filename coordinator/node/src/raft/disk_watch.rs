@@ -1,8 +1,9 @@
 //! Finds out whether a write to the log would reach the disk, even while the node has nothing to write.
 //!
-//! A process keeps writing into a file that was deleted or moved, and every sync succeeds. So a thread checks
-//! that the log's paths still lead to the files that the engine has open. It also syncs one block of an unnamed
-//! file beside them, which shows a used-up quota, a read-only file system and a disk that hangs.
+//! A process keeps writing into a file that was deleted or moved, and every sync succeeds. So a thread checks that the
+//! log's paths still lead to the files that the engine (the raft-engine library, which stores the log) has open. The
+//! thread also *probes* the disk: it syncs one block of an unnamed file beside the log, which shows a used-up quota, a
+//! read-only file system and a disk that hangs.
 //!
 //! As long as no log file is missing, the thread also rewrites an `identity.json` that was deleted or changed.
 
@@ -20,7 +21,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
+/// How often the log's files are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How often the disk is probed.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A write that takes longer has stalled.
 const STALL_LIMIT: Duration = Duration::from_secs(2);
@@ -30,6 +33,7 @@ const RECENT: Duration = Duration::from_secs(2);
 /// A write that the system has refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct WriteFailure {
+    /// The reason and the message that the node reports.
     pub(super) obstacle: Obstacle,
     exceeds_quota: bool,
 }
@@ -49,18 +53,22 @@ impl WriteFailure {
 /// What is known of the disk. Its lock is never held during IO.
 #[derive(Debug, Default)]
 pub struct DiskState {
-    /// Which file is gone.
+    /// Describes a file of the node that was deleted, moved or replaced.
     pub removed: Option<String>,
-    /// Which bytes of the log fail their checksum.
+    /// Describes the bytes of the log that fail their checksum.
     pub damage: Option<String>,
     /// Why the log writer is retrying.
     pub(super) write_failure: Option<WriteFailure>,
+    /// Why the last probe failed.
     probe_failure: Option<WriteFailure>,
+    /// When the running probe began.
     probing_since: Option<Instant>,
+    /// When the slowest recent sync ended, and how long it took.
     slowest_sync: Option<(Instant, Duration)>,
 }
 
 impl DiskState {
+    /// Why the system refuses writes, if it does.
     pub fn failure(&self) -> Option<Obstacle> {
         self.refused_write().map(|failure| failure.obstacle.clone())
     }
@@ -85,7 +93,8 @@ impl DiskState {
         self.slowest_sync.filter(|(at, _)| at.elapsed() < RECENT).map_or(Duration::ZERO, |(_, took)| took)
     }
 
-    pub(super) fn synced(&mut self, took: Duration) {
+    /// Records how long a sync took, if no recent sync was slower.
+    pub(super) fn record_sync(&mut self, took: Duration) {
         if took >= self.recent_sync() {
             self.slowest_sync = Some((Instant::now(), took));
         }
@@ -97,40 +106,48 @@ impl WriterProgress {
     pub fn blockage(&self) -> Option<Obstacle> {
         let writing_since = *self.busy_since.lock();
         let disk = self.disk.lock();
-        disk.failure().or_else(|| {
-            let took = writing_since.into_iter().chain(disk.probing_since).min()?.elapsed();
-            (took > STALL_LIMIT).then(|| {
-                Reason::DiskStalled.because(format!("a write has not returned for {} ms", took.as_millis()))
-            })
+        if let Some(failure) = disk.failure() {
+            return Some(failure);
+        }
+
+        let oldest_write_began = writing_since.into_iter().chain(disk.probing_since).min()?;
+        let took = oldest_write_began.elapsed();
+        (took > STALL_LIMIT).then(|| {
+            Reason::DiskStalled.because(format!("a write has not returned for {} ms", took.as_millis()))
         })
     }
 }
 
-/// The files of an open log, with device and inode.
+/// The files of an open log.
 #[derive(Debug)]
 pub(super) struct LogFiles {
     folder: PathBuf,
-    seen: Mutex<BTreeMap<PathBuf, (u64, u64)>>,
+    /// The device and inode that each file had when it was first found.
+    known_files: Mutex<BTreeMap<PathBuf, (u64, u64)>>,
 }
 
 impl LogFiles {
     pub(super) fn new(folder: &Path) -> LogFiles {
-        let files = LogFiles { folder: folder.into(), seen: Mutex::default() };
-        files.missing();
+        let files = LogFiles { folder: folder.into(), known_files: Mutex::default() };
+        files.find_missing();
         files
     }
 
     /// Returns the first known file that was deleted, moved or replaced. If there is none, records any new log files.
-    fn missing(&self) -> Option<PathBuf> {
-        let mut seen = self.seen.lock();
-        for (path, id) in &*seen {
-            if file_id(path).map_or_else(|error| is_gone(&error), |now| now != *id) {
+    fn find_missing(&self) -> Option<PathBuf> {
+        let mut known_files = self.known_files.lock();
+        for (path, id) in &*known_files {
+            let is_missing = match file_id(path) {
+                Ok(current_id) => current_id != *id,
+                Err(error) => is_gone(&error),
+            };
+            if is_missing {
                 return Some(path.clone());
             }
         }
         for path in log_end::files(&self.folder).unwrap_or_default() {
             if let Ok(id) = file_id(&path) {
-                seen.entry(path).or_insert(id);
+                known_files.entry(path).or_insert(id);
             }
         }
         None
@@ -139,63 +156,73 @@ impl LogFiles {
     /// Calls `purge`, in which the engine deletes old files, and forgets the deleted files. Does nothing if a known
     /// file is missing, because the engine's paths may then lead to other files.
     pub(super) fn purge<T>(&self, purge: impl FnOnce() -> T) -> Option<T> {
-        self.missing().is_none().then(|| {
-            let mut seen = self.seen.lock();
-            let outcome = purge();
-            // Forget the files that are gone, except the active one: the engine never deletes the file that it appends
-            // to, so its loss must still be reported. A file stops being active once a newer one exists (`rotated`).
-            let active = seen.keys().rfind(|path| path.extension().is_some_and(|e| e == "raftlog")).cloned();
-            let rotated =
-                |path: &PathBuf| log_end::files(&self.folder).is_ok_and(|all| all.last() > Some(path));
-            seen.retain(|path, _| path.exists() || Some(path) == active.as_ref() && !rotated(path));
-            outcome
-        })
+        if self.find_missing().is_some() {
+            return None;
+        }
+        let mut known_files = self.known_files.lock();
+        let outcome = purge();
+
+        // Forget the files that are gone, except the active one: the engine never deletes the file that it appends
+        // to, so its loss must still be reported. A file stops being active once a newer one exists.
+        let newest_known =
+            known_files.keys().rfind(|path| path.extension().is_some_and(|e| e == "raftlog")).cloned();
+        let has_newer_file =
+            |path: &PathBuf| log_end::files(&self.folder).is_ok_and(|all| all.last() > Some(path));
+        let is_active = |path: &PathBuf| Some(path) == newest_known.as_ref() && !has_newer_file(path);
+        known_files.retain(|path, _| path.exists() || is_active(path));
+        Some(outcome)
     }
 
     /// Whether a file has become shorter than `lengths` says. Updates `lengths`.
     ///
     /// Returns false if a new file has appeared, because the engine itself trims a file when it begins the next one.
     fn shrank(&self, lengths: &mut BTreeMap<PathBuf, u64>) -> bool {
-        let files = self.seen.lock().keys().cloned().collect::<Vec<_>>();
-        let now = files.into_iter().filter_map(|path| Some((path.metadata().ok()?.len(), path)));
-        let before = std::mem::replace(lengths, now.map(|(length, path)| (path, length)).collect());
-        lengths.keys().all(|path| before.contains_key(path))
-            && lengths.iter().any(|(path, length)| *length < before[path])
+        let files = self.known_files.lock().keys().cloned().collect::<Vec<_>>();
+        let mut current = BTreeMap::new();
+        for path in files {
+            if let Ok(metadata) = path.metadata() {
+                current.insert(path, metadata.len());
+            }
+        }
+        let before = std::mem::replace(lengths, current);
+
+        let has_new_file = lengths.keys().any(|path| !before.contains_key(path));
+        !has_new_file && lengths.iter().any(|(path, length)| *length < before[path])
     }
 
-    /// Keeps `progress` current until `end` is cancelled. Sets `doubted` if a file has shrunk, which asks for a check
-    /// of every record.
+    /// Keeps `progress` current until `end` is cancelled. Sets `needs_check` if a file has shrunk, which asks for a
+    /// check of every record.
     pub(super) fn watch(
         &self,
         progress: &WriterProgress,
         bootstrap: &Bootstrap,
-        doubted: &AtomicBool,
+        needs_check: &AtomicBool,
         end: &CancellationToken,
     ) {
         let identity = self.folder.with_file_name("identity.json");
-        let mut probed = Instant::now();
-        let mut differed = false;
+        let mut last_probe_at = Instant::now();
+        let mut differed_last_time = false;
         let mut lengths = BTreeMap::new();
 
         while !end.is_cancelled() {
-            let mut removed = self.missing().map(|path| removal(&path));
+            let mut removed = self.find_missing().map(|path| describe_removal(&path));
             let differs = removed.is_none() && bootstrap.identity_differs(&identity);
             // The identity is rewritten only if it differs twice in a row, because it may be the first file to go
             // from a directory that is being deleted.
             if differs
-                && differed
+                && differed_last_time
                 && let Err(error) = bootstrap.rewrite_identity()
             {
-                removed = Some(format!("{}, and can't be rewritten: {error}", removal(&identity)));
+                removed = Some(format!("{}, and can't be rewritten: {error}", describe_removal(&identity)));
             }
-            differed = differs;
+            differed_last_time = differs;
 
-            doubted.fetch_or(self.shrank(&mut lengths), Ordering::Relaxed);
+            needs_check.fetch_or(self.shrank(&mut lengths), Ordering::Relaxed);
             progress.disk.lock().removed = removed;
 
-            if probed.elapsed() >= PROBE_INTERVAL {
-                probed = Instant::now();
-                progress.disk.lock().probing_since = Some(probed);
+            if last_probe_at.elapsed() >= PROBE_INTERVAL {
+                last_probe_at = Instant::now();
+                progress.disk.lock().probing_since = Some(last_probe_at);
                 let failure = self.probe();
                 let mut disk = progress.disk.lock();
                 if disk.probe_failure.is_some() && failure.is_none() {
@@ -203,7 +230,7 @@ impl LogFiles {
                 }
                 disk.probing_since = None;
                 disk.probe_failure = failure;
-                disk.synced(probed.elapsed());
+                disk.record_sync(last_probe_at.elapsed());
             }
 
             std::thread::sleep(CHECK_INTERVAL);
@@ -211,13 +238,14 @@ impl LogFiles {
 
         progress.disk.lock().probe_failure = None;
         // The process may be about to end, and the next one needs the file.
-        if self.missing().is_none()
+        if self.find_missing().is_none()
             && let Err(error) = bootstrap.rewrite_identity()
         {
             program::passing!(error, %error, "identity.json was deleted or changed, and can't be rewritten");
         }
     }
 
+    /// Writes and syncs one block beside the log. Returns the failure, if the disk is at fault.
     fn probe(&self) -> Option<WriteFailure> {
         let write = |file: std::fs::File| file.write_all_at(&[1; 4096], 0).and_then(|()| file.sync_data());
         let error = tempfile::tempfile_in(&self.folder).and_then(write).err()?;
@@ -229,10 +257,11 @@ impl LogFiles {
     }
 }
 
-fn removal(path: &Path) -> String {
+fn describe_removal(path: &Path) -> String {
     format!("{} was deleted, moved or replaced while the node ran", path.display())
 }
 
+/// The device and inode of a file.
 fn file_id(path: &Path) -> std::io::Result<(u64, u64)> {
     path.metadata().map(|found| (found.dev(), found.ino()))
 }
@@ -254,17 +283,17 @@ mod tests {
         }
         let files = LogFiles::new(folder.path());
         files.purge(|| std::fs::remove_file(&old).unwrap()).unwrap();
-        assert_eq!((files.missing(), files.probe()), (None, None));
+        assert_eq!((files.find_missing(), files.probe()), (None, None));
 
         std::fs::rename(&active, &away).unwrap();
-        assert_eq!(files.missing().as_ref(), Some(&active));
+        assert_eq!(files.find_missing().as_ref(), Some(&active));
         std::fs::copy(&away, &active).unwrap();
-        assert_eq!((files.purge(|| ()), files.missing().as_ref()), (None, Some(&active)));
+        assert_eq!((files.purge(|| ()), files.find_missing().as_ref()), (None, Some(&active)));
         std::fs::rename(&away, &active).unwrap();
-        assert_eq!(files.missing(), None);
+        assert_eq!(files.find_missing(), None);
 
         files.purge(|| std::fs::remove_file(&active).unwrap()).unwrap();
-        assert_eq!(files.missing(), Some(active));
+        assert_eq!(files.find_missing(), Some(active));
     }
 
     #[test]
@@ -279,7 +308,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let write = |name: &str, length| std::fs::write(folder.path().join(name), vec![1; length]).unwrap();
         let (files, mut lengths) = (LogFiles::new(folder.path()), BTreeMap::new());
-        let mut shrank = || files.missing().is_none() && files.shrank(&mut lengths);
+        let mut shrank = || files.find_missing().is_none() && files.shrank(&mut lengths);
         write("1.raftlog", 100);
         assert!(!shrank());
         write("1.raftlog", 90);

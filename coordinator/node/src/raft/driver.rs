@@ -5,6 +5,10 @@
 //! that out: messages to the transport, writes to the log writer, entries to the applier.
 //!
 //! It is a dedicated thread, not a task, so that load on the HTTP side can't starve the ticks.
+//!
+//! A *tag* is a number that this thread gives to a proposal or a read, and by which the replica reports the outcome. A
+//! *waiter* is the channel on which a client waits for that outcome. The replica's *standing* is its role, its term and
+//! its log indexes. Further methods of [`Driver`] are in `damage`, `handover`, `peer_status` and `self_check`.
 
 use crate::error::NodeError;
 use crate::raft::applier::{ToApply, Work};
@@ -35,13 +39,13 @@ use tokio::sync::oneshot;
 /// Length of a tick. The shortest sensible heartbeat interval in the operator guide is five ticks.
 pub const TICK: Duration = Duration::from_millis(10);
 /// The most inputs from peers and other threads that one turn handles.
-const DRAIN: usize = 4_096;
+const MAX_INPUTS_PER_TURN: usize = 4_096;
 /// Bytes packed into one entry, unless one command alone is larger.
 const ENTRY_BYTES: usize = 1024 * 1024;
 /// How long requests are collected for the next entry while an earlier entry of this leader is uncommitted.
-const GATHER: Duration = Duration::from_millis(10);
+const GATHER_TIME: Duration = Duration::from_millis(10);
 /// How long proposals wait out a hand-over of leadership.
-const HOLD: Duration = Duration::from_millis(1_000);
+const MAX_WAIT_FOR_TRANSFER: Duration = Duration::from_millis(1_000);
 
 /// How often the driver checks whether more of the log can be compacted.
 const COMPACT_INTERVAL: Duration = Duration::from_millis(500);
@@ -49,9 +53,11 @@ const COMPACT_INTERVAL: Duration = Duration::from_millis(500);
 /// Everything the owner thread works with.
 pub struct Driver<O: OlderEntries> {
     pub replica: Replica<O>,
+    /// The receiving end of this thread's inbox.
     pub outbox: Outbox,
     /// The log writer's queue.
     pub writer: Sender<LogWrite>,
+    /// The queue of the thread that applies committed entries.
     pub applier: Sender<Work>,
     /// Returns the index up to which DuckDB is durable. Later entries must stay in the log.
     pub store_durable: Box<dyn Fn() -> u64 + Send>,
@@ -75,35 +81,43 @@ pub struct Driver<O: OlderEntries> {
     pub raft_id: u64,
 }
 
+/// A client's command that waits to be packed into an entry.
 struct Proposal {
     command: Vec<u8>,
     waiter: Waiter,
+    /// When this thread received the command.
     since: Instant,
     trace: Option<otlp::Context>,
+    /// The term, expiry time and key, if the command belongs to an order.
     conditions: Option<Conditions>,
 }
 
 /// What the owner thread remembers between turns.
 pub(super) struct Waiting {
+    /// When the thread began.
     pub(super) origin: Instant,
     next_tag: Tag,
     /// Waiters by the tag of their entry, with the time of the proposal.
     pub(super) proposals: HashMap<Tag, (Vec<Waiter>, Instant)>,
     /// Entries of this leader that are traced.
     traced: InFlight,
+    /// The clients that wait for a linearizable read, by tag.
     reads: HashMap<Tag, oneshot::Sender<Result<u64, NodeError>>>,
-    /// Reads that know their index and wait until it is applied.
-    ready_reads: BTreeMap<u64, Vec<Tag>>,
+    /// The tags of confirmed reads, by the index that must be applied before they are answered.
+    reads_by_index: BTreeMap<u64, Vec<Tag>>,
     /// Clients' commands that have not been proposed yet.
-    fresh: Vec<Proposal>,
+    unproposed: Vec<Proposal>,
     /// Until when requests gather while a proposal is in flight.
     gather_until: Instant,
+    /// The last index that the state machine has applied.
     pub(super) applied: u64,
     /// The last pulse of each peer, by Raft id.
     pub(super) pulses: HashMap<u64, Pulse>,
-    /// Who votes; looked up once a tick.
+    /// The current voters, which are looked up once a tick.
     pub(super) sets: VoterSets,
+    /// Whether this node is stalled or its disk is full, as of the last tick.
     pub(super) trouble: Trouble,
+    /// The rest of this node's health, as of the last tick.
     pub(super) condition: Condition,
     /// How long ago any peer last sent something. `None` before the first contact, and on a sole voter.
     pub(super) silence: Option<Duration>,
@@ -115,16 +129,18 @@ pub(super) struct Waiting {
     pub(super) lost_log: Option<super::damage::LostLog>,
     /// Whether this leader has begun to transfer leadership because it is unfit to lead.
     pub(super) handing_over: bool,
+    /// How many of the replica's elections the metrics have counted.
     elections: u64,
     /// When the driver last checked whether the log can be compacted.
-    compacted_at: Instant,
+    compaction_checked_at: Instant,
     /// The number of a log write, and the snapshot that replaces the state machine once that write is durable.
     install: Option<(u64, SnapshotName)>,
     stop: bool,
 }
 
 impl<O: OlderEntries> Driver<O> {
-    /// Runs until it is stopped.
+    /// Runs turns until the node stops, or its log is damaged or forked. `applied` is the state machine's index at the
+    /// start.
     pub fn run(mut self, applied: u64) {
         self.fitness.check.lock().schedstat =
             std::fs::File::open("/proc/thread-self/schedstat").ok().map(Arc::new);
@@ -134,8 +150,8 @@ impl<O: OlderEntries> Driver<O> {
             proposals: HashMap::new(),
             traced: InFlight::default(),
             reads: HashMap::new(),
-            ready_reads: BTreeMap::new(),
-            fresh: Vec::new(),
+            reads_by_index: BTreeMap::new(),
+            unproposed: Vec::new(),
             gather_until: Instant::now(),
             applied,
             pulses: HashMap::new(),
@@ -148,14 +164,14 @@ impl<O: OlderEntries> Driver<O> {
             lost_log: None,
             handing_over: false,
             elections: 0,
-            compacted_at: Instant::now(),
+            compaction_checked_at: Instant::now(),
             install: None,
             stop: false,
         };
 
         // A sole voter need not wait for an election timeout.
         if self.replica.conf_state().voters == [self.raft_id] {
-            self.compare_ends(&waiting);
+            self.compare_log_ends(&waiting);
             self.replica.campaign();
         }
 
@@ -176,7 +192,7 @@ impl<O: OlderEntries> Driver<O> {
 
             // The pulse and the durable index must be current before messages and committed entries leave this thread.
             let mut turn = self.replica.turn();
-            self.spare_older_releases(&mut turn.send, &waiting);
+            self.drop_snapshots_for_old_forked_peers(&mut turn.send, &waiting);
             self.set_pulse(&waiting);
             self.publish_durability(&waiting);
             self.hand_out(turn, &mut waiting);
@@ -193,7 +209,7 @@ impl<O: OlderEntries> Driver<O> {
 
         // Other nodes may still commit the proposals in flight, so their outcome is unknown.
         for (_, (waiters, _)) in waiting.proposals.drain() {
-            waiters.into_iter().for_each(|w| drop(w.send(Err(NodeError::UnknownOutcome))));
+            fail_waiters(waiters, &NodeError::UnknownOutcome);
         }
         for (_, reader) in waiting.reads.drain() {
             let _ = reader.send(Err(NodeError::NoLeader));
@@ -202,15 +218,15 @@ impl<O: OlderEntries> Driver<O> {
 
     /// Waits for the first input or the next tick, then drains what is there.
     ///
-    /// While one of this leader's entries is in flight, the clients' queue is left unread for up to [`GATHER`], so
-    /// that requests share the next entry. An entry costs every node a turn, a write and a message, whatever is in
+    /// While one of this leader's entries is in flight, the clients' queue is left unread for up to [`GATHER_TIME`],
+    /// so that requests share the next entry. An entry costs every node a turn, a write and a message, whatever is in
     /// it, and each request that wakes this thread costs a context switch. With nothing in flight, a request is
     /// taken at once.
     fn receive(&mut self, waiting: &mut Waiting, next_tick: Instant) {
         let now = Instant::now();
         let until = |deadline: Instant| deadline.saturating_duration_since(now);
-        let gathers = !waiting.proposals.is_empty() && now < waiting.gather_until;
-        let first = if gathers {
+        let is_gathering = !waiting.proposals.is_empty() && now < waiting.gather_until;
+        let first = if is_gathering {
             self.outbox.threads.recv_timeout(until(next_tick.min(waiting.gather_until))).ok()
         } else {
             crossbeam_channel::select! {
@@ -226,31 +242,32 @@ impl<O: OlderEntries> Driver<O> {
         self.replica.piggyback_commit(entry_follows);
 
         if let Some(input) = first {
-            self.take(input, waiting);
+            self.handle_input(input, waiting);
         }
-        for _ in 0..DRAIN {
+        for _ in 0..MAX_INPUTS_PER_TURN {
             let Ok(input) = self.outbox.threads.try_recv() else { break };
-            self.take(input, waiting);
+            self.handle_input(input, waiting);
         }
 
         // Clients come last, and only as many as fit into one entry.
-        if gathers && !waiting.proposals.is_empty() && Instant::now() < waiting.gather_until {
+        if is_gathering && !waiting.proposals.is_empty() && Instant::now() < waiting.gather_until {
             return;
         }
-        let mut bytes: usize = waiting.fresh.iter().map(|p| p.command.len()).sum();
-        while waiting.fresh.len() < self.limits.batch_commands() && bytes < ENTRY_BYTES {
+        let mut bytes: usize = waiting.unproposed.iter().map(|p| p.command.len()).sum();
+        while waiting.unproposed.len() < self.limits.batch_commands() && bytes < ENTRY_BYTES {
             let Ok(input) = self.outbox.clients.try_recv() else { break };
             if let Input::Propose(command, ..) = &input {
                 bytes += command.len();
             }
-            self.take(input, waiting);
+            self.handle_input(input, waiting);
         }
     }
 
-    fn take(&mut self, input: Input, waiting: &mut Waiting) {
+    /// Passes one input to the replica, or records it for later in the turn.
+    fn handle_input(&mut self, input: Input, waiting: &mut Waiting) {
         match input {
             Input::Peer(mut messages) => {
-                self.fitness.admit(&mut messages);
+                self.fitness.drop_unwritable(&mut messages);
                 self.withhold_acknowledgements(&mut messages, waiting);
                 waiting.silence = Some(Duration::ZERO);
                 self.outbox.peers_waiting.fetch_sub(1, Ordering::Relaxed);
@@ -259,20 +276,20 @@ impl<O: OlderEntries> Driver<O> {
             Input::Durable { number, send } => {
                 self.transport.send(send);
                 self.replica.on_durable(number);
-                if waiting.install.as_ref().is_some_and(|(at, _)| *at <= number)
-                    && let Some((_, name)) = waiting.install.take()
-                {
+                let install_is_durable =
+                    waiting.install.as_ref().is_some_and(|(write_number, _)| *write_number <= number);
+                if install_is_durable && let Some((_, name)) = waiting.install.take() {
                     let _ = self.applier.send(Work::Install(name));
                 }
             }
             Input::SnapshotWritten(name, conf) => self.compact(&name, conf),
             Input::Applied(index) => {
                 self.replica.on_applied(index);
-                waiting.reached(index);
+                waiting.record_applied(index);
             }
             Input::Installed(index, log_ms) => {
                 self.replica.on_installed(index, log_ms);
-                waiting.reached(index);
+                waiting.record_applied(index);
             }
             Input::Unreachable(raft_id) => self.replica.on_unreachable(raft_id),
             Input::Refused(raft_id) => {
@@ -282,9 +299,15 @@ impl<O: OlderEntries> Driver<O> {
             Input::Compare(raft_id, entry) => {
                 self.transport.set_compared(raft_id, entry, self.replica.is_fork(entry))
             }
-            Input::Pulse(raft_id, pulse) => self.take_pulse(raft_id, pulse, waiting),
+            Input::Pulse(raft_id, pulse) => self.handle_pulse(raft_id, pulse, waiting),
             Input::Propose(command, waiter, trace, conditions) => {
-                waiting.fresh.push(Proposal { command, waiter, since: Instant::now(), trace, conditions });
+                waiting.unproposed.push(Proposal {
+                    command,
+                    waiter,
+                    since: Instant::now(),
+                    trace,
+                    conditions,
+                });
             }
             Input::ChangeMembers { change, looked_at, conditions, waiter } => {
                 match self.check_order(conditions) {
@@ -293,7 +316,7 @@ impl<O: OlderEntries> Driver<O> {
                 }
             }
             Input::Read(reader) => {
-                let tag = waiting.tag();
+                let tag = waiting.new_tag();
                 waiting.reads.insert(tag, reader);
                 self.replica.read(tag);
             }
@@ -314,22 +337,23 @@ impl<O: OlderEntries> Driver<O> {
         }
 
         if due > 0 {
+            // The transport's clock must be read regularly, because it takes a long gap for a pause of the process.
             self.transport.now_ms();
             self.replica.catch_up(due);
             waiting.sets = self.replica.voter_sets();
-            self.compare_ends(waiting);
+            self.compare_log_ends(waiting);
             self.explain_damage(waiting);
             self.check_fitness(waiting);
             self.check_self(due, waiting);
-            self.compact_again(waiting);
+            self.compact_released_entries(waiting);
         }
         next_tick
     }
 
     /// Packs the clients' waiting commands into one entry, and proposes it.
     fn propose(&mut self, waiting: &mut Waiting) {
-        let mut proposals = Vec::with_capacity(waiting.fresh.len());
-        for proposal in waiting.fresh.drain(..) {
+        let mut proposals = Vec::with_capacity(waiting.unproposed.len());
+        for proposal in waiting.unproposed.drain(..) {
             match self.check_order(proposal.conditions) {
                 Ok(()) => proposals.push(proposal),
                 Err(late) => drop(proposal.waiter.send(Err(late))),
@@ -338,17 +362,18 @@ impl<O: OlderEntries> Driver<O> {
         let Some(since) = proposals.first().map(|first| first.since) else { return };
 
         let mut commands = Vec::with_capacity(proposals.len());
-        let mut places = Places::default();
-        let mut keys = Vec::new();
+        // The entry's context says which commands are traced, and which have an order's key, by their position.
+        let mut traced_commands = Places::default();
+        let mut order_keys = Vec::new();
         for proposal in &mut proposals {
             if let Some(trace) = proposal.trace {
-                places.push(commands.len(), trace);
+                traced_commands.push(commands.len(), trace);
             }
-            keys.extend(proposal.conditions.map(|conditions| (commands.len() as u32, conditions.key)));
+            order_keys.extend(proposal.conditions.map(|conditions| (commands.len() as u32, conditions.key)));
             commands.push(std::mem::take(&mut proposal.command));
         }
-        let context = join_context(&keys, places.encode(self.raft_id));
-        let tag = waiting.tag();
+        let context = join_context(&order_keys, traced_commands.encode(self.raft_id));
+        let tag = waiting.new_tag();
 
         // The log's clock stops while this process is frozen, so that named leases and time limits don't run out
         // for clients that could not reach it.
@@ -368,14 +393,15 @@ impl<O: OlderEntries> Driver<O> {
                 let waiters: Vec<Waiter> = proposals.into_iter().map(|p| p.waiter).collect();
                 self.telemetry.entry_commands(waiters.len() as u64);
                 waiting.proposals.insert(tag, (waiters, since));
-                if !places.is_empty() {
-                    waiting.traced.proposed(self.replica.standing().last, places, since);
+                if !traced_commands.is_empty() {
+                    waiting.traced.proposed(self.replica.standing().last, traced_commands, since);
                 }
-                waiting.gather_until = Instant::now() + GATHER;
+                waiting.gather_until = Instant::now() + GATHER_TIME;
             }
-            Err(ProposeRefused::Busy) if since.elapsed() < HOLD => {
+            // Leadership is being transferred, so the commands are proposed again in the next turn.
+            Err(ProposeRefused::Busy) if since.elapsed() < MAX_WAIT_FOR_TRANSFER => {
                 let again = commands.into_iter().zip(proposals);
-                waiting.fresh.extend(again.map(|(command, proposal)| Proposal { command, ..proposal }));
+                waiting.unproposed.extend(again.map(|(command, proposal)| Proposal { command, ..proposal }));
             }
             Err(refused) => {
                 let error = NodeError::from(refused);
@@ -390,6 +416,7 @@ impl<O: OlderEntries> Driver<O> {
         conditions.map_or(Ok(()), |conditions| conditions.check(self.replica.standing().term))
     }
 
+    /// Proposes a change of the membership. `looked_at` is the applied index at which the caller read the members.
     fn change_members(
         &mut self,
         change: &MemberChange,
@@ -397,7 +424,7 @@ impl<O: OlderEntries> Driver<O> {
         waiter: Waiter,
         waiting: &mut Waiting,
     ) {
-        let tag = waiting.tag();
+        let tag = waiting.new_tag();
         match self.replica.change_members(&change.to_raft(), looked_at, tag) {
             Ok(()) => drop(waiting.proposals.insert(tag, (vec![waiter], Instant::now()))),
             Err(refused) => drop(waiter.send(Err(refused.into()))),
@@ -447,7 +474,7 @@ impl<O: OlderEntries> Driver<O> {
 
         for tag in turn.refused {
             if let Some((waiters, _)) = waiting.proposals.remove(&tag) {
-                waiters.into_iter().for_each(|w| drop(w.send(Err(NodeError::ChangePending))));
+                fail_waiters(waiters, &NodeError::ChangePending);
             }
         }
 
@@ -457,7 +484,7 @@ impl<O: OlderEntries> Driver<O> {
             if index <= waiting.applied {
                 waiting.answer_reads(&tags, Ok(index));
             } else {
-                waiting.ready_reads.entry(index).or_default().extend(tags);
+                waiting.reads_by_index.entry(index).or_default().extend(tags);
             }
         }
         turn.expired_reads.iter().for_each(|_| self.telemetry.read(ReadOutcome::Expired));
@@ -466,13 +493,13 @@ impl<O: OlderEntries> Driver<O> {
         for tag in turn.lost {
             if let Some((waiters, _)) = waiting.proposals.remove(&tag) {
                 self.telemetry.proposals_ended(ProposalOutcome::Dropped, waiters.len());
-                waiters.into_iter().for_each(|w| drop(w.send(Err(NodeError::NotLeader))));
+                fail_waiters(waiters, &NodeError::NotLeader);
             }
         }
         for tag in turn.unknown {
             if let Some((waiters, _)) = waiting.proposals.remove(&tag) {
                 self.telemetry.proposals_ended(ProposalOutcome::Unknown, waiters.len());
-                waiters.into_iter().for_each(|w| drop(w.send(Err(NodeError::UnknownOutcome))));
+                fail_waiters(waiters, &NodeError::UnknownOutcome);
             }
         }
     }
@@ -486,34 +513,35 @@ impl<O: OlderEntries> Driver<O> {
         metadata.set_conf_state(conf);
         snapshot.data = serde_json::to_vec(name).unwrap_or_default().into();
 
-        let upto = self.dispensable(name.index);
+        let upto = self.last_unneeded_index(name.index);
         if let Some(write) = self.replica.on_snapshot(snapshot, upto) {
             let _ = self.writer.send(write);
         }
     }
 
     /// Drops entries that DuckDB or a peer still needed when the snapshot was taken, and no longer needs.
-    fn compact_again(&mut self, waiting: &mut Waiting) {
-        if waiting.compacted_at.elapsed() < COMPACT_INTERVAL {
+    fn compact_released_entries(&mut self, waiting: &mut Waiting) {
+        if waiting.compaction_checked_at.elapsed() < COMPACT_INTERVAL {
             return;
         }
-        waiting.compacted_at = Instant::now();
-        let Some((begin, snapshot)) = self.replica.compactable() else { return };
-        if self.limits.last_unkept(snapshot) <= begin {
+        waiting.compaction_checked_at = Instant::now();
+        let Some((log_begin, snapshot_index)) = self.replica.compactable() else { return };
+        if self.limits.last_unkept(snapshot_index) <= log_begin {
             return;
         }
-        let upto = self.dispensable(snapshot);
+        let upto = self.last_unneeded_index(snapshot_index);
         if let Some(write) = self.replica.compact_behind_snapshot(upto) {
             let _ = self.writer.send(write);
         }
     }
 
     /// The last entry before a snapshot that neither DuckDB nor a peer needs.
-    fn dispensable(&self, snapshot: u64) -> u64 {
+    fn last_unneeded_index(&self, snapshot_index: u64) -> u64 {
         let fetched = (self.fetched_index)().unwrap_or(u64::MAX);
-        self.limits.last_unkept(snapshot).min((self.store_durable)()).min(fetched)
+        self.limits.last_unkept(snapshot_index).min((self.store_durable)()).min(fetched)
     }
 
+    /// Publishes the replica's status to the metrics, the traces and the rest of the node.
     fn publish(&mut self, waiting: &mut Waiting) {
         let standing = self.replica.standing();
         for _ in waiting.elections..self.replica.elections() {
@@ -529,16 +557,23 @@ impl<O: OlderEntries> Driver<O> {
     }
 }
 
+/// Answers every waiter with `error`.
+fn fail_waiters(waiters: Vec<Waiter>, error: &NodeError) {
+    for waiter in waiters {
+        let _ = waiter.send(Err(error.clone()));
+    }
+}
+
 impl Waiting {
-    fn tag(&mut self) -> Tag {
+    fn new_tag(&mut self) -> Tag {
         self.next_tag += 1;
         self.next_tag
     }
 
     /// Records that the state machine has applied `index`, and answers the reads that waited for it.
-    fn reached(&mut self, index: u64) {
+    fn record_applied(&mut self, index: u64) {
         self.applied = index;
-        while let Some(entry) = self.ready_reads.first_entry() {
+        while let Some(entry) = self.reads_by_index.first_entry() {
             if *entry.key() > index {
                 break;
             }

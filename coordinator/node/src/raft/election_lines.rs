@@ -10,6 +10,7 @@ use raft::StateRole;
 #[derive(Debug)]
 pub struct ElectionLines {
     role: StateRole,
+    /// The leader's Raft id, or 0 if no leader is known.
     leader: u64,
     term: u64,
 }
@@ -21,31 +22,29 @@ impl Default for ElectionLines {
 }
 
 impl ElectionLines {
-    /// Logs what has changed; `leader` is the leader's node id.
-    pub fn tell(&mut self, standing: &ReplicaStatus, leader: Option<&str>) {
-        let was = std::mem::replace(
-            self,
-            ElectionLines { role: standing.role, leader: standing.leader, term: standing.term },
-        );
-        if (was.role, was.leader, was.term) == (self.role, self.leader, self.term) {
+    /// Logs a line if the role, the leader or the term has changed. `leader_name` is the leader's node id.
+    pub fn log_changes(&mut self, status: &ReplicaStatus, leader_name: Option<&str>) {
+        if self.role == status.role && self.leader == status.leader && self.term == status.term {
             return;
         }
+        let previous_role = self.role;
+        *self = ElectionLines { role: status.role, leader: status.leader, term: status.term };
 
-        let term = standing.term;
-        let last_index = standing.last;
-        let leader = leader.unwrap_or("none");
-        match standing.role {
-            StateRole::PreCandidate if was.role != standing.role => {
+        let term = status.term;
+        let last_index = status.last;
+        let leader = leader_name.unwrap_or("none");
+        match status.role {
+            StateRole::PreCandidate if previous_role != status.role => {
                 tracing::info!(term, last_index, "no leader responds; starting a pre-vote");
             }
-            StateRole::Candidate if was.role != standing.role => {
+            StateRole::Candidate if previous_role != status.role => {
                 tracing::info!(term, last_index, "campaigning")
             }
             StateRole::Leader => tracing::info!(term, last_index, "this node is the leader"),
-            StateRole::Follower if standing.leader != 0 => {
+            StateRole::Follower if status.leader != 0 => {
                 tracing::info!(term, leader, last_index, "following");
             }
-            StateRole::Follower if was.role == StateRole::Leader => {
+            StateRole::Follower if previous_role == StateRole::Leader => {
                 program::passing!(warn, term, last_index, "lost leadership");
             }
             _ => tracing::debug!(term, leader, last_index, "term or role has changed"),

@@ -19,13 +19,15 @@ pub(super) const KIND_ECHO: u8 = 3;
 pub(super) const KIND_GOODBYE: u8 = 4;
 /// The largest frame taken from a peer.
 const MAX_FRAME_BYTES: usize = 64 * 1024 * 1024;
-/// Bytes of messages gathered into one write.
+/// A frame takes no further messages once it has this many bytes.
 const WRITE_BYTES: usize = 1024 * 1024;
 
+/// The error for bytes that break the protocol.
 pub(super) fn invalid(why: impl std::fmt::Display) -> std::io::Error {
     std::io::Error::new(std::io::ErrorKind::InvalidData, why.to_string())
 }
 
+/// Encodes one frame. Its length counts the kind and the payload.
 pub(super) fn frame(kind: u8, payload: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(payload.len() + 5);
     out.put_u32(payload.len() as u32 + 1);
@@ -37,6 +39,7 @@ pub(super) fn frame(kind: u8, payload: &[u8]) -> Bytes {
 /// Packs a message and those that wait behind it into one frame; returns their number.
 pub(super) fn pack(buffer: &mut BytesMut, first: Message, queue: &mut Queue) -> std::io::Result<usize> {
     buffer.clear();
+    // The frame's length is filled in at the end.
     buffer.put_u32(0);
     buffer.put_u8(KIND_MESSAGES);
     let mut count = 0;
@@ -90,6 +93,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         Frames { reader, buffer: BytesMut::with_capacity(64 * 1024) }
     }
 
+    /// Reads the next frame, and returns its kind and its payload.
     pub(super) async fn next(&mut self) -> std::io::Result<(u8, Bytes)> {
         loop {
             if self.buffer.len() >= 4 {

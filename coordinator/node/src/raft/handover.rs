@@ -4,6 +4,10 @@
 //!
 //! The checks run once a tick. Their result also goes into the pulse, so that no leader transfers leadership to a
 //! node in the same trouble.
+//!
+//! A node is *suspect* if its log lost its last record in a crash. A node whose log is damaged asks to stop voting,
+//! which its pulse shows as `release.request`. A *containment* is a temporary order to a node, for example to avoid
+//! leadership.
 
 use crate::capacity::{Capacity, DiskLevel};
 use crate::error::NodeError;
@@ -33,18 +37,22 @@ pub struct Fitness {
     pub election_timeout: Duration,
     /// Receives the owner thread's measurements, and holds the containment that is in force.
     pub check: Arc<Mutex<SelfCheck>>,
-    /// The summary of the state.
+    /// Supplies the state machine's newest checkpoint.
     pub settings: Arc<Settings>,
     /// Whether this node's clients need a token.
     pub requires_token: bool,
 }
 
 impl Fitness {
+    /// Measures this node's disk, threads, memory and state, in the form in which its pulse reports them.
     fn assess(&self) -> (Trouble, Condition) {
-        let busy = |since: &Mutex<Option<Instant>>| since.lock().map_or(Duration::ZERO, |at| at.elapsed());
+        let busy_for =
+            |since: &Mutex<Option<Instant>>| since.lock().map_or(Duration::ZERO, |at| at.elapsed());
         let blockage = self.writer.blockage().map(|obstacle| obstacle.reason);
         let trouble = Trouble {
-            stalled: self.stall.stalled(busy(&self.writer.busy_since), busy(&self.applier.busy_since))
+            stalled: self
+                .stall
+                .stalled(busy_for(&self.writer.busy_since), busy_for(&self.applier.busy_since))
                 || blockage.is_some_and(|reason| reason != Reason::DiskFull),
             full: self.capacity.disk() != DiskLevel::Open || blockage == Some(Reason::DiskFull),
         };
@@ -61,7 +69,7 @@ impl Fitness {
     }
 
     /// Drops a leader's entries and snapshots while the disk can't take them. The leader sends them again.
-    pub fn admit(&self, messages: &mut Vec<Message>) {
+    pub fn drop_unwritable(&self, messages: &mut Vec<Message>) {
         if self.capacity.disk() == DiskLevel::Closed || self.writer.disk.lock().write_failure.is_some() {
             messages.retain(|message| match message.get_msg_type() {
                 MessageType::MsgAppend => message.get_entries().is_empty(),
@@ -75,7 +83,7 @@ impl Fitness {
 impl<O: OlderEntries> Driver<O> {
     /// Checks this node's disk, threads, memory and state. A leader that is unfit or exposed transfers leadership.
     pub(super) fn check_fitness(&mut self, waiting: &mut Waiting) {
-        let before = waiting.trouble;
+        let previous_trouble = waiting.trouble;
         (waiting.trouble, waiting.condition) = self.fitness.assess();
         let trouble = waiting.trouble;
 
@@ -92,7 +100,7 @@ impl<O: OlderEntries> Driver<O> {
             return;
         }
 
-        let full = self.full_voters(waiting);
+        let full = self.full_disks_prevent_quorum(waiting);
         self.fitness.capacity.set_cluster_full(full);
 
         let diverged = waiting.condition.diverged;
@@ -107,20 +115,9 @@ impl<O: OlderEntries> Driver<O> {
             return;
         }
 
-        // If no voter is well and this leader can't write at all, any voter that still writes its log will do. Such a
-        // voter may refuse new tasks, but it can commit leases and cancellations.
-        let writes = |pulse: &Pulse| {
-            can_lead(Some(pulse))
-                && !(pulse.trouble.stalled || pulse.condition.disk_blocked || pulse.condition.diverged)
-        };
-        let last_resort = |id| waiting.condition.disk_blocked && waiting.pulses.get(&id).is_some_and(writes);
-        let target = self.successor(waiting, impaired).or_else(|| self.replica.best_transferee(last_resort));
-        // An open successor lets anyone send commands. It is acceptable only if this leader is impaired, or if this
-        // leader is over its memory limit and is open itself.
-        let must_stay_closed = !impaired && (self.fitness.requires_token || !memory_over);
-        let target = target.filter(|id| !(must_stay_closed && waiting.pulses.get(id).is_some_and(is_open)));
+        let target = self.choose_target(waiting, impaired, memory_over);
 
-        if trouble != before && trouble != Trouble::default() {
+        if trouble != previous_trouble && trouble != Trouble::default() {
             program::passing!(
                 warn,
                 ?trouble,
@@ -146,6 +143,27 @@ impl<O: OlderEntries> Driver<O> {
         }
     }
 
+    /// Chooses the voter to which an unfit or exposed leader transfers leadership. The leader is `impaired` if it is
+    /// stalled, its disk is full or its state is wrong. `memory_over` says that it is over its memory limit.
+    fn choose_target(&self, waiting: &Waiting, impaired: bool, memory_over: bool) -> Option<u64> {
+        // If no voter is healthy and this leader can't write at all, any voter that still writes its log will do. Such
+        // a voter may refuse new tasks, but it can commit leases and cancellations.
+        let still_writes = |pulse: &Pulse| {
+            accepts_leadership(Some(pulse))
+                && !(pulse.trouble.stalled || pulse.condition.disk_blocked || pulse.condition.diverged)
+        };
+        let last_resort =
+            |id| waiting.condition.disk_blocked && waiting.pulses.get(&id).is_some_and(still_writes);
+        let target =
+            self.successor(waiting, impaired).or_else(|| self.replica.best_transferee(last_resort))?;
+
+        // An open successor lets anyone send commands. It is acceptable only if this leader is impaired, or if this
+        // leader is over its memory limit and is open itself.
+        let accepts_open_target = impaired || (memory_over && !self.fitness.requires_token);
+        let target_is_open = waiting.pulses.get(&target).is_some_and(is_open);
+        (accepts_open_target || !target_is_open).then_some(target)
+    }
+
     /// Whether this node takes commands from anyone, though a majority of the voters would not.
     fn is_exposed(&self, waiting: &Waiting) -> bool {
         if self.fitness.requires_token {
@@ -158,19 +176,19 @@ impl<O: OlderEntries> Driver<O> {
         voters.iter().filter(is_closed).count() > voters.len() / 2
     }
 
-    /// Picks the best successor among the voters that are well (see `is_well`) and whose state has not diverged.
+    /// Picks the best successor among the voters that are healthy (`is_healthy`) and whose state has not diverged.
     ///
     /// Open voters are considered only if no other voter qualifies. Within each of the two groups, the order is:
     ///
     /// 1. voters with enough memory and no containment that avoids leadership;
     /// 2. voters with enough memory;
-    /// 3. any voter, but only if `any_memory` is set.
-    fn successor(&self, waiting: &Waiting, any_memory: bool) -> Option<u64> {
-        let among = |may_be_open: bool| {
+    /// 3. any voter, but only if `accept_short_memory` is set.
+    fn successor(&self, waiting: &Waiting, accept_short_memory: bool) -> Option<u64> {
+        let best_in_group = |may_be_open: bool| {
             let best = |suits: &dyn Fn(Condition) -> bool| {
                 self.replica.best_transferee(|id| {
                     waiting.pulses.get(&id).is_some_and(|pulse| {
-                        is_well(Some(pulse))
+                        is_healthy(Some(pulse))
                             && !pulse.condition.diverged
                             && (may_be_open || !is_open(pulse))
                             && suits(pulse.condition)
@@ -179,13 +197,14 @@ impl<O: OlderEntries> Driver<O> {
             };
             best(&|peer| !peer.memory_short && !peer.avoids_leadership)
                 .or_else(|| best(&|peer| !peer.memory_short))
-                .or_else(|| best(&|_| any_memory))
+                .or_else(|| best(&|_| accept_short_memory))
         };
 
-        among(false).or_else(|| among(true))
+        // The first pass leaves out the open voters, and the second includes them.
+        [false, true].into_iter().find_map(best_in_group)
     }
 
-    /// Transfers leadership to `to`, or to the best member if `to` is `None`. Members that are well are preferred. A
+    /// Transfers leadership to `to`, or to the best member if `to` is `None`. Healthy members are preferred. A
     /// member whose log is suspect or damaged is never asked, because it would not accept.
     pub(super) fn transfer(&mut self, to: Option<u64>, waiting: &Waiting) -> Result<(), NodeError> {
         let pulse = |id: u64| waiting.pulses.get(&id);
@@ -202,8 +221,9 @@ impl<O: OlderEntries> Driver<O> {
             _ => {}
         }
 
-        let any = || self.replica.best_transferee(|id| can_lead(pulse(id)));
-        match to.or_else(|| self.successor(waiting, true)).or_else(any) {
+        let accept_short_memory = true;
+        let any_willing_member = || self.replica.best_transferee(|id| accepts_leadership(pulse(id)));
+        match to.or_else(|| self.successor(waiting, accept_short_memory)).or_else(any_willing_member) {
             Some(target) => self.replica.transfer_to(target).map_err(NodeError::from),
             None if self.replica.standing().role != StateRole::Leader => Err(NodeError::NotLeader),
             None => Err(NodeError::NoSuccessor("no other voter has responded recently".into())),
@@ -211,7 +231,7 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// Whether so many voters have a full disk that the others make no quorum.
-    fn full_voters(&self, waiting: &Waiting) -> bool {
+    fn full_disks_prevent_quorum(&self, waiting: &Waiting) -> bool {
         let voters = self.replica.conf_state().voters;
         let is_full = |id: &&u64| {
             if **id == self.raft_id {
@@ -226,7 +246,7 @@ impl<O: OlderEntries> Driver<O> {
 }
 
 /// Whether the member with this pulse would accept leadership. It would not if its log is suspect or damaged.
-fn can_lead(pulse: Option<&Pulse>) -> bool {
+fn accepts_leadership(pulse: Option<&Pulse>) -> bool {
     pulse.is_none_or(|pulse| !pulse.suspect && pulse.release.request.is_none())
 }
 
@@ -236,8 +256,8 @@ fn is_open(pulse: &Pulse) -> bool {
 }
 
 /// Whether the member can lead, and reports neither a stall nor a full disk.
-pub(super) fn is_well(pulse: Option<&Pulse>) -> bool {
-    can_lead(pulse) && pulse.is_some_and(|pulse| pulse.trouble == Trouble::default())
+pub(super) fn is_healthy(pulse: Option<&Pulse>) -> bool {
+    accepts_leadership(pulse) && pulse.is_some_and(|pulse| pulse.trouble == Trouble::default())
 }
 
 #[cfg(test)]
@@ -250,7 +270,7 @@ mod tests {
         let full = Pulse { trouble: Trouble { full: true, stalled: false }, ..Pulse::default() };
         let suspect = Pulse { suspect: true, ..Pulse::default() };
         let told = [None, Some(&well), Some(&full), Some(&suspect)];
-        assert_eq!(told.map(is_well), [false, true, false, false]);
-        assert_eq!(told.map(can_lead), [true, true, true, false]);
+        assert_eq!(told.map(is_healthy), [false, true, false, false]);
+        assert_eq!(told.map(accepts_leadership), [true, true, true, false]);
     }
 }

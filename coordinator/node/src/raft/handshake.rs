@@ -20,7 +20,7 @@ pub(super) const VERDICT: &str = "x-holdfast-verdict";
 /// A member's process counts as alive if it was heard within this time.
 const ALIVE_MS: u64 = 700;
 /// A refused peer calls twice a second, so one that is silent for this long has stopped.
-const CALLS_WITHIN: Duration = Duration::from_secs(4);
+const REFUSED_CALLS_WITHIN: Duration = Duration::from_secs(4);
 
 /// What a node says about itself when a connection opens.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,23 +30,25 @@ pub(super) struct Handshake {
     pub(super) incarnation: String,
     pub(super) boot_counter: u64,
     pub(super) boot_nonce: u64,
+    /// The sender's wall clock, in Unix milliseconds.
     pub(super) now_ms: i64,
-    /// Its address, from its current config.
+    /// The sender's address, from its current config.
     pub(super) address: String,
-    /// The newest machine version its program knows.
+    /// The newest machine version that the sender's program supports.
     pub(super) machine_version: u32,
     /// Whether the sender's log lost its last record in a crash.
     pub(super) suspect: bool,
-    /// Last index of its log; an earlier release may send none.
+    /// The last index of the sender's log. An earlier release may not send it.
     pub(super) last_index: Option<u64>,
     /// Term of the entry at `last_index`. Earlier releases send neither this field nor the fields below.
     pub(super) last_term: Option<u64>,
     pub(super) term: Option<u64>,
-    /// Index and term of its last committed entry.
+    /// The index and term of the sender's last committed entry.
     pub(super) committed: Option<(u64, u64)>,
 }
 
 impl Handshake {
+    /// The boot counter and nonce, which identify the sender's process.
     pub(super) fn boot(&self) -> (u64, u64) {
         (self.boot_counter, self.boot_nonce)
     }
@@ -63,7 +65,7 @@ impl Handshake {
     }
 }
 
-/// What a peer's refusal means for this node.
+/// What a peer's refusal means for this node. It is also called the peer's *verdict*.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RefusalEffect {
     /// This node was removed from the cluster.
@@ -93,6 +95,7 @@ impl RefusalEffect {
 /// Why a handshake is refused.
 pub(super) struct Refusal {
     pub(super) why: String,
+    /// What the refused node must conclude about itself. `None` if it should only try again.
     pub(super) verdict: Option<RefusalEffect>,
     /// Whether another process of the same member is connected.
     pub(super) is_twin: bool,
@@ -108,7 +111,7 @@ impl Refusal {
             return;
         }
 
-        let node = hello_in(headers).map(|hello| hello.node_id).unwrap_or_default();
+        let node = handshake_in(headers).map(|handshake| handshake.node_id).unwrap_or_default();
         let host =
             from.map_or_else(|| "an unknown host".to_owned(), |from| from.0.to_canonical().to_string());
         let (reason, remedy) = if self.is_twin {
@@ -122,7 +125,11 @@ impl Refusal {
         } else {
             (Reason::PeerRefused, format!("Stop the node on {host}, or correct its `peers` and `data_dir`."))
         };
-        reason.about(node).recur(CALLS_WITHIN, format!("a peer on {host} was refused: {}", self.why), remedy);
+        reason.about(node).recur(
+            REFUSED_CALLS_WITHIN,
+            format!("a peer on {host} was refused: {}", self.why),
+            remedy,
+        );
     }
 }
 
@@ -136,30 +143,34 @@ impl From<String> for Refusal {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerHealth {
     pub raft_id: u64,
-    /// True while a connection to it is up.
+    /// True while this node's connection to the peer is up.
     pub reachable: bool,
-    /// Whether it says that its log is damaged.
+    /// Whether the peer reports that its log is damaged.
     pub damaged: bool,
-    /// Whether it reports a full, failing or stalled disk.
+    /// Whether the peer reports a full, failing or stalled disk.
     pub cannot_persist: bool,
-    /// Milliseconds since anything was heard of it, or since it was first looked for.
+    /// Milliseconds since the peer last sent something, or else since this node began to connect to it.
     pub silent_ms: u64,
-    /// The index up to which its log matches, as the leader knows it.
+    /// The index up to which the peer's log matches the leader's. Only the leader knows it.
     pub match_index: Option<u64>,
     /// The newest machine version that the peer's program knows. `None` before its first handshake.
     pub machine_version: Option<u32>,
 }
 
+/// What the transport knows about one peer.
 #[derive(Debug, Default)]
 pub(super) struct PeerState {
+    /// True while this node's connection to the peer is up.
     pub(super) connected: bool,
     /// When the peer last sent something, by [`Transport::now_ms`](super::transport::Transport::now_ms).
     pub(super) last_heard_ms: Option<u64>,
+    /// The round trip to the peer, and the offset of its clock.
     pub(super) clock: PeerClock,
-    /// When the peer last told its wall clock, and what that said, in Unix milliseconds.
+    /// When the peer last sent its wall clock, and that clock's reading in Unix milliseconds.
     pub(super) last_clock: Option<(Instant, i64)>,
-    /// How often its echoes have paused.
+    /// How often the peer's echoes have paused.
     pub(super) interruptions: u64,
+    /// Why the last connection to the peer failed or ended.
     pub(super) error: Option<String>,
     /// The cause of `error`, if it is known.
     pub(super) fault: Option<api::report::LinkFault>,
@@ -171,33 +182,41 @@ pub(super) struct PeerState {
     pub(super) record: PeerRecord,
     /// The last committed entry of a refused process, and whether it shows a fork.
     pub(super) compared: Option<(TruncationPoint, bool)>,
+    /// The index up to which the peer's log matches this node's, while this node leads.
     pub(super) match_index: Option<u64>,
-    /// It says that its log is damaged.
+    /// Whether the peer reports that its log is damaged.
     pub(super) damaged: bool,
+    /// Whether the peer reports a full, failing or stalled disk.
     pub(super) cannot_persist: bool,
     pub(super) machine_version: Option<u32>,
     /// The boot nonce of the process that said goodbye, and when it did. Cleared when a new process is admitted.
-    pub(super) left: Option<(u64, Instant)>,
+    pub(super) goodbye_received: Option<(u64, Instant)>,
     /// True once the peer has been sent this process's goodbye.
-    pub(super) told_goodbye: bool,
+    pub(super) goodbye_sent: bool,
 }
 
 impl PeerState {
     /// Records a peer's handshake. Refuses a second process of one incarnation, and a process whose data directory is
     /// an older copy.
-    pub(super) fn meet(&mut self, hello: &Handshake, own_last_term: u64, now_ms: u64) -> Result<(), Refusal> {
-        let boot = hello.boot();
-        if let Some(known) = self.boot.filter(|known| *known != boot)
+    pub(super) fn admit(
+        &mut self,
+        handshake: &Handshake,
+        own_last_term: u64,
+        now_ms: u64,
+    ) -> Result<(), Refusal> {
+        let boot = handshake.boot();
+        if let Some(known_boot @ (known_counter, _)) = self.boot
+            && known_boot != boot
             && self.boot_heard_ms.is_some_and(|at| now_ms.saturating_sub(at) < ALIVE_MS)
         {
             let why = format!(
                 "another process of node {} (boot counter {}) is connected; this one has boot counter {}: two processes share one data directory or a copy of it",
-                hello.node_id, known.0, boot.0
+                handshake.node_id, known_counter, handshake.boot_counter
             );
             return Err(Refusal { why, verdict: None, is_twin: true, may_be_late: false });
         }
 
-        let Handshake { suspect, term, last_index, last_term, .. } = *hello;
+        let Handshake { suspect, term, last_index, last_term, .. } = *handshake;
         let arrival = Arrival { boot, suspect, term, last_index, last_term };
         let is_new_process = self.boot != Some(boot);
         let acknowledged = if is_new_process { self.match_index.unwrap_or(0) } else { 0 };
@@ -209,7 +228,7 @@ impl PeerState {
         self.record.admit(&arrival, acknowledged, own_last_term).map_err(|evidence| Refusal {
             why: format!(
                 "node {} {evidence}: its data directory was rolled back, or is an older copy",
-                hello.node_id
+                handshake.node_id
             ),
             verdict: Some(RefusalEffect::RolledBack),
             is_twin: false,
@@ -217,23 +236,25 @@ impl PeerState {
         })?;
 
         if is_new_process {
-            self.left = None;
+            self.goodbye_received = None;
             self.boot = Some(boot);
             self.boot_heard_ms = Some(now_ms);
         }
-        self.machine_version = Some(hello.machine_version);
+        self.machine_version = Some(handshake.machine_version);
         Ok(())
     }
 }
 
-fn hello_in(headers: &axum::http::HeaderMap) -> Option<Handshake> {
+fn handshake_in(headers: &axum::http::HeaderMap) -> Option<Handshake> {
     serde_json::from_slice(headers.get(HANDSHAKE)?.as_bytes()).ok()
 }
 
 /// The cluster and the address of the peer that sent these headers.
 pub fn caller(headers: &axum::http::HeaderMap) -> Option<(String, String)> {
-    let hello = hello_in(headers)?;
-    api::name::fault_of_address(&hello.address).is_none().then_some((hello.cluster_id, hello.address))
+    let handshake = handshake_in(headers)?;
+    api::name::fault_of_address(&handshake.address)
+        .is_none()
+        .then_some((handshake.cluster_id, handshake.address))
 }
 
 #[cfg(test)]
@@ -241,7 +262,7 @@ mod tests {
     use super::*;
     use coordinator_core::members::admission::Synced;
 
-    fn hello(boot_counter: u64, boot_nonce: u64, last_index: u64) -> Handshake {
+    fn handshake(boot_counter: u64, boot_nonce: u64, last_index: u64) -> Handshake {
         Handshake {
             cluster_id: "c".into(),
             node_id: "n1".into(),
@@ -259,60 +280,60 @@ mod tests {
         }
     }
 
-    fn verdict(state: &mut PeerState, hello: &Handshake) -> Result<(), Option<RefusalEffect>> {
-        state.meet(hello, 0, 0).map_err(|refusal| refusal.verdict)?;
-        state.record.takes_part(hello.boot());
+    fn verdict(state: &mut PeerState, handshake: &Handshake) -> Result<(), Option<RefusalEffect>> {
+        state.admit(handshake, 0, 0).map_err(|refusal| refusal.verdict)?;
+        state.record.takes_part(handshake.boot());
         Ok(())
     }
 
     #[test]
     fn a_restart_is_met_and_a_twin_is_not() {
         let mut state = PeerState::default();
-        assert_eq!(verdict(&mut state, &hello(1, 10, 5)), Ok(()));
-        assert_eq!(verdict(&mut state, &hello(1, 10, 5)), Ok(()), "a second connection of one process");
-        assert_eq!(verdict(&mut state, &hello(2, 20, 5)), Err(None), "the first one is still heard");
+        assert_eq!(verdict(&mut state, &handshake(1, 10, 5)), Ok(()));
+        assert_eq!(verdict(&mut state, &handshake(1, 10, 5)), Ok(()), "a second connection of one process");
+        assert_eq!(verdict(&mut state, &handshake(2, 20, 5)), Err(None), "the first one is still heard");
         state.boot_heard_ms = None;
-        assert_eq!(verdict(&mut state, &hello(2, 20, 5)), Ok(()), "a restart");
+        assert_eq!(verdict(&mut state, &handshake(2, 20, 5)), Ok(()), "a restart");
         state.boot_heard_ms = None;
         assert_eq!(
-            verdict(&mut state, &hello(1, 30, 5)),
+            verdict(&mut state, &handshake(1, 30, 5)),
             Err(Some(RefusalEffect::RolledBack)),
             "an older copy"
         );
-        assert_eq!(verdict(&mut state, &hello(2, 30, 5)), Err(Some(RefusalEffect::RolledBack)));
+        assert_eq!(verdict(&mut state, &handshake(2, 30, 5)), Err(Some(RefusalEffect::RolledBack)));
     }
 
     #[test]
     fn a_goodbye_is_forgotten_once_another_process_is_met() {
         let mut state = PeerState::default();
-        assert_eq!(verdict(&mut state, &hello(1, 10, 5)), Ok(()));
-        state.left = Some((10, Instant::now()));
-        assert_eq!(verdict(&mut state, &hello(1, 10, 5)), Ok(()), "the process that is going");
-        assert!(state.left.is_some());
+        assert_eq!(verdict(&mut state, &handshake(1, 10, 5)), Ok(()));
+        state.goodbye_received = Some((10, Instant::now()));
+        assert_eq!(verdict(&mut state, &handshake(1, 10, 5)), Ok(()), "the process that is going");
+        assert!(state.goodbye_received.is_some());
         state.boot_heard_ms = None;
-        assert_eq!(verdict(&mut state, &hello(2, 20, 5)), Ok(()));
-        assert_eq!(state.left, None);
+        assert_eq!(verdict(&mut state, &handshake(2, 20, 5)), Ok(()));
+        assert_eq!(state.goodbye_received, None);
     }
 
     #[test]
     fn an_older_copy_is_known_after_a_restart_of_this_node() {
         let mut state = PeerState { record: PeerRecord::of(Some((5, Some(7)))), ..PeerState::default() };
-        assert_eq!(verdict(&mut state, &hello(4, 1, 9)), Err(Some(RefusalEffect::RolledBack)));
+        assert_eq!(verdict(&mut state, &handshake(4, 1, 9)), Err(Some(RefusalEffect::RolledBack)));
         assert_eq!(
-            verdict(&mut state, &hello(5, 1, 9)),
+            verdict(&mut state, &handshake(5, 1, 9)),
             Err(Some(RefusalEffect::RolledBack)),
             "started again from it"
         );
-        assert_eq!(verdict(&mut state, &hello(5, 7, 9)), Ok(()), "it ran all the time");
+        assert_eq!(verdict(&mut state, &handshake(5, 7, 9)), Ok(()), "it ran all the time");
     }
 
     #[test]
     fn a_log_that_ends_before_what_it_acknowledged_is_refused() {
         let mut state = PeerState { match_index: Some(100), ..PeerState::default() };
-        assert_eq!(verdict(&mut state, &hello(3, 1, 99)), Err(Some(RefusalEffect::RolledBack)));
-        assert_eq!(verdict(&mut state, &hello(3, 1, 100)), Ok(()));
+        assert_eq!(verdict(&mut state, &handshake(3, 1, 99)), Err(Some(RefusalEffect::RolledBack)));
+        assert_eq!(verdict(&mut state, &handshake(3, 1, 100)), Ok(()));
         state.boot_heard_ms = None;
-        let torn = Handshake { suspect: true, ..hello(4, 2, 99) };
+        let torn = Handshake { suspect: true, ..handshake(4, 2, 99) };
         assert_eq!(verdict(&mut state, &torn), Ok(()), "a torn end is told as such");
         let verdicts = [RefusalEffect::Removed, RefusalEffect::RolledBack];
         assert!(verdicts.into_iter().all(|v| RefusalEffect::parse(v.as_str()) == Some(v)));
@@ -321,21 +342,21 @@ mod tests {
     #[test]
     fn a_late_handshake_of_the_known_process_is_refused_but_may_be_harmless() {
         let mut state = PeerState::default();
-        assert_eq!(verdict(&mut state, &hello(1, 10, 325)), Ok(()));
+        assert_eq!(verdict(&mut state, &handshake(1, 10, 325)), Ok(()));
         state.record.hear((1, 10), Synced { term: 4, index: 325 });
 
-        let late = state.meet(&hello(1, 10, 322), 4, 0).unwrap_err();
+        let late = state.admit(&handshake(1, 10, 322), 4, 0).unwrap_err();
         assert!(late.may_be_late);
         assert_eq!(late.verdict, Some(RefusalEffect::RolledBack), "or it was reverted with its memory");
 
         state.boot_heard_ms = None;
-        let restarted = state.meet(&hello(2, 20, 322), 4, 0).unwrap_err();
+        let restarted = state.admit(&handshake(2, 20, 322), 4, 0).unwrap_err();
         assert!(!restarted.may_be_late);
     }
 
     #[test]
     fn a_node_id_in_any_script_travels_as_ascii() {
-        let sent = Handshake { node_id: "nöde-🦀".into(), ..hello(1, 1, 1) };
+        let sent = Handshake { node_id: "nöde-🦀".into(), ..handshake(1, 1, 1) };
         let value = sent.header_value();
         assert!(value.is_ascii(), "{value}");
         assert_eq!(serde_json::from_str::<Handshake>(&value).unwrap(), sent);

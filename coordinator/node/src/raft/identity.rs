@@ -4,6 +4,9 @@
 //! once the cluster is founded, the founding record. Each change replaces the file atomically
 //! and durably.
 //!
+//! The *founding record* ([`Founding`]) names the cluster and its first members. A node first *accepts* the record, and
+//! the cluster is *founded* once every member has accepted it. A *renewal* is a change to a new incarnation.
+//!
 //! Invariant: an incarnation is never used again once its log is lost; the Raft id is derived
 //! from it, so a wiped node can't vote under its old name.
 
@@ -34,12 +37,15 @@ use std::path::{Path, PathBuf};
 #[derive(Debug)]
 pub struct Identity {
     folder: PathBuf,
+    /// The identity, in the form in which `identity.json` stores it.
     stored: IdentityFile,
     /// Random, new with every start of the process.
     pub boot_nonce: u64,
+    /// The open `LOCK` file, which holds the directory's lock.
     lock: File,
     /// What `identity.json` held when it was last written. After a failed write, `stored` is ahead of it.
     written: Vec<u8>,
+    /// Shows other processes which identity this process runs with.
     claim: Claim,
 }
 
@@ -57,15 +63,16 @@ impl Identity {
 
     /// Locks the data directory and counts a start. Creates the directory and the identity at the first start.
     pub fn open(folder: &Path, node_id: &str) -> Result<Identity, DataError> {
-        let directory = |source| DataError::Directory { path: folder.into(), source };
-        program::private::folder(folder).map_err(directory)?;
+        let directory_error = |source| DataError::Directory { path: folder.into(), source };
+        program::private::folder(folder).map_err(directory_error)?;
         Identity::open_locked(folder, node_id, lock(folder)?)
     }
 
     /// Works like [`Identity::open`], for a caller that holds the directory's lock.
     pub(super) fn open_locked(folder: &Path, node_id: &str, lock: File) -> Result<Identity, DataError> {
-        let directory = |source| DataError::Directory { path: folder.into(), source };
-        if put_back(&folder.join("quarantine")).map_err(directory)? > 0 {
+        let directory_error = |source| DataError::Directory { path: folder.into(), source };
+        // A move into quarantine that a crash interrupted is undone first.
+        if put_back(&folder.join("quarantine")).map_err(directory_error)? > 0 {
             program::passing!(warn, folder = %folder.display(), "files were being replaced when a process ended; the old ones are back");
         }
 
@@ -73,7 +80,7 @@ impl Identity {
         let mut stored = match std::fs::read(&path) {
             Ok(bytes) => parse(&path, &bytes)?,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-                if !own_files(&folder.join("raft")).map_err(directory)?.is_empty() {
+                if !own_files(&folder.join("raft")).map_err(directory_error)?.is_empty() {
                     return Err(DataError::Damaged {
                         path,
                         why: "is missing, but there is a log: the node's identity is lost; move the directory away and start the node with an empty one".into(),
@@ -81,7 +88,7 @@ impl Identity {
                 }
                 IdentityFile::new(node_id.into(), random_hex()?)
             }
-            Err(source) => return Err(directory(source)),
+            Err(source) => return Err(directory_error(source)),
         };
         if stored.node_id != node_id {
             return Err(DataError::Foreign {
@@ -96,7 +103,7 @@ impl Identity {
         let mut identity = Identity::new(folder, stored, boot_nonce, lock);
         identity.finish_renewal()?;
         identity.save()?;
-        StopMark::remove(folder).map_err(directory)?;
+        StopMark::remove(folder).map_err(directory_error)?;
         Ok(identity)
     }
 
@@ -105,14 +112,14 @@ impl Identity {
     pub fn write_restored(
         folder: &Path,
         lock: &File,
-        own: &Member,
+        member: &Member,
         founding: &Founding,
     ) -> Result<(), DataError> {
         let lock = lock.try_clone().map_err(|source| DataError::Directory { path: folder.into(), source })?;
         let stored = IdentityFile {
             founding: Some(founding.clone()),
             founded: true,
-            ..IdentityFile::new(own.node_id.clone(), own.incarnation.clone())
+            ..IdentityFile::new(member.node_id.clone(), member.incarnation.clone())
         };
         Identity::new(folder, stored, 0, lock).save()
     }
@@ -131,9 +138,9 @@ impl Identity {
         }
 
         let lock = lock(folder)?;
-        let directory = |source| DataError::Directory { path: folder.into(), source };
-        put_back(&folder.join("quarantine")).map_err(directory)?;
-        let stored = parse(&path, &std::fs::read(&path).map_err(directory)?)?;
+        let directory_error = |source| DataError::Directory { path: folder.into(), source };
+        put_back(&folder.join("quarantine")).map_err(directory_error)?;
+        let stored = parse(&path, &std::fs::read(&path).map_err(directory_error)?)?;
         let mut identity = Identity::new(folder, stored, 0, lock);
         identity.finish_renewal()?;
         Ok(identity)
@@ -165,10 +172,10 @@ impl Identity {
     /// Durably accepts a founding record. Refuses one that differs from the record accepted before.
     pub fn accept(&mut self, founding: &Founding) -> Result<(), String> {
         match &self.stored.founding {
-            Some(had) if had == founding => Ok(()),
-            Some(had) => Err(format!(
+            Some(accepted) if accepted == founding => Ok(()),
+            Some(accepted) => Err(format!(
                 "node {} has already accepted the bootstrap record of cluster {}",
-                self.stored.node_id, had.cluster_id
+                self.stored.node_id, accepted.cluster_id
             )),
             None => {
                 self.stored.founding = Some(founding.clone());
@@ -285,6 +292,7 @@ impl Identity {
         Ok(())
     }
 
+    /// Replaces `identity.json` with `stored`, atomically and durably.
     fn save(&mut self) -> Result<(), DataError> {
         let error = |source| DataError::Directory { path: self.folder.clone(), source };
         let bytes = serde_json::to_vec_pretty(&self.stored).map_err(|e| error(e.into()))?;

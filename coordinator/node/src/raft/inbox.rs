@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 use tokio::sync::oneshot;
 
-/// Requests of clients that may wait for the owner thread.
+/// How many requests of clients may wait for the owner thread.
 const CLIENT_QUEUE: usize = 16_384;
 /// How many batches of peer messages may wait for the owner thread. Further ones are dropped, which Raft tolerates.
 const PEER_QUEUE: usize = 8_192;
@@ -34,8 +34,9 @@ pub type Waiter = oneshot::Sender<Result<AppliedCommand, NodeError>>;
 pub struct Conditions {
     /// The key of the command's receipt.
     pub key: u64,
+    /// The only term in which the command may be proposed.
     pub term: u64,
-    /// None once the order has begun: it is then carried out to its end.
+    /// When the order expires. `None` once the order has begun, because it is then carried out to its end.
     pub expires: Option<Instant>,
 }
 
@@ -49,7 +50,7 @@ impl Conditions {
     }
 }
 
-/// Inputs of the owner thread.
+/// Inputs of the owner thread. A member is named by its Raft id.
 pub enum Input {
     /// Messages of a peer.
     Peer(Vec<Message>),
@@ -61,7 +62,8 @@ pub enum Input {
     },
     /// The machine has applied up to this index.
     Applied(u64),
-    /// The machine was replaced by a peer's: its index and its log time.
+    /// The state machine was replaced by a peer's snapshot. The fields are the snapshot's index, and the log's clock at
+    /// that index in milliseconds.
     Installed(u64, u64),
     /// A snapshot of this node's machine is on disk, with the voters and learners at its index.
     SnapshotWritten(SnapshotName, ConfState),
@@ -94,12 +96,15 @@ pub enum Input {
 /// Where inputs go. Cheap to clone.
 #[derive(Clone)]
 pub struct Inbox {
+    /// The unbounded queue for peers and for the node's other threads.
     threads: Sender<Input>,
+    /// The bounded queue for clients' requests.
     clients: Sender<Input>,
+    /// How many batches of peer messages are in `threads`.
     peers_waiting: Arc<AtomicUsize>,
 }
 
-/// The other end of an [`Inbox`].
+/// The receiving end of an [`Inbox`], which the owner thread reads. Nothing is sent through it.
 pub struct Outbox {
     pub(super) threads: Receiver<Input>,
     pub(super) clients: Receiver<Input>,

@@ -15,18 +15,19 @@ pub const JOIN_PATH: &str = "/raft/join";
 /// How long a member may take to answer; the change has to be committed meanwhile.
 const ANSWER_LIMIT: Duration = Duration::from_secs(12);
 
+/// What a node that wants to join says about itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinRequest {
     pub node_id: String,
     pub incarnation: String,
-    /// `host:port`, where members reach it.
+    /// The `host:port` at which members reach the node.
     pub address: String,
-    /// The newest machine version its program knows.
+    /// The newest machine version that the node's program supports.
     pub machine_version: u32,
 }
 
 impl JoinRequest {
-    /// What a node's card says of it.
+    /// Builds the request for the node that `card` describes. A card is how a node introduces itself to its peers.
     pub fn of(card: &IdentityCard) -> JoinRequest {
         JoinRequest {
             node_id: card.node_id.clone(),
@@ -46,9 +47,10 @@ pub struct Welcome {
     pub known: KnownMembers,
 }
 
-/// Asks the member at `address`, and the leader it names, to take this node in.
-pub async fn ask(peers: &Outbound, address: &str, request: &JoinRequest) -> Result<Welcome, String> {
-    let mut address = address.to_owned();
+/// Asks the member at `first_address` to add this node. If that member names another node as the leader, asks the
+/// leader too.
+pub async fn ask(peers: &Outbound, first_address: &str, request: &JoinRequest) -> Result<Welcome, String> {
+    let mut address = first_address.to_owned();
     for hop in 0..2 {
         let sent = peers.post(&address, JOIN_PATH, request, Some(ANSWER_LIMIT)).await;
         let answer = sent.map_err(|e| format!("{address}: {e}"))?;

@@ -13,7 +13,7 @@ pub struct RaftLimits {
     snapshot_threshold_entries: AtomicU64,
     max_log_entries: AtomicU64,
     /// The average size of the entries before the newest snapshot.
-    entry_bytes: AtomicU64,
+    average_entry_bytes: AtomicU64,
     /// Entries up to this index are not kept for peers, because a repair has asked for their disk space.
     released_index: AtomicU64,
     /// Whether addresses in commands need `https://`. No reload changes it.
@@ -27,24 +27,25 @@ impl RaftLimits {
             batch_commands: AtomicUsize::new(config.max_batch_size),
             snapshot_threshold_entries: AtomicU64::new(config.snapshot_threshold),
             max_log_entries: AtomicU64::new(config.max_log_size),
-            entry_bytes: AtomicU64::new(0),
+            average_entry_bytes: AtomicU64::new(0),
             released_index: AtomicU64::new(0),
             uses_tls: config.enable_tls,
         }
     }
 
+    /// Takes the limits from a reloaded config.
     pub fn set(&self, config: &Config) {
         self.batch_commands.store(config.max_batch_size, Ordering::Relaxed);
         self.snapshot_threshold_entries.store(config.snapshot_threshold, Ordering::Relaxed);
         self.max_log_entries.store(config.max_log_size, Ordering::Relaxed);
     }
 
-    /// Commands packed into one entry at most.
+    /// The most commands that are packed into one entry.
     pub fn batch_commands(&self) -> usize {
         self.batch_commands.load(Ordering::Relaxed)
     }
 
-    /// Entries since the last snapshot after which the next is wanted.
+    /// The node wants a new snapshot once the log has grown by this many entries.
     pub fn snapshot_threshold_entries(&self) -> u64 {
         self.snapshot_threshold_entries.load(Ordering::Relaxed)
     }
@@ -52,14 +53,15 @@ impl RaftLimits {
     /// Notes how much the log grew between the last two snapshots.
     pub fn note_growth(&self, entries: u64, bytes: u64) {
         if let Some(average) = bytes.checked_div(entries) {
-            self.entry_bytes.store(average, Ordering::Relaxed);
+            self.average_entry_bytes.store(average, Ordering::Relaxed);
         }
     }
 
     /// How many entries before a snapshot are kept, so that a peer that lags a little needs no snapshot.
     fn kept_entries(&self) -> u64 {
-        let fitting = THRESHOLD_BYTES / self.entry_bytes.load(Ordering::Relaxed).max(1);
-        self.snapshot_threshold_entries().min(fitting)
+        let entries_within_byte_limit =
+            THRESHOLD_BYTES / self.average_entry_bytes.load(Ordering::Relaxed).max(1);
+        self.snapshot_threshold_entries().min(entries_within_byte_limit)
     }
 
     /// Keeps no entry up to `index` for peers. A peer that lacks such entries gets a snapshot.
@@ -67,13 +69,14 @@ impl RaftLimits {
         self.released_index.store(index, Ordering::Relaxed);
     }
 
-    /// The last entry before this snapshot that is not kept for peers.
-    pub fn last_unkept(&self, snapshot: u64) -> u64 {
+    /// The last entry that need not be kept for peers, given a snapshot at `snapshot_index`. For example, with a
+    /// snapshot at 5,000 and 1,000 kept entries, this is 4,000, unless `release` has freed more.
+    pub fn last_unkept(&self, snapshot_index: u64) -> u64 {
         let released = self.released_index.load(Ordering::Relaxed);
-        snapshot.saturating_sub(self.kept_entries()).max(released.min(snapshot))
+        snapshot_index.saturating_sub(self.kept_entries()).max(released.min(snapshot_index))
     }
 
-    /// Entries since the last snapshot at which one is taken in any case.
+    /// The node takes a new snapshot in any case once the log has grown by this many entries.
     pub fn max_log_entries(&self) -> u64 {
         self.max_log_entries.load(Ordering::Relaxed)
     }

@@ -3,6 +3,9 @@
 //! The writer takes everything that waits in its queue and makes it durable with one sync, so that many writes share
 //! the cost. Writes are numbered, and the writer reports the highest number that is durable.
 //!
+//! The *engine* is the raft-engine library. The *hard state* is Raft's term, vote and commit index. A *failpoint* is a
+//! place at which a test can crash the process.
+//!
 //! Invariant: what is reported durable was written by `Engine::write(non-empty batch, sync)`; raft-engine's
 //! own `sync()` does nothing. A failed sync ends the process (the engine panics, the profile aborts): after
 //! it the disk's content is unknown.
@@ -44,7 +47,7 @@ pub(super) const SNAPSHOT_KEY: &[u8] = b"snapshot";
 pub(super) const TRUNCATED_KEY: &[u8] = b"truncated";
 /// The size of a log file. Only whole files are deleted, and never the last one.
 pub const FILE_BYTES: u64 = 8 << 20;
-/// Bytes written with one sync at most.
+/// A batch takes no further writes once it has this many bytes.
 const MAX_SYNC_BYTES: usize = 8 * 1024 * 1024;
 
 pub type Engine = raft_engine::Engine<WholeReads>;
@@ -110,15 +113,15 @@ pub struct RaftLog {
     /// Tells this log from others that the process has opened. The first log has number 1.
     number: u64,
     /// Asks for a check of every record. Set when a read fails or a file shrinks, and cleared when the check begins.
-    doubted: Arc<AtomicBool>,
+    needs_check: Arc<AtomicBool>,
 }
 
 /// Logs opened by this process.
-static OPENED: AtomicU64 = AtomicU64::new(0);
+static OPENED_LOGS: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     /// The `number` of the log that this thread has read, or 0 if it has read none.
-    static READS: Cell<u64> = const { Cell::new(0) };
+    static LOG_READ_BY_THREAD: Cell<u64> = const { Cell::new(0) };
 }
 
 impl OlderEntries for RaftLog {
@@ -129,6 +132,7 @@ impl OlderEntries for RaftLog {
 }
 
 impl RaftLog {
+    /// Reads those entries of `low..high` that the log holds, up to about `max_bytes`.
     fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Entry>, LogReadError> {
         let mut out = Vec::new();
         let max = usize::try_from(max_bytes).unwrap_or(usize::MAX).max(1);
@@ -139,7 +143,9 @@ impl RaftLog {
         if low >= high {
             return Ok(out);
         }
-        self.reading(|engine| engine.fetch_entries_to::<Entries>(GROUP, low, high, Some(max), &mut out))?;
+        self.read_on_safe_thread(|engine| {
+            engine.fetch_entries_to::<Entries>(GROUP, low, high, Some(max), &mut out)
+        })?;
         Ok(out)
     }
 
@@ -148,47 +154,48 @@ impl RaftLog {
         super::data_dir::create_volume(folder)
             .map_err(|source| DataError::Directory { path: folder.into(), source })?;
         super::log_end::cut_unwritten(folder)?;
-        let number = OPENED.fetch_add(1, Ordering::Relaxed) + 1;
+        let number = OPENED_LOGS.fetch_add(1, Ordering::Relaxed) + 1;
         let engine = Arc::new(open_engine(folder)?);
-        Ok(RaftLog { engine, files: Arc::new(LogFiles::new(folder)), number, doubted: Arc::default() })
+        Ok(RaftLog { engine, files: Arc::new(LogFiles::new(folder)), number, needs_check: Arc::default() })
     }
 
     /// Whether the log has come under suspicion since the last call. The caller should then check every record.
     pub fn take_doubt(&self) -> bool {
-        self.doubted.swap(false, Ordering::Relaxed)
+        self.needs_check.swap(false, Ordering::Relaxed)
     }
 
     /// Reads entries, on a thread that has read no other log.
     ///
     /// The engine caches the last block that each thread read, keyed only by file number and offset. A thread that
     /// has read another log with the same layout would get that log's block.
-    fn reading<T: Send>(
+    fn read_on_safe_thread<T: Send>(
         &self,
         read: impl FnOnce(&Engine) -> raft_engine::Result<T> + Send,
     ) -> Result<T, LogReadError> {
-        let had = READS.replace(self.number);
-        let outcome = if had == 0 || had == self.number {
+        let previous_log = LOG_READ_BY_THREAD.replace(self.number);
+        let outcome = if previous_log == 0 || previous_log == self.number {
             read(&self.engine)
         } else {
-            READS.set(had);
+            // This thread has cached a block of another log, so a new thread does the read.
+            LOG_READ_BY_THREAD.set(previous_log);
             std::thread::scope(|scope| {
                 let read = scope.spawn(|| read(&self.engine)).join();
                 read.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
             })
         };
-        outcome.inspect_err(|error| self.doubt(error)).map_err(LogReadError::from)
+        outcome.inspect_err(|error| self.request_check(error)).map_err(LogReadError::from)
     }
 
     /// Asks for a check of every record after this error, unless the entry was only compacted or absent.
-    fn doubt(&self, error: &raft_engine::Error) {
+    fn request_check(&self, error: &raft_engine::Error) {
         let gone = matches!(error, raft_engine::Error::EntryCompacted | raft_engine::Error::EntryNotFound);
-        if !gone && !self.doubted.swap(true, Ordering::Relaxed) {
+        if !gone && !self.needs_check.swap(true, Ordering::Relaxed) {
             program::passing!(warn, %error, "log entries can't be read or moved; checking every record");
         }
     }
 
     pub(super) fn entry(&self, index: u64) -> Result<Option<Entry>, String> {
-        let entry = self.reading(|engine| engine.get_entry::<Entries>(GROUP, index));
+        let entry = self.read_on_safe_thread(|engine| engine.get_entry::<Entries>(GROUP, index));
         entry.map_err(|e| format!("reading entry {index}: {e}"))
     }
 
@@ -235,7 +242,7 @@ impl RaftLog {
         hard_state: &HardState,
     ) -> Result<(), String> {
         let mut batch = LogBatch::default();
-        let named = WriteGroup::default().name(snapshot, at, &mut batch);
+        let named = WriteGroup::default().add_snapshot_records(snapshot, at, &mut batch);
         named
             .and_then(|()| batch.put_message(GROUP, HARD_STATE_KEY.to_vec(), hard_state))
             .and_then(|()| self.engine.write(&mut batch, true))
@@ -267,10 +274,10 @@ impl RaftLog {
         end: CancellationToken,
     ) -> std::io::Result<std::thread::JoinHandle<()>> {
         let files = Arc::clone(&self.files);
-        let doubted = Arc::clone(&self.doubted);
+        let needs_check = Arc::clone(&self.needs_check);
         std::thread::Builder::new()
             .name("disk-watch".into())
-            .spawn(move || files.watch(&progress, &bootstrap, &doubted, &end))
+            .spawn(move || files.watch(&progress, &bootstrap, &needs_check, &end))
     }
 
     /// Starts the writer thread.
@@ -290,7 +297,7 @@ impl RaftLog {
     }
 }
 
-/// Between two attempts to write to a disk that is full.
+/// The pause between two attempts to write to a disk that refuses writes.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// The writer thread's loop. Its queue needs no bound of its own, because the replica bounds the bytes in flight.
@@ -305,23 +312,23 @@ fn run_writer(
     let engine = &*log.engine;
     let mut left_over: Option<LogWrite> = None;
     // The term and vote that this thread last wrote twice.
-    let mut promised = None;
+    let mut repeated_term_and_vote = None;
     loop {
         let Some(first) = left_over.take().or_else(|| queue.recv().ok()) else { return };
         *progress.busy_since.lock() = Some(Instant::now());
 
         // Writes that are already queued share one batch, and so one sync. One that does not fit begins the next.
         let mut batch = LogBatch::default();
-        let mut written = WriteGroup::default();
-        let mut taken = Vec::new();
+        let mut group = WriteGroup::default();
+        let mut writes = Vec::new();
         let mut next = Some(first);
         while let Some(write) = next.take() {
-            if !written.fits(&write) {
+            if !group.fits(&write) {
                 left_over = Some(write);
                 break;
             }
-            written.take(&write, &mut batch, engine);
-            taken.push(write);
+            group.add(&write, &mut batch, engine);
+            writes.push(write);
             if batch.approximate_size() < MAX_SYNC_BYTES {
                 next = queue.try_recv().ok();
             }
@@ -329,53 +336,57 @@ fn run_writer(
 
         let started = Instant::now();
         if !batch.is_empty() {
-            written.point_before();
-            // A new term or vote must not be the log's last record, so a second copy follows and carries the sync.
-            let state = taken.iter().rev().find_map(|write| write.hard_state.as_ref());
-            let promise = state.map(|state| (state.term, state.vote)).filter(|new| promised != Some(*new));
-            let again = || {
-                let mut again = LogBatch::default();
-                let mut gathered = WriteGroup::default();
-                taken.iter().for_each(|write| gathered.take(write, &mut again, engine));
-                again
+            group.failpoints_before_write();
+            let rebuild_batch = || {
+                let mut rebuilt = LogBatch::default();
+                let mut regrouped = WriteGroup::default();
+                writes.iter().for_each(|write| regrouped.add(write, &mut rebuilt, engine));
+                rebuilt
             };
-            write_batch(engine, batch, written.must_sync && promise.is_none(), again, capacity, progress);
-            if let (Some(state), Some(_)) = (state, promise) {
-                write_batch(
-                    engine,
-                    hard_state_alone(state),
-                    true,
-                    || hard_state_alone(state),
-                    capacity,
-                    progress,
-                );
-                promised = promise;
-            }
-            written.point_after();
 
-            if written.compacted {
-                coordinator_store::failpoint!("purge_before");
-                // The engine deletes files without live entries, and may rewrite the remaining entries of old files.
-                let failure = log.files.purge(|| engine.purge_expired_files()).and_then(Result::err);
-                failure.iter().for_each(|error| log.doubt(error));
-                let message = failure.map(|error| format!("can't purge old log files: {error}"));
-                program::condition::Reason::CannotTidy.about("log").set(message, "Fix what the error names.");
-                coordinator_store::failpoint!("purge_after");
+            // A new term or vote must not be the log's last record, so a second copy follows and carries the sync.
+            let newest_state = writes.iter().rev().find_map(|write| write.hard_state.as_ref());
+            let state_to_repeat =
+                newest_state.filter(|state| repeated_term_and_vote != Some((state.term, state.vote)));
+            let sync_first_batch = group.must_sync && state_to_repeat.is_none();
+            write_batch(engine, batch, sync_first_batch, rebuild_batch, capacity, progress);
+            if let Some(state) = state_to_repeat {
+                let must_sync = true;
+                let build_copy = || hard_state_alone(state);
+                write_batch(engine, hard_state_alone(state), must_sync, build_copy, capacity, progress);
+                repeated_term_and_vote = Some((state.term, state.vote));
+            }
+            group.failpoints_after_sync();
+
+            if group.compacted {
+                purge_old_files(log);
             }
 
-            if written.must_sync {
-                telemetry.log_sync(started.elapsed(), written.entries as u64);
-                telemetry.traces().synced(&taken, started);
-                progress.disk.lock().synced(started.elapsed());
+            if group.must_sync {
+                telemetry.log_sync(started.elapsed(), group.entries as u64);
+                telemetry.traces().synced(&writes, started);
+                progress.disk.lock().record_sync(started.elapsed());
                 progress.syncs.fetch_add(1, Ordering::Relaxed);
             }
         }
         *progress.busy_since.lock() = None;
-        let send = taken.into_iter().flat_map(|write| write.then_send).collect();
-        if !inbox.tell(Input::Durable { number: written.number, send }) {
+        let send = writes.into_iter().flat_map(|write| write.then_send).collect();
+        if !inbox.tell(Input::Durable { number: group.number, send }) {
             return;
         }
     }
+}
+
+/// Lets the engine delete the files without live entries. It may also rewrite the remaining entries of old files.
+fn purge_old_files(log: &RaftLog) {
+    coordinator_store::failpoint!("purge_before");
+    let failure = log.files.purge(|| log.engine.purge_expired_files()).and_then(Result::err);
+    if let Some(error) = &failure {
+        log.request_check(error);
+    }
+    let message = failure.map(|error| format!("can't purge old log files: {error}"));
+    program::condition::Reason::CannotTidy.about("log").set(message, "Fix what the error names.");
+    coordinator_store::failpoint!("purge_after");
 }
 
 /// Writes a batch, when there is room for it.
@@ -387,7 +398,7 @@ fn write_batch(
     engine: &Engine,
     mut batch: LogBatch,
     must_sync: bool,
-    again: impl Fn() -> LogBatch,
+    rebuild_batch: impl Fn() -> LogBatch,
     capacity: &Capacity,
     progress: &WriterProgress,
 ) {
@@ -430,13 +441,16 @@ fn write_batch(
             );
         }
         progress.disk.lock().write_failure = Some(failure);
-        if !(full && capacity.drop_ballast()) {
+        // The ballast is a file that reserves disk space. Once it is deleted, the write may succeed at once.
+        let freed_space = full && capacity.drop_ballast();
+        if !freed_space {
             std::thread::sleep(RETRY_PAUSE);
         }
-        batch = again();
+        batch = rebuild_batch();
     }
 }
 
+/// A batch that holds only this hard state.
 fn hard_state_alone(state: &HardState) -> LogBatch {
     let mut batch = LogBatch::default();
     if let Err(e) = batch.put_message(GROUP, HARD_STATE_KEY.to_vec(), state) {
@@ -449,21 +463,26 @@ fn hard_state_alone(state: &HardState) -> LogBatch {
 /// Several writes that become one batch.
 #[derive(Default)]
 struct WriteGroup {
+    /// The highest number of the writes.
     number: u64,
+    /// How many entries the writes hold.
     entries: usize,
+    /// The index of the last of those entries.
     last_index: Option<u64>,
     must_sync: bool,
-    hard_state: bool,
+    changes_term_or_vote: bool,
+    /// Whether a write records a new snapshot, and drops entries before it.
     compacted: bool,
-    replaced: bool,
+    /// Whether a write replaces the whole log with a peer's snapshot.
+    installs_snapshot: bool,
 }
 
 impl WriteGroup {
     /// Whether `write` may join this batch. Its entries must continue the batch's, and a write that replaces the
     /// log needs a batch of its own.
     fn fits(&self, write: &LogWrite) -> bool {
-        let replaces_log = self.replaced || write.install.is_some();
-        let has_writes = self.entries > 0 || self.replaced || self.number > 0;
+        let replaces_log = self.installs_snapshot || write.install.is_some();
+        let has_writes = self.entries > 0 || self.installs_snapshot || self.number > 0;
         if replaces_log && has_writes {
             return false;
         }
@@ -473,7 +492,8 @@ impl WriteGroup {
         }
     }
 
-    fn take(&mut self, write: &LogWrite, batch: &mut LogBatch, engine: &Engine) {
+    /// Adds `write` to this group, and its records to `batch`.
+    fn add(&mut self, write: &LogWrite, batch: &mut LogBatch, engine: &Engine) {
         self.number = self.number.max(write.number);
         self.must_sync |= write.must_sync;
         self.entries += write.entries.len();
@@ -489,58 +509,62 @@ impl WriteGroup {
     fn encode(&mut self, write: &LogWrite, batch: &mut LogBatch, engine: &Engine) -> raft_engine::Result<()> {
         if let Some(snapshot) = &write.install {
             // The existing entries belong to another history, so all are dropped, even those after the snapshot.
-            self.replaced = true;
+            self.installs_snapshot = true;
             let metadata = snapshot.get_metadata();
             let end = engine.last_index(GROUP).unwrap_or(0).max(metadata.index) + 1;
             batch.add_command(GROUP, Command::Compact { index: end });
-            self.name(snapshot, TruncationPoint { index: metadata.index, term: metadata.term }, batch)?;
+            self.add_snapshot_records(
+                snapshot,
+                TruncationPoint { index: metadata.index, term: metadata.term },
+                batch,
+            )?;
         }
         batch.add_entries::<Entries>(GROUP, &write.entries)?;
         if let Some(state) = &write.hard_state {
             // A write that has no entries and still needs a sync changes the term or the vote. A new commit index
             // alone needs no sync.
-            self.hard_state |= write.must_sync && write.entries.is_empty();
+            self.changes_term_or_vote |= write.must_sync && write.entries.is_empty();
             batch.put_message(GROUP, HARD_STATE_KEY.to_vec(), state)?;
         }
         if let Some((snapshot, truncated)) = &write.compact {
             batch.add_command(GROUP, Command::Compact { index: truncated.index + 1 });
-            self.name(snapshot, *truncated, batch)?;
+            self.add_snapshot_records(snapshot, *truncated, batch)?;
         }
         Ok(())
     }
 
     /// The failpoint just before this is written.
-    fn point_before(&self) {
+    fn failpoints_before_write(&self) {
         match self {
-            WriteGroup { replaced: true, .. } => coordinator_store::failpoint!("install_before_log"),
+            WriteGroup { installs_snapshot: true, .. } => coordinator_store::failpoint!("install_before_log"),
             WriteGroup { compacted: true, .. } => coordinator_store::failpoint!("naming_before_log"),
             _ => {}
         }
         if self.entries > 0 {
             coordinator_store::failpoint!("log_before_write");
         }
-        if self.hard_state {
+        if self.changes_term_or_vote {
             coordinator_store::failpoint!("hard_state_before_write");
         }
     }
 
     /// The failpoint after this is durable and before it is reported.
-    fn point_after(&self) {
+    fn failpoints_after_sync(&self) {
         if self.entries > 0 {
             coordinator_store::failpoint!("log_after_sync");
         }
-        if self.hard_state {
+        if self.changes_term_or_vote {
             coordinator_store::failpoint!("hard_state_after_sync");
         }
         match self {
-            WriteGroup { replaced: true, .. } => coordinator_store::failpoint!("install_after_log"),
+            WriteGroup { installs_snapshot: true, .. } => coordinator_store::failpoint!("install_after_log"),
             WriteGroup { compacted: true, .. } => coordinator_store::failpoint!("naming_after_log"),
             _ => {}
         }
     }
 
     /// Adds to `batch` the records that name the newest snapshot and the last compacted entry.
-    fn name(
+    fn add_snapshot_records(
         &mut self,
         snapshot: &Snapshot,
         truncated: TruncationPoint,

@@ -9,7 +9,7 @@
 //! - torn: the last record of the last file is bad and nothing valid follows. Either it was never synced, or
 //!   it was acknowledged and is damaged; there is no way to tell. It is cut, a copy is kept, and the replica
 //!   is *suspect*, also after further restarts;
-//! - damaged: a bad record with a valid one behind it, or in any file but the last. The replica
+//! - damaged: a bad record with a valid one after it, or in any file but the last. The replica
 //!   must not vote on it; the node is *failed*.
 //!
 //! The layout read here is that of raft-engine 0.4 with file format 1: a file header, then
@@ -73,7 +73,7 @@ pub(super) fn cut_unwritten(folder: &Path) -> Result<(), DataError> {
             continue;
         }
         let bytes = std::fs::read(&file).map_err(error)?;
-        if let Err((offset, _)) = scan(&bytes)
+        if let Err((offset, _)) = check_records(&bytes)
             && never_written(&bytes[offset..])
         {
             cut(&file, offset as u64).map_err(error)?;
@@ -98,28 +98,31 @@ fn never_written(rest: &[u8]) -> bool {
     rest.iter().all(|byte| *byte == 0)
 }
 
-/// A power loss may tear both the last `.raftlog` file and the last `.rewrite` file. Every file is checked before
-/// anything is cut, so that a damaged log is left unchanged.
+/// Checks every file of the log. Cuts torn ends only if `quarantine` names a folder for the copies.
+///
+/// The engine appends to `.raftlog` files, and moves old entries that are still needed to `.rewrite` files. A power
+/// loss may tear the last file of both kinds. Every file is checked before anything is cut, so that a damaged log is
+/// left unchanged.
 fn examine(folder: &Path, quarantine: Option<&Path>) -> Result<LogEnd, DataError> {
-    let engine = |source: std::io::Error| DataError::Directory { path: folder.into(), source };
-    let appended = log_files(folder, ".raftlog").map_err(engine)?;
-    let rewritten = log_files(folder, ".rewrite").map_err(engine)?;
+    let io_error = |source: std::io::Error| DataError::Directory { path: folder.into(), source };
+    let appended = log_files(folder, ".raftlog").map_err(io_error)?;
+    let rewritten = log_files(folder, ".rewrite").map_err(io_error)?;
 
     let mut torn = Vec::new();
     for files in [&rewritten, &appended] {
         for (position, file) in files.iter().enumerate() {
-            let bytes = std::fs::read(file).map_err(engine)?;
-            let Err((offset, why)) = scan(&bytes) else { continue };
+            let bytes = std::fs::read(file).map_err(io_error)?;
+            let Err((offset, why)) = check_records(&bytes) else { continue };
             if never_written(&bytes[offset..]) {
                 continue;
             }
 
-            let last = position + 1 == files.len();
+            let is_last_file = position + 1 == files.len();
             // A file in another format counts as damaged, so that it is never truncated. Format 0 is not another
             // format, but a header that was never fully written.
-            let foreign = format_of(&bytes).is_some_and(|format| format != FORMAT && format != 0);
+            let has_other_format = format_of(&bytes).is_some_and(|format| format != FORMAT && format != 0);
             // Only the last record of the last file can be torn. A bad record anywhere else is damage.
-            if !last || foreign || valid_record_behind(&bytes, offset) {
+            if !is_last_file || has_other_format || has_valid_record_after(&bytes, offset) {
                 return Ok(LogEnd::Damaged { file: file.clone(), offset: offset as u64, why });
             }
             torn.push((file, offset as u64, bytes[offset..].to_vec()));
@@ -130,10 +133,10 @@ fn examine(folder: &Path, quarantine: Option<&Path>) -> Result<LogEnd, DataError
     if let Some(quarantine) = quarantine {
         for (file, offset, tail) in &torn {
             coordinator_store::failpoint!("cut_before_copy");
-            keep_copy(file, tail, quarantine).map_err(engine)?;
-            program::durable::replace(&folder.join(SUSPECT_MARK), b"").map_err(engine)?;
+            keep_copy(file, tail, quarantine).map_err(io_error)?;
+            program::durable::replace(&folder.join(SUSPECT_MARK), b"").map_err(io_error)?;
             coordinator_store::failpoint!("cut_before");
-            cut(file, *offset).map_err(engine)?;
+            cut(file, *offset).map_err(io_error)?;
             coordinator_store::failpoint!("cut_after");
         }
     }
@@ -164,23 +167,23 @@ pub(super) fn mirror(folder: &Path, to: &Path) -> std::io::Result<()> {
     for ending in [".raftlog", ".rewrite"] {
         let files = log_files(&std::path::absolute(folder)?, ending)?;
         for file in &files {
-            let twin = to.join(file.file_name().unwrap_or_default());
+            let mirrored = to.join(file.file_name().unwrap_or_default());
             let may_change = files.last() == Some(file) || ends_with_zero(file)?;
             if may_change {
-                std::fs::copy(file, twin)?;
+                std::fs::copy(file, mirrored)?;
             } else {
-                std::os::unix::fs::symlink(file, twin)?;
+                std::os::unix::fs::symlink(file, mirrored)?;
             }
         }
     }
     Ok(())
 }
 
-/// Counts the records of a file that an engine may have open; or says where a bad one begins, and what
-/// is wrong with it. `afresh` drops the file from the page cache first, so that the disk is read.
-pub fn look(file: &Path, afresh: bool) -> std::io::Result<Result<u64, (usize, String)>> {
+/// Counts the records of a file that an engine may have open. The inner error has the offset of the first bad record,
+/// and what is wrong with it. `bypass_cache` drops the file from the page cache first, so that the disk is read.
+pub fn look(file: &Path, bypass_cache: bool) -> std::io::Result<Result<u64, (usize, String)>> {
     let mut open = File::open(file)?;
-    if afresh {
+    if bypass_cache {
         // What is not on the disk yet can't be dropped.
         open.sync_data()?;
         rustix::fs::fadvise(&open, 0, None, rustix::fs::Advice::DontNeed)?;
@@ -188,7 +191,7 @@ pub fn look(file: &Path, afresh: bool) -> std::io::Result<Result<u64, (usize, St
     let mut bytes = Vec::new();
     open.read_to_end(&mut bytes)?;
     let mut records = 0;
-    let found = walk(&bytes, |_| records += 1);
+    let found = visit_records(&bytes, |_| records += 1);
     Ok(match found {
         // A `.raftlog` file without a valid header is bad even if it is empty or all zeros. An empty `.rewrite` file is
         // harmless: a rewrite that meets a full disk leaves one behind.
@@ -215,11 +218,13 @@ fn log_files(folder: &Path, ending: &str) -> std::io::Result<Vec<PathBuf>> {
 }
 
 /// Walks over all records; returns the offset of the first bad one and what is wrong with it.
-fn scan(bytes: &[u8]) -> Result<(), (usize, String)> {
-    walk(bytes, |_| ())
+fn check_records(bytes: &[u8]) -> Result<(), (usize, String)> {
+    visit_records(bytes, |_| ())
 }
 
-fn walk(bytes: &[u8], mut each: impl FnMut(usize)) -> Result<(), (usize, String)> {
+/// Calls `visit` with the offset of each valid record. Stops at the first bad one, and returns its offset and what is
+/// wrong with it.
+fn visit_records(bytes: &[u8], mut visit: impl FnMut(usize)) -> Result<(), (usize, String)> {
     if bytes.len() < FILE_HEADER_BYTES || &bytes[..FILE_MAGIC.len()] != FILE_MAGIC {
         return Err((0, "the file's header is invalid".into()));
     }
@@ -228,8 +233,8 @@ fn walk(bytes: &[u8], mut each: impl FnMut(usize)) -> Result<(), (usize, String)
     }
     let mut offset = FILE_HEADER_BYTES;
     while offset < bytes.len() {
-        let length = record(&bytes[offset..]).map_err(|why| (offset, why))?;
-        each(offset);
+        let length = record_length(&bytes[offset..]).map_err(|why| (offset, why))?;
+        visit(offset);
         offset += length;
     }
     Ok(())
@@ -242,36 +247,39 @@ fn format_of(bytes: &[u8]) -> Option<u64> {
 }
 
 /// Length of the valid record at the start of `bytes`.
-fn record(bytes: &[u8]) -> Result<usize, String> {
+fn record_length(bytes: &[u8]) -> Result<usize, String> {
     let header = bytes.get(..RECORD_HEADER_BYTES).ok_or("the record's header is truncated")?;
     let word = |at: usize| u64::from_be_bytes(header[at..at + 8].try_into().unwrap_or_default());
     let kind = word(0) & 0xff;
     let length = (word(0) >> 8) as usize;
-    let footer = word(8) as usize;
+    let footer_offset = word(8) as usize;
     // No checksum covers the header. Its kind is 0, as our batches are never compressed.
-    if kind != 0 || footer < RECORD_HEADER_BYTES || length < footer.saturating_add(CRC_BYTES + 1) {
+    if kind != 0
+        || footer_offset < RECORD_HEADER_BYTES
+        || length < footer_offset.saturating_add(CRC_BYTES + 1)
+    {
         return Err("the record's header is invalid".into());
     }
 
     let record = bytes.get(..length).ok_or("the record is truncated")?;
-    if footer > RECORD_HEADER_BYTES && !crc_fits(&record[RECORD_HEADER_BYTES..footer]) {
+    if footer_offset > RECORD_HEADER_BYTES && !crc_matches(&record[RECORD_HEADER_BYTES..footer_offset]) {
         return Err("the checksum of the record's entries does not match".into());
     }
-    if !crc_fits(&record[footer..]) {
+    if !crc_matches(&record[footer_offset..]) {
         return Err("the checksum of the record's footer does not match".into());
     }
     Ok(length)
 }
 
 /// Whether the last four bytes are the CRC of those before.
-fn crc_fits(bytes: &[u8]) -> bool {
+fn crc_matches(bytes: &[u8]) -> bool {
     let Some((body, crc)) = bytes.split_last_chunk::<CRC_BYTES>() else { return false };
     !body.is_empty() && crc32fast::hash(body) == u32::from_le_bytes(*crc)
 }
 
 /// Whether a valid record follows the bad one. Tries every offset, because the bad record's length can't be trusted.
-fn valid_record_behind(bytes: &[u8], bad: usize) -> bool {
-    (bad + 1..bytes.len().saturating_sub(RECORD_HEADER_BYTES)).any(|at| record(&bytes[at..]).is_ok())
+fn has_valid_record_after(bytes: &[u8], bad: usize) -> bool {
+    (bad + 1..bytes.len().saturating_sub(RECORD_HEADER_BYTES)).any(|at| record_length(&bytes[at..]).is_ok())
 }
 
 fn keep_copy(file: &Path, tail: &[u8], quarantine: &Path) -> std::io::Result<()> {
@@ -309,7 +317,7 @@ mod tests {
         let mut all = Vec::new();
         while at < bytes.len() {
             all.push(at);
-            at += record(&bytes[at..]).unwrap();
+            at += record_length(&bytes[at..]).unwrap();
         }
         all
     }

@@ -18,7 +18,9 @@ pub struct MemberDirectory {
 
 #[derive(Debug, Default)]
 struct Inner {
+    /// The members according to the applied log.
     membership: Membership,
+    /// The members that this node saved in `identity.json`, or was given when it joined.
     known: KnownMembers,
     /// Addresses from this node's config, by node id. They take precedence over `advertised`.
     configured: Vec<(String, String)>,
@@ -28,8 +30,17 @@ struct Inner {
     listed: Vec<String>,
     /// By Raft id, the address at which a member was found while its usual address did not lead to it.
     detours: BTreeMap<u64, String>,
-    /// The address at which each member was last connected to, and the one that it advertised then.
-    reached: BTreeMap<u64, (String, String)>,
+    /// This node's last connection to each member, by Raft id.
+    last_connections: BTreeMap<u64, Connection>,
+}
+
+/// The addresses of one connection to a member.
+#[derive(Debug)]
+struct Connection {
+    /// The address that this node called.
+    address: String,
+    /// The address that the member advertised in its answer.
+    advertised: String,
 }
 
 impl MemberDirectory {
@@ -41,7 +52,7 @@ impl MemberDirectory {
         inner.configured = configured;
         inner.advertised.clear();
         inner.detours.clear();
-        inner.reached.clear();
+        inner.last_connections.clear();
     }
 
     /// Sets the members' addresses from this node's config, by node id.
@@ -64,12 +75,12 @@ impl MemberDirectory {
         self.inner.read().advertised.get(&raft_id).cloned()
     }
 
-    /// The sets and records of the log.
+    /// The members according to the applied log.
     pub fn membership(&self) -> Membership {
         self.inner.read().membership.clone()
     }
 
-    /// The members to connect to: those of the applied log, and the remembered ones if that list is newer.
+    /// The members to connect to: those of the applied log, and the known ones if that list is newer.
     pub fn talked_to(&self) -> Vec<Member> {
         let inner = self.inner.read();
         let mut all: BTreeMap<u64, Member> = BTreeMap::new();
@@ -92,7 +103,7 @@ impl MemberDirectory {
         self.inner.read().membership.id_of(node_id)
     }
 
-    /// Takes every address of this node's config.
+    /// Sets the list of all addresses in this node's config.
     pub fn list(&self, addresses: Vec<String>) {
         self.inner.write().listed = addresses;
     }
@@ -103,15 +114,11 @@ impl MemberDirectory {
         let inner = self.inner.read();
         let raft_id = member.raft_id();
         let known = inner.known.members.iter().filter(|m| m.raft_id() == raft_id).map(|m| &m.address);
+        let advertised = inner.advertised.get(&raft_id);
+        let addresses = advertised.into_iter().chain(known).chain([&member.address]).chain(&inner.listed);
+
         let mut all = Vec::new();
-        for address in inner
-            .advertised
-            .get(&raft_id)
-            .into_iter()
-            .chain(known)
-            .chain([&member.address])
-            .chain(&inner.listed)
-        {
+        for address in addresses {
             if !all.contains(address) {
                 all.push(address.clone());
             }
@@ -121,12 +128,17 @@ impl MemberDirectory {
 
     /// Records that a connection to `address` led to this member, which advertises `advertised`.
     pub fn reached(&self, raft_id: u64, address: &str, advertised: &str) {
-        self.inner.write().reached.insert(raft_id, (address.into(), advertised.into()));
+        let connection = Connection { address: address.into(), advertised: advertised.into() };
+        self.inner.write().last_connections.insert(raft_id, connection);
     }
 
     /// Whether the last connection to the member used `address`, and the member advertised `advertised` then.
     pub fn was_reached(&self, raft_id: u64, address: &str, advertised: &str) -> bool {
-        self.inner.read().reached.get(&raft_id).is_some_and(|last| last.0 == address && last.1 == advertised)
+        self.inner
+            .read()
+            .last_connections
+            .get(&raft_id)
+            .is_some_and(|last| last.address == address && last.advertised == advertised)
     }
 
     /// The address that replaces a member's usual one.

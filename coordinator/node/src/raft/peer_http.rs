@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_128;
 /// The header with the hash (xxh3-128, hex) of an answer's body.
 pub const HASH_HEADER: &str = "holdfast-xxh3";
 /// How long a peer may be silent.
-const SILENCE: Duration = Duration::from_secs(10);
+const SILENCE_LIMIT: Duration = Duration::from_secs(10);
 /// The largest answer in JSON.
 const MAX_JSON_BYTES: usize = 4 * 1024 * 1024;
 
@@ -30,7 +30,7 @@ impl PeerHttp {
 
     /// `GET`, as JSON.
     pub async fn get<T: DeserializeOwned>(&self, address: &str, path: &str) -> Result<T, String> {
-        self.json(self.outbound.get(address, path, None), address, SILENCE).await
+        self.read_json(self.outbound.get(address, path, None), address, SILENCE_LIMIT).await
     }
 
     /// `POST` of JSON, answered with JSON within `limit`.
@@ -41,16 +41,16 @@ impl PeerHttp {
         body: &(impl Serialize + Sync),
         limit: Duration,
     ) -> Result<T, String> {
-        self.json(self.outbound.post(address, path, body, None), address, limit).await
+        self.read_json(self.outbound.post(address, path, body, None), address, limit).await
     }
 
-    async fn json<T: DeserializeOwned>(
+    async fn read_json<T: DeserializeOwned>(
         &self,
         request: impl Future<Output = Result<reqwest::Response, PeerError>>,
         address: &str,
         limit: Duration,
     ) -> Result<T, String> {
-        let (_, bytes) = body(request, address, limit, MAX_JSON_BYTES).await?;
+        let (_, bytes) = read_body(request, address, limit, MAX_JSON_BYTES).await?;
         serde_json::from_slice(&bytes).map_err(|e| format!("can't read the response from {address}: {e}"))
     }
 
@@ -68,16 +68,18 @@ impl PeerHttp {
     ) -> Result<(reqwest::header::HeaderMap, Vec<u8>), String> {
         let max_bytes = usize::try_from(max_bytes).unwrap_or(usize::MAX);
         let (headers, bytes) =
-            body(self.outbound.get(address, path, None), address, SILENCE, max_bytes).await?;
-        let named = headers.get(HASH_HEADER).and_then(|v| v.to_str().ok()).unwrap_or_default();
-        if named != format!("{:032x}", xxh3_128(&bytes)) {
+            read_body(self.outbound.get(address, path, None), address, SILENCE_LIMIT, max_bytes).await?;
+        let announced_hash = headers.get(HASH_HEADER).and_then(|v| v.to_str().ok()).unwrap_or_default();
+        if announced_hash != format!("{:032x}", xxh3_128(&bytes)) {
             return Err(format!("{} bytes from {address} do not match their hash", bytes.len()));
         }
         Ok((headers, bytes))
     }
 }
 
-async fn body(
+/// Sends the request, and returns the response's headers and body. Fails if the peer refuses, is silent for `limit`, or
+/// sends more than `max_bytes`.
+async fn read_body(
     request: impl Future<Output = Result<reqwest::Response, PeerError>>,
     address: &str,
     limit: Duration,

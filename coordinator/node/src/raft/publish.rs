@@ -9,7 +9,7 @@ use raft::StateRole;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Why a suspect does not vote.
+/// Why a *suspect* node, whose log lost its last record in a crash, does not vote.
 const LOST_END: &str = "the log lost its last record in a crash; the node votes again once it has caught up";
 /// Why a node that joined is not a member in its own log yet.
 const CATCHING_UP: &str = "catching up with the cluster it joined";
@@ -61,8 +61,10 @@ pub struct Publisher {
     view: Arc<watch::Sender<RaftView>>,
     transport: Arc<Transport>,
     directory: Arc<MemberDirectory>,
+    /// The Raft id of the last known leader, or 0 before the first one.
     last_leader: u64,
-    lines: ElectionLines,
+    election_lines: ElectionLines,
+    /// Each peer's Raft id and match index, as they were last passed to the transport.
     matched: Vec<(u64, u64)>,
 }
 
@@ -78,7 +80,7 @@ impl Publisher {
             transport,
             directory,
             last_leader: 0,
-            lines: ElectionLines::default(),
+            election_lines: ElectionLines::default(),
             matched: Vec::new(),
         }
     }
@@ -93,7 +95,8 @@ impl Publisher {
         self.directory.address_of(raft_id).unwrap_or_default()
     }
 
-    fn lost_end(&self, awaited: &[u64]) -> String {
+    /// Says why this suspect node does not vote. `awaited` lists the voters whose log ends it waits for.
+    fn explain_suspect_role(&self, awaited: &[u64]) -> String {
         if awaited.is_empty() {
             return LOST_END.to_owned();
         }
@@ -108,39 +111,40 @@ impl Publisher {
 
     /// Publishes the replica's status. Watchers wake only if the role, the leader, its readiness or the term changed.
     ///
-    /// `awaited` lists the voters whose log ends a suspect node waits for. `held` says why a node with a damaged
-    /// log still votes.
+    /// `awaited` lists the voters whose log ends a suspect node waits for. `lost_log` says why a node with a
+    /// damaged log still votes. `matched` has each peer's Raft id and match index, if this node leads.
     pub fn publish(
         &mut self,
-        standing: &ReplicaStatus,
+        status: &ReplicaStatus,
         matched: &[(u64, u64)],
         awaited: &[u64],
-        held: Option<super::damage::LostLog>,
+        lost_log: Option<super::damage::LostLog>,
     ) {
         // The peers' match indexes must be available whenever the view says that this node leads. So a leader publishes
         // them before the view, and a former leader clears them only after the view, at the end of this function.
-        if standing.role == StateRole::Leader {
+        if status.role == StateRole::Leader {
             self.publish_matched(matched);
         }
 
-        let changed_leader = standing.leader != 0 && standing.leader != self.last_leader;
+        let changed_leader = status.leader != 0 && status.leader != self.last_leader;
         if changed_leader {
-            self.last_leader = standing.leader;
+            self.last_leader = status.leader;
         }
 
-        let role = match standing.role {
-            _ if standing.suspect => Role::Suspect,
+        // `Place` says whether this node is a voter, a learner or not yet a member in its own log.
+        let role = match status.role {
+            _ if status.suspect => Role::Suspect,
             StateRole::Leader => Role::Leader,
-            _ if standing.place == Place::Learner => Role::Learner,
-            _ if standing.place == Place::None => Role::Joining,
+            _ if status.place == Place::Learner => Role::Learner,
+            _ if status.place == Place::None => Role::Joining,
             StateRole::Follower => Role::Follower,
             StateRole::Candidate | StateRole::PreCandidate => Role::Candidate,
         };
-        let leader = match standing.leader {
+        let leader = match status.leader {
             0 => None,
             id => self.directory.name_of(id),
         };
-        self.lines.tell(standing, leader.as_deref());
+        self.election_lines.log_changes(status, leader.as_deref());
 
         self.view.send_if_modified(|view| {
             // The node was halted during this turn: the halted view stays.
@@ -148,25 +152,25 @@ impl Publisher {
                 return false;
             }
 
-            let (detail, instruction) = match (role, held) {
-                (Role::Suspect, _) => (Some(self.lost_end(awaited)), None),
+            let (detail, instruction) = match (role, lost_log) {
+                (Role::Suspect, _) => (Some(self.explain_suspect_role(awaited)), None),
                 (Role::Joining, _) => (Some(CATCHING_UP.to_owned()), None),
                 (_, Some(lost)) => (Some(lost.detail), lost.instruction),
                 (_, None) => (None, None),
             };
             let wakes_watchers = (&view.role, &view.leader, view.term, view.leader_ready)
-                != (&role, &leader, standing.term, standing.leader_ready);
+                != (&role, &leader, status.term, status.leader_ready);
 
             view.role = role;
             view.role_detail = detail;
             view.lost_log_instruction = instruction;
             view.leader = leader;
-            view.leader_ready = standing.leader_ready;
-            view.term = standing.term;
-            view.commit_index = standing.commit;
-            view.first_index = standing.first;
-            view.last_index = standing.last;
-            view.snapshot_index = standing.snapshot;
+            view.leader_ready = status.leader_ready;
+            view.term = status.term;
+            view.commit_index = status.commit;
+            view.first_index = status.first;
+            view.last_index = status.last;
+            view.snapshot_index = status.snapshot;
             view.leader_changes += u64::from(changed_leader);
             wakes_watchers
         });

@@ -13,35 +13,35 @@ use serde::{Deserialize, Serialize};
 pub struct Pulse {
     /// True on the leader.
     pub leads: bool,
-    /// Whether it knows a leader.
+    /// Whether the sender knows a leader.
     pub knows_leader: bool,
     /// Whether the sender's log lost its last record in a crash.
     pub suspect: bool,
     pub term: u64,
-    /// Last index of its log.
+    /// The last index of the sender's log.
     pub last_index: u64,
-    /// Term of that entry.
+    /// The term of the entry at `last_index`.
     pub last_term: u64,
     /// If the sender is suspect, the index up to which its log is known to match the leader's.
     pub verified_index: u64,
     pub commit_index: u64,
     /// Term of the entry at `commit_index`.
     pub commit_term: u64,
-    /// True while it fetches a snapshot.
+    /// True while the sender fetches a snapshot.
     pub fetching: bool,
-    /// What is wrong with it.
+    /// Whether the sender is stalled or its disk is full.
     pub trouble: Trouble,
-    /// Who votes, as far as it knows.
+    /// The voters, as far as the sender knows.
     pub sets: VoterSets,
     /// The sender's request to stop voting because its log is damaged, or its answer to such a request.
     pub release: Release,
-    /// All defaults if the peer's release does not send it.
+    /// The rest of the sender's health. It has the default values if the sender's version does not send it.
     #[serde(skip)]
     pub condition: Condition,
-    /// Zero if the peer's release does not send it.
+    /// The term and index that the sender has synced to disk. Both are zero if its version does not send them.
     #[serde(skip)]
     pub synced: Synced,
-    /// Whether its clients need a token; none if the peer's release does not say.
+    /// Whether the sender's clients need a token. `None` if its version does not say.
     #[serde(skip)]
     pub requires_token: Option<bool>,
 }
@@ -49,24 +49,24 @@ pub struct Pulse {
 /// Why a node can't be counted on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
-    /// Its disk, log writer or applier makes no progress.
+    /// The node's disk, log writer or applier makes no progress.
     pub stalled: bool,
-    /// Its disk or its quota is full.
+    /// The node's disk or quota is full.
     pub full: bool,
 }
 
 /// What else decides whether a node should lead, commit or serve reads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
-    /// No entry reaches its disk now.
+    /// The node can't write any entry to its disk.
     pub disk_blocked: bool,
-    /// It is over or near its memory limit.
+    /// The node is over or near its memory limit.
     pub memory_short: bool,
-    /// Its state is known to be wrong.
+    /// The node's state is known to be wrong.
     pub diverged: bool,
-    /// A containment makes it the last choice as a successor.
+    /// The node was told to avoid leadership, so it is the last choice as a successor.
     pub avoids_leadership: bool,
-    /// Its newest checkpoint.
+    /// The node's newest checkpoint: the checksum of its state at one index.
     pub checkpoint: Option<Checkpoint>,
 }
 
@@ -98,6 +98,7 @@ impl Pulse {
         postcard::to_stdvec(&(sent, self, self.condition, self.synced, self.requires_token))
     }
 
+    /// Decodes a pulse frame into the sender's timestamp and its pulse. An older sender omits the last fields.
     pub(super) fn decode(payload: &[u8]) -> postcard::Result<(u64, Pulse)> {
         let ((sent, mut pulse), mut rest) = postcard::take_from_bytes::<(u64, Pulse)>(payload)?;
         if !rest.is_empty() {

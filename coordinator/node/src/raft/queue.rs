@@ -9,9 +9,9 @@ use tokio::sync::mpsc;
 
 /// How many non-urgent messages may wait. Further ones are dropped. Each may hold a megabyte of entries, and a
 /// slow peer is sent another message for every heartbeat that it answers.
-const MOST: usize = 512;
+const MAX_OTHERS: usize = 512;
 /// Heartbeats, votes and their answers that may wait. Further ones are dropped.
-const MOST_URGENT: usize = 1_024;
+const MAX_URGENT: usize = 1_024;
 
 /// Where messages are put. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -29,8 +29,8 @@ pub(super) struct Queue {
 
 /// An empty queue.
 pub(super) fn queue() -> (Sender, Queue) {
-    let (urgent, urgent_out) = mpsc::channel(MOST_URGENT);
-    let (others, others_out) = mpsc::channel(MOST);
+    let (urgent, urgent_out) = mpsc::channel(MAX_URGENT);
+    let (others, others_out) = mpsc::channel(MAX_OTHERS);
     (Sender { urgent, others }, Queue { urgent: urgent_out, others: others_out })
 }
 

@@ -4,6 +4,9 @@
 //! It is complete when that index is applied and a quorum of nodes with working disks ([`super::disk_watch`]) answers
 //! heartbeats. Then the next probe begins. Health checks compute the wait from the probe's start time, so the wait also
 //! grows while this thread is stuck.
+//!
+//! A *containment* is a temporary order to a node, for example to lengthen its election timeouts or to avoid
+//! leadership. A *checkpoint* is the checksum of the state at one log index.
 
 use super::driver::{Driver, TICK, Waiting};
 use api::service::Containment;
@@ -62,12 +65,12 @@ impl SelfCheck {
 }
 
 impl<O: OlderEntries> Driver<O> {
-    /// Updates the shared [`SelfCheck`]. `due` is the number of ticks since the last call.
-    pub(super) fn check_self(&mut self, due: usize, waiting: &mut Waiting) {
+    /// Updates the shared [`SelfCheck`]. `due_ticks` is the number of ticks since the last call.
+    pub(super) fn check_self(&mut self, due_ticks: usize, waiting: &mut Waiting) {
         let mut check = self.fitness.check.lock();
-        let (factor, avoid) =
+        let (timer_factor, avoid_leadership) =
             check.containment().map_or((1, false), |c| (c.timer_factor, c.avoid_leadership));
-        self.replica.contain(factor, avoid);
+        self.replica.contain(timer_factor, avoid_leadership);
 
         let disputed: Vec<_> =
             self.replica.disputed_peers().filter_map(|id| self.publisher.name_of(id)).collect();
@@ -82,7 +85,7 @@ impl<O: OlderEntries> Driver<O> {
         check.disputed_peers = disputed;
 
         let timeout = self.fitness.election_timeout;
-        check.stalls += u64::from(TICK * due as u32 > timeout);
+        check.stalls += u64::from(TICK * due_ticks as u32 > timeout);
 
         // Silence grows by one tick, however many were due, because a thread that stalled has not listened.
         // A sole voter needs no peer, so it is never isolated.
@@ -96,35 +99,52 @@ impl<O: OlderEntries> Driver<O> {
         let standing = self.replica.standing();
         if standing.role != raft::StateRole::Leader {
             check.probe = None;
-        } else if check
-            .probe
-            .is_none_or(|(index, _)| index <= waiting.applied && self.quorum_persists(waiting))
-        {
-            check.probe = Some((standing.last, Instant::now()));
+        } else {
+            let needs_new_probe = check
+                .probe
+                .is_none_or(|(index, _)| index <= waiting.applied && self.quorum_can_write(waiting));
+            if needs_new_probe {
+                check.probe = Some((standing.last, Instant::now()));
+            }
         }
 
-        // This node is outvoted if a majority has another checksum at its newest checkpoint. The first such index is
-        // kept until a majority agrees with this node again.
-        if let Some(own) = waiting.condition.checkpoint {
-            let told = |id: &u64| {
-                if *id == self.raft_id { Some(own) } else { waiting.pulses.get(id)?.condition.checkpoint }
-            };
-            let voters: Vec<_> = waiting.sets.voters.iter().map(told).collect();
-            if let Some(agreed) = majority_checksum(own.index, &voters) {
-                check.outvoted_at = (agreed != own.checksum).then(|| check.outvoted_at.unwrap_or(own.index));
+        self.update_outvoted(&mut check, waiting);
+    }
+
+    /// Records whether this node is *outvoted*: a majority has another checksum at this node's newest checkpoint. The
+    /// first such index is kept until a majority agrees with this node again.
+    fn update_outvoted(&self, check: &mut SelfCheck, waiting: &Waiting) {
+        let Some(own_checkpoint) = waiting.condition.checkpoint else { return };
+        let checkpoint_of = |id: &u64| {
+            if *id == self.raft_id {
+                Some(own_checkpoint)
+            } else {
+                waiting.pulses.get(id)?.condition.checkpoint
             }
+        };
+        let checkpoints: Vec<_> = waiting.sets.voters.iter().map(checkpoint_of).collect();
+        let Some(agreed) = majority_checksum(own_checkpoint.index, &checkpoints) else { return };
+
+        if agreed == own_checkpoint.checksum {
+            check.outvoted_at = None;
+        } else if check.outvoted_at.is_none() {
+            check.outvoted_at = Some(own_checkpoint.index);
         }
     }
 
     /// Whether a quorum answers and can write to disk. This leader must be able to write too, because it applies
     /// only what it has written itself.
-    fn quorum_persists(&self, waiting: &Waiting) -> bool {
-        let persists = |id: &&u64| {
+    fn quorum_can_write(&self, waiting: &Waiting) -> bool {
+        let answers_and_writes = |id: &&u64| {
             let blocked = waiting.pulses.get(id).is_some_and(|pulse| pulse.condition.disk_blocked);
-            **id == self.raft_id || self.replica.heard_lately(**id) && !blocked
+            **id == self.raft_id || (self.replica.heard_lately(**id) && !blocked)
         };
-        let agree = |set: &[u64]| set.is_empty() || set.iter().filter(persists).count() >= quorum(set.len());
-        !waiting.condition.disk_blocked && agree(&waiting.sets.voters) && agree(&waiting.sets.outgoing)
+        let has_quorum = |set: &[u64]| {
+            set.is_empty() || set.iter().filter(answers_and_writes).count() >= quorum(set.len())
+        };
+        !waiting.condition.disk_blocked
+            && has_quorum(&waiting.sets.voters)
+            && has_quorum(&waiting.sets.outgoing)
     }
 }
 

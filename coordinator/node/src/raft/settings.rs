@@ -20,6 +20,7 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// The replicated settings.
     pub fn current(&self) -> Arc<Limits> {
         self.limits.read().clone()
     }

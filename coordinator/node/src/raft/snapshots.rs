@@ -53,7 +53,7 @@ pub struct SnapshotName {
 impl SnapshotName {
     /// Whether this is `other`, or was taken after it.
     pub fn is_at_least(&self, other: &SnapshotName) -> bool {
-        order_of(&self.file) >= order_of(&other.file)
+        sort_key(&self.file) >= sort_key(&other.file)
     }
 }
 
@@ -82,24 +82,25 @@ pub enum SnapshotError {
 #[derive(Debug, Clone)]
 pub struct Snapshots {
     folder: PathBuf,
-    known: Arc<Mutex<Known>>,
+    state: Arc<Mutex<FolderState>>,
 }
 
+/// What the node remembers about its snapshot files.
 #[derive(Debug, Default)]
-struct Known {
+struct FolderState {
     newest: Option<SnapshotName>,
     /// The stamp of the newest snapshot's file when that file was last known to be intact.
     stamp: Option<FileStamp>,
     /// The snapshot that a check found damaged. Its file stays until it is replaced.
     damaged: Option<SnapshotName>,
-    /// When a peer asked for a file last.
-    served: BTreeMap<String, Instant>,
+    /// When a peer last asked for each file, by the file's name.
+    last_served_at: BTreeMap<String, Instant>,
     /// Asks for a check of the snapshot, for example because a peer has restarted a fetch. Cleared when the check
     /// begins.
-    doubted: bool,
+    snapshot_needs_check: bool,
     /// Asks for a check of the state, because records in memory contradicted their hashes during a snapshot. Cleared
     /// when the check begins.
-    state_doubted: bool,
+    machine_needs_check: bool,
 }
 
 /// Device, inode, length and time of the last change: enough to notice that a file was touched.
@@ -108,7 +109,7 @@ type FileStamp = (u64, u64, u64, i64, i64);
 impl Snapshots {
     /// Snapshots in `{data_dir}/snapshots`.
     pub fn new(data_dir: &Path) -> Snapshots {
-        Snapshots { folder: data_dir.join("snapshots"), known: Arc::default() }
+        Snapshots { folder: data_dir.join("snapshots"), state: Arc::default() }
     }
 
     /// Where damaged files go: beside the folder.
@@ -125,34 +126,34 @@ impl Snapshots {
 
     /// The newest snapshot that this node wrote or started from.
     pub fn newest(&self) -> Option<SnapshotName> {
-        self.known.lock().newest.clone()
+        self.state.lock().newest.clone()
     }
 
     /// The snapshot that a check found damaged, until it is replaced.
     pub fn damaged(&self) -> Option<SnapshotName> {
-        self.known.lock().damaged.clone()
+        self.state.lock().damaged.clone()
     }
 
     /// Records that a check found this snapshot damaged.
     pub fn note_damaged(&self, name: &SnapshotName) {
-        self.known.lock().damaged = Some(name.clone());
+        self.state.lock().damaged = Some(name.clone());
     }
 
     pub fn forget_damaged(&self) {
-        self.known.lock().damaged = None;
+        self.state.lock().damaged = None;
     }
 
-    /// To be called when the files have been moved away.
+    /// Forgets everything about the snapshot files. Call this after the files have been moved away.
     pub fn forget_all(&self) {
-        *self.known.lock() = Known::default();
+        *self.state.lock() = FolderState::default();
     }
 
     /// Records this snapshot as the newest.
     pub fn note(&self, name: &SnapshotName) {
         let stamp = self.stamp_of(name);
-        let mut known = self.known.lock();
-        known.newest = Some(name.clone());
-        known.stamp = stamp;
+        let mut state = self.state.lock();
+        state.newest = Some(name.clone());
+        state.stamp = stamp;
     }
 
     fn stamp_of(&self, name: &SnapshotName) -> Option<FileStamp> {
@@ -163,25 +164,29 @@ impl Snapshots {
     /// Checks the newest snapshot if `stat` shows that its file was touched, and notes any damage.
     pub fn check_if_touched(&self) {
         let Some(stamp) = self.newest().map(|name| self.stamp_of(&name)) else { return };
-        if stamp.is_none() || stamp != self.known.lock().stamp {
+        if stamp.is_none() || stamp != self.state.lock().stamp {
             self.check_newest();
         }
     }
 
     /// Reads the newest snapshot again, and notes any damage.
     pub fn check_newest(&self) {
-        let Some(name) = self.newest().filter(|name| self.damaged().as_ref() != Some(name)) else { return };
+        let Some(name) = self.newest() else { return };
+        if self.damaged().as_ref() == Some(&name) {
+            return;
+        }
+
         let stamp = self.stamp_of(&name);
         let checked = self.check(&name);
-        let mut known = self.known.lock();
+        let mut state = self.state.lock();
         match checked {
             // It was superseded meanwhile, and may have been removed.
-            _ if known.newest.as_ref() != Some(&name) => {}
-            Ok(()) => known.stamp = stamp,
+            _ if state.newest.as_ref() != Some(&name) => {}
+            Ok(()) => state.stamp = stamp,
             Err(SnapshotError::Io { source, .. }) if super::is_shortage(&source) => {}
             Err(error) => {
                 program::passing!(error, %error, "the newest snapshot is damaged or gone; taking a new one from memory");
-                known.damaged = Some(name);
+                state.damaged = Some(name);
             }
         }
     }
@@ -197,17 +202,17 @@ impl Snapshots {
 
     /// Asks for an integrity check, which reports a damaged snapshot in the node's health.
     pub fn doubt(&self) {
-        self.known.lock().doubted = true;
+        self.state.lock().snapshot_needs_check = true;
     }
 
     /// The complete snapshot files, named by the log or not.
     pub fn whole_files(&self) -> Vec<PathBuf> {
-        self.files_where(|file| order_of(file).is_some())
+        self.files_where(|file| sort_key(file).is_some())
     }
 
     /// The complete snapshot files that are ahead of `index`.
     pub fn newer_than(&self, index: u64) -> Vec<PathBuf> {
-        self.files_where(|file| order_of(file).is_some_and(|(at, _)| at > index))
+        self.files_where(|file| sort_key(file).is_some_and(|(at, _)| at > index))
     }
 
     /// The node's files in the folder whose names pass `wanted`.
@@ -232,7 +237,7 @@ impl Snapshots {
         if path.exists() {
             std::fs::rename(&path, path.with_extension("snapshot.replaced")).map_err(error)?;
         }
-        self.finish(&part, &path)?;
+        self.rename_into_place(&part, &path)?;
         self.check(name)
     }
 
@@ -246,14 +251,14 @@ impl Snapshots {
         mut next: impl FnMut() -> Option<CutTasks>,
     ) -> Result<SnapshotName, SnapshotError> {
         let abandoned = |why: String| SnapshotError::Abandoned { index: cut.index(), why };
-        let (file, path) = self.free_name(cut.index(), cut.term());
+        let (file, path) = self.unused_file_name(cut.index(), cut.term());
         let error = |source| SnapshotError::Io { path: path.clone(), source };
         create_volume(&self.folder).map_err(error)?;
 
         coordinator_store::failpoint!("snapshot_before_write");
         let mut out = Hashing::new(File::create(path.with_extension("part")).map_err(error)?);
         let mut encoder = SnapshotEncoder::new(cut);
-        let written = (|| {
+        let write_part_file = || -> Result<SnapshotName, SnapshotError> {
             loop {
                 let tasks = next().ok_or_else(|| abandoned("another snapshot was started".into()))?;
                 if tasks.is_empty() {
@@ -263,7 +268,7 @@ impl Snapshots {
                 out.write_all(&encoder.take()).map_err(error)?;
             }
             let end = encoder.finish().map_err(|e| {
-                self.known.lock().state_doubted = true;
+                self.state.lock().machine_needs_check = true;
                 abandoned(e.to_string())
             })?;
             out.write_all(&end).map_err(error)?;
@@ -281,23 +286,24 @@ impl Snapshots {
                 read_verified(&path.with_extension("part"), &name)?;
             }
             Ok(name)
-        })();
+        };
+        let written = write_part_file();
 
         // What a failed attempt leaves must not fill the disk.
         let name = written.inspect_err(|_| drop(std::fs::remove_file(path.with_extension("part"))))?;
-        self.finish(&path.with_extension("part"), &path)?;
+        self.rename_into_place(&path.with_extension("part"), &path)?;
         self.note(&name);
         Ok(name)
     }
 
     /// Picks a file name that is ordered after every other snapshot of this index. A name is not reused even if its
     /// file was deleted, because the log may still refer to it.
-    fn free_name(&self, index: u64, term: u64) -> (String, PathBuf) {
-        let on_disk = self.whole_files().into_iter().filter_map(|path| order_of(path.file_name()?.to_str()?));
-        let taken = on_disk.chain(self.newest().and_then(|name| order_of(&name.file)));
+    fn unused_file_name(&self, index: u64, term: u64) -> (String, PathBuf) {
+        let on_disk = self.whole_files().into_iter().filter_map(|path| sort_key(path.file_name()?.to_str()?));
+        let taken = on_disk.chain(self.newest().and_then(|name| sort_key(&name.file)));
         let file = match taken.filter(|(at, _)| *at == index).max() {
             None => format!("{index:020}-{term}.snapshot"),
-            Some((_, again)) => format!("{index:020}-{term}-{}.snapshot", again.saturating_add(1)),
+            Some((_, repeat)) => format!("{index:020}-{term}-{}.snapshot", repeat.saturating_add(1)),
         };
         (file.clone(), self.folder.join(file))
     }
@@ -312,7 +318,7 @@ impl Snapshots {
     }
 
     /// Durably renames a complete, synced file into place.
-    fn finish(&self, from: &Path, path: &Path) -> Result<(), SnapshotError> {
+    fn rename_into_place(&self, from: &Path, path: &Path) -> Result<(), SnapshotError> {
         let error = |source| SnapshotError::Io { path: path.to_owned(), source };
         coordinator_store::failpoint!("snapshot_before_rename");
         std::fs::rename(from, path).map_err(error)?;
@@ -332,7 +338,7 @@ impl Snapshots {
         let error = |source| SnapshotError::Io { path: path.clone(), source };
         let mut from = Hashing::new(File::open(&path).map_err(error)?);
         std::io::copy(&mut from, &mut std::io::sink()).map_err(error)?;
-        from.must_be(name).map_err(|why| SnapshotError::Damaged { path: path.clone(), why })
+        from.verify_against(name).map_err(|why| SnapshotError::Damaged { path: path.clone(), why })
     }
 
     /// A chunk for a peer: its bytes, and the file's length.
@@ -341,10 +347,11 @@ impl Snapshots {
         let mut open = File::open(self.path(file).ok_or_else(missing)?)?;
         let length = open.metadata()?.len();
         {
-            let mut known = self.known.lock();
+            let mut state = self.state.lock();
             // A peer resumes an interrupted fetch. So if a file that was served lately is requested from byte 0, it may
             // have failed the peer's verification, and it should be checked.
-            known.doubted |= known.served.insert(file.to_owned(), Instant::now()).is_some() && from == 0;
+            let was_served = state.last_served_at.insert(file.to_owned(), Instant::now()).is_some();
+            state.snapshot_needs_check |= was_served && from == 0;
         }
         open.seek(SeekFrom::Start(from))?;
         let mut bytes = Vec::new();
@@ -354,19 +361,19 @@ impl Snapshots {
 
     /// Whether a check of the snapshot was asked for since the last call, for example because a peer restarted a fetch.
     pub fn take_doubt(&self) -> bool {
-        std::mem::take(&mut self.known.lock().doubted)
+        std::mem::take(&mut self.state.lock().snapshot_needs_check)
     }
 
     /// Whether a snapshot failed because the records in memory contradict their hashes, since this was asked last.
     pub fn take_state_doubt(&self) -> bool {
-        std::mem::take(&mut self.known.lock().state_doubted)
+        std::mem::take(&mut self.state.lock().machine_needs_check)
     }
 
     /// Index of the oldest snapshot that a peer is fetching: it needs the entries after it.
     pub fn fetched_index(&self) -> Option<u64> {
-        let mut known = self.known.lock();
-        known.served.retain(|_, at| at.elapsed() < SERVED_LATELY);
-        known.served.keys().filter_map(|file| Some(order_of(file)?.0)).min()
+        let mut state = self.state.lock();
+        state.last_served_at.retain(|_, at| at.elapsed() < SERVED_LATELY);
+        state.last_served_at.keys().filter_map(|file| sort_key(file)).map(|(index, _)| index).min()
     }
 
     /// Fetches a snapshot from a peer, verifies it and keeps it durably. Chunks that an earlier
@@ -390,6 +397,7 @@ impl Snapshots {
         let part = path.with_extension(format!("{}.fetch", &name.hash[..16]));
         let snapshots = self.clone();
         let begun = part.clone();
+        // `have` counts the bytes that are on disk.
         let mut have = blocking(move || snapshots.begin_fetch(&begun)).await.map_err(failed)??;
 
         let mut failures = 0;
@@ -427,7 +435,7 @@ impl Snapshots {
             }
             let synced = File::open(&part).and_then(|file| file.sync_all());
             synced.map_err(|source| SnapshotError::Io { path: part.clone(), source })?;
-            snapshots.finish(&part, &path)
+            snapshots.rename_into_place(&part, &path)
         })
         .await
         .map_err(failed)?
@@ -450,11 +458,11 @@ impl Snapshots {
 
     /// Removes what the named snapshot supersedes, except what a peer is fetching.
     pub fn sweep(&self, named: &SnapshotName) -> std::io::Result<()> {
-        let fetched = (self.fetched_index().unwrap_or(u64::MAX), 0);
-        let needed = order_of(&named.file).unwrap_or_default().min(fetched);
+        let oldest_fetched = (self.fetched_index().unwrap_or(u64::MAX), 0);
+        let oldest_needed = sort_key(&named.file).unwrap_or_default().min(oldest_fetched);
         let damaged = self.damaged().map(|name| name.file);
         let superseded = |file: &str| {
-            order_of(file).is_some_and(|order| order < needed) && damaged.as_deref() != Some(file)
+            sort_key(file).is_some_and(|order| order < oldest_needed) && damaged.as_deref() != Some(file)
         };
         self.files_where(superseded).iter().try_for_each(std::fs::remove_file)
     }
@@ -472,12 +480,13 @@ fn is_hex(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// A complete snapshot's index, and how many were taken at that index before it, by its file's name.
-fn order_of(file: &str) -> Option<(u64, u64)> {
+/// Orders complete snapshots by their file names. The key is the snapshot's index, and then how many snapshots were
+/// taken at that index before it. Returns `None` for any other file.
+fn sort_key(file: &str) -> Option<(u64, u64)> {
     let numbers = file.strip_suffix(".snapshot")?.split('-').map(|number| number.parse().ok());
     match numbers.collect::<Option<Vec<u64>>>()?[..] {
         [index, _term] => Some((index, 0)),
-        [index, _term, again] => Some((index, again)),
+        [index, _term, repeat] => Some((index, repeat)),
         _ => None,
     }
 }
@@ -486,7 +495,7 @@ fn order_of(file: &str) -> Option<(u64, u64)> {
 pub(super) fn is_snapshot_file(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     name.split_once('.').is_some_and(|(stem, ending)| {
-        order_of(&format!("{stem}.snapshot")).is_some()
+        sort_key(&format!("{stem}.snapshot")).is_some()
             && (["snapshot", "part", "snapshot.replaced"].contains(&ending) || ending.ends_with(".fetch"))
     })
 }
@@ -515,7 +524,7 @@ impl<T> Hashing<T> {
         format!("{:032x}", self.hasher.digest128())
     }
 
-    fn must_be(&self, name: &SnapshotName) -> Result<(), String> {
+    fn verify_against(&self, name: &SnapshotName) -> Result<(), String> {
         if self.bytes == name.bytes && self.hash() == name.hash {
             Ok(())
         } else {
@@ -546,12 +555,13 @@ impl<T: Write> Write for Hashing<T> {
     }
 }
 
+/// Reads a snapshot file, and checks its length, hash and index against `name`.
 fn read_verified(path: &Path, name: &SnapshotName) -> Result<Machine, SnapshotError> {
     let damaged = |why: String| SnapshotError::Damaged { path: path.to_owned(), why };
     let file = File::open(path).map_err(|source| SnapshotError::Io { path: path.to_owned(), source })?;
     let mut from = BufReader::with_capacity(1 << 18, Hashing::new(file));
     let machine = Machine::read_snapshot(&mut from).map_err(|e| damaged(e.to_string()))?;
-    from.into_inner().must_be(name).map_err(damaged)?;
+    from.into_inner().verify_against(name).map_err(damaged)?;
     if machine.applied_index() != name.index {
         return Err(damaged(format!("holds index {}, not {}", machine.applied_index(), name.index)));
     }

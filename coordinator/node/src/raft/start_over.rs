@@ -12,6 +12,7 @@ use coordinator_store::quarantine::{put_back, quarantine};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
+/// The name of the plan's file in the data directory.
 pub(crate) const PLAN: &str = "start_over.json";
 
 /// Which cluster the node joins at its next start.
@@ -34,7 +35,7 @@ impl StartOver {
 pub fn finish(config: &Config) -> Result<(), DataError> {
     let folder = &config.data_dir;
     let path = folder.join(PLAN);
-    let root = folder.join("quarantine");
+    let quarantine_root = folder.join("quarantine");
     if !path.exists() {
         return Ok(());
     }
@@ -51,13 +52,16 @@ pub fn finish(config: &Config) -> Result<(), DataError> {
         });
     }
 
-    // The state goes into quarantine, except for the plan itself and a database that this node may not take.
-    put_back(&root).map_err(failed)?;
+    // The state goes into quarantine, except for the plan itself and a *foreign* database, which is not this node's.
+    put_back(&quarantine_root).map_err(failed)?;
     let database = config.db_path();
-    let foreign = database.exists() && coordinator_store::files_of(&database).is_empty();
+    let database_is_foreign = database.exists() && coordinator_store::files_of(&database).is_empty();
     let mut state = data_dir::state_files(config).map_err(failed)?;
-    state.retain(|file| *file != path && !(foreign && coordinator_store::paths_of(&database).contains(file)));
-    let moved = quarantine(&state, &root, "set-aside", &plan.why).map_err(failed)?;
+    state.retain(|file| {
+        let is_foreign = database_is_foreign && coordinator_store::paths_of(&database).contains(file);
+        *file != path && !is_foreign
+    });
+    let moved = quarantine(&state, &quarantine_root, "set-aside", &plan.why).map_err(failed)?;
     super::identity::point_after_quarantine();
 
     let mut identity = Identity::open_locked(folder, &config.node_id, lock)?;

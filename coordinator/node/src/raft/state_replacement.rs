@@ -23,13 +23,13 @@ impl RaftLog {
         let beginning = (0, 0);
         let points: Vec<_> = std::iter::once(beginning).chain(points.iter().copied()).collect();
         for pair in points.windows(2) {
-            let [(from, begin), (to, end)] = [pair[0], pair[1]];
+            let [(from, chain_at_from), (to, chain_at_to)] = [pair[0], pair[1]];
             if from < truncated.index || to > committed {
                 continue;
             }
 
             let mut index = from;
-            let mut hash = begin;
+            let mut hash = chain_at_from;
             while index < to {
                 let page = self.fetch(index + 1, to + 1, PAGE_BYTES)?;
                 if page.first().is_none_or(|entry| entry.index != index + 1) {
@@ -41,7 +41,7 @@ impl RaftLog {
                 }
             }
 
-            if hash != end {
+            if hash != chain_at_to {
                 return Ok(Some(format!(
                     "entries {} to {to} differ from the majority's: their log chain does not match",
                     from + 1
@@ -84,22 +84,23 @@ impl RaftLog {
             && index > truncated.index
             && index <= last.index
             && self.term_of(index)? != term;
-        if index > last.index || is_superseded {
+        let drops_every_entry = index > last.index || is_superseded;
+        if drops_every_entry {
             if last.index > truncated.index {
                 batch.add_command(GROUP, Command::Compact { index: last.index + 1 });
             }
         } else if index > truncated.index {
-            let own = self.term_of(index)?;
-            if own != term {
+            let own_term = self.term_of(index)?;
+            if own_term != term {
                 return Err(format!(
-                    "entry {index} of the log has term {own}, but term {term} in the new state"
+                    "entry {index} of the log has term {own_term}, but term {term} in the new state"
                 ));
             }
             batch.add_command(GROUP, Command::Compact { index: index + 1 });
         }
 
-        let begins = [index.to_be_bytes(), term.to_be_bytes()].concat();
-        batch.put(GROUP, TRUNCATED_KEY.to_vec(), begins).map_err(failed)?;
+        let truncation_point = [index.to_be_bytes(), term.to_be_bytes()].concat();
+        batch.put(GROUP, TRUNCATED_KEY.to_vec(), truncation_point).map_err(failed)?;
         if hard_state.term < term {
             // The snapshot's term is new to this node, so the node has not voted in it.
             hard_state.term = term;

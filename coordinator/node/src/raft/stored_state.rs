@@ -20,6 +20,7 @@ const PAGE_ENTRIES: usize = 1_000;
 
 /// What the log's entries are applied to.
 pub enum Base {
+    /// The snapshot that the log names, and the state in it.
     Snapshot(SnapshotName, Box<Machine>),
     /// An empty state, because the log holds every entry. If the log names a snapshot that can't be read, this has its
     /// name and the error.
@@ -32,6 +33,7 @@ pub enum Incomplete {
     /// The log is intact, so the state of other nodes can take the snapshot's place.
     #[error("{0}; the log before it is gone")]
     Snapshot(SnapshotError),
+    /// The log itself is unreadable or lacks entries.
     #[error("{0}")]
     Log(String),
 }
@@ -52,14 +54,17 @@ pub fn base(snapshots: &Snapshots, log: &RaftLog, recovered: &RecoveredLog) -> R
     let name = name
         .transpose()
         .map_err(|e| Incomplete::Log(format!("the snapshot's name in the log can't be read: {e}")))?;
+    // Without a readable snapshot, the state can be rebuilt only from a log that was never compacted.
+    let is_uncompacted = recovered.truncated.index == 0;
     let (index, base) = match name.map(|name| (snapshots.read(&name), name)) {
         None => (0, Base::Empty(None)),
         Some((Ok(machine), name)) => (name.index, Base::Snapshot(name, Box::new(machine))),
-        Some((Err(error), name)) if recovered.truncated.index == 0 => (0, Base::Empty(Some((name, error)))),
+        Some((Err(error), name)) if is_uncompacted => (0, Base::Empty(Some((name, error)))),
         Some((Err(error), _)) => return Err(Incomplete::Snapshot(error)),
     };
 
-    let first = log.bounds().0.max(recovered.truncated.index + 1);
+    let (first_on_disk, _) = log.bounds();
+    let first = first_on_disk.max(recovered.truncated.index + 1);
     if first > index + 1 {
         let from = index + 1;
         let to = first - 1;
@@ -128,7 +133,7 @@ pub fn open_copy(data_dir: &Path, end: &LogEnd) -> Result<RaftLog, String> {
         let scratch = tempfile::Builder::new().prefix(".log-copy-").permissions(private).tempdir_in(place)?;
         log_end::mirror(&folder, scratch.path()).map(|()| scratch)
     };
-    // A container may have no writable /tmp.
+    // A container may have no writable /tmp, so two more places are tried. If all fail, the first error is reported.
     let scratch = copy_into(&std::env::temp_dir())
         .or_else(|error| copy_into(Path::new("/dev/shm")).or_else(|_| copy_into(data_dir)).map_err(|_| error))
         .map_err(|e| {

@@ -67,50 +67,53 @@ const INTERRUPTION_MS: u64 = 280;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
 /// The first pause after an established connection broke. It is short because a refused connection shows that the
 /// peer has exited, and starts the failover.
-const FIRST_PAUSE: Duration = Duration::from_millis(1);
+const PAUSE_AFTER_BREAK: Duration = Duration::from_millis(1);
 /// A connection that is silent for this long is closed.
-const SILENCE: Duration = Duration::from_secs(3);
+const SILENCE_LIMIT: Duration = Duration::from_secs(3);
 /// The owner thread reads the clock every 10 ms. A longer gap than this means that this process was paused.
 const AWAKE_STEP_MS: u64 = 200;
 /// How long a stopping node waits for its goodbyes to be sent.
-const GOODBYE: Duration = Duration::from_millis(500);
+const GOODBYE_LIMIT: Duration = Duration::from_millis(500);
 
 /// What this node says of itself in a handshake.
 #[derive(Debug, Clone)]
 pub struct LocalPeer {
     pub cluster_id: String,
     pub member: Member,
-    /// How often it was started.
+    /// How often this node was started.
     pub boot_counter: u64,
-    /// Unique to this start.
+    /// A random number that is unique to this start.
     pub boot_nonce: u64,
-    /// Its status until the owner thread has had a turn. The first handshake may come before that.
+    /// This node's status until the owner thread has had a turn. The first handshake may come before that.
     pub first_pulse: Pulse,
 }
 
+/// Another member, to which this node keeps a connection.
 struct Peer {
     raft_id: u64,
     member: Member,
+    /// The messages that wait to be sent to the peer.
     queue: Sender,
     state: Mutex<PeerState>,
-    since_ms: u64,
-    /// Cancelled when it is no longer a member.
+    /// When the peer was added, by [`Transport::now_ms`].
+    added_at_ms: u64,
+    /// Cancelled when the peer is removed from the members, or the transport ends.
     end: CancellationToken,
 }
 
 /// Receives what handshakes reveal, and remembers the peers' processes across restarts.
 pub trait Listener: Send + Sync {
-    /// A peer refused this node for good.
+    /// Reports that a peer has refused this node for good.
     fn verdict(&self, verdict: RefusalEffect, why: String);
     /// Durably records the boot counter and nonce of a peer's process that takes part in Raft.
     fn boot(&self, raft_id: u64, boot: (u64, u64));
-    /// The newest process that was noted of a peer.
+    /// The boot counter and nonce that were last recorded for a peer.
     fn boot_before(&self, raft_id: u64) -> Option<(u64, Option<u64>)>;
 }
 
 /// The connections to all peers.
 pub struct Transport {
-    own: LocalPeer,
+    local: LocalPeer,
     directory: Arc<MemberDirectory>,
     peers: RwLock<HashMap<u64, Arc<Peer>>>,
     /// The runtime of the connections to peers. It is kept here because any thread may add a member.
@@ -118,6 +121,7 @@ pub struct Transport {
     /// Receives refusals of this node, and records the peers' processes.
     listener: Arc<dyn Listener>,
     inbox: Inbox,
+    /// This node's current status.
     pulse: RwLock<Pulse>,
     telemetry: Telemetry,
     end: CancellationToken,
@@ -130,19 +134,20 @@ pub struct Transport {
     /// True while a snapshot is fetched; one at a time.
     fetching: Arc<AtomicBool>,
     /// Counts connections, so that their lines in the log can be told apart.
-    connections: AtomicU64,
+    connection_count: AtomicU64,
     /// Cancelled when this process ends on purpose.
     leaving: CancellationToken,
     /// Notified whenever a peer has received the goodbye.
-    told: Notify,
+    goodbye_sent: Notify,
     began: Instant,
+    /// The clock behind [`Transport::now_ms`].
     awake: Mutex<Awake>,
 }
 
 impl Transport {
     /// Starts a connection to every peer of the roster.
     pub fn start(
-        own: LocalPeer,
+        local: LocalPeer,
         directory: Arc<MemberDirectory>,
         inbox: Inbox,
         telemetry: Telemetry,
@@ -154,8 +159,8 @@ impl Transport {
         listener: Arc<dyn Listener>,
     ) -> Result<Arc<Transport>, String> {
         let transport = Arc::new(Transport {
-            pulse: RwLock::new(own.first_pulse.clone()),
-            own,
+            pulse: RwLock::new(local.first_pulse.clone()),
+            local,
             directory,
             peers: RwLock::default(),
             runtime: crate::threads::peers()?,
@@ -169,9 +174,9 @@ impl Transport {
             http: PeerHttp::new(outbound.clone()),
             outbound,
             fetching: Arc::default(),
-            connections: AtomicU64::new(0),
+            connection_count: AtomicU64::new(0),
             leaving: CancellationToken::new(),
-            told: Notify::new(),
+            goodbye_sent: Notify::new(),
             began: Instant::now(),
             awake: Mutex::new(Awake::new(AWAKE_STEP_MS)),
         });
@@ -183,16 +188,18 @@ impl Transport {
     /// The clock that measures a peer's silence. It leaves out pauses of this process. The owner thread reads
     /// it every tick.
     pub fn now_ms(&self) -> u64 {
-        self.awake.lock().look(self.began.elapsed().as_millis() as u64).0
+        let (awake_ms, _was_paused) = self.awake.lock().look(self.began.elapsed().as_millis() as u64);
+        awake_ms
     }
 
-    /// Begins and ends connections, so that there is one to every member.
+    /// Begins and ends connections, so that there is one to every other member of the *roster*, which is the list in
+    /// the member directory.
     pub fn follow_roster(self: &Arc<Self>) {
         let members = self.directory.talked_to();
         let wanted: HashMap<u64, Member> = members
             .into_iter()
             .filter(|m| {
-                (&m.node_id, &m.incarnation) != (&self.own.member.node_id, &self.own.member.incarnation)
+                (&m.node_id, &m.incarnation) != (&self.local.member.node_id, &self.local.member.incarnation)
             })
             .map(|m| (m.raft_id(), m))
             .collect();
@@ -210,13 +217,14 @@ impl Transport {
         for (raft_id, member) in wanted {
             peers.entry(raft_id).or_insert_with(|| {
                 let (queue, receiver) = queue();
-                let since_ms = self.now_ms();
+                let added_at_ms = self.now_ms();
                 let end = self.end.child_token();
                 let state = PeerState {
                     record: PeerRecord::of(self.listener.boot_before(raft_id)),
                     ..PeerState::default()
                 };
-                let peer = Arc::new(Peer { raft_id, member, queue, state: Mutex::new(state), since_ms, end });
+                let peer =
+                    Arc::new(Peer { raft_id, member, queue, state: Mutex::new(state), added_at_ms, end });
                 self.runtime.spawn(self.clone().keep_connected(peer.clone(), receiver));
                 peer
             });
@@ -255,19 +263,20 @@ impl Transport {
         }
     }
 
-    /// Notifies every peer that this process exits on purpose; done once those that are connected know.
+    /// Notifies every peer that this process exits on purpose. Returns once the goodbye was sent to all connected
+    /// peers, or after `GOODBYE_LIMIT`.
     pub async fn say_goodbye(&self) {
         self.leaving.cancel();
-        let knows = |peer: &Arc<Peer>| {
+        let is_done_with = |peer: &Arc<Peer>| {
             let state = peer.state.lock();
-            state.told_goodbye || !state.connected
+            state.goodbye_sent || !state.connected
         };
-        let all_know = async {
-            while !self.peers.read().values().all(knows) {
-                self.told.notified().await;
+        let all_done = async {
+            while !self.peers.read().values().all(is_done_with) {
+                self.goodbye_sent.notified().await;
             }
         };
-        if tokio::time::timeout(GOODBYE, all_know).await.is_err() {
+        if tokio::time::timeout(GOODBYE_LIMIT, all_done).await.is_err() {
             program::passing!(warn, "not every peer was notified that this node is shutting down");
         }
     }
@@ -287,9 +296,10 @@ impl Transport {
             .peers
             .read()
             .values()
-            .filter(|p| p.member.node_id != self.own.member.node_id)
+            .filter(|p| p.member.node_id != self.local.member.node_id)
             .map(|p| self.status_of(p))
             .collect();
+        // A node's reachable incarnation is sorted first, so that `dedup_by` keeps it.
         all.sort_by(|a, b| (&a.node_id, b.reachable).cmp(&(&b.node_id, a.reachable)));
         all.dedup_by(|a, b| a.node_id == b.node_id);
         all
@@ -297,12 +307,12 @@ impl Transport {
 
     /// The quality of the link to each peer, by node id.
     pub fn link_qualities(&self) -> BTreeMap<String, LinkQuality> {
-        let of = |peer: &Arc<Peer>| {
+        let quality_of = |peer: &Arc<Peer>| {
             let state = peer.state.lock();
             let shortest_rtt_ms = state.clock.shortest_rtt().map(|rtt| rtt.as_micros() as f64 / 1e3);
             (peer.member.node_id.clone(), LinkQuality { interruptions: state.interruptions, shortest_rtt_ms })
         };
-        self.peers.read().values().map(of).collect()
+        self.peers.read().values().map(quality_of).collect()
     }
 
     /// What is known to keep this node from connecting to each peer, by node id.
@@ -315,7 +325,7 @@ impl Transport {
         for peer in peers.values().filter(|peer| peer.state.lock().connected) {
             faults.remove(&peer.member.node_id);
         }
-        faults.remove(&self.own.member.node_id);
+        faults.remove(&self.local.member.node_id);
         faults
     }
 
@@ -326,9 +336,10 @@ impl Transport {
         for (raft_id, peer) in self.peers.read().iter() {
             let state = peer.state.lock();
             if state.connected
-                && let Some((heard_at, theirs_ms)) = state.last_clock
+                && let Some((heard_at, peer_clock_ms)) = state.last_clock
             {
-                clocks_ms.insert(*raft_id, theirs_ms.saturating_add(heard_at.elapsed().as_millis() as i64));
+                clocks_ms
+                    .insert(*raft_id, peer_clock_ms.saturating_add(heard_at.elapsed().as_millis() as i64));
             }
         }
         clocks_ms
@@ -345,7 +356,7 @@ impl Transport {
             match_index: state.match_index,
             clock_offset_ms: state.clock.offset_us().map(|us| (us as f64 / 1e3).round() as i64),
             error: state.error.clone(),
-            goodbye: state.left.map(|(boot, at)| Goodbye {
+            goodbye: state.goodbye_received.map(|(boot, at)| Goodbye {
                 boot_nonce: format!("{boot:016x}"),
                 ago_ms: at.elapsed().as_millis() as u64,
             }),
@@ -358,24 +369,24 @@ impl Transport {
 
     /// The health of every peer.
     pub fn health(&self) -> Vec<PeerHealth> {
-        let of = |peer: &Arc<Peer>| {
+        let health_of = |peer: &Arc<Peer>| {
             let state = peer.state.lock();
             PeerHealth {
                 raft_id: peer.raft_id,
                 reachable: state.connected,
                 damaged: state.damaged,
                 cannot_persist: state.cannot_persist,
-                silent_ms: self.now_ms().saturating_sub(state.last_heard_ms.unwrap_or(peer.since_ms)),
+                silent_ms: self.now_ms().saturating_sub(state.last_heard_ms.unwrap_or(peer.added_at_ms)),
                 match_index: state.match_index,
                 machine_version: state.machine_version,
             }
         };
-        self.peers.read().values().map(of).collect()
+        self.peers.read().values().map(health_of).collect()
     }
 
     /// This node's Raft id.
     pub fn raft_id(&self) -> u64 {
-        self.own.member.raft_id()
+        self.local.member.raft_id()
     }
 
     /// A client of the peers.
@@ -399,8 +410,8 @@ impl Transport {
             response
         };
 
-        let asks = request.headers().get(header::UPGRADE).is_some_and(|v| v == PROTOCOL);
-        if !asks {
+        let asks_for_upgrade = request.headers().get(header::UPGRADE).is_some_and(|v| v == PROTOCOL);
+        if !asks_for_upgrade {
             return refuse(
                 StatusCode::UPGRADE_REQUIRED,
                 format!("this path only accepts an upgrade to {PROTOCOL}"),
@@ -408,7 +419,7 @@ impl Transport {
             );
         }
 
-        let (raft_id, hello) = match self.admit(request.headers(), Caller::Peer) {
+        let (raft_id, handshake) = match self.admit(request.headers(), Caller::Peer) {
             Ok(found) => found,
             Err(refusal) => {
                 refusal.report(request.headers(), request.extensions().get());
@@ -418,7 +429,7 @@ impl Transport {
         let Some(peer) = self.peer(raft_id) else {
             return refuse(
                 StatusCode::CONFLICT,
-                format!("node {} has just been removed", hello.node_id),
+                format!("node {} has just been removed", handshake.node_id),
                 None,
             );
         };
@@ -428,15 +439,15 @@ impl Transport {
         let transport = self.clone();
         tokio::spawn(async move {
             let Ok(upgraded) = upgrade.await else { return };
-            let connection = transport.connections.fetch_add(1, Ordering::Relaxed);
-            tracing::debug!(peer = %hello.node_id, connection, "a peer connected");
+            let connection = transport.connection_count.fetch_add(1, Ordering::Relaxed);
+            tracing::debug!(peer = %handshake.node_id, connection, "a peer connected");
             let end = peer.end.clone();
-            let served = transport.receive(&peer, hello.boot(), TokioIo::new(upgraded));
+            let served = transport.receive(&peer, handshake.boot(), TokioIo::new(upgraded));
             tokio::select! { _ = end.cancelled() => {}, result = served => {
                 if let Err(why) = &result && why.kind() == std::io::ErrorKind::InvalidData {
-                    program::passing!(warn, peer = %hello.node_id, %why, "a peer's connection was closed");
+                    program::passing!(warn, peer = %handshake.node_id, %why, "a peer's connection was closed");
                 }
-                tracing::debug!(peer = %hello.node_id, connection, ?result, "a peer's connection ended");
+                tracing::debug!(peer = %handshake.node_id, connection, ?result, "a peer's connection ended");
             }}
             peer.state.lock().boot_heard_ms = None;
             drop(permit);
@@ -453,7 +464,8 @@ impl Transport {
         response
     }
 
-    /// Takes a peer's frames until it goes or falls silent.
+    /// Handles a peer's frames until the peer disconnects or falls silent. `boot` is the boot counter and nonce of the
+    /// process that connected.
     async fn receive<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         peer: &Peer,
@@ -465,7 +477,7 @@ impl Transport {
         let (reader, mut writer) = tokio::io::split(stream);
         let mut reader = Frames::new(reader);
         loop {
-            let (kind, payload) = timeout(SILENCE, reader.next()).await?;
+            let (kind, payload) = timeout(SILENCE_LIMIT, reader.next()).await?;
             {
                 let mut state = peer.state.lock();
                 if state.boot.is_some_and(|known| known != boot) {
@@ -489,7 +501,7 @@ impl Transport {
                     if messages.iter().any(shows_participation) {
                         self.note_participation(peer, boot);
                     }
-                    self.take_messages(peer, messages);
+                    self.deliver_messages(peer, messages);
                 }
                 KIND_PULSE => {
                     let (sent, pulse) = Pulse::decode(&payload).map_err(invalid)?;
@@ -505,7 +517,8 @@ impl Transport {
                 }
                 KIND_GOODBYE => {
                     tracing::info!(peer = %node_id, "a peer is shutting down");
-                    peer.state.lock().left = Some((boot.1, Instant::now()));
+                    let (_, boot_nonce) = boot;
+                    peer.state.lock().goodbye_received = Some((boot_nonce, Instant::now()));
                 }
                 other => return Err(invalid(format!("unknown frame kind {other}"))),
             }
@@ -513,7 +526,7 @@ impl Transport {
     }
 
     /// Passes messages to the replica; a snapshot's file is fetched and verified first.
-    fn take_messages(&self, peer: &Peer, messages: Vec<Message>) {
+    fn deliver_messages(&self, peer: &Peer, messages: Vec<Message>) {
         let (snapshots, others): (Vec<_>, Vec<_>) =
             messages.into_iter().partition(|m| m.get_msg_type() == MessageType::MsgSnapshot);
         if !others.is_empty() {
@@ -561,12 +574,12 @@ impl Transport {
     /// Keeps one connection to a peer, for as long as the node runs.
     async fn keep_connected(self: Arc<Self>, peer: Arc<Peer>, mut queue: Queue) {
         let mut pause = RECONNECT_PAUSE;
-        let mut failed: u32 = 0;
+        let mut failed_attempts: u32 = 0;
         loop {
             let attempt = async {
                 let stream = timeout(self.connect_timeout, self.connect(&peer)).await?;
                 let connected_at = Instant::now();
-                failed = 0;
+                failed_attempts = 0;
                 {
                     let mut state = peer.state.lock();
                     state.connected = true;
@@ -574,8 +587,9 @@ impl Transport {
                     state.fault = None;
                 }
                 tracing::info!(peer = %peer.member.node_id, address = %self.address_of(&peer), "connected to a peer");
-                let result = self.feed(&peer, stream, &mut queue).await;
-                pause = if connected_at.elapsed() > PULSE_EVERY { FIRST_PAUSE } else { RECONNECT_PAUSE };
+                let result = self.send_until_broken(&peer, stream, &mut queue).await;
+                let was_established = connected_at.elapsed() > PULSE_EVERY;
+                pause = if was_established { PAUSE_AFTER_BREAK } else { RECONNECT_PAUSE };
                 result
             };
             let result = tokio::select! { _ = peer.end.cancelled() => return, result = attempt => result };
@@ -594,10 +608,10 @@ impl Transport {
                 program::passing!(warn, peer = %peer.member.node_id, why, "lost the connection to a peer");
                 self.inbox.tell(Input::Unreachable(peer.raft_id));
             } else {
-                failed = failed.saturating_add(1);
-                if failed == self.retry_limit.max(1) {
+                failed_attempts = failed_attempts.saturating_add(1);
+                if failed_attempts == self.retry_limit.max(1) {
                     let address = self.address_of(&peer);
-                    program::diagnosed!("unreachable", warn, peer = %peer.member.node_id, address, attempts = failed, why, "a peer is unreachable; still retrying");
+                    program::diagnosed!("unreachable", warn, peer = %peer.member.node_id, address, attempts = failed_attempts, why, "a peer is unreachable; still retrying");
                 }
             }
             {
@@ -617,74 +631,82 @@ impl Transport {
     async fn connect(&self, peer: &Peer) -> std::io::Result<TokioIo<hyper::upgrade::Upgraded>> {
         let address = self.address_of(peer);
         let last_term = self.pulse.read().last_term;
-        let handshake = self.handshake();
-        let dial = Greeting {
+        let own_handshake = self.handshake();
+        let greeting = Greeting {
             address: &address,
             path: CONNECT_PATH,
             protocol: PROTOCOL,
-            handshake: &handshake,
+            handshake: &own_handshake,
             // The lookup times out just before the whole attempt would, so that the error names the slow step.
             lookup_limit: self.connect_timeout * 19 / 20,
         };
 
         let sent_us = now_us();
         let sent_at = Instant::now();
-        let response = dial::send(&self.outbound, &dial).await;
+        let response = dial::send(&self.outbound, &greeting).await;
         dial::report_secret_mismatch(&peer.member.node_id, response.as_ref().err());
         let response = response?;
 
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            let status = response.status();
-            // `dial` answers a challenge if it can, so this node has no cluster secret.
-            let lacks_secret =
-                status == StatusCode::UNAUTHORIZED && response.headers().contains_key(CHALLENGE);
-            let verdict =
-                response.headers().get(VERDICT).and_then(|v| v.to_str().ok()).and_then(RefusalEffect::parse);
-            let body = http_body_util::BodyExt::collect(http_body_util::Limited::new(
-                response.into_body(),
-                64 * 1024,
-            ))
-            .await
-            .map(|b| b.to_bytes())
-            .unwrap_or_default();
-            let why = serde_json::from_slice::<api::Problem>(&body)
-                .map_or_else(|_| status.to_string(), |p| p.detail);
-
-            // If a new leader has continued our log since the handshake was sent, the verdict is about an outdated
-            // log. It is ignored, and the next attempt asks the peer again.
-            if let Some(verdict) = verdict
-                && self.pulse.read().last_term == last_term
-            {
-                self.listener.verdict(verdict, format!("{} says: {why}", peer.member.node_id));
-            }
-
-            let why = format!("refused: {why}");
-            if lacks_secret {
-                return Err(dial::failure(LinkFault::SecretDiffers, why));
-            }
-            return Err(std::io::Error::other(why));
+            return Err(self.handle_refusal(peer, response, last_term).await);
         }
 
-        let (raft_id, hello) =
+        let (raft_id, handshake) =
             self.admit(response.headers(), Caller::ThisNode).map_err(|r| std::io::Error::other(r.why))?;
         if raft_id != peer.raft_id {
-            let why = format!("{address} answers as node {}", hello.node_id);
-            return Err(dial::failure(LinkFault::OtherNode { node: hello.node_id }, why));
+            let why = format!("{address} answers as node {}", handshake.node_id);
+            return Err(dial::failure(LinkFault::OtherNode { node: handshake.node_id }, why));
         }
 
-        self.directory.reached(raft_id, &address, &hello.address);
+        self.directory.reached(raft_id, &address, &handshake.address);
         {
             // What was measured over the last connection is no longer valid.
             let mut state = peer.state.lock();
             state.clock.forget();
-            state.clock.sample(sent_us, hello.now_ms.saturating_mul(1000), sent_at.elapsed());
-            state.last_clock = Some((Instant::now(), hello.now_ms));
+            state.clock.sample(sent_us, handshake.now_ms.saturating_mul(1000), sent_at.elapsed());
+            state.last_clock = Some((Instant::now(), handshake.now_ms));
         }
         hyper::upgrade::on(response).await.map(TokioIo::new).map_err(std::io::Error::other)
     }
 
-    /// Sends what is queued, and a pulse now and then; takes the echoes.
-    async fn feed<S: AsyncRead + AsyncWrite + Unpin>(
+    /// Reads a peer's refusal of this node's handshake, passes any verdict to the listener, and returns the error.
+    /// `last_term` is the term of the log's last entry when the handshake was sent.
+    async fn handle_refusal(
+        &self,
+        peer: &Peer,
+        response: Response<hyper::body::Incoming>,
+        last_term: u64,
+    ) -> std::io::Error {
+        let status = response.status();
+        // `dial` answers a challenge if it can, so this node has no cluster secret.
+        let lacks_secret = status == StatusCode::UNAUTHORIZED && response.headers().contains_key(CHALLENGE);
+        let verdict =
+            response.headers().get(VERDICT).and_then(|v| v.to_str().ok()).and_then(RefusalEffect::parse);
+        let body =
+            http_body_util::BodyExt::collect(http_body_util::Limited::new(response.into_body(), 64 * 1024))
+                .await
+                .map(|b| b.to_bytes())
+                .unwrap_or_default();
+        let why =
+            serde_json::from_slice::<api::Problem>(&body).map_or_else(|_| status.to_string(), |p| p.detail);
+
+        // If a new leader has continued our log since the handshake was sent, the verdict is about an outdated
+        // log. It is ignored, and the next attempt asks the peer again.
+        if let Some(verdict) = verdict
+            && self.pulse.read().last_term == last_term
+        {
+            self.listener.verdict(verdict, format!("{} says: {why}", peer.member.node_id));
+        }
+
+        let why = format!("refused: {why}");
+        if lacks_secret {
+            return dial::failure(LinkFault::SecretDiffers, why);
+        }
+        std::io::Error::other(why)
+    }
+
+    /// Sends the queued messages and the pulses, and reads the echoes, until the connection fails.
+    async fn send_until_broken<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         peer: &Peer,
         stream: S,
@@ -693,8 +715,8 @@ impl Transport {
         let (reader, mut writer) = tokio::io::split(stream);
         let mut echoes = Frames::new(reader);
         let origin = Instant::now();
-        let mut peer_status = tokio::time::interval(PULSE_EVERY);
-        peer_status.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+        let mut pulse_timer = tokio::time::interval(PULSE_EVERY);
+        pulse_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
         let mut last_echo_ms = self.now_ms();
         let mut buffer = BytesMut::with_capacity(64 * 1024);
         let detour = self.directory.detour(peer.raft_id);
@@ -705,21 +727,22 @@ impl Transport {
         loop {
             tokio::select! {
                 () = self.leaving.cancelled(), if !said_goodbye => {
-                    timeout(SILENCE, writer.write_all(&frame(KIND_GOODBYE, &[]))).await?;
+                    timeout(SILENCE_LIMIT, writer.write_all(&frame(KIND_GOODBYE, &[]))).await?;
                     said_goodbye = true;
-                    peer.state.lock().told_goodbye = true;
-                    self.told.notify_one();
+                    peer.state.lock().goodbye_sent = true;
+                    self.goodbye_sent.notify_one();
                 }
                 message = queue.next() => {
                     let Some(message) = message else { return Ok(()) };
                     let count = pack(&mut buffer, message, queue)?;
                     self.telemetry.peer_message(&peer.member.node_id, Direction::Sent, count as u64, buffer.len() as u64);
-                    timeout(SILENCE, writer.write_all_buf(&mut buffer)).await?;
+                    timeout(SILENCE_LIMIT, writer.write_all_buf(&mut buffer)).await?;
                 }
-                _ = peer_status.tick() => {
-                    if self.now_ms().saturating_sub(last_echo_ms) > SILENCE.as_millis() as u64 {
+                _ = pulse_timer.tick() => {
+                    if self.now_ms().saturating_sub(last_echo_ms) > SILENCE_LIMIT.as_millis() as u64 {
                         return Err(std::io::Error::new(std::io::ErrorKind::TimedOut, "no echo"));
                     }
+                    // A detour is another address, which is used while the peer's usual one does not answer.
                     if detour.as_ref().is_some_and(|detour| *detour != self.address_of(peer)) {
                         return Err(std::io::Error::other("its usual address answers again"));
                     }
@@ -727,21 +750,21 @@ impl Transport {
                     let fetching = self.fetching.load(Ordering::Acquire);
                     let pulse = Pulse { fetching, ..self.pulse.read().clone() };
                     let payload = pulse.encode(sent).map_err(invalid)?;
-                    timeout(SILENCE, writer.write_all(&frame(KIND_PULSE, &payload))).await?;
+                    timeout(SILENCE_LIMIT, writer.write_all(&frame(KIND_PULSE, &payload))).await?;
                 }
                 echo = echoes.next() => {
                     let (kind, payload) = echo?;
                     if kind != KIND_ECHO {
                         return Err(invalid(format!("unexpected frame kind {kind}")));
                     }
-                    let (sent, theirs_us): (u64, i64) = postcard::from_bytes(&payload).map_err(invalid)?;
+                    let (sent, peer_clock_us): (u64, i64) = postcard::from_bytes(&payload).map_err(invalid)?;
                     let pause_ms = self.now_ms().saturating_sub(last_echo_ms);
                     last_echo_ms += pause_ms;
                     let rtt = origin.elapsed().saturating_sub(Duration::from_nanos(sent));
                     let mut state = peer.state.lock();
                     let sent_us = now_us() - i64::try_from(rtt.as_micros()).unwrap_or(0);
-                    state.clock.sample(sent_us, theirs_us, rtt);
-                    state.last_clock = Some((Instant::now(), theirs_us / 1000));
+                    state.clock.sample(sent_us, peer_clock_us, rtt);
+                    state.last_clock = Some((Instant::now(), peer_clock_us / 1000));
                     state.last_heard_ms = Some(last_echo_ms);
                     state.interruptions += u64::from(pause_ms > INTERRUPTION_MS);
                 }

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+/// The engine's default file system, with a stricter [`Reader`].
 #[derive(Default)]
 pub struct WholeReads {
     enforced: AtomicBool,
@@ -53,6 +54,7 @@ impl FileSystem for WholeReads {
     }
 }
 
+/// Reads a log file. If `enforced` is set, reaching the end of the file is an error.
 pub struct Reader {
     file: <DefaultFileSystem as FileSystem>::Reader,
     enforced: bool,

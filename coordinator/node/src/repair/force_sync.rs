@@ -44,8 +44,8 @@ pub const SNAPSHOT_NOW_PATH: &str = "/raft/snapshot";
 /// How long a peer may take to write that snapshot.
 pub const SNAPSHOT_LIMIT: Duration = Duration::from_secs(300);
 /// How many attempts the node makes to fetch the majority's state.
-const ROUNDS: u32 = 30;
-const BETWEEN_ROUNDS: Duration = Duration::from_secs(1);
+const MAX_ATTEMPTS: u32 = 30;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The version of a plan that this program writes and carries out.
 const PLAN_VERSION: u32 = 1;
@@ -84,18 +84,21 @@ pub struct Request {
 /// The record of the last finished synchronisation, in `done.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct SyncSummary {
-    /// The request was the flag on the command line.
+    /// Whether `--force-sync` was on the command line.
     flag: bool,
     snapshot_index: u64,
     source: String,
+    /// The folder in quarantine that holds the old state.
     quarantined: Option<String>,
     at: jiff::Timestamp,
 }
 
+/// The folder for the plan, the fetched snapshots and the records of earlier synchronisations.
 pub(super) fn folder(data_dir: &Path) -> PathBuf {
     data_dir.join("force_sync")
 }
 
+/// Reads a JSON file from the `force_sync` folder. Returns `None` if the file does not exist.
 pub(super) fn read<T: serde::de::DeserializeOwned>(data_dir: &Path, file: &str) -> Result<Option<T>, String> {
     let path = folder(data_dir).join(file);
     match std::fs::read(&path) {
@@ -105,6 +108,7 @@ pub(super) fn read<T: serde::de::DeserializeOwned>(data_dir: &Path, file: &str) 
     }
 }
 
+/// Durably replaces a JSON file in the `force_sync` folder.
 pub(super) fn write(data_dir: &Path, file: &str, content: &impl Serialize) -> Result<(), String> {
     let folder = folder(data_dir);
     let path = folder.join(file);
@@ -132,15 +136,17 @@ fn discard_fetched(data_dir: &Path) {
 /// flag, the flag counts as a new request again.
 pub fn asked_by_flag(data_dir: &Path, flag: bool) -> Result<bool, String> {
     let done: Option<SyncSummary> = read(data_dir, "done.json")?;
-    match (flag, done) {
-        (true, Some(SyncSummary { flag: true, at, .. })) => {
-            program::passing!(warn, %at, "--force-sync has already been done and is not repeated; remove it from the command line");
-            Ok(false)
-        }
-        (true, _) => Ok(true),
-        (false, Some(done)) if done.flag => remove(data_dir, "done.json").map(|()| false),
-        (false, _) => Ok(false),
+    let Some(SyncSummary { flag: true, at, .. }) = done else {
+        // The flag has not caused a synchronisation yet.
+        return Ok(flag);
+    };
+
+    if flag {
+        program::passing!(warn, %at, "--force-sync has already been done and is not repeated; remove it from the command line");
+    } else {
+        remove(data_dir, "done.json")?;
     }
+    Ok(false)
 }
 
 /// Fetches the majority's state and restarts the process with it; a failure is returned and changes nothing.
@@ -166,6 +172,7 @@ pub async fn sync_state(
     match &prepared {
         Ok(()) => {
             operation.set_detail("restarting the process with the fetched state");
+            // Cancelling this token makes the process restart.
             node.restart().cancel();
         }
         Err(why) => {
@@ -186,9 +193,9 @@ async fn prepare(
     operation: &Operation,
 ) -> Result<(), String> {
     let http = PeerHttp::new(node.outbound()?);
-    let mut last = String::new();
+    let mut last_failure = String::new();
 
-    for _ in 0..ROUNDS {
+    for _ in 0..MAX_ATTEMPTS {
         let work = attempt(node, config, request, operation, &http);
         let outcome = tokio::select! {
             outcome = work => outcome,
@@ -206,12 +213,12 @@ async fn prepare(
                     format!("the majority's state is not available yet; retrying: {why}"),
                     "Start the voters that are down, so that a majority can agree.",
                 );
-                last = why;
+                last_failure = why;
             }
         }
-        tokio::time::sleep(BETWEEN_ROUNDS).await;
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
-    Err(last)
+    Err(last_failure)
 }
 
 /// Makes one attempt to fetch and verify the majority's state, and saves the plan if that succeeds.
@@ -223,8 +230,8 @@ async fn attempt(
     http: &PeerHttp,
 ) -> Result<(), String> {
     operation.set_detail("asking the peers for their checksums");
-    let PeerChecksums { voters, told, leader } = ask(node, config, http).await?;
-    let agreed = majority(voters, &told)?;
+    let PeerChecksums { voters, checksums, leader } = ask_peers(node, config, http).await?;
+    let agreed = majority(voters, &checksums)?;
 
     // The source is the leader if it is one of the majority, and otherwise the first node that is.
     let source =
@@ -251,8 +258,8 @@ async fn attempt(
     confirm(&machine, &agreed)?;
 
     // A forked log may be the only copy of accepted writes, so only an operator may give it up.
-    let own = node.machine().state_checksum();
-    let fork = node.fork().map(|mark| mark.evidence).or_else(|| log_differs(&own, &agreed));
+    let own_checksums = node.machine().state_checksum();
+    let fork = node.fork().map(|mark| mark.evidence).or_else(|| log_differs(&own_checksums, &agreed));
     if let Some(evidence) = &fork
         && !request.by_hand
     {
@@ -287,30 +294,31 @@ struct PeerChecksums {
     /// How many voters the cluster has.
     voters: usize,
     /// The checksums of the other voters that answered, with their node ids.
-    told: Vec<(String, StateChecksum)>,
+    checksums: Vec<(String, StateChecksum)>,
     /// The leader that the peers name. If they differ, the answer with the highest term counts.
     leader: Option<String>,
 }
 
 /// Asks every known peer for its status and checksums. Fails if they belong to different clusters.
-async fn ask(node: &Node, config: &Config, http: &PeerHttp) -> Result<PeerChecksums, String> {
+async fn ask_peers(node: &Node, config: &Config, http: &PeerHttp) -> Result<PeerChecksums, String> {
     let own_id = node.node_id().to_owned();
     let mut addresses: Vec<String> = config.peers.iter().map(coordinator_config::Peer::address).collect();
     addresses.extend(node.other_addresses());
     addresses.sort();
     addresses.dedup();
 
-    let mut told = Vec::new();
+    let mut checksums = Vec::new();
     let mut voters = Vec::new();
     let mut leader = None;
     let mut term = 0;
     let mut clusters = Vec::new();
     for address in addresses {
         let Ok(status) = http.get::<Status>(&address, "/api/status").await else { continue };
-        if status.node_id == own_id || told.iter().any(|(id, _)| *id == status.node_id) {
+        if status.node_id == own_id || checksums.iter().any(|(id, _)| *id == status.node_id) {
             continue;
         }
-        let Ok(sums) = http.get::<StateChecksum>(&address, "/api/health/state_checksum").await else {
+        let Ok(peer_checksums) = http.get::<StateChecksum>(&address, "/api/health/state_checksum").await
+        else {
             continue;
         };
 
@@ -322,7 +330,7 @@ async fn ask(node: &Node, config: &Config, http: &PeerHttp) -> Result<PeerChecks
         if status.voters.len() > voters.len() {
             voters = status.voters;
         }
-        told.push((status.node_id, sums));
+        checksums.push((status.node_id, peer_checksums));
     }
 
     clusters.extend(node.cluster_id());
@@ -335,8 +343,9 @@ async fn ask(node: &Node, config: &Config, http: &PeerHttp) -> Result<PeerChecks
         ));
     }
 
-    told.retain(|(id, _)| voters.contains(id));
-    Ok(PeerChecksums { voters: voters.len().max(node.members().0.len()), told, leader })
+    checksums.retain(|(id, _)| voters.contains(id));
+    let (locally_known_voters, _learners) = node.members();
+    Ok(PeerChecksums { voters: voters.len().max(locally_known_voters.len()), checksums, leader })
 }
 
 fn address_of(node: &Node, config: &Config, node_id: &str) -> Option<String> {

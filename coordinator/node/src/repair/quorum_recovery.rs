@@ -36,19 +36,19 @@ const SKIPPED_TOKENS: u64 = 1_000_000;
 pub struct Survivor {
     pub data_dir: PathBuf,
     pub node_id: String,
-    /// The cluster it was in.
+    /// The id of the survivor's old cluster.
     pub cluster_id: String,
-    /// Term of the last entry of its log.
+    /// The term of the last entry in the survivor's log.
     pub last_term: u64,
-    /// Index of the last entry of its log.
+    /// The index of the last entry in the survivor's log.
     pub last_index: u64,
-    /// The highest index that it knows to be committed.
+    /// The highest index that the survivor knows to be committed.
     pub commit_index: u64,
     /// Whether the log's last record was torn, so that later entries may be missing.
     pub torn: bool,
     /// The number of tasks in memory after the whole log is applied.
     pub tasks: u64,
-    /// The members it knew last, `id=host:port`.
+    /// The last members that the survivor knew, each as `id=host:port`.
     pub members: Vec<String>,
 }
 
@@ -72,7 +72,8 @@ pub struct ExaminedSurvivor {
     pub survivor: Survivor,
     identity: Identity,
     machine: Machine,
-    own: Member,
+    /// The survivor as a member of the new cluster, with a new incarnation.
+    founder: Member,
 }
 
 /// Reads a survivor's data directory, which must not be in use. It changes nothing, except that an interrupted
@@ -99,10 +100,9 @@ pub fn examine(data_dir: &Path) -> Result<ExaminedSurvivor, RecoverError> {
     let machine = stored_state::replay(data_dir, &founding, &log, &recovered).map_err(unusable)?;
 
     let known = &identity.known().members;
-    let mut members: Vec<String> = if known.is_empty() { &founding.members } else { known }
-        .iter()
-        .map(|m| format!("{}={}", m.node_id, m.address))
-        .collect();
+    let last_members = if known.is_empty() { &founding.members } else { known };
+    let mut members: Vec<String> =
+        last_members.iter().map(|m| format!("{}={}", m.node_id, m.address)).collect();
     members.sort();
     let own_address = known
         .iter()
@@ -110,7 +110,8 @@ pub fn examine(data_dir: &Path) -> Result<ExaminedSurvivor, RecoverError> {
         .find(|m| m.node_id == identity.node_id())
         .map(|m| m.address.clone())
         .ok_or_else(|| unusable("does not know its own address".into()))?;
-    let own = Member { node_id: identity.node_id().into(), incarnation: random_hex()?, address: own_address };
+    let founder =
+        Member { node_id: identity.node_id().into(), incarnation: random_hex()?, address: own_address };
 
     let survivor = Survivor {
         data_dir: data_dir.into(),
@@ -123,10 +124,11 @@ pub fn examine(data_dir: &Path) -> Result<ExaminedSurvivor, RecoverError> {
         tasks: machine.task_counts().values().sum(),
         members,
     };
-    Ok(ExaminedSurvivor { survivor, identity, machine, own })
+    Ok(ExaminedSurvivor { survivor, identity, machine, founder })
 }
 
-/// The position of the survivor whose log is the most up to date, by Raft's rule for elections.
+/// The position of the survivor whose log is the most up to date, by Raft's rule for elections. In a tie, the higher
+/// commit index wins, and then the earlier position.
 pub fn best(survivors: &[ExaminedSurvivor]) -> Option<usize> {
     let end = |e: &ExaminedSurvivor| (e.survivor.last_term, e.survivor.last_index, e.survivor.commit_index);
     (0..survivors.len()).max_by_key(|at| (end(&survivors[*at]), std::cmp::Reverse(*at)))
@@ -135,14 +137,14 @@ pub fn best(survivors: &[ExaminedSurvivor]) -> Option<usize> {
 /// Founds a new cluster of one from this survivor; returns its id. It begins in maintenance if
 /// `others_may_run`.
 pub fn found(examined: ExaminedSurvivor, others_may_run: bool) -> Result<String, RecoverError> {
-    let ExaminedSurvivor { survivor, mut identity, mut machine, own } = examined;
+    let ExaminedSurvivor { survivor, mut identity, mut machine, founder } = examined;
     let data_dir = survivor.data_dir;
     let unusable = |why: String| RecoverError::Unusable { path: data_dir.clone(), why };
     program::owner::create_for_owner_of(|| Some(data_dir.clone()));
     let cluster_id = random_hex()?;
     let founding = Founding {
         cluster_id: cluster_id.clone(),
-        members: vec![own.clone()],
+        members: vec![founder.clone()],
         machine_version: machine.version(),
         restored_from: Some(survivor.cluster_id),
     };
@@ -150,6 +152,7 @@ pub fn found(examined: ExaminedSurvivor, others_may_run: bool) -> Result<String,
     machine.skip_tokens(SKIPPED_TOKENS);
     machine.skip_lost_numbers(jiff::Timestamp::now().as_millisecond());
     if others_may_run {
+        // This turns maintenance on.
         machine.hold_back();
     }
     let mut members = founding.membership();
@@ -180,7 +183,7 @@ pub fn found(examined: ExaminedSurvivor, others_may_run: bool) -> Result<String,
     drop(log);
     coordinator_store::failpoint!("recover_before_identity");
     identity.begin_recovered(
-        &own.incarnation,
+        &founder.incarnation,
         founding,
         "a new cluster was created from this node (recover-quorum)",
     )?;

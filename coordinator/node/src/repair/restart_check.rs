@@ -22,10 +22,9 @@ pub fn check(folder: &Path) -> Result<u64, String> {
     let raft = folder.join("raft");
     let has_log = log_end::files(&raft).is_ok_and(|files| !files.is_empty());
     if !has_log || !folder.join("identity.json").is_file() {
-        let closed = program::owner::refusal_on_the_way(&raft);
-        return Err(
-            closed.unwrap_or_else(|| format!("{} holds no readable log and identity", folder.display()))
-        );
+        let access_refusal = program::owner::refusal_on_the_way(&raft);
+        return Err(access_refusal
+            .unwrap_or_else(|| format!("{} holds no readable log and identity", folder.display())));
     }
     let paths = data_dir::opened_at_start(folder, &folder.join("coordinator.duckdb"));
     if let Some(why) = paths.iter().find_map(|path| program::owner::refusal(path)) {
@@ -41,6 +40,7 @@ pub fn check(folder: &Path) -> Result<u64, String> {
         LogEnd::Damaged { file, offset, why } => return damaged(file, offset, &why),
     }
 
+    // A repair is unfinished if its plan exists, or if a move into quarantine was interrupted.
     let plans = [folder.join(start_over::PLAN), force_sync::folder(folder).join("plan.json")];
     if let Some(plan) = plans.into_iter().chain(unfinished(&folder.join("quarantine"))).find(|p| p.exists()) {
         return Err(format!(
@@ -50,7 +50,9 @@ pub fn check(folder: &Path) -> Result<u64, String> {
     }
 
     let (founding, claim) = identity::read_member(folder).map_err(|error| error.to_string())?;
-    if let Some(why) = NodeProcess::of(folder).and_then(|process| process.objection(folder, &paths, &claim)) {
+    if let Some(why) = NodeProcess::running_on(folder)
+        .and_then(|process| process.reason_against_restart(folder, &paths, &claim))
+    {
         return Err(why);
     }
 
@@ -82,29 +84,31 @@ pub fn check(folder: &Path) -> Result<u64, String> {
 struct NodeProcess {
     pid: i32,
     /// Its descriptors under `/proc`, each with the path that it was opened by.
-    open: Vec<(PathBuf, PathBuf)>,
+    open_files: Vec<(PathBuf, PathBuf)>,
 }
 
 impl NodeProcess {
-    /// None if no process that this user may inspect has the directory's lock file open.
-    fn of(folder: &Path) -> Option<NodeProcess> {
+    /// Finds the process whose id is in the directory's lock file. Returns `None` if this user may not inspect that
+    /// process, or if the process does not have the lock file open.
+    fn running_on(folder: &Path) -> Option<NodeProcess> {
         let lock = folder.join("LOCK").canonicalize().ok()?;
         let pid = std::fs::read_to_string(&lock).ok()?.trim().parse().ok()?;
-        let described = |entry: std::fs::DirEntry| {
+        let with_target = |entry: std::fs::DirEntry| {
             let target = entry.path().read_link().ok()?.display().to_string();
             Some((entry.path(), PathBuf::from(target.trim_end_matches(" (deleted)"))))
         };
-        let open: Vec<_> =
-            std::fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten().filter_map(described).collect();
-        let has_lock = open.iter().any(|(descriptor, path)| *path == lock || same_file(descriptor, &lock));
-        has_lock.then_some(NodeProcess { pid, open })
+        let open_files: Vec<_> =
+            std::fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten().filter_map(with_target).collect();
+        let has_lock =
+            open_files.iter().any(|(descriptor, path)| *path == lock || same_file(descriptor, &lock));
+        has_lock.then_some(NodeProcess { pid, open_files })
     }
 
     /// Why a restart would fail, judging by this process's open files and its user. `needed` lists the paths that a
     /// start opens.
-    fn objection(&self, folder: &Path, needed: &[PathBuf], claim: &Claim) -> Option<String> {
+    fn reason_against_restart(&self, folder: &Path, needed: &[PathBuf], claim: &Claim) -> Option<String> {
         let pid = self.pid;
-        for (descriptor, path) in &self.open {
+        for (descriptor, path) in &self.open_files {
             if claim.contradicts(path) {
                 let file = folder.join("identity.json");
                 return Some(format!("{} is not the identity that process {pid} runs with", file.display()));
@@ -127,14 +131,14 @@ impl NodeProcess {
                 return Some(format!("{} is on a read-only file system", file.display()));
             }
         }
-        self.closed_path(needed)
+        self.inaccessible_path(needed)
     }
 
     /// Describes the first of the `needed` paths that the node's user can't open, judging by the file modes.
     ///
     /// This matters only if the check runs as root and the node does not. Root can open every file, so its own
     /// access says nothing about the node's.
-    fn closed_path(&self, needed: &[PathBuf]) -> Option<String> {
+    fn inaccessible_path(&self, needed: &[PathBuf]) -> Option<String> {
         let user = procfs::process::Process::new(self.pid).and_then(|process| process.status()).ok()?;
         if user.ruid == 0 || !rustix::process::getuid().is_root() {
             return None;
@@ -143,14 +147,20 @@ impl NodeProcess {
             let found = path.metadata().ok()?;
             let in_group = found.gid() == user.rgid || user.groups.contains(&found.gid());
             // Selects the mode's bits for the owner, the group or others.
-            let shift = if found.uid() == user.ruid { 6 } else { 3 * u32::from(in_group) };
-            let wanted = if found.is_dir() { 0o7 } else { 0o6 };
+            let shift = if found.uid() == user.ruid {
+                6
+            } else if in_group {
+                3
+            } else {
+                0
+            };
+            let needed_bits = if found.is_dir() { 0o7 } else { 0o6 };
 
             let path = path.display();
             let owner = found.uid();
             let mode = found.mode() & 0o777;
             let uid = user.ruid;
-            ((mode >> shift) & wanted != wanted).then(|| {
+            ((mode >> shift) & needed_bits != needed_bits).then(|| {
                 format!("{path} belongs to user {owner} (mode {mode:03o}), and the node runs as user {uid}")
             })
         })

@@ -5,7 +5,7 @@
 //! identity, vote, log and database stay.
 //!
 //! Invariant: the recovery is not repeated without end. A disk that damages one file may damage the next;
-//! after [`MOST`] times in a day an operator has to decide.
+//! after [`MAX_RECOVERIES`] times in a day an operator has to decide.
 
 use super::force_sync::{Request, read, sync_state, write};
 use crate::node::Node;
@@ -15,11 +15,12 @@ use std::path::Path;
 use std::time::Duration;
 
 /// The most automatic recoveries within `WITHIN_HOURS`.
-pub const MOST: usize = 3;
+pub const MAX_RECOVERIES: usize = 3;
 const WITHIN_HOURS: i64 = 24;
-/// The pause after the first failed attempt. It doubles after each further failure, up to `LAST_PAUSE`.
+/// The pause after the first failed attempt. It doubles after each further failure, up to `MAX_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
-const LAST_PAUSE: Duration = Duration::from_secs(300);
+const MAX_PAUSE: Duration = Duration::from_secs(300);
+/// The file in the `force_sync` folder that holds the [`SelfRepairTimes`].
 const FILE: &str = "unasked.json";
 
 /// When the node recovered its state by itself.
@@ -42,7 +43,7 @@ pub async fn recover_state(node: &Node, config: &Config) {
         return;
     }
 
-    let force_sync = node.command("force-sync");
+    let force_sync_command = node.command("force-sync");
     let mut pause = FIRST_PAUSE;
     loop {
         match may_begin(&config.data_dir, jiff::Timestamp::now()) {
@@ -51,7 +52,7 @@ pub async fn recover_state(node: &Node, config: &Config) {
                 program::diagnosed!(
                     "log_damaged",
                     error,
-                    "the state was recovered {MOST} times in a day and is damaged again: check this node's disk, then run: {force_sync}"
+                    "the state was recovered {MAX_RECOVERIES} times in a day and is damaged again: check this node's disk, then run: {force_sync_command}"
                 );
                 return;
             }
@@ -70,46 +71,46 @@ pub async fn recover_state(node: &Node, config: &Config) {
         if let Ok(operation) =
             node.operation_book().begin_alone_cancellable("force_sync", "recovering a damaged state")
         {
-            let cancelled = operation.token().clone();
+            let cancellation = operation.token().clone();
             let request = Request { why: why.clone(), keep_database: true, by_hand: false };
             if sync_state(node, config, &request, operation).await.is_ok() {
-                if let Err(why) = note(&config.data_dir, jiff::Timestamp::now()) {
+                if let Err(why) = record_recovery(&config.data_dir, jiff::Timestamp::now()) {
                     program::passing!(warn, why, "can't record that the state was recovered");
                 }
                 return;
             }
-            if cancelled.is_cancelled() {
+            if cancellation.is_cancelled() {
                 program::diagnosed!(
                     "log_damaged",
                     warn,
-                    "recovery of the state was cancelled; to start it again: {force_sync}"
+                    "recovery of the state was cancelled; to start it again: {force_sync_command}"
                 );
                 return;
             }
         }
 
         tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(LAST_PAUSE);
+        pause = (pause * 2).min(MAX_PAUSE);
     }
 }
 
 /// Reads the times of the automatic recoveries within `WITHIN_HOURS` of `now`.
-fn lately(data_dir: &Path, now: jiff::Timestamp) -> Result<SelfRepairTimes, String> {
-    let mut unasked: SelfRepairTimes = read(data_dir, FILE)?.unwrap_or_default();
+fn recent_recoveries(data_dir: &Path, now: jiff::Timestamp) -> Result<SelfRepairTimes, String> {
+    let mut recoveries: SelfRepairTimes = read(data_dir, FILE)?.unwrap_or_default();
     // Times far in the future are dropped too, because they come from a clock that was wrong.
-    unasked.at.retain(|at| now.duration_since(*at).as_hours().abs() < WITHIN_HOURS);
-    Ok(unasked)
+    recoveries.at.retain(|at| now.duration_since(*at).as_hours().abs() < WITHIN_HOURS);
+    Ok(recoveries)
 }
 
 fn may_begin(data_dir: &Path, now: jiff::Timestamp) -> Result<bool, String> {
-    Ok(lately(data_dir, now)?.at.len() < MOST)
+    Ok(recent_recoveries(data_dir, now)?.at.len() < MAX_RECOVERIES)
 }
 
 /// Records an automatic recovery at `now`.
-fn note(data_dir: &Path, now: jiff::Timestamp) -> Result<(), String> {
-    let mut unasked = lately(data_dir, now)?;
-    unasked.at.push(now);
-    write(data_dir, FILE, &unasked)
+fn record_recovery(data_dir: &Path, now: jiff::Timestamp) -> Result<(), String> {
+    let mut recoveries = recent_recoveries(data_dir, now)?;
+    recoveries.at.push(now);
+    write(data_dir, FILE, &recoveries)
 }
 
 #[cfg(test)]
@@ -122,7 +123,7 @@ mod tests {
         let hour = |n: i64| jiff::Timestamp::from_second(1_800_000_000 + n * 3600).unwrap();
         for n in 0..3 {
             assert_eq!(may_begin(folder.path(), hour(n)), Ok(true), "{n}");
-            note(folder.path(), hour(n)).unwrap();
+            record_recovery(folder.path(), hour(n)).unwrap();
         }
         assert_eq!(may_begin(folder.path(), hour(3)), Ok(false));
         assert_eq!(may_begin(folder.path(), hour(23)), Ok(false));

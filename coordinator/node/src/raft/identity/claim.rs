@@ -20,7 +20,8 @@ pub struct Claim {
 }
 
 impl Claim {
-    pub(super) fn of(stored: &IdentityFile) -> Claim {
+    /// Computes the name for this identity, without opening a file.
+    pub(super) fn for_identity(stored: &IdentityFile) -> Claim {
         let text = format!("{} {} {}", stored.node_id, stored.incarnation, stored.boot_counter);
         Claim { name: format!("{PREFIX}{:016x}", xxh3_64(text.as_bytes())), file: None }
     }
@@ -28,7 +29,7 @@ impl Claim {
     /// Opens the anonymous file for this identity. A failure is ignored: it only keeps an outside check from noticing
     /// a replaced `identity.json`.
     pub(super) fn publish(&mut self, stored: &IdentityFile) {
-        let Claim { name, .. } = Claim::of(stored);
+        let Claim { name, .. } = Claim::for_identity(stored);
         if name != self.name || self.file.is_none() {
             *self = Claim { file: memfd_create(&name, MemfdFlags::CLOEXEC).ok(), name };
         }

@@ -43,6 +43,8 @@ impl IdentityFile {
         IdentityFile { version: 1, node_id, incarnation, ..IdentityFile::default() }
     }
 
+    /// The id of the node's cluster and its latest known members, or else its founders. `None` if the node has no
+    /// cluster.
     pub fn home(&self) -> Option<(String, Vec<Member>)> {
         let known = self.known.members.clone();
         match &self.founding {
@@ -77,7 +79,7 @@ pub fn read_member(folder: &Path) -> Result<(Founding, Claim), DataError> {
     let bytes =
         std::fs::read(&path).map_err(|source| DataError::Directory { path: folder.into(), source })?;
     let stored = parse(&path, &bytes)?;
-    let claim = Claim::of(&stored);
+    let claim = Claim::for_identity(&stored);
 
     let has_joined = stored.founded && stored.renewing.is_none();
     match stored.founding {
@@ -92,6 +94,7 @@ pub fn differs(file: &Path, written: &[u8]) -> bool {
     std::fs::read(file).map_or_else(|error| !is_shortage(&error), |found| found != written)
 }
 
+/// Reads the identity without the directory's lock. Returns `None` if it can't be read.
 pub(super) fn peek(folder: &Path) -> Option<IdentityFile> {
     let path = folder.join("identity.json");
     parse(&path, &std::fs::read(&path).ok()?).ok()
@@ -99,15 +102,16 @@ pub(super) fn peek(folder: &Path) -> Option<IdentityFile> {
 
 pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<IdentityFile, DataError> {
     let damaged = |why: String| DataError::Damaged { path: path.into(), why };
-    let unread = |e: serde_json::Error| damaged(format!("can't be read: {e}"));
+    let unreadable = |e: serde_json::Error| damaged(format!("can't be read: {e}"));
     // The version is read first, because a newer program's file may have another shape.
-    let Version { version } = serde_json::from_slice(bytes).map_err(unread)?;
+    let Version { version } = serde_json::from_slice(bytes).map_err(unreadable)?;
     if version != 1 {
         return Err(damaged(format!("has version {version}, this program supports 1: update the program")));
     }
-    serde_json::from_slice(bytes).map_err(unread)
+    serde_json::from_slice(bytes).map_err(unreadable)
 }
 
+/// The one field that `identity.json` has in every version.
 #[derive(Deserialize)]
 struct Version {
     version: u32,

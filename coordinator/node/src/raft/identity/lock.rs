@@ -32,10 +32,10 @@ fn lock_exclusively(file: &File) -> bool {
         if flock(file, FlockOperation::NonBlockingLockExclusive).is_ok() {
             return true;
         }
-        if flock(file, FlockOperation::NonBlockingLockShared)
-            .and_then(|()| flock(file, FlockOperation::Unlock))
-            .is_err()
-        {
+        let shared_briefly = flock(file, FlockOperation::NonBlockingLockShared)
+            .and_then(|()| flock(file, FlockOperation::Unlock));
+        let has_exclusive_holder = shared_briefly.is_err();
+        if has_exclusive_holder {
             break;
         }
         std::thread::sleep(std::time::Duration::from_millis(5));

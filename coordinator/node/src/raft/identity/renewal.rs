@@ -5,7 +5,7 @@ use crate::raft::DataError;
 use crate::raft::data_dir::{VOLUMES, create_volume, duplicate, own_files};
 use coordinator_store::quarantine::quarantine;
 use serde::{Deserialize, Serialize};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Where a repair writes the new log and snapshot before they take the old ones' place.
 pub const STAGE: &str = "recovered";
@@ -57,6 +57,8 @@ impl Identity {
         self.finish_renewal()
     }
 
+    /// Carries out the remaining steps of a change of incarnation: moves the old log and snapshots into quarantine, and
+    /// then moves any staged ones in. Does nothing if no change is under way.
     pub(super) fn finish_renewal(&mut self) -> Result<(), DataError> {
         let stage = self.folder.join(STAGE);
         if let Some(Renewing::Quarantine(why)) = self.stored.renewing.clone() {
@@ -74,16 +76,7 @@ impl Identity {
             // Only the founder of a recovered cluster moves the staged files in. A node that rejoins is not `founded`,
             // and any staged files that it has are left over from an aborted recover-quorum.
             if self.stored.founded {
-                for name in VOLUMES {
-                    let volume = self.folder.join(name);
-                    let place = |file: &PathBuf| {
-                        create_volume(&volume)?;
-                        duplicate(file, &volume.join(file.file_name().unwrap_or_default()))
-                    };
-                    let placed =
-                        own_files(&stage.join(name)).and_then(|files| files.iter().try_for_each(place));
-                    placed.map_err(|source| DataError::Directory { path: volume, source })?;
-                }
+                self.place_staged_files(&stage)?;
             }
 
             point_before_end();
@@ -91,6 +84,20 @@ impl Identity {
             self.save()?;
             // If this fails, the next start removes the folder.
             let _ = std::fs::remove_dir_all(&stage);
+        }
+        Ok(())
+    }
+
+    /// Puts the files from `stage` into the folders of the log and the snapshots (the *volumes*).
+    fn place_staged_files(&self, stage: &Path) -> Result<(), DataError> {
+        for name in VOLUMES {
+            let volume = self.folder.join(name);
+            let place = |file: &PathBuf| {
+                create_volume(&volume)?;
+                duplicate(file, &volume.join(file.file_name().unwrap_or_default()))
+            };
+            let placed = own_files(&stage.join(name)).and_then(|files| files.iter().try_for_each(place));
+            placed.map_err(|source| DataError::Directory { path: volume, source })?;
         }
         Ok(())
     }

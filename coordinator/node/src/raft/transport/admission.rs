@@ -17,16 +17,17 @@ pub(super) enum Caller {
 }
 
 impl Transport {
+    /// This node's handshake, encoded as a header value.
     pub(super) fn handshake(&self) -> String {
         let pulse = self.pulse.read();
-        let hello = Handshake {
-            cluster_id: self.own.cluster_id.clone(),
-            node_id: self.own.member.node_id.clone(),
-            incarnation: self.own.member.incarnation.clone(),
-            boot_counter: self.own.boot_counter,
-            boot_nonce: self.own.boot_nonce,
+        let handshake = Handshake {
+            cluster_id: self.local.cluster_id.clone(),
+            node_id: self.local.member.node_id.clone(),
+            incarnation: self.local.member.incarnation.clone(),
+            boot_counter: self.local.boot_counter,
+            boot_nonce: self.local.boot_nonce,
             now_ms: jiff::Timestamp::now().as_millisecond(),
-            address: self.own.member.address.clone(),
+            address: self.local.member.address.clone(),
             machine_version: MACHINE_VERSION,
             suspect: pulse.suspect,
             last_index: Some(pulse.last_index),
@@ -34,80 +35,86 @@ impl Transport {
             term: Some(pulse.term),
             committed: Some((pulse.commit_index, pulse.commit_term)),
         };
-        hello.header_value()
+        handshake.header_value()
     }
 
     /// Checks the handshake of the peer at the other end of a connection. Returns the peer's Raft id and its
     /// handshake.
     pub(super) fn admit(&self, headers: &HeaderMap, caller: Caller) -> Result<(u64, Handshake), Refusal> {
         let value = headers.get(HANDSHAKE).ok_or_else(|| Refusal::from("no handshake".to_owned()))?;
-        let hello: Handshake =
+        let handshake: Handshake =
             serde_json::from_slice(value.as_bytes()).map_err(|e| format!("can't read the handshake: {e}"))?;
-        if hello.cluster_id != self.own.cluster_id {
+        if handshake.cluster_id != self.local.cluster_id {
             return Err(format!(
                 "node {} belongs to cluster {}, but this node belongs to cluster {}",
-                hello.node_id, hello.cluster_id, self.own.cluster_id
+                handshake.node_id, handshake.cluster_id, self.local.cluster_id
             )
             .into());
         }
 
-        let raft_id = coordinator_core::members::raft_id(&hello.node_id, &hello.incarnation);
+        let raft_id = coordinator_core::members::raft_id(&handshake.node_id, &handshake.incarnation);
         let Some(peer) = self.peer(raft_id) else {
             return Err(match self.directory.removed(raft_id) {
                 Some(why) => Refusal { verdict: Some(RefusalEffect::Removed), ..Refusal::from(why) },
                 None => Refusal::from(format!(
                     "node {} with incarnation {} is not a member of this cluster",
-                    hello.node_id, hello.incarnation
+                    handshake.node_id, handshake.incarnation
                 )),
             });
         };
-        if let Some(why) = api::name::fault_of_address(&hello.address) {
-            return Err(
-                format!("node {} advertises an address that can't be reached: {why}", hello.node_id).into()
-            );
+        if let Some(why) = api::name::fault_of_address(&handshake.address) {
+            return Err(format!(
+                "node {} advertises an address that can't be reached: {why}",
+                handshake.node_id
+            )
+            .into());
         }
 
         // The handshake is checked against the peer's record if the peer called, or if its process is new to this
         // node. It is not checked if a known process answered this node's call: that answer may be older than the
         // status messages (pulses) that the process has sent on its own connection.
-        if caller == Caller::Peer || peer.state.lock().boot != Some(hello.boot()) {
+        if caller == Caller::Peer || peer.state.lock().boot != Some(handshake.boot()) {
             let own_last_term = self.pulse.read().last_term;
-            let met = peer.state.lock().meet(&hello, own_last_term, self.now_ms());
-            met.map_err(|refusal| self.check_for_fork(&peer, &hello, refusal))?;
+            let admitted = peer.state.lock().admit(&handshake, own_last_term, self.now_ms());
+            admitted.map_err(|refusal| self.check_for_fork(&peer, &handshake, refusal))?;
         }
 
-        self.directory.record_advertised(raft_id, &hello.address);
-        Ok((raft_id, hello))
+        self.directory.record_advertised(raft_id, &handshake.address);
+        Ok((raft_id, handshake))
     }
 
     /// Decides whether a peer that was refused as rolled back is on the other side of a fork.
     ///
     /// A process that looks outdated may be the original node, which was replaced by a copy of its data directory
-    /// that lacks its last writes. To find out, the Raft thread compares the peer's last committed entry with this
+    /// that lacks its last writes. To find out, the owner thread compares the peer's last committed entry with this
     /// node's log. The peer's first call only starts that comparison, and gets a refusal without a verdict. Its
     /// next call with the same entry gets the verdict.
     ///
     /// A handshake that was merely delayed is not followed by a call with the same entry. So `may_be_late`, which
     /// keeps the refusal from the operator, stays as it is in the first refusal and is cleared in all others.
-    fn check_for_fork(&self, peer: &Peer, hello: &Handshake, refusal: Refusal) -> Refusal {
-        let committed = if refusal.verdict.is_some() { hello.committed } else { None };
+    fn check_for_fork(&self, peer: &Peer, handshake: &Handshake, refusal: Refusal) -> Refusal {
+        let committed = if refusal.verdict.is_some() { handshake.committed } else { None };
         let Some((index, term)) = committed else {
             return Refusal { may_be_late: false, ..refusal };
         };
 
         let entry = TruncationPoint { index, term };
-        let compared = peer.state.lock().compared.filter(|(compared, _)| *compared == entry);
-        match compared {
-            Some((_, false)) => Refusal { may_be_late: false, ..refusal },
-            Some((_, true)) => Refusal {
+        let is_fork = match peer.state.lock().compared {
+            Some((compared_entry, is_fork)) if compared_entry == entry => Some(is_fork),
+            _ => None,
+        };
+        match is_fork {
+            Some(false) => Refusal { may_be_late: false, ..refusal },
+            Some(true) => Refusal {
                 why: format!(
                     "a copy of {} has taken its place, and the committed entries up to index {index} differ",
-                    hello.node_id
+                    handshake.node_id
                 ),
                 verdict: Some(RefusalEffect::Forked),
                 is_twin: false,
                 may_be_late: false,
             },
+            // The owner thread has not compared this entry yet.
             None => {
                 self.inbox.tell(Input::Compare(peer.raft_id, entry));
                 Refusal { verdict: None, ..refusal }
@@ -115,7 +122,7 @@ impl Transport {
         }
     }
 
-    /// Records the Raft thread's answer to [`Input::Compare`].
+    /// Records the owner thread's answer to [`Input::Compare`].
     pub fn set_compared(&self, raft_id: u64, entry: TruncationPoint, is_fork: bool) {
         if let Some(peer) = self.peer(raft_id) {
             peer.state.lock().compared = Some((entry, is_fork));

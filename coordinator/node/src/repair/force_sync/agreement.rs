@@ -1,5 +1,8 @@
 //! PURE. Finds the state on which a majority agrees, and checks this node's log and the fetched snapshot against
 //! it.
+//!
+//! A *checkpoint* is the checksum that a node's state had at an earlier index. The *log chain* is a running hash of the
+//! log's entries.
 
 use api::cluster::StateChecksum;
 use coordinator_core::machine::Machine;
@@ -16,20 +19,30 @@ pub(super) struct MajorityState {
     pub log_chain: String,
 }
 
-/// Finds the newest state on which more than half of the `voters` agree. `told` has each peer's id and checksums.
+/// Finds the newest state on which more than half of the `voters` agree. `answers` has each peer's id and checksums.
 ///
 /// The peers' checkpoints are tried first, because a snapshot that is taken a moment later can be verified only
 /// against a checkpoint. The peers' current states count only if no checkpoint has a majority.
-pub(super) fn majority(voters: usize, told: &[(String, StateChecksum)]) -> Result<MajorityState, String> {
-    let mut remembered = Vec::new();
-    let mut present = Vec::new();
-    for (node, sums) in told {
-        remembered.extend(sums.checkpoints.iter().map(|c| (c.index, &c.checksum, &c.log_chain, node)));
-        present.push((sums.applied_index, &sums.checksum, &sums.log_chain, node));
+pub(super) fn majority(voters: usize, answers: &[(String, StateChecksum)]) -> Result<MajorityState, String> {
+    let mut at_checkpoints = Vec::new();
+    let mut all_states = Vec::new();
+    for (node, sums) in answers {
+        for checkpoint in &sums.checkpoints {
+            let state = State {
+                index: checkpoint.index,
+                checksum: &checkpoint.checksum,
+                log_chain: &checkpoint.log_chain,
+            };
+            at_checkpoints.push((state, node.as_str()));
+        }
+        let current =
+            State { index: sums.applied_index, checksum: &sums.checksum, log_chain: &sums.log_chain };
+        all_states.push((current, node.as_str()));
     }
-    present.extend(&remembered);
-    newest_alike(voters, remembered).or_else(|| newest_alike(voters, present)).ok_or_else(|| {
-        let names: Vec<&str> = told.iter().map(|(node, _)| node.as_str()).collect();
+    all_states.extend(&at_checkpoints);
+
+    newest_agreed(voters, at_checkpoints).or_else(|| newest_agreed(voters, all_states)).ok_or_else(|| {
+        let names: Vec<&str> = answers.iter().map(|(node, _)| node.as_str()).collect();
         format!(
             "no majority of the {voters} voters agrees on a state at one index (answers came from: {}); nothing is replaced",
             if names.is_empty() { "nobody".to_owned() } else { names.join(", ") }
@@ -37,31 +50,29 @@ pub(super) fn majority(voters: usize, told: &[(String, StateChecksum)]) -> Resul
     })
 }
 
-/// A state that one node reports: the index, the checksum, the log chain, and the node's id.
-type Point<'a> = (u64, &'a String, &'a String, &'a String);
+/// A state that a node reports. States are ordered by their index first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct State<'a> {
+    index: u64,
+    checksum: &'a str,
+    log_chain: &'a str,
+}
 
-/// The state with the highest index that more than half of the `voters` report.
-fn newest_alike(voters: usize, mut points: Vec<Point<'_>>) -> Option<MajorityState> {
-    points.sort();
-    points.dedup();
-    let mut best: Option<MajorityState> = None;
-    let mut at = 0;
-    while at < points.len() {
-        let (index, checksum, log_chain, _) = points[at];
-        let alike: Vec<_> =
-            points[at..].iter().take_while(|p| (p.0, p.1, p.2) == (index, checksum, log_chain)).collect();
-        at += alike.len();
-        if alike.len() * 2 > voters {
-            let nodes = alike.iter().map(|p| p.3.clone()).collect();
-            best = Some(MajorityState {
-                nodes,
-                index,
-                checksum: checksum.clone(),
-                log_chain: log_chain.clone(),
-            });
-        }
-    }
-    best
+/// The state with the highest index that more than half of the `voters` report. Each report is a state, and the id of
+/// a node that had this state.
+fn newest_agreed(voters: usize, mut reports: Vec<(State<'_>, &str)>) -> Option<MajorityState> {
+    reports.sort();
+    reports.dedup();
+
+    let mut groups = reports.chunk_by(|(one, _), (other, _)| one == other);
+    let agreeing = groups.rfind(|group| group.len() * 2 > voters)?;
+    let (state, _) = agreeing[0];
+    Some(MajorityState {
+        nodes: agreeing.iter().map(|&(_, node)| node.to_owned()).collect(),
+        index: state.index,
+        checksum: state.checksum.to_owned(),
+        log_chain: state.log_chain.to_owned(),
+    })
 }
 
 /// Describes how this node's log chain differs from the majority's. Returns `None` if the chains are equal, or if
@@ -81,15 +92,15 @@ pub(super) fn log_differs(own: &StateChecksum, agreed: &MajorityState) -> Option
 /// Checks that the fetched machine has the majority's checksum, as its current state or at a checkpoint.
 pub(super) fn confirm(machine: &Machine, agreed: &MajorityState) -> Result<(), String> {
     let sums = machine.state_checksum();
-    let now = sums.applied_index == agreed.index
+    let matches_current_state = sums.applied_index == agreed.index
         && sums.checksum == agreed.checksum
         && sums.log_chain == agreed.log_chain;
-    let then = sums
+    let matches_checkpoint = sums
         .checkpoints
         .iter()
         .any(|c| c.index == agreed.index && c.checksum == agreed.checksum && c.log_chain == agreed.log_chain);
 
-    if now || then {
+    if matches_current_state || matches_checkpoint {
         Ok(())
     } else {
         Err(format!(

@@ -49,20 +49,20 @@ pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<Sy
         ));
     }
 
-    let own = Snapshots::new(data_dir);
+    let own_snapshots = Snapshots::new(data_dir);
     let fetched = Snapshots::new(&folder(data_dir));
     let name = plan.snapshot.clone();
-    let name = &name;
-    let Some(from) = fetched.path(&name.file) else {
+    let Some(fetched_file) = fetched.path(&name.file) else {
         return Err(format!("the plan names `{}`, which is not a snapshot", name.file));
     };
 
-    let finished = match &plan.new_incarnation {
+    // The log stays only if it is intact and agrees with the majority's. It may have changed since the plan was saved.
+    let outcome = match &plan.new_incarnation {
         Some(_) => SyncOutcome::NewIncarnation,
         // The node's vote was lost with its log, so it must not vote under its old name.
         None if lost_log(data_dir, identity.has_participated()).is_some() => SyncOutcome::NewIncarnation,
         None => match log_end::judge(&data_dir.join("raft")).map_err(|e| e.to_string())? {
-            LogEnd::Whole => swap(data_dir, &plan, &from, identity)?,
+            LogEnd::Whole => swap(data_dir, &plan, &fetched_file, identity)?,
             LogEnd::Damaged { .. } => SyncOutcome::NewIncarnation,
             LogEnd::Torn { .. } => {
                 program::passing!(
@@ -76,8 +76,8 @@ pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<Sy
         },
     };
 
-    let renews = finished == SyncOutcome::NewIncarnation;
-    if renews && plan.new_incarnation.is_none() {
+    let needs_new_incarnation = outcome == SyncOutcome::NewIncarnation;
+    if needs_new_incarnation && plan.new_incarnation.is_none() {
         // Save the decision first. After a crash, the next start must not put the fetched state under the new
         // incarnation's empty log.
         plan.new_incarnation = Some("its log differs from the majority's".into());
@@ -86,19 +86,20 @@ pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<Sy
 
     // Choose the files for quarantine. A new incarnation gives up the database even if the plan says to keep it,
     // because the database was written from the discarded log. The node fetches the history from its peers again.
-    let mut leaving = if plan.keep_database && !renews {
+    let mut to_quarantine = if plan.keep_database && !needs_new_incarnation {
         Vec::new()
     } else {
         coordinator_store::files_of(&config.db_path())
     };
-    if !renews {
-        leaving.extend(own.files_where(|file| file != name.file));
+    if !needs_new_incarnation {
+        to_quarantine.extend(own_snapshots.files_where(|file| file != name.file));
     }
     let root = data_dir.join("quarantine");
     let why = format!("replaced by the state from {} at index {}: {}", plan.source, name.index, plan.why);
-    let moved = quarantine(&leaving, &root, "force-sync", &why).map_err(|e| format!("quarantine: {e}"))?;
+    let moved =
+        quarantine(&to_quarantine, &root, "force-sync", &why).map_err(|e| format!("quarantine: {e}"))?;
     let quarantined = moved.map(|path| path.display().to_string());
-    if renews {
+    if needs_new_incarnation {
         // Renewing the identity also moves the log and the snapshots into quarantine.
         identity.renew(&plan.why).map_err(|e| e.to_string())?;
     }
@@ -115,21 +116,26 @@ pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<Sy
         source = %plan.source,
         index = name.index,
         agreed = ?plan.majority.nodes,
-        new_incarnation = renews,
+        new_incarnation = needs_new_incarnation,
         "replaced the state with the majority's; the old state is in quarantine"
     );
-    Ok(finished)
+    Ok(outcome)
 }
 
 /// Moves the fetched snapshot into the data directory, and records it in the log.
 ///
 /// If the log differs from the majority's, nothing is replaced. For an operator's request, the result is then
 /// [`SyncOutcome::NewIncarnation`]. For an automatic request, the node is marked as forked and the call fails.
-fn swap(data_dir: &Path, plan: &Plan, from: &Path, identity: &Identity) -> Result<SyncOutcome, String> {
+fn swap(
+    data_dir: &Path,
+    plan: &Plan,
+    fetched_file: &Path,
+    identity: &Identity,
+) -> Result<SyncOutcome, String> {
     let name = &plan.snapshot;
     // A start that crashed may have moved the snapshot already.
-    let lies_in = if from.exists() { folder(data_dir) } else { data_dir.to_owned() };
-    let machine = Snapshots::new(&lies_in).read(name).map_err(|e| e.to_string())?;
+    let snapshot_home = if fetched_file.exists() { folder(data_dir) } else { data_dir.to_owned() };
+    let machine = Snapshots::new(&snapshot_home).read(name).map_err(|e| e.to_string())?;
     let log = RaftLog::open(&data_dir.join("raft")).map_err(|e| e.to_string())?;
 
     let points: Vec<_> = machine.checkpoints().map(|point| (point.index, point.log_chain)).collect();
@@ -145,15 +151,15 @@ fn swap(data_dir: &Path, plan: &Plan, from: &Path, identity: &Identity) -> Resul
         return Ok(SyncOutcome::NewIncarnation);
     }
 
-    Snapshots::new(data_dir).take_over(from, name).map_err(|e| e.to_string())?;
+    Snapshots::new(data_dir).take_over(fetched_file, name).map_err(|e| e.to_string())?;
     coordinator_store::failpoint!("sync_before_log");
-    log.replace_state(&named(name, &machine))?;
+    log.replace_state(&snapshot_message(name, &machine))?;
     coordinator_store::failpoint!("sync_after_log");
     Ok(SyncOutcome::Swapped)
 }
 
 /// Builds the Raft message that refers to the snapshot's file.
-fn named(name: &SnapshotName, machine: &Machine) -> Snapshot {
+fn snapshot_message(name: &SnapshotName, machine: &Machine) -> Snapshot {
     let mut snapshot = Snapshot::default();
     let metadata = snapshot.mut_metadata();
     metadata.index = name.index;
