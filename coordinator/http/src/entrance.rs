@@ -39,6 +39,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(8);
 
 /// The parts of a node that exist from the moment it binds its port.
 pub struct Entrance {
+    /// The config, which can be reloaded while the node runs.
     pub(crate) live: Live,
     /// Who may do what.
     pub access: Access,
@@ -51,7 +52,9 @@ pub struct Entrance {
     pub(crate) started_at: Instant,
     /// Measures the stages that come before there is a node.
     pub meter: StartMeter,
+    /// The routes of the running node, once [`Entrance::open`] has set them.
     running: Arc<OnceLock<Routes>>,
+    /// Wakes the waiting requests when `running` is set.
     opened: CancellationToken,
 }
 
@@ -85,12 +88,13 @@ impl Entrance {
 
     /// What the port serves, before and after [`Entrance::open`].
     pub fn routes(self: &Arc<Self>) -> Routes {
-        let led = table().endpoints().iter().filter(|row| row.led);
-        let led =
-            led.fold(Router::new(), |router, row| router.route(row.path, row.answered_by(refuse_client)));
+        let leader_rows = table().endpoints().iter().filter(|row| row.led);
+        let leader_routes = leader_rows.fold(Router::new(), |router, row| {
+            router.route(row.path, row.answered_by(wait_briefly_for_start))
+        });
 
         let router = answers::routes()
-            .merge(led)
+            .merge(leader_routes)
             .layer(from_fn_with_state(self.access.clone(), access::check))
             .layer(from_fn_with_state(Arc::clone(self), while_starting))
             // The fallbacks skip the checks above, because the running node checks those requests itself.
@@ -106,9 +110,9 @@ impl Entrance {
         self.opened.cancel();
     }
 
-    /// Waits up to `patience` for the running node's routes.
-    async fn running_within(&self, patience: Duration) -> Option<&Routes> {
-        let _ = tokio::time::timeout(patience, self.opened.cancelled()).await;
+    /// Waits up to `wait_limit` for the running node's routes.
+    async fn wait_for_running_routes(&self, wait_limit: Duration) -> Option<&Routes> {
+        let _ = tokio::time::timeout(wait_limit, self.opened.cancelled()).await;
         self.running.get()
     }
 }
@@ -116,8 +120,8 @@ impl Entrance {
 /// Lets the running node answer if it starts within [`QUICK_START`]. Otherwise checks the request, and passes it to the
 /// entrance's own routes.
 async fn while_starting(State(entrance): State<Arc<Entrance>>, request: Request, next: Next) -> Response {
-    let patience = QUICK_START.saturating_sub(entrance.started_at.elapsed());
-    let Some(running) = entrance.running_within(patience).await else {
+    let wait_limit = QUICK_START.saturating_sub(entrance.started_at.elapsed());
+    let Some(running) = entrance.wait_for_running_routes(wait_limit).await else {
         return match guard::check_names(&entrance.own_names, &request) {
             Err(refusal) => refusal.into_response(),
             Ok(()) if request.headers().contains_key(api::CLUSTER) => directions::other_cluster("none"),
@@ -127,8 +131,9 @@ async fn while_starting(State(entrance): State<Arc<Entrance>>, request: Request,
     running.answer_again(request).await
 }
 
-async fn refuse_client(State(entrance): State<Arc<Entrance>>, request: Request) -> Response {
-    match entrance.running_within(CLIENT_WAIT).await {
+/// Handles a request that only the leader can answer. Refuses it unless the node starts within [`CLIENT_WAIT`].
+async fn wait_briefly_for_start(State(entrance): State<Arc<Entrance>>, request: Request) -> Response {
+    match entrance.wait_for_running_routes(CLIENT_WAIT).await {
         Some(running) => running.answer_again(request).await,
         None => {
             let why = format!(
@@ -140,13 +145,14 @@ async fn refuse_client(State(entrance): State<Arc<Entrance>>, request: Request) 
     }
 }
 
+/// Handles a request for which the entrance has no route, by waiting for the running node to answer it.
 async fn wait_for_start(State(entrance): State<Arc<Entrance>>, request: Request) -> Response {
     // A peer's request waits without limit, since the peer has its own timeout. A refusal from here would carry no
     // proof of the cluster secret, so the peer would conclude that this node has a different secret.
-    let is_of_peer = request.uri().path().starts_with("/raft/") || request.headers().contains_key(PROOF);
-    let patience = if is_of_peer { Duration::MAX } else { LONGEST_WAIT };
+    let is_from_peer = request.uri().path().starts_with("/raft/") || request.headers().contains_key(PROOF);
+    let wait_limit = if is_from_peer { Duration::MAX } else { LONGEST_WAIT };
 
-    match entrance.running_within(patience).await {
+    match entrance.wait_for_running_routes(wait_limit).await {
         Some(running) => running.answer_again(request).await,
         None => {
             let why = "this node is still starting; nothing was done. Ask another node, or try again later";

@@ -24,6 +24,7 @@ pub const MAX_BODY_BYTES: usize = 8 * 1024 * 1024;
 /// The longest id in a path.
 pub const MAX_ID_BYTES: usize = 256;
 
+/// A JSON body that must be present.
 #[derive(Debug)]
 pub struct JsonBody<T>(pub T);
 
@@ -31,6 +32,7 @@ pub struct JsonBody<T>(pub T);
 #[derive(Debug)]
 pub struct OptionalJson<T>(pub T);
 
+/// The parameters of the request's query.
 #[derive(Debug)]
 pub struct Params<T>(pub T);
 
@@ -113,7 +115,7 @@ pub fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
         let line = error.line();
         let column = error.column();
         let text = error.to_string();
-        let what = bare(&text);
+        let what = without_position(&text);
         return Err(ApiError::new(ErrorCode::MalformedJson, format!("line {line}, column {column}: {what}")));
     }
 
@@ -122,25 +124,25 @@ pub fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
         Ok(_) => (".".to_owned(), error.to_string()),
         Err(e) => (e.path().to_string(), e.inner().to_string()),
     };
-    let what = bare(&what);
+    let what = without_position(&what);
     let detail = if path == "." { format!("the body: {what}") } else { format!("`{path}`: {what}") };
     Err(ApiError::new(ErrorCode::Validation, detail))
 }
 
 /// serde_json's message without its own position.
-fn bare(message: &str) -> &str {
+fn without_position(message: &str) -> &str {
     message.rfind(" at line ").map_or(message, |end| &message[..end])
 }
 
 /// The error for a caller that uses one worker's token to act as another worker.
-pub fn not_yours(caller: &Caller) -> ApiError {
+pub fn wrong_worker_error(caller: &Caller) -> ApiError {
     let own = caller.worker_id.as_deref().unwrap_or("?");
     ApiError::new(ErrorCode::Forbidden, format!("this token is valid only for worker `{own}`"))
 }
 
 /// Refuses a caller whose token does not let it act as the worker `worker_id`.
-pub fn speaks_for(caller: &Caller, worker_id: &str) -> Result<(), ApiError> {
-    if caller.may_be(worker_id) { Ok(()) } else { Err(not_yours(caller)) }
+pub fn check_may_act_as(caller: &Caller, worker_id: &str) -> Result<(), ApiError> {
+    if caller.may_be(worker_id) { Ok(()) } else { Err(wrong_worker_error(caller)) }
 }
 
 #[cfg(test)]

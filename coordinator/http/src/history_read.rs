@@ -48,20 +48,20 @@ pub(crate) fn marked(answer: impl IntoResponse, partial: Option<&str>) -> Respon
 }
 
 impl App {
-    /// Answers with `local`, a query of this node's database, unless only a peer has the complete history. `render` is
-    /// [`json`] or [`marked`].
+    /// Answers with `local_query`, a query of this node's database, unless only a peer has the complete history.
+    /// `render` is [`json`] or [`marked`].
     pub(crate) async fn read_history<T>(
         &self,
         relay: &Relay,
         while_migrating: WhileMigrating,
-        local: impl Future<Output = ApiResult<T>>,
+        local_query: impl Future<Output = ApiResult<T>>,
         render: fn(T, Option<&str>) -> Response,
     ) -> ApiResult<Response> {
         // While this node has a gap, prefer a peer's answer, and wait briefly if the gap is closing.
         let deadline = Instant::now() + COPY_WAIT;
-        let mut before = self.store_gap();
+        let mut gap_before = self.store_gap();
         while !relay.is_forwarded
-            && let Some(gap) = before.as_ref()
+            && let Some(gap) = gap_before.as_ref()
         {
             if let Some(answer) = Box::pin(relay.ask_any(self)).await {
                 return Ok(answer);
@@ -70,37 +70,43 @@ impl App {
                 break;
             }
             tokio::time::sleep(COPY_INTERVAL).await;
-            before = self.store_gap();
+            gap_before = self.store_gap();
         }
 
-        let refusal = match &before {
+        // During a migration, a history with a gap gives a 503: at once, or in place of a 404 (see `WhileMigrating`).
+        let migration_error = match &gap_before {
             Some(gap) if self.store.is_migrating() => {
                 let why = format!("{}. Try again once the migration has ended", self.partial_note(gap));
                 Some(ApiError::new(ErrorCode::Unavailable, why))
             }
             _ => None,
         };
-        let answer = match refusal {
-            Some(refusal) if while_migrating == WhileMigrating::Refuse => return Err(refusal),
-            Some(refusal) => {
-                local.await.map_err(|error| if error.0.code.status() == 404 { refusal } else { error })
+        let answer = match migration_error {
+            Some(migration_error) if while_migrating == WhileMigrating::Refuse => {
+                return Err(migration_error);
             }
-            None => local.await,
+            Some(migration_error) => {
+                let is_not_found = |ApiError(problem): &ApiError| problem.code.status() == 404;
+                local_query.await.map_err(|error| if is_not_found(&error) { migration_error } else { error })
+            }
+            None => local_query.await,
         };
 
         // The database may have failed or been replaced during the query. If so, ask the peers, unless the loop above
         // has already asked them.
-        let after = self.store_gap();
-        let has_failed = answer.as_ref().is_err_and(|error| error.0.code == ErrorCode::Unavailable);
-        if before.is_none()
-            && (after.is_some() || has_failed)
+        let gap_after = self.store_gap();
+        let has_failed =
+            answer.as_ref().is_err_and(|ApiError(problem)| problem.code == ErrorCode::Unavailable);
+        if gap_before.is_none()
+            && (gap_after.is_some() || has_failed)
             && let Some(answer) = Box::pin(relay.ask_any(self)).await
         {
             return Ok(answer);
         }
 
         // A partial history can't show that something does not exist, so a 404 is marked too.
-        match (answer, after.or(before).map(|gap| self.partial_note(&gap))) {
+        let note = gap_after.or(gap_before).map(|gap| self.partial_note(&gap));
+        match (answer, note) {
             (Err(ApiError(mut problem)), Some(note)) if problem.code.status() == 404 => {
                 problem.detail = format!("{} on this node, but {note}", problem.detail);
                 Ok(marked(ApiError(problem), Some(&note)))

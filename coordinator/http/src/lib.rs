@@ -34,33 +34,37 @@ use listener::routes::Routes;
 use problem::ApiError;
 use route_table::{Endpoint, RouteAccess, table};
 
-/// The routes of the table that `fits` chooses.
-fn router_for(fits: impl Fn(&Endpoint) -> bool) -> Router<App> {
-    let rows = table().endpoints().iter().filter(|row| fits(row));
+/// The routes of the table that `is_wanted` chooses.
+fn router_for(is_wanted: impl Fn(&Endpoint) -> bool) -> Router<App> {
+    let rows = table().endpoints().iter().filter(|row| is_wanted(row));
     rows.fold(Router::new(), |router, row| router.route(row.path, row.handler.clone()))
 }
 
 /// The API and the peers' paths, as one port serves them.
 pub fn served(app: App) -> Routes {
+    // Let the node ask for the database's health. The reference is weak, so the node does not keep the checks alive.
     let health = std::sync::Arc::downgrade(&app.health);
     app.node.set_database_health(move || Some(health.upgrade()?.database()));
 
-    let for_peers = |row: &Endpoint| row.allowed == RouteAccess::Peers;
-    let around = from_fn_with_state(app.clone(), layers::of_this_node);
-    let led = router_for(|row| row.led).layer(from_fn_with_state(app.clone(), layers::of_the_leader));
-    let own = router_for(|row| !row.led && !for_peers(row) && !row.moves_pieces).layer(around.clone());
+    // Each of the four groups of routes has its own layers.
+    let is_for_peers = |row: &Endpoint| row.allowed == RouteAccess::Peers;
+    let local_layer = from_fn_with_state(app.clone(), layers::around_local_route);
+    let leader_routes =
+        router_for(|row| row.led).layer(from_fn_with_state(app.clone(), layers::around_leader_route));
+    let local_routes =
+        router_for(|row| !row.led && !is_for_peers(row) && !row.moves_pieces).layer(local_layer.clone());
     let pieces = router_for(|row| row.moves_pieces)
         .layer(from_fn_with_state(app.clone(), layers::pieces::on_own_threads));
-    let peers = router_for(|row| for_peers(row) && !row.moves_pieces)
+    let peers = router_for(|row| is_for_peers(row) && !row.moves_pieces)
         .layer(from_fn_with_state(app.access.clone(), access::check))
         .layer(from_fn_with_state(app.clone(), guard::middleware));
 
-    let router = led
-        .merge(own)
+    let router = leader_routes
+        .merge(local_routes)
         .merge(pieces)
         .merge(peers)
-        .fallback(unknown_endpoint.layer(around.clone()))
-        .method_not_allowed_fallback(method_not_allowed.layer(around))
+        .fallback(unknown_endpoint.layer(local_layer.clone()))
+        .method_not_allowed_fallback(method_not_allowed.layer(local_layer))
         .with_state(app.clone());
 
     let mut routes = Routes::from(router);

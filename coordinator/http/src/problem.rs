@@ -23,7 +23,8 @@ impl ApiError {
 
     /// Adds the leader's address to the problem.
     pub fn with_leader(self, leader: Option<String>) -> Self {
-        ApiError(self.0.with_leader(leader))
+        let ApiError(problem) = self;
+        ApiError(problem.with_leader(leader))
     }
 }
 
@@ -43,7 +44,7 @@ impl IntoResponse for ApiError {
     }
 }
 
-/// What a failed proposal means to the client; `leader` is the leader's address.
+/// Converts the error of a failed proposal into the error for the client. `leader` is the leader's address.
 pub fn of_proposal(error: &NodeError, leader: Option<String>) -> ApiError {
     let (code, detail) = match error {
         NodeError::NotLeader => (

@@ -45,10 +45,10 @@ pub struct Freshness {
 impl App {
     /// Waits until this node's state machine is as current as the read requires. Returns an index that it has applied.
     pub async fn catch_up(&self, consistency: Consistency, min_index: Option<u64>) -> ApiResult<u64> {
-        let refused = |error| problem::of_read(&error, self.leader_address());
+        let to_api_error = |error| problem::of_read(&error, self.leader_address());
         match consistency {
-            Consistency::Stray => self.node.check_own_state().map_err(refused)?,
-            _ => self.node.check_readable().map_err(refused)?,
+            Consistency::Stray => self.node.check_own_state().map_err(to_api_error)?,
+            _ => self.node.check_readable().map_err(to_api_error)?,
         }
 
         if let Some(index) = min_index.filter(|index| *index > self.node.applied_index()) {
@@ -66,7 +66,7 @@ impl App {
         }
         match consistency {
             Consistency::Local | Consistency::Stray => Ok(self.node.applied_index()),
-            Consistency::Linearizable => self.node.read_barrier().await.map_err(refused),
+            Consistency::Linearizable => self.node.read_barrier().await.map_err(to_api_error),
         }
     }
 }

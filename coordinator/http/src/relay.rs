@@ -16,7 +16,7 @@ use tokio_stream::StreamExt;
 /// The header of an answer that may lack finished tasks.
 pub(crate) const PARTIAL: &str = "x-holdfast-partial";
 /// How long a peer may send nothing once its answer has begun.
-const SILENCE: Duration = Duration::from_secs(60);
+const SILENCE_LIMIT: Duration = Duration::from_secs(60);
 /// How often the link to a peer is checked while it prepares its answer.
 const LINK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -41,7 +41,7 @@ impl<S: Sync> FromRequestParts<S> for Relay {
 }
 
 impl Relay {
-    /// The peers that the request may go to.
+    /// The peers that have a complete history. There are none for a request that has already made its one hop.
     pub async fn peers(&self, app: &App) -> Vec<MemberStatus> {
         if self.is_forwarded { Vec::new() } else { app.node.whole_peers().await }
     }
@@ -85,9 +85,9 @@ impl Relay {
                 response = response.header(name, value);
             }
         }
-        let pieces =
-            answer.bytes_stream().timeout(SILENCE).map(|piece| piece?.map_err(std::io::Error::other));
-        response.body(Body::from_stream(pieces)).ok()
+        let chunks =
+            answer.bytes_stream().timeout(SILENCE_LIMIT).map(|chunk| chunk?.map_err(std::io::Error::other));
+        response.body(Body::from_stream(chunks)).ok()
     }
 }
 

@@ -2,7 +2,7 @@
 //! running yet.
 
 use super::Entrance;
-use crate::routes::health::verdict;
+use crate::routes::health::health_response;
 use crate::routes::{auth, probe};
 use api::cluster::{Operations, Report, Slots, Status};
 use api::report::{FullReport, NodeFacts};
@@ -23,9 +23,10 @@ type Starting = State<Arc<Entrance>>;
 
 /// The routes that are answered at once. Each has a row in the table, which says who may call it.
 pub(super) fn routes() -> Router<Arc<Entrance>> {
-    let overall = get(async |State(entrance): Starting| verdict(health::while_starting(&vitals(&entrance))));
-    let live = get(async |State(entrance): Starting| verdict(health::live(&vitals(&entrance))));
-    let ready = get(async |State(entrance): Starting| verdict(health::ready(&vitals(&entrance))));
+    let overall =
+        get(async |State(entrance): Starting| health_response(health::while_starting(&vitals(&entrance))));
+    let live = get(async |State(entrance): Starting| health_response(health::live(&vitals(&entrance))));
+    let ready = get(async |State(entrance): Starting| health_response(health::ready(&vitals(&entrance))));
     let whoami = get(async |State(entrance): Starting, headers: HeaderMap| {
         auth::describe_caller(&entrance.access, &entrance.live.config(), &headers)
     });
@@ -91,6 +92,7 @@ fn status(entrance: &Entrance) -> Status {
     }
 }
 
+/// The report of a starting node. Apart from the progress of the start, it holds mostly defaults.
 fn report(entrance: &Entrance) -> FullReport {
     let config = entrance.live.config();
     let vitals = vitals(entrance);

@@ -6,7 +6,7 @@
 //! A client identifies itself with a token. A peer sends a *proof* that it knows the cluster secret, and gets such a
 //! proof back with the response.
 
-use crate::extract::not_yours;
+use crate::extract::wrong_worker_error;
 use crate::problem::ApiError;
 use crate::route_table::{Endpoint, RouteAccess, RouteMatch, VIEW, table};
 use api::ErrorCode;
@@ -31,14 +31,19 @@ const WORKER_TOKEN_KEPT: Duration = Duration::from_secs(30);
 /// How long a token counts as in use after a scrape.
 const SCRAPE_TOKEN_KEPT: Duration = Duration::from_secs(75);
 /// How the `User-Agent` of an observer begins. The monitor and the daemons announce their own tokens' expiry.
-const OBSERVER: &str = "holdfast-monitor/";
+const OBSERVER_USER_AGENT: &str = "holdfast-monitor/";
 
+/// [`check_then_serve`] as a middleware.
 pub async fn check(State(access): State<Access>, request: Request, next: Next) -> Response {
-    then(&access, request, |request| next.run(request)).await
+    check_then_serve(&access, request, |request| next.run(request)).await
 }
 
 /// Checks access, and then calls `serve`. A caller without access gets a refusal instead.
-pub async fn then<F>(access: &Access, mut request: Request, serve: impl FnOnce(Request) -> F) -> Response
+pub async fn check_then_serve<F>(
+    access: &Access,
+    mut request: Request,
+    serve: impl FnOnce(Request) -> F,
+) -> Response
 where
     F: Future<Output = Response>,
 {
@@ -56,10 +61,10 @@ where
 
 /// The check before the Prometheus endpoint: a token that may read, if tokens are required.
 pub async fn check_scrape(State(access): State<Access>, request: Request, next: Next) -> Response {
-    match by_token(&access, request.headers()) {
+    match caller_from_token(&access, request.headers()) {
         Ok(caller) if VIEW.allows(caller.role) => {
             if listener::scrapes::is_scrape(request.headers()) {
-                note_expiry(&access, request.headers(), "Prometheus's", SCRAPE_TOKEN_KEPT);
+                announce_expiry(&access, request.headers(), "Prometheus's", SCRAPE_TOKEN_KEPT);
             }
             next.run(request).await
         }
@@ -94,25 +99,26 @@ async fn admit(access: &Access, request: &mut Request) -> Result<Option<String>,
     let caller = match row.allowed {
         RouteAccess::Anybody => Caller::anybody(),
         // The peer check is boxed, so that its large future does not enlarge the future of every request.
-        RouteAccess::Peers => Box::pin(peer(access, request, &mut answer_proof)).await?,
+        RouteAccess::Peers => Box::pin(verify_peer(access, request, &mut answer_proof)).await?,
         RouteAccess::Roles(_) if request.headers().contains_key(PROOF) && !access.peers_are_open() => {
-            Box::pin(peer(access, request, &mut answer_proof)).await?
+            Box::pin(verify_peer(access, request, &mut answer_proof)).await?
         }
-        RouteAccess::Roles(_) => {
-            by_token(access, request.headers()).inspect_err(|_| note_refusal(row, request))?
-        }
+        RouteAccess::Roles(_) => caller_from_token(access, request.headers())
+            .inspect_err(|_| report_refused_program(row, request))?,
     };
 
     check_role(row, &caller)?;
     if row.path.starts_with("/api/workers/{id}") {
-        Box::pin(is_own_worker(request, &caller)).await?;
+        Box::pin(check_worker_in_path(request, &caller)).await?;
     }
 
+    // Workers and daemons call these two routes regularly. A daemon announces its token's expiry itself, so its
+    // token only has to leave the list of clients' tokens.
     match row.path {
         "/api/workers/{id}/heartbeat" => {
-            note_expiry(access, request.headers(), "a worker's", WORKER_TOKEN_KEPT)
+            announce_expiry(access, request.headers(), "a worker's", WORKER_TOKEN_KEPT)
         }
-        "/api/admin/check_in" => drop(program_token(access, request.headers())),
+        "/api/admin/check_in" => drop(claim_program_token(access, request.headers())),
         _ => {}
     }
 
@@ -122,26 +128,26 @@ async fn admit(access: &Access, request: &mut Request) -> Result<Option<String>,
 
 /// Returns the token of a calling program, or `None` for a person's login. Also takes the token off the list of
 /// clients' tokens, because its expiry is announced under the program's name.
-pub(crate) fn program_token(access: &Access, headers: &HeaderMap) -> Option<Credential> {
-    let credential = access.credential(bearer(headers.get(header::AUTHORIZATION)?)?).ok()??;
+pub(crate) fn claim_program_token(access: &Access, headers: &HeaderMap) -> Option<Credential> {
+    let credential = access.credential(bearer_token(headers.get(header::AUTHORIZATION)?)?).ok()??;
     access.note_own_check(&credential);
     (!credential.is_login()).then_some(credential)
 }
 
-fn bearer(value: &HeaderValue) -> Option<&str> {
+fn bearer_token(value: &HeaderValue) -> Option<&str> {
     let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
 /// Announces when the token of a regular caller, such as a worker, expires. The announcement lasts for `kept`.
-fn note_expiry(access: &Access, headers: &HeaderMap, whose: &str, kept: Duration) {
-    if let Some(credential) = program_token(access, headers) {
+fn announce_expiry(access: &Access, headers: &HeaderMap, whose: &str, kept: Duration) {
+    if let Some(credential) = claim_program_token(access, headers) {
         publish_expiry(&credential, whose, "", kept);
     }
 }
 
 /// Raises a condition if the refused caller is a worker or a daemon, which can't report anything without a token.
-fn note_refusal(row: &Endpoint, request: &Request) {
+fn report_refused_program(row: &Endpoint, request: &Request) {
     let (reason, caller) = match row.path {
         "/api/workers/register" | "/api/workers/{id}/heartbeat" | "/api/workers/{id}/lease" => {
             (Reason::WorkerRefused, "worker")
@@ -149,8 +155,8 @@ fn note_refusal(row: &Endpoint, request: &Request) {
         "/api/admin/check_in" => (Reason::DaemonRefused, "recovery daemon"),
         _ => return,
     };
-    let Some(from) = request.extensions().get::<RemoteAddress>() else { return };
-    let host = from.0.to_canonical();
+    let Some(RemoteAddress(address)) = request.extensions().get::<RemoteAddress>() else { return };
+    let host = address.to_canonical();
     reason.about(host).recur(
         Duration::from_secs(8),
         format!("a {caller} on {host} is refused: its token is missing, expired or invalid"),
@@ -160,7 +166,7 @@ fn note_refusal(row: &Endpoint, request: &Request) {
 
 /// Checks the token and its role. That is enough for a route that is open to roles, if the request has no peer's proof.
 pub(crate) fn check_token(access: &Access, row: &Endpoint, headers: &HeaderMap) -> Result<(), Box<Response>> {
-    check_role(row, &by_token(access, headers)?)
+    check_role(row, &caller_from_token(access, headers)?)
 }
 
 fn check_role(row: &Endpoint, caller: &Caller) -> Result<(), Box<Response>> {
@@ -180,7 +186,7 @@ fn check_role(row: &Endpoint, caller: &Caller) -> Result<(), Box<Response>> {
 }
 
 /// The caller that the token names; anonymous if no token is required.
-pub(crate) fn by_token(access: &Access, headers: &HeaderMap) -> Result<Caller, Box<Response>> {
+pub(crate) fn caller_from_token(access: &Access, headers: &HeaderMap) -> Result<Caller, Box<Response>> {
     if !access.requires_token() {
         return Ok(Caller::anybody());
     }
@@ -188,7 +194,7 @@ pub(crate) fn by_token(access: &Access, headers: &HeaderMap) -> Result<Caller, B
         let why = "this cluster requires a token: run `holdfast login` with this address, or send `Authorization: Bearer …` (get one from POST /api/auth/login or `coordinator token`)";
         return Err(unauthorized(access, TokenRefusal::Missing, why));
     };
-    let Some(token) = bearer(value) else {
+    let Some(token) = bearer_token(value) else {
         return Err(unauthorized(
             access,
             TokenRefusal::Missing,
@@ -204,19 +210,22 @@ pub(crate) fn by_token(access: &Access, headers: &HeaderMap) -> Result<Caller, B
 
     // Note the use of a client's token, so that its expiry is announced. Two callers are left out: an observer
     // announces its own token, and the leader announces a worker's token when it gets a heartbeat.
-    if credential.caller.role != api::access::Role::Worker && !listener::scrapes::is_from(OBSERVER, headers) {
+    if credential.caller.role != api::access::Role::Worker
+        && !listener::scrapes::is_from(OBSERVER_USER_AGENT, headers)
+    {
         access.note_use(&credential);
     }
     Ok(credential.caller)
 }
 
 /// Why the token of a request that was admitted earlier would be refused now.
-pub(crate) fn lapse(access: &Access, headers: &HeaderMap) -> Option<TokenError> {
-    access.credential(bearer(headers.get(header::AUTHORIZATION)?)?).err()
+pub(crate) fn current_token_error(access: &Access, headers: &HeaderMap) -> Option<TokenError> {
+    access.credential(bearer_token(headers.get(header::AUTHORIZATION)?)?).err()
 }
 
-/// Verifies a peer's certificate and its proof of the cluster secret, as far as this node requires them.
-async fn peer(
+/// Verifies a peer's certificate and its proof of the cluster secret, as far as this node requires them. After a
+/// valid proof, sets `answer_proof` to the proof that the response must carry.
+async fn verify_peer(
     access: &Access,
     request: &mut Request,
     answer_proof: &mut Option<String>,
@@ -239,8 +248,8 @@ async fn peer(
     let read = crate::extract::take_body(request).await;
     let bytes = read.map_err(|e| Box::new(e.into_response()))?;
     let path = request.uri().path_and_query().map_or("/", |p| p.as_str());
-    let hello = request.headers().get(HANDSHAKE).map_or(&b""[..], |v| v.as_bytes());
-    match secret.verify(&header, request.method().as_str(), path, &[&bytes, hello]) {
+    let handshake = request.headers().get(HANDSHAKE).map_or(&b""[..], |v| v.as_bytes());
+    match secret.verify(&header, request.method().as_str(), path, &[&bytes, handshake]) {
         Ok(proof) => {
             *request.body_mut() = Body::from(bytes);
             *answer_proof = Some(proof);
@@ -250,8 +259,8 @@ async fn peer(
     }
 }
 
-/// A worker's token is valid only for its own worker.
-async fn is_own_worker(request: &mut Request, caller: &Caller) -> Result<(), Box<Response>> {
+/// Refuses a worker's token if the path names another worker.
+async fn check_worker_in_path(request: &mut Request, caller: &Caller) -> Result<(), Box<Response>> {
     if caller.worker_id.is_none() {
         return Ok(());
     }
@@ -259,7 +268,7 @@ async fn is_own_worker(request: &mut Request, caller: &Caller) -> Result<(), Box
     let named = params.ok().and_then(|p| p.iter().find(|(key, _)| *key == "id").map(|(_, id)| id.to_owned()));
     match named {
         Some(id) if caller.may_be(&id) => Ok(()),
-        _ => Err(Box::new(not_yours(caller).into_response())),
+        _ => Err(Box::new(wrong_worker_error(caller).into_response())),
     }
 }
 
@@ -282,10 +291,11 @@ fn refuse(code: ErrorCode, why: String) -> Box<Response> {
     Box::new(ApiError::new(code, why).into_response())
 }
 
+/// A 401 for a missing or invalid token, with a header that says what was wrong with it.
 fn unauthorized(access: &Access, refusal: TokenRefusal, why: &str) -> Box<Response> {
     let mut response = challenge(access, why);
-    let asks = HeaderValue::from_static("Bearer realm=\"holdfast\"");
-    response.headers_mut().insert(header::WWW_AUTHENTICATE, asks);
+    let scheme = HeaderValue::from_static("Bearer realm=\"holdfast\"");
+    response.headers_mut().insert(header::WWW_AUTHENTICATE, scheme);
     response.headers_mut().insert(api::TOKEN_REFUSAL, HeaderValue::from_static(refusal.as_str()));
     response
 }

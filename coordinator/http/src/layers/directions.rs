@@ -20,37 +20,41 @@ where
     let is_for_other_cluster = request
         .headers()
         .get(CLUSTER)
-        .is_some_and(|meant| app.node.cluster_id().is_none_or(|own| *meant != own));
+        .is_some_and(|named_id| app.node.cluster_id().is_none_or(|own| *named_id != own));
     if is_for_other_cluster {
         return other_cluster(if app.node.cluster_id().is_some() { "other" } else { "none" });
     }
 
-    let confirms = request.headers().contains_key(CLUSTER);
-    let tells = request.headers().contains_key(MEMBERS) && needs_role(&request);
+    // A request that names its cluster gets a confirmation that this node is a member.
+    let asks_for_confirmation = request.headers().contains_key(CLUSTER);
+    let asks_for_members = request.headers().contains_key(MEMBERS) && needs_role(&request);
     let mut response = serve(request).await.unwrap_or_else(IntoResponse::into_response);
-    if confirms {
+    if asks_for_confirmation {
         response.headers_mut().insert(CLUSTER, HeaderValue::from_static("member"));
     }
-    if tells && let Some(members) = members(app) {
+    if asks_for_members && let Some(members) = members_header(app) {
         response.headers_mut().insert(MEMBERS, members);
     }
     response
 }
 
-/// Refuses a request that is meant for a cluster which this node is not in. `own` is `"other"` if the node is in
-/// another cluster, and `"none"` if it is in no cluster. The caller must keep watching a node that says `"none"`,
+/// Refuses a request that is meant for a cluster which this node is not in. `membership` is `"other"` if the node
+/// is in another cluster, and `"none"` if it is in no cluster. The caller must keep watching a node that says `"none"`,
 /// because that may be a member which is starting or has lost its data.
-pub(crate) fn other_cluster(own: &'static str) -> Response {
+pub(crate) fn other_cluster(membership: &'static str) -> Response {
     let why = "this node is not in the cluster that the request is meant for; nothing was done";
-    ([(CLUSTER, own)], ApiError::new(ErrorCode::Unavailable, why)).into_response()
+    ([(CLUSTER, membership)], ApiError::new(ErrorCode::Unavailable, why)).into_response()
 }
 
+/// Whether the request's route is closed to anonymous callers.
 fn needs_role(request: &Request) -> bool {
     let found = table().find(request.method().as_str(), super::route_of(request));
     matches!(found, RouteMatch::Row(row) if row.allowed != RouteAccess::Anybody)
 }
 
-fn members(app: &App) -> Option<HeaderValue> {
+/// The cluster's id and the members' addresses, separated by spaces. Returns `None` if this node knows no members, or
+/// is a stray whose writes are blocked.
+fn members_header(app: &App) -> Option<HeaderValue> {
     let addresses: Vec<String> = app.node.membership().records.into_values().map(|it| it.address).collect();
     let cluster_id = app.node.cluster_id()?;
     if addresses.is_empty() || app.node.fenced().is_some() {
@@ -60,7 +64,7 @@ fn members(app: &App) -> Option<HeaderValue> {
 }
 
 /// For a node that knows no leader: returns a refusal if at least half of the voters have been silent for a while.
-pub(super) fn without_quorum(app: &App) -> Option<Response> {
+pub(super) fn refusal_without_quorum(app: &App) -> Option<Response> {
     let mut voters = app.node.member_standings();
     voters.retain(|member| member.voter);
     let gone: Vec<&str> =

@@ -35,13 +35,13 @@ use std::time::{Duration, Instant};
 const ANSWER_LIMIT: Duration = Duration::from_millis(api::worker::MAX_LEASE_WAIT_MS + 15_000);
 
 /// How long a request waits for a leader while there is none, or while leadership is transferred.
-const PATIENCE: Duration = Duration::from_millis(1_500);
+const LEADER_WAIT: Duration = Duration::from_millis(1_500);
 
 /// The pause between two attempts to reach a leader; a change of leader cuts it short.
-const PATIENCE_STEP: Duration = Duration::from_millis(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// How long a forwarded request waits before this node checks whether another node leads.
-const LATE: Duration = Duration::from_millis(50);
+const FIRST_CHECK_DELAY: Duration = Duration::from_millis(50);
 
 /// How long connecting to the leader may take.
 const CONNECT_LIMIT: Duration = Duration::from_secs(1);
@@ -124,10 +124,9 @@ pub fn tune(builder: reqwest::ClientBuilder) -> reqwest::ClientBuilder {
 ///
 /// Every write on the leader passes here, so the code that forwards is boxed to keep this future small.
 pub async fn to_leader(app: &App, mut request: Request, next: Next) -> ApiResult<Response> {
-    let forwarded = request.headers().contains_key(FORWARDED_BY);
     let body = take_body(&mut request).await?;
 
-    // A node that is fenced as a stray refuses the request. Any other answer would be about the wrong cluster, and
+    // A stray whose writes are blocked refuses the request. Any other answer would be about the wrong cluster, and
     // would keep the client from trying another node.
     if let Some(fence) = app.node.fenced() {
         if is_submission(request.method(), request.uri()) {
@@ -137,20 +136,20 @@ pub async fn to_leader(app: &App, mut request: Request, next: Next) -> ApiResult
     }
 
     *request.body_mut() = Body::from(body.clone());
-    let mut buffered = BufferedRequest::of(&request, body);
+    let mut buffered = BufferedRequest::new(&request, body);
     if !app.node.leads() {
         buffered.keep_trace(request.headers());
-        return Box::pin(find_leader(app, Some((request, next)), buffered, forwarded, None)).await;
+        return Box::pin(offer_to_leader(app, buffered, Some((request, next)), None)).await;
     }
 
     let answer = serve_here(app, request, next).await;
     if answer.status() == StatusCode::SERVICE_UNAVAILABLE {
-        note_refusal(app, &buffered);
+        note_refused_submission(app, &buffered);
     }
-    if forwarded || !wants_leader(&answer) {
+    if buffered.was_forwarded || !says_no_leader(&answer) {
         return Ok(answer);
     }
-    Box::pin(find_leader(app, None, buffered, forwarded, Some(answer))).await
+    Box::pin(offer_to_leader(app, buffered, None, Some(answer))).await
 }
 
 /// Finishes a request that this node has served as the leader. Returns `answer`, unless it says that this node had lost
@@ -161,24 +160,25 @@ pub(crate) async fn after_answer(
     body: &Bytes,
     answer: Response,
 ) -> ApiResult<Response> {
-    let answer = signed(app, answer);
+    let answer = with_served_by(app, answer);
     if answer.status() == StatusCode::SERVICE_UNAVAILABLE {
-        note_refusal(app, &BufferedRequest::of(request, body.clone()));
+        note_refused_submission(app, &BufferedRequest::new(request, body.clone()));
     }
-    if !wants_leader(&answer) || request.headers().contains_key(FORWARDED_BY) {
+    if !says_no_leader(&answer) || request.headers().contains_key(FORWARDED_BY) {
         return Ok(answer);
     }
-    let buffered = BufferedRequest::of(request, body.clone());
-    Box::pin(find_leader(app, None, buffered, false, Some(answer))).await
+    let buffered = BufferedRequest::new(request, body.clone());
+    Box::pin(offer_to_leader(app, buffered, None, Some(answer))).await
 }
 
 /// Records who sent a submission that the leader refused, so that a flood can be traced to its source.
-fn note_refusal(app: &App, request: &BufferedRequest) {
+fn note_refused_submission(app: &App, request: &BufferedRequest) {
     let submitter = || {
         let named = REQUEST_HEADERS.iter().zip(&request.headers);
         let headers: HeaderMap =
             named.filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect();
-        let caller = app.access.tokens().and_then(|_| super::access::by_token(&app.access, &headers).ok());
+        let caller =
+            app.access.tokens().and_then(|_| super::access::caller_from_token(&app.access, &headers).ok());
         let mut name = caller.map_or("a client".into(), |caller| caller.subject);
         name.extend(request.client.map(|address| format!(" on {address}")));
         let program = headers.get(header::USER_AGENT).and_then(|value| value.to_str().ok());
@@ -191,80 +191,85 @@ fn note_refusal(app: &App, request: &BufferedRequest) {
 }
 
 async fn serve_here(app: &App, request: Request, next: Next) -> Response {
-    signed(app, orders::as_leader(app, request, next).await.unwrap_or_else(IntoResponse::into_response))
+    with_served_by(
+        app,
+        orders::as_leader(app, request, next).await.unwrap_or_else(IntoResponse::into_response),
+    )
 }
 
 /// Adds the header that names this node as the one that served the request.
-fn signed(app: &App, mut response: Response) -> Response {
+fn with_served_by(app: &App, mut response: Response) -> Response {
     response.headers_mut().insert(const { HeaderName::from_static(SERVED_BY) }, app.own_address.clone());
     response
 }
 
-/// Offers the request to the leader until a leader answers or [`PATIENCE`] has passed.
+/// Offers the request to the leader until a leader answers or [`LEADER_WAIT`] has passed.
 ///
-/// `here` lets this node serve the request itself if it becomes the leader. If this node has already tried that, `here`
-/// is `None` and `last` is the refusal that resulted.
-async fn find_leader(
+/// `unserved` lets this node serve the request itself if it becomes the leader. If this node has already tried that,
+/// `unserved` is `None` and `last_refusal` is the refusal that resulted.
+async fn offer_to_leader(
     app: &App,
-    mut here: Option<(Request, Next)>,
     buffered: BufferedRequest,
-    forwarded: bool,
-    mut last: Option<Response>,
+    mut unserved: Option<(Request, Next)>,
+    mut last_refusal: Option<Response>,
 ) -> ApiResult<Response> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + LEADER_WAIT;
     let mut views = app.node.watch();
     loop {
         views.mark_unchanged();
         let view = app.node.view();
         let leader = app.leader_address_of(&view);
-        let verdict = decide(view.role, view.role_detail.as_deref(), leader, forwarded);
-        let refused_here = matches!(verdict, ForwardDecision::Refuse(_));
-        let sent_on = matches!(verdict, ForwardDecision::Forward(_));
+        let decision = decide(view.role, view.role_detail.as_deref(), leader, buffered.was_forwarded);
+        let refused_here = matches!(decision, ForwardDecision::Refuse(_));
+        let sent_to_leader = matches!(decision, ForwardDecision::Forward(_));
 
-        let mut answer = match (verdict, last.take()) {
-            (ForwardDecision::Serve, before) => match (here.take(), before) {
-                (Some((request, next)), _) => serve_here(app, request, next).await,
+        let mut answer = match (decision, last_refusal.take()) {
+            (ForwardDecision::Serve, earlier_refusal) => match unserved.take() {
+                Some((request, next)) => serve_here(app, request, next).await,
                 // This node has refused the request because it does not lead, but its view does not show that yet.
-                (None, Some(before)) => before,
-                (None, None) => return Err(no_leader()),
+                None => earlier_refusal.ok_or_else(no_leader)?,
             },
             (ForwardDecision::Forward(leader), _) => forward(app, &buffered, &leader).await,
             (ForwardDecision::Refuse(problem), _) => problem.into_response(),
         };
 
-        let mut is_over = Instant::now() >= deadline;
         // If this node knows no leader and has lost its quorum, say so when the wait is over. A client that asks for a
         // ticket has other nodes to try, so that client is told at once.
-        let explains = is_over || buffered.uri.path() == api::order::LEADER_TICKET_PATH;
-        if explains
+        let mut is_wait_over = Instant::now() >= deadline;
+        let should_check_quorum = is_wait_over || buffered.uri.path() == api::order::LEADER_TICKET_PATH;
+        if should_check_quorum
             && refused_here
-            && wants_leader(&answer)
-            && let Some(refusal) = directions::without_quorum(app)
+            && says_no_leader(&answer)
+            && let Some(refusal) = directions::refusal_without_quorum(app)
         {
             answer = refusal;
-            is_over = true;
+            is_wait_over = true;
         }
 
         // If no leader took the request, nothing was done, so it can wait for one. Any other answer is final.
-        if forwarded || !wants_leader(&answer) || is_over {
-            if !forwarded && is_submission(&buffered.method, &buffered.uri) {
-                // Count successes, and failures that no leader saw. A leader counts its own refusals.
-                match answer.extensions().get().map(|ApiError(problem)| (problem.code, &problem.detail)) {
-                    Some((ErrorCode::NoLeader, why)) => app.submissions.failed(Reason::NoLeader, why),
-                    Some((ErrorCode::UnknownOutcome, why)) if sent_on => {
-                        app.submissions.failed(Reason::Other, why)
-                    }
-                    Some((_, why)) if refused_here => app.submissions.failed(Reason::NotMember, why),
-                    None if answer.status().is_success() => app.submissions.succeeded(),
-                    _ => {}
-                }
+        if buffered.was_forwarded || !says_no_leader(&answer) || is_wait_over {
+            if !buffered.was_forwarded && is_submission(&buffered.method, &buffered.uri) {
+                count_submission(app, &answer, sent_to_leader, refused_here);
             }
             return Ok(answer);
         }
 
-        last = Some(answer);
+        last_refusal = Some(answer);
         // Try again after a short pause, or as soon as this node's view changes.
-        let _ = tokio::time::timeout(PATIENCE_STEP, views.changed()).await;
+        let _ = tokio::time::timeout(RETRY_PAUSE, views.changed()).await;
+    }
+}
+
+/// Counts a submission that succeeded, or that failed without an answer from a leader. A leader counts its own refusals.
+fn count_submission(app: &App, answer: &Response, sent_to_leader: bool, refused_here: bool) {
+    match answer.extensions().get::<ApiError>().map(|ApiError(problem)| (problem.code, &problem.detail)) {
+        Some((ErrorCode::NoLeader, why)) => app.submissions.failed(Reason::NoLeader, why),
+        Some((ErrorCode::UnknownOutcome, why)) if sent_to_leader => {
+            app.submissions.failed(Reason::Other, why)
+        }
+        Some((_, why)) if refused_here => app.submissions.failed(Reason::NotMember, why),
+        None if answer.status().is_success() => app.submissions.succeeded(),
+        _ => {}
     }
 }
 
@@ -273,7 +278,7 @@ fn no_leader() -> ApiError {
 }
 
 /// Whether the answer says that no leader took the request, so that nothing was done.
-fn wants_leader(answer: &Response) -> bool {
+fn says_no_leader(answer: &Response) -> bool {
     answer.extensions().get::<ErrorCode>() == Some(&ErrorCode::NoLeader)
 }
 
@@ -283,6 +288,9 @@ fn wants_leader(answer: &Response) -> bool {
 struct BufferedRequest {
     method: Method,
     uri: Uri,
+    /// Whether another node has already forwarded the request to this one.
+    was_forwarded: bool,
+    /// The values of [`REQUEST_HEADERS`], in the same order.
     headers: [Option<HeaderValue>; REQUEST_HEADERS.len()],
     /// The trace headers, as the client sent them.
     trace: [Option<HeaderValue>; TRACE_HEADERS.len()],
@@ -291,20 +299,22 @@ struct BufferedRequest {
     client: Option<IpAddr>,
 }
 
+/// The client's address. For a forwarded request, that is the address which the follower passed on.
 fn client_address(request: &Request) -> Option<IpAddr> {
     if request.headers().contains_key(FORWARDED_BY) {
         request.headers().get(FORWARDED_FOR)?.to_str().ok()?.parse().ok()
     } else {
-        request.extensions().get::<RemoteAddress>().map(|from| from.0.to_canonical())
+        request.extensions().get::<RemoteAddress>().map(|RemoteAddress(address)| address.to_canonical())
     }
 }
 
 impl BufferedRequest {
-    fn of(request: &Request, body: Bytes) -> BufferedRequest {
+    fn new(request: &Request, body: Bytes) -> BufferedRequest {
         BufferedRequest {
             method: request.method().clone(),
             uri: request.uri().clone(),
             headers: REQUEST_HEADERS.each_ref().map(|name| request.headers().get(name).cloned()),
+            was_forwarded: request.headers().contains_key(FORWARDED_BY),
             trace: Default::default(),
             client: client_address(request),
             body,
@@ -325,8 +335,8 @@ impl BufferedRequest {
 async fn forward(app: &App, buffered: &BufferedRequest, leader: &str) -> Response {
     tokio::select! {
         answer = send(app, buffered, leader) => answer.unwrap_or_else(IntoResponse::into_response),
-        next = superseded(app, leader) => of_silence(leader, &next).into_response(),
-        () = overdue(app, buffered) => {
+        next = until_superseded(app, leader) => silent_leader_error(leader, &next).into_response(),
+        () = watch_for_slow_answer(app, buffered) => {
             let why = format!("the leader at {leader} did not answer in time");
             ApiError::new(ErrorCode::UnknownOutcome, why).into_response()
         }
@@ -335,10 +345,10 @@ async fn forward(app: &App, buffered: &BufferedRequest, leader: &str) -> Respons
 
 /// Notes trouble if the leader is slow to answer a probe or a submission. For a probe, it then returns, which ends the
 /// wait. For any other request, it never returns.
-async fn overdue(app: &App, buffered: &BufferedRequest) {
+async fn watch_for_slow_answer(app: &App, buffered: &BufferedRequest) {
     let is_probe = buffered.uri.path() == api::probe::PATH;
     if is_probe || is_submission(&buffered.method, &buffered.uri) {
-        tokio::time::sleep(probe::WAIT_LIMIT + LATE).await;
+        tokio::time::sleep(probe::WAIT_LIMIT + FIRST_CHECK_DELAY).await;
         app.probes.note_trouble();
     }
     if !is_probe {
@@ -347,19 +357,19 @@ async fn overdue(app: &App, buffered: &BufferedRequest) {
 }
 
 /// Ends once the leader at this address is silent and another node leads. Returns the new leader's address.
-async fn superseded(app: &App, leader: &str) -> String {
-    tokio::time::sleep(LATE).await;
+async fn until_superseded(app: &App, leader: &str) -> String {
+    tokio::time::sleep(FIRST_CHECK_DELAY).await;
     let limit = Duration::from_millis(app.config.election_timeout_min);
     let mut views = app.node.watch();
-    let mut since = None;
+    let mut new_leader_seen_at = None;
     loop {
         let view = views.borrow_and_update().clone();
-        if let Some(next) = app.leader_address_of(&view).filter(|now| now != leader) {
-            let since: &Instant = since.get_or_insert_with(Instant::now);
-            if is_silent(leader, &app.node.peers(), since.elapsed(), limit) {
+        if let Some(next) = app.leader_address_of(&view).filter(|current| current != leader) {
+            let seen_at: &Instant = new_leader_seen_at.get_or_insert_with(Instant::now);
+            if is_silent(leader, &app.node.peers(), seen_at.elapsed(), limit) {
                 return next;
             }
-            tokio::time::sleep(PATIENCE_STEP).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         } else if views.changed().await.is_err() {
             return std::future::pending().await;
         }
@@ -371,20 +381,21 @@ async fn superseded(app: &App, leader: &str) -> String {
 /// This node has no link to a removed member, which may still be working on the request. Such a member counts as silent
 /// once another node has led for `limit`, as `superseded_for` tells.
 fn is_silent(address: &str, peers: &[PeerStatus], superseded_for: Duration, limit: Duration) -> bool {
-    let heard = |peer: &PeerStatus| peer.last_contact_ms.map(Duration::from_millis);
-    let mut there = peers.iter().filter(|peer| peer.address == address).peekable();
-    match there.peek() {
-        Some(_) => there.all(|peer| heard(peer).is_none_or(|ago| ago >= limit)),
+    let last_contact_age = |peer: &PeerStatus| peer.last_contact_ms.map(Duration::from_millis);
+    let mut peers_at_address = peers.iter().filter(|peer| peer.address == address).peekable();
+    match peers_at_address.peek() {
+        Some(_) => peers_at_address.all(|peer| last_contact_age(peer).is_none_or(|ago| ago >= limit)),
         None => superseded_for >= limit,
     }
 }
 
+/// Sends the request to the leader once, and turns the leader's answer into the response for the client.
 async fn send(app: &App, buffered: &BufferedRequest, leader: &str) -> ApiResult<Response> {
     let url = format!("{}://{leader}{}", app.forwarding.scheme(), buffered.path());
-    let mut onward = app.forwarding.get().request(buffered.method.clone(), url).timeout(ANSWER_LIMIT);
+    let mut outgoing = app.forwarding.get().request(buffered.method.clone(), url).timeout(ANSWER_LIMIT);
     for (name, value) in REQUEST_HEADERS.iter().zip(&buffered.headers) {
         if let Some(value) = value {
-            onward = onward.header(name, value);
+            outgoing = outgoing.header(name, value);
         }
     }
 
@@ -396,26 +407,26 @@ async fn send(app: &App, buffered: &BufferedRequest, leader: &str) -> ApiResult<
     }
     for (name, value) in TRACE_HEADERS.into_iter().zip(trace) {
         if let Some(value) = value {
-            onward = onward.header(name, value);
+            outgoing = outgoing.header(name, value);
         }
     }
 
     let own_name = HeaderValue::from_str(app.node.node_id()).unwrap_or(HeaderValue::from_static("?"));
     if let Some(id) = request_id::current() {
-        onward = onward.header(request_id::REQUEST_ID, id.as_ref());
+        outgoing = outgoing.header(request_id::REQUEST_ID, id.as_ref());
     }
     if let Some(client) = buffered.client {
-        onward = onward.header(FORWARDED_FOR, client.to_string());
+        outgoing = outgoing.header(FORWARDED_FOR, client.to_string());
     }
 
-    let answer = onward
+    let answer = outgoing
         .header(FORWARDED_BY, own_name.clone())
         .body(buffered.body.clone())
         .send()
         .await
-        .map_err(|e| of_failure(&e, leader))?;
+        .map_err(|e| send_error(&e, leader))?;
     if answer.status() == StatusCode::SERVICE_UNAVAILABLE {
-        return Ok(refusal(answer, leader).await);
+        return Ok(read_refusal(answer, leader).await);
     }
 
     let answer = axum::http::Response::from(answer);
@@ -432,7 +443,7 @@ async fn send(app: &App, buffered: &BufferedRequest, leader: &str) -> ApiResult<
 }
 
 /// Reads the leader's refusal, whose code decides whether to wait for another leader.
-async fn refusal(answer: reqwest::Response, leader: &str) -> Response {
+async fn read_refusal(answer: reqwest::Response, leader: &str) -> Response {
     match client::body::json::<Problem>(answer).await {
         Ok(problem) => ApiError(problem).into_response(),
         Err(error) => {
@@ -445,7 +456,7 @@ async fn refusal(answer: reqwest::Response, leader: &str) -> Response {
 }
 
 /// What a failure on the way to the leader means.
-fn of_failure(error: &reqwest::Error, leader: &str) -> ApiError {
+fn send_error(error: &reqwest::Error, leader: &str) -> ApiError {
     let why = program::error_chain(error);
     let problem = if error.is_connect() || error.is_builder() {
         ApiError::new(
@@ -463,7 +474,8 @@ fn of_failure(error: &reqwest::Error, leader: &str) -> ApiError {
     problem.with_leader(Some(leader.to_owned()))
 }
 
-fn of_silence(leader: &str, next: &str) -> ApiError {
+/// The error for a request that `leader` has not answered, while the node at `next` has taken over.
+fn silent_leader_error(leader: &str, next: &str) -> ApiError {
     ApiError::new(
         ErrorCode::UnknownOutcome,
         format!("the leader at {leader} has not responded since the request was sent, and the node at {next} leads now: it may have happened or not"),
@@ -546,7 +558,7 @@ mod tests {
         // Bound and dropped: nothing listens there.
         let address = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
         let error = client().unwrap().post(format!("http://{address}/")).send().await.unwrap_err();
-        let problem = of_failure(&error, &address).0;
+        let problem = send_error(&error, &address).0;
         assert_eq!((problem.code, problem.retryable), (ErrorCode::NoLeader, true), "{}", problem.detail);
     }
 
@@ -561,7 +573,7 @@ mod tests {
         });
         let error = client().unwrap().post(format!("http://{address}/")).body("{}").send().await.unwrap_err();
         server.await.unwrap();
-        let problem = of_failure(&error, &address).0;
+        let problem = send_error(&error, &address).0;
         assert_eq!(
             (problem.code, problem.retryable),
             (ErrorCode::UnknownOutcome, false),

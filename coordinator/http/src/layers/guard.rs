@@ -16,17 +16,17 @@ pub fn check(app: &App, request: &Request) -> ApiResult<()> {
     check_names(&app.own_names, request)
 }
 
-/// [`check`] for a node that has these names.
+/// Like [`check`], but takes the host names under which the node may be called, so that it needs no [`App`].
 pub fn check_names(own_names: &Names, request: &Request) -> ApiResult<()> {
-    let by_page = request.headers().contains_key(header::ORIGIN);
+    let is_from_web_page = request.headers().contains_key(header::ORIGIN);
     let path = request.uri().path();
-    if by_page && path.starts_with("/raft/") {
+    if is_from_web_page && path.starts_with("/raft/") {
         let why = "only nodes call this path; the request comes from a page";
         return Err(ApiError::new(ErrorCode::ForbiddenOrigin, why));
     }
 
     // A health probe of `/` may use any host name, like a request to the health routes.
-    let is_probe = path == "/" && !by_page;
+    let is_probe = path == "/" && !is_from_web_page;
     listener::guard::check_source(request, |name| is_probe || own_names.has(name))?;
     check_content_type(request)
 }
@@ -36,17 +36,18 @@ pub fn check_names(own_names: &Names, request: &Request) -> ApiResult<()> {
 ///
 /// The path alone decides, so that a piece which is sent with the wrong method is refused for its method.
 fn check_content_type(request: &Request) -> ApiResult<()> {
-    let as_json = listener::guard::check_content_type(request);
+    let json_check = listener::guard::check_content_type(request);
     let path = request.uri().path();
     let is_piece = ["/api/pieces", PIECE_PATHS]
         .into_iter()
         .any(|folder| path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/')));
     if !is_piece {
-        return Ok(as_json?);
+        return Ok(json_check?);
     }
 
     let wanted = api::tree::CONTENT_TYPE;
-    if as_json.is_ok() || request.headers().get(header::CONTENT_TYPE).is_some_and(|given| given == wanted) {
+    if json_check.is_ok() || request.headers().get(header::CONTENT_TYPE).is_some_and(|given| given == wanted)
+    {
         return Ok(());
     }
     Err(ApiError::new(ErrorCode::UnsupportedMediaType, format!("send a piece with `content-type: {wanted}`")))

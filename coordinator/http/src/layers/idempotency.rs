@@ -67,6 +67,7 @@ impl<T: DeserializeOwned + Default, S: Send + Sync> FromRequest<S> for KeyedOpti
     }
 }
 
+/// Reads the request's key, and adds the request's hash and a fresh salt. Returns `None` if the request has no key.
 fn key_of(request: &Request, body: &[u8]) -> ApiResult<Option<RequestKey>> {
     let Some(value) = request.headers().get(IDEMPOTENCY_KEY) else { return Ok(None) };
     let key = value.to_str().unwrap_or("").trim().to_owned();
@@ -85,28 +86,28 @@ fn key_of(request: &Request, body: &[u8]) -> ApiResult<Option<RequestKey>> {
 }
 
 /// Generates ids for tasks that have none: fresh ones, or those that follow from `salt`.
-pub fn ids(salt: Option<u128>) -> impl FnMut() -> String {
-    let mut place: u32 = 0;
+pub fn id_generator(salt: Option<u128>) -> impl FnMut() -> String {
+    let mut ids_generated: u32 = 0;
     move || {
         let Some(salt) = salt else { return fresh_id() };
-        place += 1;
-        let bytes = [&salt.to_le_bytes()[..], &place.to_le_bytes()].concat();
+        ids_generated += 1;
+        let bytes = [&salt.to_le_bytes()[..], &ids_generated.to_le_bytes()].concat();
         format!("{:032x}", xxh3_128(&bytes))
     }
 }
 
-/// A write that was done, now or before.
+/// The result of a write, which either this request or an earlier one with the same key has made.
 pub struct IdempotentWrite {
     /// The index and reply; for a repeated request, those of the first.
     pub applied: AppliedCommand,
     /// For a repeated request, the salt of the first.
-    pub replayed: Option<u128>,
+    pub original_salt: Option<u128>,
 }
 
 impl IdempotentWrite {
     /// Marks the response to a repeated request.
-    pub fn mark(&self, mut response: Response) -> Response {
-        if self.replayed.is_some() {
+    pub fn mark_if_repeated(&self, mut response: Response) -> Response {
+        if self.original_salt.is_some() {
             let name = HeaderName::from_static(IDEMPOTENCY_REPLAYED);
             response.headers_mut().insert(name, HeaderValue::from_static("true"));
         }
@@ -128,12 +129,14 @@ impl App {
 
         let applied = self.propose(command).await?;
         Ok(match applied.reply {
-            Reply::Repeated { salt, index, reply } => {
-                IdempotentWrite { applied: AppliedCommand { index, reply: *reply }, replayed: Some(salt) }
-            }
-            reply => {
-                IdempotentWrite { applied: AppliedCommand { index: applied.index, reply }, replayed: None }
-            }
+            Reply::Repeated { salt, index, reply } => IdempotentWrite {
+                applied: AppliedCommand { index, reply: *reply },
+                original_salt: Some(salt),
+            },
+            reply => IdempotentWrite {
+                applied: AppliedCommand { index: applied.index, reply },
+                original_salt: None,
+            },
         })
     }
 }

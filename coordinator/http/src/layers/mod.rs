@@ -39,25 +39,26 @@ pub(crate) const LARGE_BYTES: u64 = 16 * 1024;
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
 
 /// Wraps the routes that any node answers itself.
-pub async fn of_this_node(State(app): State<App>, request: Request, next: Next) -> Response {
+pub async fn around_local_route(State(app): State<App>, request: Request, next: Next) -> Response {
     // These routes are polled all the time, so a request is traced only if the caller asks for that.
-    let scope = RequestScope::begin(&app, &request, route_of(&request), false);
+    let may_start_trace = false;
+    let scope = RequestScope::begin(&app, &request, route_of(&request), may_start_trace);
     scope.serve(Box::pin(check_and_serve(&app, request, next))).await
 }
 
 /// Wraps the routes that only the leader answers.
-pub async fn of_the_leader(State(app): State<App>, request: Request, next: Next) -> Response {
+pub async fn around_leader_route(State(app): State<App>, request: Request, next: Next) -> Response {
     // A body without an announced length counts as large.
     let bytes = request.body().size_hint().upper().unwrap_or(u64::MAX);
     let threads = if bytes > LARGE_BYTES { coordinator_node::threads::large_requests().ok() } else { None };
-    let Some(threads) = threads else { return lead(app, request, next).await };
+    let Some(threads) = threads else { return serve_leader_route(app, request, next).await };
 
-    let came = Instant::now();
+    let queued_at = Instant::now();
     let work = threads.spawn(async move {
-        if came.elapsed() < LONGEST_WAIT {
-            lead(app, request, next).await
+        if queued_at.elapsed() < LONGEST_WAIT {
+            serve_leader_route(app, request, next).await
         } else {
-            overloaded(&app, &request)
+            refuse_as_overloaded(&app, &request)
         }
     });
     // Abort the work if the connection closes, as happens to a request that is not spawned.
@@ -66,7 +67,8 @@ pub async fn of_the_leader(State(app): State<App>, request: Request, next: Next)
     })
 }
 
-fn overloaded(app: &App, request: &Request) -> Response {
+/// Refuses a request that has waited too long for a thread, and counts it in the metrics.
+fn refuse_as_overloaded(app: &App, request: &Request) -> Response {
     let why = format!(
         "too many large requests: this one was not read within {} s; nothing was done",
         LONGEST_WAIT.as_secs()
@@ -79,14 +81,10 @@ fn overloaded(app: &App, request: &Request) -> Response {
     refusal
 }
 
-async fn lead(app: App, request: Request, next: Next) -> Response {
+async fn serve_leader_route(app: App, request: Request, next: Next) -> Response {
     let route = route_of(&request);
-    let scope = RequestScope::begin(
-        &app,
-        &request,
-        route,
-        ![api::probe::PATH, api::order::LEADER_TICKET_PATH].contains(&route),
-    );
+    let may_start_trace = ![api::probe::PATH, api::order::LEADER_TICKET_PATH].contains(&route);
+    let scope = RequestScope::begin(&app, &request, route, may_start_trace);
     scope.serve(Box::pin(check_and_forward(&app, request, next))).await
 }
 
@@ -94,16 +92,16 @@ async fn check_and_serve(app: &App, request: Request, next: Next) -> Response {
     let serve =
         |request| directions::with_members(app, request, |request| orders::as_node(app, request, next));
     match guard::check(app, &request) {
-        Ok(()) => access::then(&app.access, request, serve).await,
+        Ok(()) => access::check_then_serve(&app.access, request, serve).await,
         Err(refusal) => refusal.into_response(),
     }
 }
 
 async fn check_and_forward(app: &App, request: Request, next: Next) -> Response {
-    let lead =
+    let serve =
         |request| directions::with_members(app, request, |request| forward::to_leader(app, request, next));
     match guard::check(app, &request) {
-        Ok(()) => access::then(&app.access, request, lead).await,
+        Ok(()) => access::check_then_serve(&app.access, request, serve).await,
         Err(refusal) => refusal.into_response(),
     }
 }
@@ -122,15 +120,16 @@ fn route_of(request: &Request) -> &'static str {
 /// A request's clock, id and span, from its arrival to its response.
 pub(crate) struct RequestScope<'a> {
     clock: timing::Clock<'a>,
+    /// The request's id, unless the request is one that gets no log line.
     tagged: Option<TaggedRequest>,
     span: Option<otlp::Span>,
 }
 
 impl<'a> RequestScope<'a> {
-    /// Starts the scope. `may_begin` allows a new trace if the caller sent none.
-    pub(crate) fn begin(app: &'a App, request: &Request, route: &'static str, may_begin: bool) -> Self {
+    /// Starts the scope. `may_start_trace` allows a new trace if the caller sent none.
+    pub(crate) fn begin(app: &'a App, request: &Request, route: &'static str, may_start_trace: bool) -> Self {
         let scheme = || if app.access.tls().is_some() { "https" } else { "http" };
-        let span = app.telemetry.traces().request(request, route, may_begin);
+        let span = app.telemetry.traces().request(request, route, may_start_trace);
         RequestScope {
             clock: timing::Clock::start(&app.telemetry, request, route),
             tagged: TaggedRequest::begin(request),
@@ -138,11 +137,12 @@ impl<'a> RequestScope<'a> {
         }
     }
 
-    pub(crate) async fn serve(self, served: impl Future<Output = Response>) -> Response {
+    /// Runs `work` under the id and the span of the request, and records how long the request took.
+    pub(crate) async fn serve(self, work: impl Future<Output = Response>) -> Response {
         let response = match (self.span, self.tagged) {
-            (None, Some(tagged)) => tagged.serve(served).await,
-            (None, None) => served.await,
-            (Some(span), tagged) => Box::pin(traced::serve(span, tagged, served)).await,
+            (None, Some(tagged)) => tagged.serve(work).await,
+            (None, None) => work.await,
+            (Some(span), tagged) => Box::pin(traced::serve(span, tagged, work)).await,
         };
         self.clock.stop(response.status());
         response

@@ -11,12 +11,16 @@ use axum::middleware::Next;
 use axum::response::Response;
 use coordinator_node::node::orders::carry_out;
 
+/// Issues a ticket for a change to the cluster. It is valid only in the current term.
 pub(crate) async fn leader_ticket(State(app): State<App>) -> Response {
     app.orders.ticket(app.node.term(), app.node.applied_index())
 }
 
+/// Issues a ticket for a change to this process, which depends on no term or log index.
 pub(crate) async fn own_ticket(State(app): State<App>) -> Response {
-    app.orders.ticket(0, 0)
+    let term = 0;
+    let applied_index = 0;
+    app.orders.ticket(term, applied_index)
 }
 
 /// Serves a request on the leader. Its body has already arrived.
@@ -29,8 +33,9 @@ pub(super) async fn as_leader(app: &App, request: Request, next: Next) -> ApiRes
     Ok(Box::pin(app.orders.once(order, &uri, work)).await)
 }
 
-/// Serves a request that is about this node.
+/// Serves a request that is about this node. Its order belongs to no term, so the term is given as 0.
 pub(super) async fn as_node(app: &App, mut request: Request, next: Next) -> ApiResult<Response> {
+    // Read the whole body first, because the order may expire while the body arrives.
     if request.headers().contains_key(api::order::HEADER) {
         *request.body_mut() = take_body(&mut request).await?.into();
     }

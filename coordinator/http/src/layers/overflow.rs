@@ -14,10 +14,11 @@ pub struct Reserve(pub Arc<Submissions>);
 impl Overflow for Reserve {
     fn admits(&self, request: &Request) -> bool {
         if is_submission(request.method(), request.uri()) {
-            self.0.turned_away();
+            let Reserve(submissions) = self;
+            submissions.turned_away();
         }
         let path = request.uri().path();
-        matches!(path, "/api/report" | api::order::OWN_TICKET_PATH)
-            || request.method() == Method::POST && path.starts_with("/api/admin/")
+        let is_admin_call = request.method() == Method::POST && path.starts_with("/api/admin/");
+        matches!(path, "/api/report" | api::order::OWN_TICKET_PATH) || is_admin_call
     }
 }

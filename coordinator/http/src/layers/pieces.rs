@@ -13,14 +13,16 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use tokio_util::task::AbortOnDropHandle;
 
+/// Runs the guard here, and then the access check and the handler on the threads for pieces.
 pub async fn on_own_threads(State(app): State<App>, request: Request, next: Next) -> Response {
     if let Err(refusal) = guard::check(&app, &request) {
         return refusal.into_response();
     }
 
     let threads = app.piece_threads.clone();
-    let work =
-        threads.spawn(async move { access::then(&app.access, request, |request| next.run(request)).await });
+    let work = threads.spawn(async move {
+        access::check_then_serve(&app.access, request, |request| next.run(request)).await
+    });
 
     // Abort the work if the connection closes, as happens to a request that is not spawned.
     AbortOnDropHandle::new(work).await.unwrap_or_else(|error| {

@@ -12,7 +12,7 @@ use std::time::Instant;
 
 /// The header, in both directions.
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-/// Bytes of an id that a client may give.
+/// The longest id that a client may give, in bytes.
 const MAX_BYTES: usize = 64;
 
 tokio::task_local! {
@@ -29,15 +29,18 @@ pub struct TaggedRequest {
     id: Arc<str>,
     method: Method,
     uri: Uri,
-    begun: Instant,
+    started_at: Instant,
 }
 
 impl TaggedRequest {
-    /// Takes the client's id or creates one. Returns `None` for a GET, or a daemon's check-in or conditions, that has
-    /// no valid id of its own. Such a request gets no log line.
+    /// Takes the client's id if it is valid, and otherwise creates one. Frequent requests get no new id, and so no
+    /// log line: this returns `None` for a GET, and for a daemon's check-in or conditions.
     pub fn begin(request: &Request) -> Option<TaggedRequest> {
-        let given =
-            request.headers().get(&REQUEST_ID).and_then(|value| value.to_str().ok()).filter(|id| fits(id));
+        let given = request
+            .headers()
+            .get(&REQUEST_ID)
+            .and_then(|value| value.to_str().ok())
+            .filter(|id| is_valid_id(id));
         let id = match given {
             Some(id) => id.into(),
             None if request.method() == Method::GET => return None,
@@ -49,7 +52,7 @@ impl TaggedRequest {
 
         let method = request.method().clone();
         let uri = request.uri().clone();
-        Some(TaggedRequest { id, method, uri, begun: Instant::now() })
+        Some(TaggedRequest { id, method, uri, started_at: Instant::now() })
     }
 
     pub fn id(&self) -> &str {
@@ -58,11 +61,11 @@ impl TaggedRequest {
 
     /// Serves the request under its id.
     pub async fn serve(self, work: impl Future<Output = Response>) -> Response {
-        let TaggedRequest { id, method, uri, begun } = self;
+        let TaggedRequest { id, method, uri, started_at } = self;
         let mut response = CURRENT.scope(id.clone(), work).await;
 
         let status = response.status().as_u16();
-        let took_ms = begun.elapsed().as_millis() as u64;
+        let took_ms = started_at.elapsed().as_millis() as u64;
         if status >= 500 && status != 503 {
             program::passing!(warn, request_id = %id, %method, path = uri.path(), status, took_ms, "request failed");
         } else {
@@ -75,7 +78,7 @@ impl TaggedRequest {
     }
 }
 
-fn fits(id: &str) -> bool {
+fn is_valid_id(id: &str) -> bool {
     !id.is_empty()
         && id.len() <= MAX_BYTES
         && id.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.:".contains(&b))
@@ -87,9 +90,9 @@ mod tests {
 
     #[test]
     fn an_id_that_could_spoil_a_log_line_is_not_taken() {
-        assert!(fits("ci-run.17:4_2"));
+        assert!(is_valid_id("ci-run.17:4_2"));
         for bad in ["", "a b", "a\"b", "a\nb", &"x".repeat(65)] {
-            assert!(!fits(bad), "{bad:?}");
+            assert!(!is_valid_id(bad), "{bad:?}");
         }
     }
 }

@@ -9,14 +9,14 @@ use axum::http::StatusCode;
 use coordinator_telemetry::{CLIENT_GAVE_UP, Telemetry, method_label};
 use std::time::{Duration, Instant};
 
-/// The latency objective. A submission whose client disconnects sooner than this is not counted.
-const PATIENCE: Duration = Duration::from_millis(250);
+/// A submission whose client disconnects sooner than this is not counted.
+const LATENCY_OBJECTIVE: Duration = Duration::from_millis(250);
 
 /// Times one request, from its arrival to its response.
 pub struct Clock<'a> {
     /// `None` if the request does not count, or has already been recorded.
     telemetry: Option<&'a Telemetry>,
-    begun: Instant,
+    started_at: Instant,
     method: &'static str,
     route: &'static str,
     is_submission: bool,
@@ -25,11 +25,11 @@ pub struct Clock<'a> {
 impl<'a> Clock<'a> {
     /// Starts timing a request. Probes and forwarded requests are not counted.
     pub fn start(telemetry: &'a Telemetry, request: &Request, route: &'static str) -> Self {
-        let counts =
+        let is_counted =
             !route.starts_with(api::probe::PATH) && !request.headers().contains_key(api::FORWARDED_BY);
         Clock {
-            telemetry: counts.then_some(telemetry),
-            begun: Instant::now(),
+            telemetry: is_counted.then_some(telemetry),
+            started_at: Instant::now(),
             method: method_label(request.method()),
             route,
             is_submission: is_submission(request.method(), request.uri()),
@@ -43,7 +43,7 @@ impl<'a> Clock<'a> {
 
     fn record(&mut self, status: u16) {
         if let Some(telemetry) = self.telemetry.take() {
-            telemetry.http_request(self.route, self.method, status, self.begun.elapsed());
+            telemetry.http_request(self.route, self.method, status, self.started_at.elapsed());
         }
     }
 }
@@ -51,7 +51,7 @@ impl<'a> Clock<'a> {
 /// A request is dropped without an answer when its connection closes.
 impl Drop for Clock<'_> {
     fn drop(&mut self) {
-        if self.telemetry.is_some() && self.is_submission && self.begun.elapsed() >= PATIENCE {
+        if self.telemetry.is_some() && self.is_submission && self.started_at.elapsed() >= LATENCY_OBJECTIVE {
             self.record(CLIENT_GAVE_UP);
         }
     }

@@ -29,7 +29,7 @@ pub enum RouteAccess {
 }
 
 impl RouteAccess {
-    /// May that role call it?
+    /// Whether a caller with this role may call the route.
     pub fn allows(self, role: Role) -> bool {
         match self {
             RouteAccess::Anybody => true,
@@ -55,20 +55,20 @@ pub const WORK_OR_OPERATE: RouteAccess = RouteAccess::Roles(&[Role::Admin, Role:
 pub const ADMINISTER: RouteAccess = RouteAccess::Roles(&[Role::Admin]);
 
 /// The errors that a route returns if there is no leader, or if the leader does not answer.
-pub(crate) const NOT_LED: &[ErrorCode] =
+pub(crate) const NO_LEADER_ERRORS: &[ErrorCode] =
     &[ErrorCode::NoLeader, ErrorCode::Overloaded, ErrorCode::UnknownOutcome];
 
 /// A row of the table: one method of one path. It adds to the generic [`Route`] what is specific to a node.
 #[derive(Clone)]
 pub struct Endpoint {
     route: Route<App>,
-    /// Who may call it.
+    /// Who may call the route.
     pub allowed: RouteAccess,
-    /// What it is about, for grouping.
+    /// The group in which the API reference lists the route, such as `tasks`.
     pub tag: &'static str,
-    /// Only the leader answers it; others forward.
+    /// True if only the leader answers the route. Other nodes forward the request.
     pub led: bool,
-    /// It moves pieces of projects, and is served by [`crate::layers::pieces`].
+    /// True if the route moves pieces of projects. [`crate::layers::pieces`] serves such routes.
     pub moves_pieces: bool,
 }
 
@@ -88,6 +88,7 @@ impl Describe<App> for Endpoint {
 
 impl Endpoint {
     fn new(route: Route<App>, allowed: RouteAccess) -> Endpoint {
+        // The tag is the part of the path after `/api/`, so `/api/tasks/{id}` has the tag `tasks`.
         let tag = match route.path.split('/').nth(2) {
             _ if route.path.starts_with("/raft/") => "peers",
             Some("docs") => "openapi",
@@ -97,10 +98,10 @@ impl Endpoint {
         Endpoint { route, allowed, tag, led: false, moves_pieces: false }
     }
 
-    /// Only the leader answers it; others forward.
+    /// Marks the route as one that only the leader answers.
     pub fn led(mut self) -> Endpoint {
         self.led = true;
-        self.refuses(NOT_LED)
+        self.refuses(NO_LEADER_ERRORS)
     }
 }
 
@@ -144,9 +145,10 @@ pub fn delete<H: Handler<T, App>, T: 'static>(
     Endpoint::new(Route::delete(path, summary, handler), allowed)
 }
 
-/// The table.
+/// All rows, with an index by path.
 pub struct Table {
     endpoints: Vec<Endpoint>,
+    /// For each path, the positions of its rows in `endpoints`.
     by_path: HashMap<&'static str, Vec<usize>>,
 }
 
@@ -160,7 +162,7 @@ impl Table {
     pub fn find(&self, method: &str, path: &str) -> RouteMatch<'_> {
         let Some(rows) = self.by_path.get(path) else { return RouteMatch::NoSuchPath };
         let method = if method == "HEAD" { "GET" } else { method };
-        let rows = || rows.iter().map(|at| &self.endpoints[*at]);
+        let rows = || rows.iter().map(|index| &self.endpoints[*index]);
         match rows().find(|row| row.method == method) {
             Some(row) => RouteMatch::Row(row),
             None => RouteMatch::NoSuchMethod(rows().map(|row| row.method).collect()),
@@ -188,8 +190,8 @@ pub fn table() -> &'static Table {
     static TABLE: LazyLock<Table> = LazyLock::new(|| {
         let endpoints = rows::all();
         let mut by_path: HashMap<&'static str, Vec<usize>> = HashMap::new();
-        for (at, endpoint) in endpoints.iter().enumerate() {
-            by_path.entry(endpoint.path).or_default().push(at);
+        for (index, endpoint) in endpoints.iter().enumerate() {
+            by_path.entry(endpoint.path).or_default().push(index);
         }
         Table { endpoints, by_path }
     });

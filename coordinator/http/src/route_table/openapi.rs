@@ -43,8 +43,8 @@ pub fn document() -> OpenApi {
     for endpoint in table().endpoints() {
         let terms = Terms {
             tag: endpoint.tag,
-            about_tag: about(endpoint.tag),
-            callers: who(endpoint.allowed),
+            about_tag: describe_tag(endpoint.tag),
+            callers: describe_callers(endpoint.allowed),
             needs_token: matches!(endpoint.allowed, RouteAccess::Roles(_)),
             errors: common_errors(endpoint),
         };
@@ -74,7 +74,7 @@ fn common_errors(endpoint: &Endpoint) -> Vec<ErrorCode> {
 }
 
 /// What the routes of a tag are about.
-fn about(tag: &str) -> Option<&'static str> {
+fn describe_tag(tag: &str) -> Option<&'static str> {
     Some(match tag {
         "status" | "report" => "A node's report about itself; never waits for consensus.",
         "health" => "Health of a node; never waits for consensus.",
@@ -104,7 +104,7 @@ fn about(tag: &str) -> Option<&'static str> {
     })
 }
 
-fn who(allowed: RouteAccess) -> String {
+fn describe_callers(allowed: RouteAccess) -> String {
     match allowed {
         RouteAccess::Anybody => "No authentication required.".into(),
         RouteAccess::Roles(roles) => {
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn every_tag_says_what_it_is_about() {
         for endpoint in table().endpoints() {
-            assert!(about(endpoint.tag).is_some(), "{} of {}", endpoint.tag, endpoint.path);
+            assert!(describe_tag(endpoint.tag).is_some(), "{} of {}", endpoint.tag, endpoint.path);
         }
     }
 

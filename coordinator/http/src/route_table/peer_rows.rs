@@ -39,15 +39,13 @@ pub(super) fn all() -> Vec<Endpoint> {
         post(ROUND_PATH, PEERS, "Exchanges several packets with the leader.", probe::echo)
             .takes_json()
             .answers(200, "Padding.", Content::AnyJson),
-        post(TELL_PATH, PEERS, "Tells this node of the last backup.", backup::told).takes_json().answers(
-            204,
-            "Noted.",
-            Content::Empty,
-        ),
+        post(TELL_PATH, PEERS, "Tells this node of the last backup.", backup::record_from_peer)
+            .takes_json()
+            .answers(204, "Noted.", Content::Empty),
         post(JOIN_PATH, PEERS, "Asks to join the cluster.", peers::join)
             .takes_json()
             .answers(200, "The node was added.", Content::AnyJson)
-            .refuses(super::NOT_LED)
+            .refuses(super::NO_LEADER_ERRORS)
             .refuses(&[InvalidState, ChangePending]),
         post(SNAPSHOT_NOW_PATH, PEERS, "Takes a snapshot for a peer.", peers::snapshot_now)
             .may_take::<Nothing>()

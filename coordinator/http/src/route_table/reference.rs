@@ -52,19 +52,18 @@ other codes.
 /// Codes that some rows list although any endpoint can return them.
 const GENERAL_ERRORS: [ErrorCode; 2] = [ErrorCode::Validation, ErrorCode::Overloaded];
 
-/// The HTML before and after the page's content.
-const FRAME: (&str, &str) = (
-    "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\">\
+/// The HTML before the page's content.
+const PAGE_START: &str = "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\">\
      <title>Holdfast: HTTP API</title><style>\
      :root{color-scheme:light dark}body{font:16px/1.5 system-ui,sans-serif;max-width:60rem;margin:auto;padding:1rem}\
      h2{margin-top:3rem}h3{margin-top:2rem;border-top:1px solid #8886;padding-top:1rem;overflow-wrap:anywhere}\
      table{display:block;overflow-x:auto;border-collapse:collapse}td,th{text-align:left;vertical-align:top;\
-     padding:.25rem .75rem .25rem 0;border-bottom:1px solid #8884}code{font-size:.9em}</style><body>",
-    "</body></html>\n",
-);
+     padding:.25rem .75rem .25rem 0;border-bottom:1px solid #8884}code{font-size:.9em}</style><body>";
+/// The HTML after the page's content.
+const PAGE_END: &str = "</body></html>\n";
 
 pub(crate) async fn show() -> impl IntoResponse {
-    static PAGE: LazyLock<String> = LazyLock::new(|| format!("{}{}{}", FRAME.0, html(&markdown()), FRAME.1));
+    static PAGE: LazyLock<String> = LazyLock::new(|| format!("{PAGE_START}{}{PAGE_END}", html(&markdown())));
     let policy = "default-src 'none'; style-src 'unsafe-inline'";
     ([(header::CONTENT_SECURITY_POLICY, policy)], Html(PAGE.as_str()))
 }
@@ -74,6 +73,8 @@ fn markdown() -> String {
     let document = serde_json::to_value(document()).unwrap_or_default();
     let mut page = INTRODUCTION.to_owned();
     let mut types = BTreeSet::from(["Problem".to_owned()]);
+
+    // The table of contents links to the tags that have routes for clients.
     let rows = || table().endpoints().iter().filter(|row| row.allowed != RouteAccess::Peers);
     let tags = document["tags"].as_array().into_iter().flatten();
     let tags: Vec<(&str, &str)> = tags
@@ -84,32 +85,46 @@ fn markdown() -> String {
         tags.iter().map(|(name, _)| format!("[{}](#{name}-endpoints)", capitalised(name))).collect();
     let _ = write!(page, "\n[Errors](#errors) · {} · [Types](#types)\n", contents.join(" · "));
     page += READ_OPTIONS;
-    error_codes(&mut page);
+    write_error_codes(&mut page);
+
+    // Write a section for each tag, and collect the types that its endpoints name.
     for (name, about) in tags {
         // Some types have the name of a tag, and need the plain anchor.
         let _ = write!(page, "\n## {} endpoints\n\n{about}\n", capitalised(name));
         for row in rows().filter(|row| row.tag == name) {
-            call(&mut page, row, &document["paths"][row.path][row.method.to_lowercase()], &mut types);
+            write_endpoint(
+                &mut page,
+                row,
+                &document["paths"][row.path][row.method.to_lowercase()],
+                &mut types,
+            );
         }
     }
-    page += "\n## Types\n";
-    let schemas = &document["components"]["schemas"];
+
+    write_types(&mut page, &document["components"]["schemas"], types);
+    page
+}
+
+/// Writes the section on types. It has `types`, and every type that they name directly or indirectly.
+fn write_types(page: &mut String, schemas: &Value, mut types: BTreeSet<String>) {
+    page.push_str("\n## Types\n");
+
     let mut written = BTreeSet::new();
     // A type's fields may name further types. Describe each type into a scratch string until no new name appears, and
     // only then write all types in alphabetical order.
     while let Some(name) = types.difference(&written).next().cloned() {
         let mut text = String::new();
-        describe(&mut text, &schemas[&name], schemas, &mut types);
+        write_type(&mut text, &schemas[&name], schemas, &mut types);
         written.insert(name);
     }
+
     for name in &written {
         let _ = write!(page, "\n### {name}\n");
-        describe(&mut page, &schemas[name], schemas, &mut types);
+        write_type(page, &schemas[name], schemas, &mut types);
     }
-    page
 }
 
-fn error_codes(page: &mut String) {
+fn write_error_codes(page: &mut String) {
     page.push_str(ERRORS);
     let mut codes = ErrorCode::MEANINGS.to_vec();
     codes.sort_by_key(|(code, _)| code.status());
@@ -120,34 +135,38 @@ fn error_codes(page: &mut String) {
 }
 
 /// Writes the section of one endpoint, and adds the types that it names to `types`.
-fn call(page: &mut String, row: &Endpoint, operation: &Value, types: &mut BTreeSet<String>) {
+fn write_endpoint(page: &mut String, row: &Endpoint, operation: &Value, types: &mut BTreeSet<String>) {
     let who = operation["description"].as_str().unwrap_or_default();
     let parameters = operation["parameters"].as_array().into_iter().flatten().filter(|p| p["in"] != "path");
-    let (read, query): (Vec<&Value>, Vec<&Value>) =
+    let (read_options, query): (Vec<&Value>, Vec<&Value>) =
         parameters.partition(|p| READ_PARAMETERS.contains(&p["name"].as_str().unwrap_or_default()));
-    let options = if read.is_empty() { "" } else { " Takes the [read options](#read-options)." };
+    let options = if read_options.is_empty() { "" } else { " Takes the [read options](#read-options)." };
     let _ = write!(page, "\n### {} {}\n\n{} {who}{options}\n", row.method, row.path, row.summary);
+
     if !query.is_empty() {
         page.push_str("\n| parameter | type | meaning |\n|---|---|---|\n");
         for parameter in query {
             let place = if parameter["in"] == "header" { " (header)" } else { "" };
             let name = parameter["name"].as_str().unwrap_or_default();
             let kind = type_of(&parameter["schema"], types);
-            let _ = writeln!(page, "| `{name}`{place} | {kind} | {} |", line(&parameter["description"]));
+            let _ =
+                writeln!(page, "| `{name}`{place} | {kind} | {} |", table_cell(&parameter["description"]));
         }
     }
+
     let body = &operation["requestBody"];
     if let Some(Body { content, required }) = row.body
-        && name_of(&body["content"]["application/json"]["schema"]) != Some("Nothing")
+        && referenced_name(&body["content"]["application/json"]["schema"]) != Some("Nothing")
     {
         let optional = if required { "" } else { ", optional" };
-        let _ = write!(page, "\nBody{optional}: {}\n", form(content, body, types));
+        let _ = write!(page, "\nBody{optional}: {}\n", content_type_name(content, body, types));
     }
     page.push('\n');
     for (status, what, content) in &row.answers {
         let answer = &operation["responses"][status.to_string()];
-        let _ = writeln!(page, "- **{status}** {what} {}", form(*content, answer, types));
+        let _ = writeln!(page, "- **{status}** {what} {}", content_type_name(*content, answer, types));
     }
+
     let specific = row.errors.iter().filter(|code| !GENERAL_ERRORS.contains(code));
     let errors: BTreeSet<String> = specific.map(|code| format!("`{code}`")).collect();
     if !errors.is_empty() {
@@ -156,7 +175,7 @@ fn call(page: &mut String, row: &Endpoint, operation: &Value, types: &mut BTreeS
 }
 
 /// Names the type of a request body or a response.
-fn form(content: Content, described: &Value, types: &mut BTreeSet<String>) -> String {
+fn content_type_name(content: Content, described: &Value, types: &mut BTreeSet<String>) -> String {
     match content {
         Content::Empty => String::new(),
         Content::Json(_) => type_of(&described["content"]["application/json"]["schema"], types),
@@ -166,7 +185,7 @@ fn form(content: Content, described: &Value, types: &mut BTreeSet<String>) -> St
 }
 
 /// Writes a type's description and its values or fields, and adds the types that it names to `types`.
-fn describe(page: &mut String, schema: &Value, schemas: &Value, types: &mut BTreeSet<String>) {
+fn write_type(page: &mut String, schema: &Value, schemas: &Value, types: &mut BTreeSet<String>) {
     let about = schema["description"].as_str().unwrap_or_default().replace("[`", "`").replace("`]", "`");
     if !about.is_empty() && !only_names_an_endpoint(&about) {
         let _ = write!(page, "\n{about}\n");
@@ -175,13 +194,14 @@ fn describe(page: &mut String, schema: &Value, schemas: &Value, types: &mut BTre
         let values: Vec<String> = values.iter().filter_map(|v| Some(format!("`{}`", v.as_str()?))).collect();
         let _ = write!(page, "\nOne of {}.\n", values.join(", "));
     }
-    let fields = fields(schema, schemas);
+
+    let fields = fields_of(schema, schemas);
     if !fields.is_empty() {
         page.push_str("\n| field | type | meaning |\n|---|---|---|\n");
     }
     for (name, field, required) in fields {
-        let about = line(&field["description"]);
-        let about = if about.is_empty() { line(&field["oneOf"][0]["description"]) } else { about };
+        let about = table_cell(&field["description"]);
+        let about = if about.is_empty() { table_cell(&field["oneOf"][0]["description"]) } else { about };
         let optional = if required { "" } else { ", optional" };
         let _ = writeln!(page, "| `{name}` | {}{optional} | {about} |", type_of(field, types));
     }
@@ -194,9 +214,9 @@ fn only_names_an_endpoint(about: &str) -> bool {
 }
 
 /// Each field's name, its schema, and whether it is required. The fields of included types come first.
-fn fields<'a>(schema: &'a Value, schemas: &'a Value) -> Vec<(&'a str, &'a Value, bool)> {
+fn fields_of<'a>(schema: &'a Value, schemas: &'a Value) -> Vec<(&'a str, &'a Value, bool)> {
     if let Some(parts) = schema["allOf"].as_array() {
-        return parts.iter().flat_map(|part| fields(referred(part, schemas), schemas)).collect();
+        return parts.iter().flat_map(|part| fields_of(resolve_reference(part, schemas), schemas)).collect();
     }
     let required = schema["required"].as_array();
     let is_required = |name: &str| required.is_some_and(|all| all.iter().any(|one| one == name));
@@ -204,17 +224,18 @@ fn fields<'a>(schema: &'a Value, schemas: &'a Value) -> Vec<(&'a str, &'a Value,
     all.map(|(name, field)| (name.as_str(), field, is_required(name))).collect()
 }
 
-fn name_of(schema: &Value) -> Option<&str> {
+/// The name of the type that a `$ref` schema refers to.
+fn referenced_name(schema: &Value) -> Option<&str> {
     schema["$ref"].as_str()?.rsplit('/').next()
 }
 
-fn referred<'a>(schema: &'a Value, schemas: &'a Value) -> &'a Value {
-    name_of(schema).map_or(schema, |name| &schemas[name])
+fn resolve_reference<'a>(schema: &'a Value, schemas: &'a Value) -> &'a Value {
+    referenced_name(schema).map_or(schema, |name| &schemas[name])
 }
 
 /// A type in a few words; a named one as a link to its description.
 fn type_of(schema: &Value, types: &mut BTreeSet<String>) -> String {
-    if let Some(name) = name_of(schema) {
+    if let Some(name) = referenced_name(schema) {
         if name == "ErrorCode" {
             return "[error code](#errors)".into();
         }
@@ -225,6 +246,7 @@ fn type_of(schema: &Value, types: &mut BTreeSet<String>) -> String {
         let forms = forms.iter().filter(|form| form["type"] != "null");
         return forms.map(|form| type_of(form, types)).collect::<Vec<_>>().join(" or ");
     }
+
     let kind = match &schema["type"] {
         Value::Array(kinds) => kinds.iter().find(|kind| *kind != "null"),
         kind => Some(kind),
@@ -243,7 +265,7 @@ fn type_of(schema: &Value, types: &mut BTreeSet<String>) -> String {
 }
 
 /// A description as it fits into a cell.
-fn line(text: &Value) -> String {
+fn table_cell(text: &Value) -> String {
     text.as_str()
         .unwrap_or_default()
         .replace("[`", "`")
@@ -279,11 +301,13 @@ fn html(markdown: &str) -> String {
             _ => {}
         }
     }
+
     let mut page = String::with_capacity(2 * markdown.len());
     pulldown_cmark::html::push_html(&mut page, events.into_iter());
     page
 }
 
+/// The id of a heading, such as `read-options` for "Read options".
 fn anchor(heading: &str) -> String {
     let kept = heading.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
     kept.collect::<String>().to_lowercase().replace(' ', "-")

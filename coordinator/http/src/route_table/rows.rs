@@ -26,16 +26,16 @@ pub(super) fn all() -> Vec<Endpoint> {
         node(),
         probes(),
         tickets(),
-        of_tasks(),
-        of_runs(),
-        of_tests(),
-        of_workers(),
-        of_work(),
-        of_maintenance(),
-        the_cluster(),
-        of_admin(),
-        of_containment(),
-        of_settings(),
+        task_rows(),
+        run_rows(),
+        test_rows(),
+        worker_rows(),
+        work_rows(),
+        maintenance_rows(),
+        cluster_rows(),
+        admin_rows(),
+        containment_rows(),
+        settings_rows(),
         access_and_description(),
         super::piece_rows::all(),
         super::peer_rows::all(),
@@ -113,7 +113,7 @@ fn node() -> Vec<Endpoint> {
     ]
 }
 
-fn of_tasks() -> Vec<Endpoint> {
+fn task_rows() -> Vec<Endpoint> {
     vec![
         post("/api/tasks", OPERATE, "Submits a task.", tasks::submit)
             .takes::<task::NewTask>()
@@ -175,7 +175,7 @@ fn of_tasks() -> Vec<Endpoint> {
     ]
 }
 
-fn of_runs() -> Vec<Endpoint> {
+fn run_rows() -> Vec<Endpoint> {
     vec![
         post("/api/runs", OPERATE, "Starts a run, to which tasks then belong.", runs::start)
             .takes::<run::NewRun>()
@@ -241,7 +241,7 @@ fn of_runs() -> Vec<Endpoint> {
     ]
 }
 
-fn of_tests() -> Vec<Endpoint> {
+fn test_rows() -> Vec<Endpoint> {
     vec![
         get(
             "/api/tests",
@@ -263,7 +263,7 @@ fn of_tests() -> Vec<Endpoint> {
     ]
 }
 
-fn of_workers() -> Vec<Endpoint> {
+fn worker_rows() -> Vec<Endpoint> {
     vec![
         get("/api/workers", VIEW, "Every worker.", workers::list)
             .query::<Freshness>()
@@ -285,9 +285,14 @@ fn of_workers() -> Vec<Endpoint> {
         .gives::<worker::HeartbeatAnswer>(200, "The attempts to stop.")
         .led()
         .refuses(&[UnknownWorker, WorkerIdTaken]),
-        post("/api/workers/{id}/conditions", WORK, "States its conditions for 10 s.", conditions::of_worker)
-            .takes::<Statement>()
-            .gives::<Statement>(200, "The statement, with long texts cut."),
+        post(
+            "/api/workers/{id}/conditions",
+            WORK,
+            "States its conditions for 10 s.",
+            conditions::receive_from_worker,
+        )
+        .takes::<Statement>()
+        .gives::<Statement>(200, "The statement, with long texts cut."),
         post("/api/workers/{id}/lease", WORK, "Leases tasks, by long poll.", workers::lease)
             .takes::<worker::LeaseRequest>()
             .gives::<worker::LeaseAnswer>(200, "The tasks to run.")
@@ -316,9 +321,9 @@ fn of_workers() -> Vec<Endpoint> {
     ]
 }
 
-fn of_work() -> Vec<Endpoint> {
+fn work_rows() -> Vec<Endpoint> {
     let gives_work = |row: Endpoint| row.gives::<api::work::Work>(200, "The health of work.").led();
-    let of_worker = |row: Endpoint| {
+    let as_hold_change = |row: Endpoint| {
         gives_work(row).may_take::<api::work::HoldWorker>().refuses(&[
             UnknownWorker,
             InvalidState,
@@ -326,13 +331,18 @@ fn of_work() -> Vec<Endpoint> {
         ])
     };
     vec![
-        of_worker(post(
+        as_hold_change(post(
             "/api/workers/{id}/hold",
             OPERATE,
             "Holds a worker until it is released, even if it restarts.",
             work::hold,
         )),
-        of_worker(post("/api/workers/{id}/release", OPERATE, "Ends any hold on a worker.", work::release)),
+        as_hold_change(post(
+            "/api/workers/{id}/release",
+            OPERATE,
+            "Ends any hold on a worker.",
+            work::release,
+        )),
         gives_work(get("/api/work", VIEW, "Bad and held workers, and work that stands still.", work::show)),
         gives_work(post(
             "/api/work/automatic_hold",
@@ -345,7 +355,7 @@ fn of_work() -> Vec<Endpoint> {
     ]
 }
 
-fn of_maintenance() -> Vec<Endpoint> {
+fn maintenance_rows() -> Vec<Endpoint> {
     vec![
         get("/api/maintenance", VIEW, "Is the cluster in maintenance mode?", maintenance::show)
             .query::<Freshness>()
@@ -397,7 +407,7 @@ fn tickets() -> Vec<Endpoint> {
     rows.map(|row| row.gives::<Ticket>(200, "The values for the header `x-holdfast-order`.")).into()
 }
 
-fn the_cluster() -> Vec<Endpoint> {
+fn cluster_rows() -> Vec<Endpoint> {
     vec![
         get("/api/cluster/members", VIEW, "The members of the cluster.", cluster::members)
             .query::<Freshness>()
@@ -456,7 +466,7 @@ fn the_cluster() -> Vec<Endpoint> {
     ]
 }
 
-fn of_admin() -> Vec<Endpoint> {
+fn admin_rows() -> Vec<Endpoint> {
     vec![
         post(
             "/api/admin/step_down",
@@ -466,7 +476,7 @@ fn of_admin() -> Vec<Endpoint> {
         )
         .may_take::<Nothing>()
         .gives::<wire::Leadership>(200, "The new leader.")
-        .refuses(super::NOT_LED)
+        .refuses(super::NO_LEADER_ERRORS)
         .refuses(&[InvalidState]),
         post(
             "/api/admin/rejoin",
@@ -527,19 +537,24 @@ fn of_admin() -> Vec<Endpoint> {
     ]
 }
 
-fn of_containment() -> Vec<Endpoint> {
+fn containment_rows() -> Vec<Endpoint> {
     let changes = |status, row: Endpoint| {
         row.gives::<service::Service>(status, "The node's service after the change.").refuses(REPAIR_REFUSALS)
     };
     vec![
-        post("/api/admin/conditions", OPERATE, "States a host's conditions for 10 s.", conditions::of_host)
-            .takes::<Statement>()
-            .gives::<Statement>(200, "The statement, with long texts cut."),
+        post(
+            "/api/admin/conditions",
+            OPERATE,
+            "States a host's conditions for 10 s.",
+            conditions::receive_from_host,
+        )
+        .takes::<Statement>()
+        .gives::<Statement>(200, "The statement, with long texts cut."),
         post(
             "/api/admin/drill",
             OPERATE,
             "Announces a drill for 10 s; causes no fault.",
-            conditions::of_drill,
+            conditions::receive_drill,
         )
         .takes::<api::drill::Drill>()
         .gives::<api::drill::Drill>(200, "The announcement, with long texts cut."),
@@ -562,7 +577,7 @@ fn of_containment() -> Vec<Endpoint> {
         )
         .query::<Fencing>()
         .takes::<service::StrayCall>()
-        .refuses(super::NOT_LED),
+        .refuses(super::NO_LEADER_ERRORS),
         changes(
             200,
             post(
@@ -584,7 +599,7 @@ fn of_containment() -> Vec<Endpoint> {
         )
         .query::<Fencing>()
         .takes::<service::StrayCall>()
-        .refuses(super::NOT_LED),
+        .refuses(super::NO_LEADER_ERRORS),
         post(
             "/api/admin/replace_member",
             OPERATE,
@@ -593,12 +608,12 @@ fn of_containment() -> Vec<Endpoint> {
         )
         .takes::<spare::ReplaceMember>()
         .gives::<wire::MemberChanged>(200, "The spare gets the vote once it has caught up.")
-        .refuses(super::NOT_LED)
+        .refuses(super::NO_LEADER_ERRORS)
         .refuses(&[InvalidState, StaleEpoch, ChangePending, UnknownMember, Unavailable]),
     ]
 }
 
-fn of_settings() -> Vec<Endpoint> {
+fn settings_rows() -> Vec<Endpoint> {
     vec![
         get("/api/config", OPERATE, "The node's effective config, without its secrets.", config::show)
             .answers(200, "Every key with its value.", Content::AnyJson),

@@ -41,7 +41,7 @@ pub struct Fencing {
 }
 
 impl Fencing {
-    pub(crate) fn call(self) -> AdminCall {
+    pub(crate) fn into_call(self) -> AdminCall {
         AdminCall { epoch: self.epoch, cluster_id: self.cluster_id, ..AdminCall::default() }
     }
 }
@@ -49,12 +49,14 @@ impl Fencing {
 impl App {
     /// Checks a call that destroys no data against the epoch fence.
     pub(super) async fn admit(&self, call: &AdminCall) -> ApiResult<()> {
-        self.check_call(call, false).await
+        let destructive = false;
+        self.check_call(call, destructive).await
     }
 
     /// Checks a destructive call, which needs an epoch unless an operator makes it by hand.
     pub(super) async fn admit_destructive(&self, call: &AdminCall) -> ApiResult<()> {
-        self.check_call(call, true).await
+        let destructive = true;
+        self.check_call(call, destructive).await
     }
 
     /// Checks an admin call against the fence. While this node's data is kept because of a fork, a destructive call is
@@ -80,8 +82,8 @@ impl App {
 }
 
 /// Refuses an operation while another of its kind is running.
-fn begun(begun: Result<Operation, String>) -> ApiResult<Operation> {
-    begun.map_err(|running| {
+fn refuse_if_running(attempt: Result<Operation, String>) -> ApiResult<Operation> {
+    attempt.map_err(|running| {
         let why = format!("`{running}` is already running; see /api/health/operations");
         ApiError::new(ErrorCode::InvalidState, why)
     })
@@ -111,13 +113,14 @@ fn aborted(error: JoinError) -> ApiError {
     ApiError::new(ErrorCode::Internal, format!("the operation was aborted: {error}"))
 }
 
+/// Checks this node's log, state machine and database for damage.
 pub(crate) async fn verify(
     State(app): State<App>,
     OptionalJson(call): OptionalJson<AdminCall>,
 ) -> ApiResult<Response> {
     app.admit(&call).await?;
-    let book = app.node.operation_book();
-    let operation = begun(book.begin_alone_cancellable("verify", "waiting for its turn"))?;
+    let operations = app.node.operation_book();
+    let operation = refuse_if_running(operations.begin_alone_cancellable("verify", "waiting for its turn"))?;
     let id = operation.id();
     if app.node.view().role == Role::Leader {
         // Adds one more index at which all nodes can compare checksums. Verifying does not depend on it.
@@ -140,21 +143,23 @@ pub(crate) async fn verify(
     wait_within_limit(id, outcome, work).await
 }
 
+/// Takes a snapshot, and truncates the log.
 pub(crate) async fn snapshot(
     State(app): State<App>,
     OptionalJson(call): OptionalJson<AdminCall>,
 ) -> ApiResult<Json<SnapshotTaken>> {
     app.admit(&call).await?;
-    let name = app.clean_up.snapshot_and_truncate(SNAPSHOT_LIMIT).await;
-    let name = name.map_err(|why| ApiError::new(ErrorCode::Unavailable, why))?;
-    Ok(Json(SnapshotTaken { index: name.index, term: name.term, bytes: name.bytes, hash: name.hash }))
+    let taken = app.clean_up.snapshot_and_truncate(SNAPSHOT_LIMIT).await;
+    let taken = taken.map_err(|why| ApiError::new(ErrorCode::Unavailable, why))?;
+    Ok(Json(SnapshotTaken { index: taken.index, term: taken.term, bytes: taken.bytes, hash: taken.hash }))
 }
 
 /// The caller's reason, shortened to one line for the log and the quarantine's manifest.
-fn reason(call: AdminCall, otherwise: &str) -> String {
+fn reason_or(call: AdminCall, otherwise: &str) -> String {
     call.why.map_or_else(|| otherwise.to_owned(), |why| one_line(&why, MAX_REASON_CHARS))
 }
 
+/// Replaces this node's database with a fresh one.
 pub(crate) async fn rebuild_db(
     State(app): State<App>,
     OptionalJson(call): OptionalJson<AdminCall>,
@@ -168,8 +173,8 @@ pub(crate) async fn rebuild_db(
         return Err(ApiError::new(ErrorCode::InvalidState, why));
     }
 
-    let operation = begun(app.self_repair.begin_rebuild())?;
-    let why = reason(call, "a rebuild was requested");
+    let operation = refuse_if_running(app.self_repair.begin_rebuild())?;
+    let why = reason_or(call, "a rebuild was requested");
     let id = operation.id();
     let self_repair = app.self_repair.clone();
     let work = async move {
@@ -179,16 +184,19 @@ pub(crate) async fn rebuild_db(
     wait_within_limit(id, "its outcome will be in /api/health/db", work).await
 }
 
+/// Adds finished tasks from the source that the call names to the history.
 pub(crate) async fn import_history(
     State(app): State<App>,
     OptionalJson(call): OptionalJson<ImportHistory>,
 ) -> ApiResult<Response> {
-    let operation = begun(app.node.operation_book().begin_alone_cancellable("import_history", "opening it"))?;
+    let operation =
+        refuse_if_running(app.node.operation_book().begin_alone_cancellable("import_history", "opening it"))?;
     let id = operation.id();
     let work = async move { Ok(Json(blocking(move || app.keeper.import(&call.from, &operation)).await??)) };
     wait_within_limit(id, "its outcome will be in /api/health/db", work).await
 }
 
+/// Gives up the finished tasks that the history lacks.
 pub(crate) async fn accept_history_loss(
     State(app): State<App>,
     OptionalJson(call): OptionalJson<AdminCall>,
@@ -211,8 +219,9 @@ pub(crate) async fn force_sync(
     app.admit_restart().await?;
 
     let by_hand = call.by_hand;
-    let why = reason(call, "requested");
-    let operation = begun(app.node.operation_book().begin_alone_cancellable("force_sync", "beginning"))?;
+    let why = reason_or(call, "requested");
+    let operation =
+        refuse_if_running(app.node.operation_book().begin_alone_cancellable("force_sync", "beginning"))?;
     let started = ForceSyncStarted { operation: operation.id() };
     let request = Request { why, keep_database: false, by_hand };
     tokio::spawn(async move {
@@ -233,13 +242,16 @@ pub(crate) async fn cleanup_resources(
     // Raise the limit on open files first, even if an earlier clean-up still runs, because every other step opens
     // files.
     let steps = raise_descriptor_limit().into_iter().collect();
-    let operation = begun(app.node.operation_book().begin_alone("cleanup_resources", "taking a snapshot"))?;
+    let operation =
+        refuse_if_running(app.node.operation_book().begin_alone("cleanup_resources", "taking a snapshot"))?;
     let id = operation.id();
     let clean_up = Arc::clone(&app.clean_up);
     let work = async move { clean_up.run(operation, steps, call.by_hand).await.map(Json).map_err(aborted) };
     wait_within_limit(id, "the node's log will say what was done", work).await
 }
 
+/// Cancels the operation that the call names, or else all that can be cancelled. The answer also lists those that go
+/// on.
 pub(crate) async fn cancel_operations(
     State(app): State<App>,
     OptionalJson(call): OptionalJson<AdminCall>,

@@ -24,19 +24,19 @@ pub(crate) async fn login(
         return Err(ApiError::new(ErrorCode::InvalidState, why));
     };
 
-    let (caller, stamp) = match logins.login(&body.username, body.password, from).await {
+    let (caller, password_stamp) = match logins.login(&body.username, body.password, from).await {
         Ok(user) => user,
         Err(error) => {
             program::passing!(warn, username = %one_line(&body.username, 64), %from, %error, "a login was refused");
-            return Ok(refused(&error));
+            return Ok(login_refusal(&error));
         }
     };
 
-    let (token, until_s) = tokens
-        .issue_login(&caller, stamp, token::now_s(), fresh_id())
+    let (token, expires_s) = tokens
+        .issue_login(&caller, password_stamp, token::now_s(), fresh_id())
         .map_err(|e| ApiError::new(ErrorCode::Internal, e.to_string()))?;
     tracing::info!(username = %caller.subject, role = %caller.role, "logged in");
-    let expires_at = jiff::Timestamp::from_second(until_s.cast_signed())
+    let expires_at = jiff::Timestamp::from_second(expires_s.cast_signed())
         .map_err(|e| ApiError::new(ErrorCode::Internal, e.to_string()))?;
     Ok(Json(LoggedIn { token, role: caller.role, expires_at }).into_response())
 }
@@ -47,7 +47,7 @@ pub(crate) async fn whoami(State(app): State<App>, headers: axum::http::HeaderMa
 
 /// Says whom the request's token names, and whom this node lets in.
 pub(crate) fn describe_caller(access: &Access, config: &Config, headers: &axum::http::HeaderMap) -> Response {
-    match crate::layers::access::by_token(access, headers) {
+    match crate::layers::access::caller_from_token(access, headers) {
         Ok(caller) => Json(NodeAccess {
             holder: TokenHolder {
                 name: caller.subject,
@@ -68,16 +68,17 @@ pub(crate) async fn keys(
     headers: axum::http::HeaderMap,
 ) -> ApiResult<Json<NodeKeys>> {
     let live = app.live.clone();
-    let next = tokio::task::spawn_blocking(move || live.next_access()).await;
-    let mut next_start = match next.map_err(|e| ApiError::new(ErrorCode::Internal, e.to_string()))? {
+    let loaded = tokio::task::spawn_blocking(move || live.next_access()).await;
+    let mut next_start = match loaded.map_err(|e| ApiError::new(ErrorCode::Internal, e.to_string()))? {
         Ok(Some(next)) => {
+            // Note the changed passwords as a restart would, so that the caller's token is judged as it would be then.
             if let (Some(next_users), Some(users)) = (next.logins(), app.access.logins()) {
                 next_users.succeed(users);
             }
             NextStart {
                 fault: next.tls().and_then(|tls| tls.objection()),
                 keys: Some(next.key_ids()),
-                refuses_caller: crate::layers::access::by_token(&next, &headers).is_err(),
+                refuses_caller: crate::layers::access::caller_from_token(&next, &headers).is_err(),
             }
         }
         Ok(None) => NextStart::default(),
@@ -87,7 +88,7 @@ pub(crate) async fn keys(
     Ok(Json(NodeKeys { current: app.access.key_ids(), next_start }))
 }
 
-fn refused(error: &LoginError) -> Response {
+fn login_refusal(error: &LoginError) -> Response {
     let code = match error {
         LoginError::Wrong => ErrorCode::Unauthorized,
         LoginError::Paused { .. } => ErrorCode::RateLimited,

@@ -63,6 +63,7 @@ pub struct BackupReceipt {
     created_at: Timestamp,
 }
 
+/// Records that the caller has stored and verified a backup.
 pub(crate) async fn receipt(
     State(app): State<App>,
     headers: HeaderMap,
@@ -70,7 +71,7 @@ pub(crate) async fn receipt(
 ) -> ApiResult<Json<BackupReceipt>> {
     // Cap the time at the present, because a future time would silence the alert about old backups until then.
     let created_at = receipt.created_at.min(Timestamp::now());
-    let token = crate::layers::access::program_token(&app.access, &headers);
+    let token = crate::layers::access::claim_program_token(&app.access, &headers);
     let token_expires_at = token.and_then(|token| Timestamp::from_second(token.expires_s.cast_signed()).ok());
     let verified = Some(last::Verified { created_at, token_expires_at });
     let recorded = tokio::task::spawn_blocking(move || {
@@ -83,11 +84,11 @@ pub(crate) async fn receipt(
 }
 
 /// Records the last backup that a peer reports.
-pub(crate) async fn told(
+pub(crate) async fn record_from_peer(
     State(app): State<App>,
-    JsonBody(told): JsonBody<last::LastBackup>,
+    JsonBody(last_backup): JsonBody<last::LastBackup>,
 ) -> ApiResult<StatusCode> {
-    tokio::task::spawn_blocking(move || last::learn(&app.config.data_dir, told, &app.telemetry))
+    tokio::task::spawn_blocking(move || last::learn(&app.config.data_dir, last_backup, &app.telemetry))
         .await
         .map_err(|e| ApiError::new(ErrorCode::Internal, format!("the backup was not recorded: {e}")))?;
     Ok(StatusCode::NO_CONTENT)
@@ -100,14 +101,16 @@ pub(crate) async fn backup(
     relay: Relay,
 ) -> ApiResult<Response> {
     app.catch_up(query.consistency, query.min_index).await?;
+
     if app.node.operation_book().count(KIND) >= MAX_BACKUPS + usize::from(query.state_only) {
         let why = "this node is already sending other backups; try again later, or ask another node";
         return Err(ApiError::new(ErrorCode::Overloaded, why));
     }
+
     let operation = Arc::new(app.node.operation_book().begin_cancellable(KIND, "building the archive"));
     // If the caller goes away, this future is dropped, and the guard stops the export.
     let guard = operation.token().clone().drop_guard();
-    let answer = operation.token().run_until_cancelled(obtain(&app, query, &relay, &operation)).await;
+    let answer = operation.token().run_until_cancelled(obtain_archive(&app, query, &relay, &operation)).await;
     guard.disarm();
     answer
         .unwrap_or_else(|| Err(ApiError::new(ErrorCode::Unavailable, "the backup was cancelled")))
@@ -115,7 +118,7 @@ pub(crate) async fn backup(
 }
 
 /// Gets the most complete archive that is to be had.
-async fn obtain(
+async fn obtain_archive(
     app: &App,
     query: BackupQuery,
     relay: &Relay,
@@ -133,6 +136,8 @@ async fn obtain(
             Ok(stage) => return Ok(send(app, query, stage, Arc::clone(operation))),
             Err(error) => error,
         };
+
+        // Begin again if the database was rebuilt meanwhile. After any other failure, only a peer can help.
         if matches!(error, BackupError::Rebuilt) && restarts < MAX_RESTARTS {
             restarts += 1;
         } else {
@@ -174,14 +179,14 @@ async fn mirror_progress(app: &App, peer: &MemberStatus, operation: &Operation) 
 
 /// Waits while this node copies the history that it lacks, and makes progress.
 async fn wait_for_copy(app: &App, operation: &Operation) {
-    let mut last = None;
-    let mut moved_at = Instant::now();
+    let mut last_gap = None;
+    let mut progressed_at = Instant::now();
     while let Some(gap) = app.node.history_gap().filter(HistoryGap::is_closing) {
-        if last.as_ref() != Some(&gap) {
+        if last_gap.as_ref() != Some(&gap) {
             operation.set_detail(format!("waiting: {} {gap}", app.node.node_id()));
-            last = Some(gap);
-            moved_at = Instant::now();
-        } else if moved_at.elapsed() >= STALL_LIMIT {
+            last_gap = Some(gap);
+            progressed_at = Instant::now();
+        } else if progressed_at.elapsed() >= STALL_LIMIT {
             return;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -212,6 +217,8 @@ async fn build(
     made.await.map_err(|e| ApiError::new(ErrorCode::Internal, format!("the backup was aborted: {e}")))
 }
 
+/// Streams the archive that `stage` holds. Once a complete archive is sent, it counts as the last backup, unless the
+/// caller has promised a receipt.
 fn send(app: &App, query: BackupQuery, stage: Stage, operation: Arc<Operation>) -> Response {
     let manifest = stage.manifest();
     let created_at = manifest.created_at;
@@ -220,7 +227,7 @@ fn send(app: &App, query: BackupQuery, stage: Stage, operation: Arc<Operation>) 
     let counts_when_sent = partial.is_none() && !query.receipt;
     let telemetry = app.telemetry.clone();
     let data_dir = app.config.data_dir.clone();
-    let ended = move |is_sent: bool| {
+    let on_end = move |is_sent: bool| {
         if !is_sent {
             return telemetry.backup_failed();
         }
@@ -235,6 +242,6 @@ fn send(app: &App, query: BackupQuery, stage: Stage, operation: Arc<Operation>) 
         (header::CONTENT_TYPE, "application/x-tar".to_owned()),
         (header::CONTENT_DISPOSITION, format!("attachment; filename=\"holdfast-{}.tar\"", manifest.index)),
     ];
-    let body = Body::from_stream(ReceiverStream::new(stream(stage, operation, ended)));
+    let body = Body::from_stream(ReceiverStream::new(stream(stage, operation, on_end)));
     marked((headers, body), partial.as_deref())
 }

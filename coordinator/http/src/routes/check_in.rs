@@ -1,4 +1,5 @@
-//! The check-in of a recovery daemon.
+//! The check-in of a recovery daemon. The daemon announces itself and passes on its *holds*, which are pauses and
+//! operators' take-overs of incidents. It gets a summary of this node's state.
 
 use crate::App;
 use crate::extract::JsonBody;
@@ -27,6 +28,7 @@ pub(crate) async fn check_in(
 
     answer.daemons = app.daemons.contacts();
     answer.daemons.iter_mut().for_each(|daemon| daemon.check_in.notes.clear());
+    // `informed` lists the daemons that already know these take-overs.
     answer.informed = app.daemons.informed(&holds.take_overs);
     answer.pause = holds.pause;
     answer.take_overs = holds.take_overs;

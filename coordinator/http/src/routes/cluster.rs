@@ -28,7 +28,7 @@ use serde::Deserialize;
 use std::time::{Duration, Instant};
 
 /// How long a node may take to say who it is.
-const CARD_LIMIT: Duration = Duration::from_secs(3);
+const IDENTITY_LIMIT: Duration = Duration::from_secs(3);
 /// How long a transfer waits for a voter that is silent: it may have just started.
 const SUCCESSOR_LIMIT: Duration = Duration::from_secs(1);
 /// How long a transfer waits for a voter to report its access rules.
@@ -54,11 +54,12 @@ pub(crate) async fn member(
     found.map(Json).ok_or_else(|| unknown_member(&node_id))
 }
 
+/// All members as the API shows them: first the voters and then the learners, each sorted by node id.
 fn all_members(app: &App) -> Vec<Member> {
     let leader = app.node.view().leader;
-    let standings = app.node.member_standings();
-    let name_of = |id: u64| standings.iter().find(|m| m.raft_id == id).map(|m| m.node_id.clone());
-    let mut members: Vec<Member> = standings
+    let statuses = app.node.member_standings();
+    let node_id_of = |id: u64| statuses.iter().find(|m| m.raft_id == id).map(|m| m.node_id.clone());
+    let mut members: Vec<Member> = statuses
         .iter()
         .map(|m| Member {
             node_id: m.node_id.clone(),
@@ -68,7 +69,7 @@ fn all_members(app: &App) -> Vec<Member> {
             reachable: m.reachable,
             last_contact_ms: (m.silent_ms != u64::MAX).then_some(m.silent_ms),
             lag_entries: m.lag_entries,
-            takes_place_of: if m.voter { None } else { m.replaces.and_then(name_of) },
+            takes_place_of: if m.voter { None } else { m.replaces.and_then(node_id_of) },
         })
         .collect();
     members.sort_by(|a, b| (!a.voter, &a.node_id).cmp(&(!b.voter, &b.node_id)));
@@ -87,12 +88,12 @@ pub(crate) async fn add(
 
 /// Adds the node at an address. With `raft_id`, any other node at that address is refused.
 pub(super) async fn add_member(app: &App, body: AddMember, raft_id: Option<u64>) -> ApiResult<MemberChanged> {
-    let unasked = |code, why: String| {
+    let unidentified = |why: String| {
         let detail = format!(
             "the node at {} did not identify itself ({why}): start it with a config whose `peers` name members of this cluster, then try again",
             body.address
         );
-        ApiError::new(code, detail)
+        ApiError::new(ErrorCode::InvalidState, detail)
     };
     if let Some(why) = fault_of_address(&body.address) {
         let detail = format!("`address` is `{}`, but must be host:port: {why}", body.address);
@@ -100,11 +101,11 @@ pub(super) async fn add_member(app: &App, body: AddMember, raft_id: Option<u64>)
     }
 
     let peers = app.node.outbound().map_err(|why| ApiError::new(ErrorCode::Internal, why))?;
-    let card = async {
-        let answer = peers.get(&body.address, IDENTITY_PATH, Some(CARD_LIMIT)).await?;
+    let ask_identity = async {
+        let answer = peers.get(&body.address, IDENTITY_PATH, Some(IDENTITY_LIMIT)).await?;
         Ok::<_, PeerError>(client::body::json::<IdentityCard>(answer.error_for_status()?).await?)
     };
-    let card = card.await.map_err(|e| unasked(ErrorCode::InvalidState, e.to_string()))?;
+    let card = ask_identity.await.map_err(|e| unidentified(e.to_string()))?;
 
     if raft_id.is_some_and(|id| id != coordinator_core::members::raft_id(&card.node_id, &card.incarnation)) {
         let why = format!("the node at {} is not the member that was named; nothing was done", body.address);
@@ -121,10 +122,11 @@ pub(super) async fn add_member(app: &App, body: AddMember, raft_id: Option<u64>)
         return Err(ApiError::new(ErrorCode::InvalidState, why));
     }
 
+    // The answer has an index only if the membership changed, and not if the node was a member already.
     let before = app.node.membership().changed_index;
     let terms = Terms { replaces: body.replaces, learner: body.learner };
     let taken = app.node.take_in(&JoinRequest::of(&card), &terms).await;
-    taken.map_err(|e| of_change(app, &e))?;
+    taken.map_err(|e| membership_error(app, &e))?;
     let after = app.node.membership().changed_index;
     Ok(MemberChanged { node_id: card.node_id, index: (after != before).then_some(after) })
 }
@@ -132,7 +134,7 @@ pub(super) async fn add_member(app: &App, body: AddMember, raft_id: Option<u64>)
 /// Removes a member. A leader transfers leadership first.
 pub(crate) async fn remove(State(app): State<App>, Id(node_id): Id) -> ApiResult<Json<MemberChanged>> {
     app.node.await_first_answers().await;
-    let index = app.node.take_out(&node_id).await.map_err(|e| of_change(&app, &e))?;
+    let index = app.node.take_out(&node_id).await.map_err(|e| membership_error(&app, &e))?;
     Ok(Json(MemberChanged { node_id, index: Some(index) }))
 }
 
@@ -152,7 +154,7 @@ pub(crate) async fn remove_named(
     remove(state, Id(query.node)).await
 }
 
-fn of_change(app: &App, error: &MembershipError) -> ApiError {
+fn membership_error(app: &App, error: &MembershipError) -> ApiError {
     membership_problem(error, app.leader_address()).into()
 }
 
@@ -166,14 +168,14 @@ pub(crate) async fn rejoin(
         let why = format!("this is node {}, not {}; nothing was done", app.node.node_id(), body.node_id);
         return Err(ApiError::new(ErrorCode::InvalidState, why));
     }
-    app.admit(&fencing.call()).await?;
+    app.admit(&fencing.into_call()).await?;
     // If the data directory was removed, the rejoin restarts the process, so check that the node would start again.
     if app.node.disk_obstacle().is_some_and(|obstacle| obstacle.reason == api::service::Reason::DataRemoved) {
         app.admit_restart().await?;
     }
 
     let begun = app.node.rejoin("an operator or the recovery daemon requested the rejoin");
-    let operation = begun.map_err(|e| of_change(&app, &e))?;
+    let operation = begun.map_err(|e| membership_error(&app, &e))?;
     // Earlier findings describe the log and the state that now go into quarantine, so they no longer apply.
     [Part::Log, Part::Machine].into_iter().for_each(|part| app.integrity.forget(part));
     Ok((StatusCode::ACCEPTED, Json(RejoinStarted { node_id: body.node_id, operation })))
@@ -193,6 +195,7 @@ pub struct TransferGuard {
     term: Option<u64>,
 }
 
+/// Transfers leadership, unless the leader or the term differs from what the caller has seen.
 pub(crate) async fn transfer(
     State(app): State<App>,
     Params(TransferGuard { epoch, cluster_id, leader, term }): Params<TransferGuard>,
@@ -226,9 +229,9 @@ async fn refuse_weaker_successor(app: &App, to: Option<&str>) -> ApiResult<()> {
         return Ok(());
     }
 
-    let mut meant = app.node.member_standings();
-    meant.retain(|it| it.voter && !it.own && it.reachable && to.is_none_or(|to| to == it.node_id));
-    let weaknesses = meant.iter().map(|voter| async {
+    let mut candidates = app.node.member_standings();
+    candidates.retain(|it| it.voter && !it.own && it.reachable && to.is_none_or(|to| to == it.node_id));
+    let weaknesses = candidates.iter().map(|voter| async {
         let found = comparison::compare(&app.access, &app.config, &voter.address, COMPARISON_LIMIT).await?;
         let weakness = found.into_iter().find(Difference::is_weaker_peer)?;
         Some(format!("{} {weakness}", voter.node_id))
@@ -253,8 +256,9 @@ async fn is_giving_up_protection(app: &App) -> bool {
         return false;
     };
 
-    app.access.requires_token() && !next.requires_token()
-        || app.access.wants_certificates() && !next.wants_certificates()
+    let drops_tokens = app.access.requires_token() && !next.requires_token();
+    let drops_certificates = app.access.wants_certificates() && !next.wants_certificates();
+    drops_tokens || drops_certificates
 }
 
 /// Transfers leadership to `to`, or to the voter that the leader finds fittest.
@@ -277,9 +281,9 @@ async fn await_successor(app: &App, to: Option<&str>) -> ApiResult<()> {
     let began = Instant::now();
     let term = app.node.term();
     while app.node.leads() && app.node.term() == term {
-        let mut meant = app.node.member_standings();
-        meant.retain(|it| it.voter && !it.own && to.is_none_or(|to| to == it.node_id));
-        let has_successor = meant
+        let mut candidates = app.node.member_standings();
+        candidates.retain(|it| it.voter && !it.own && to.is_none_or(|to| to == it.node_id));
+        let has_successor = candidates
             .iter()
             .any(|it| it.reachable && !it.damaged && u128::from(it.silent_ms) < SUCCESSOR_LIMIT.as_millis());
         if has_successor {
@@ -289,7 +293,7 @@ async fn await_successor(app: &App, to: Option<&str>) -> ApiResult<()> {
         if began.elapsed() >= SUCCESSOR_LIMIT {
             let fault = |damaged| if damaged { "has a damaged log" } else { "does not respond" };
             let faults: Vec<String> =
-                meant.iter().map(|it| format!("{} {}", it.node_id, fault(it.damaged))).collect();
+                candidates.iter().map(|it| format!("{} {}", it.node_id, fault(it.damaged))).collect();
             let why = format!(
                 "{}, so {} remains the leader. Start or repair that node first, or choose a voter that \
                  `holdfast members` shows as reachable",
@@ -310,6 +314,7 @@ pub struct WithoutNode {
     node: String,
 }
 
+/// Says whether the cluster can do without the node that the query names.
 pub(crate) async fn can_lose(
     State(app): State<App>,
     Params(query): Params<WithoutNode>,
@@ -317,7 +322,7 @@ pub(crate) async fn can_lose(
     app.node.await_first_answers().await;
     // A node that wrongly believes it leads must not say which nodes can be spared.
     app.catch_up(crate::read::Consistency::Linearizable, None).await?;
-    let members = app.node.standings_as_leader().map_err(|e| of_change(&app, &e.into()))?;
+    let members = app.node.standings_as_leader().map_err(|e| membership_error(&app, &e.into()))?;
     let mut verdict = checks::can_lose(&members, &query.node).ok_or_else(|| unknown_member(&query.node))?;
     if verdict.can_lose && app.node.membership().joint() {
         verdict.can_lose = false;

@@ -11,7 +11,7 @@ use axum::Json;
 use axum::extract::State;
 use std::time::Instant;
 
-pub(crate) async fn of_host(
+pub(crate) async fn receive_from_host(
     State(app): State<App>,
     JsonBody(statement): JsonBody<Statement>,
 ) -> ApiResult<Json<Statement>> {
@@ -21,7 +21,7 @@ pub(crate) async fn of_host(
     Ok(receive(&app, statement))
 }
 
-pub(crate) async fn of_worker(
+pub(crate) async fn receive_from_worker(
     State(app): State<App>,
     Id(worker_id): Id,
     JsonBody(statement): JsonBody<Statement>,
@@ -35,13 +35,18 @@ pub(crate) async fn of_worker(
     Ok(receive(&app, statement))
 }
 
-pub(crate) async fn of_drill(State(app): State<App>, JsonBody(mut drill): JsonBody<Drill>) -> Json<Drill> {
+/// Keeps the announcement of a drill, which is a fault that an operator causes on purpose.
+pub(crate) async fn receive_drill(
+    State(app): State<App>,
+    JsonBody(mut drill): JsonBody<Drill>,
+) -> Json<Drill> {
     drill.bound();
     app.drill.receive(drill.clone());
     app.crash_log.expect_drill(&app.drill).await;
     Json(drill)
 }
 
+/// Cuts the statement down to its size limits, keeps it for this node's report, and answers with what was kept.
 fn receive(app: &App, mut statement: Statement) -> Json<Statement> {
     statement.bound();
     app.statements.receive(statement.clone(), Instant::now());

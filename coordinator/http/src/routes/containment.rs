@@ -41,15 +41,22 @@ pub(crate) async fn contain(
         return invalid(format!("`ttl_ms` is {ttl_ms}; must be at most {MAX_CONTAINMENT_MS}"));
     }
     app.admit(&call).await?;
-    // Log only a change. A `ttl_ms` of 0 ends the containment, and a call that only renews it is not logged.
-    match app.node.self_check().containment() {
-        Some(_) if ttl_ms == 0 => tracing::info!("this node's containment was ended"),
-        Some(before) if (Containment { ttl_ms, ..before }) == containment => {}
-        None if ttl_ms == 0 => {}
-        _ => program::passing!(warn, ?containment, "this node is being contained"),
-    }
+
+    log_containment_change(&app, &containment);
     app.node.contain(containment);
     Ok(Json(service(&app)))
+}
+
+/// Logs that containment begins, changes or ends. A call that only renews it is not logged.
+fn log_containment_change(app: &App, containment: &Containment) {
+    let is_ending = containment.ttl_ms == 0;
+    match app.node.self_check().containment() {
+        Some(_) if is_ending => tracing::info!("this node's containment was ended"),
+        None if is_ending => {}
+        // Nothing but the time to live differs, so this is a renewal.
+        Some(before) if (Containment { ttl_ms: containment.ttl_ms, ..before }) == *containment => {}
+        _ => program::passing!(warn, ?containment, "this node is being contained"),
+    }
 }
 
 /// Raises the write fence, so that this stray accepts no writes, even after a restart.
@@ -59,9 +66,9 @@ pub(crate) async fn fence_writes(
     JsonBody(call): JsonBody<StrayCall>,
 ) -> ApiResult<Json<Service>> {
     validate(&call)?;
-    admit_from_home(&app, fencing, &call)?;
+    check_home_epoch(&app, fencing, &call)?;
     let node = app.node.clone();
-    complete(&app, async move { node.fence_writes(&call).await }).await
+    run_to_completion(&app, async move { node.fence_writes(&call).await }).await
 }
 
 /// Moves this stray's state into quarantine, and restarts it as a new member of its home cluster.
@@ -71,10 +78,10 @@ pub(crate) async fn set_aside(
     JsonBody(call): JsonBody<StrayCall>,
 ) -> ApiResult<(StatusCode, Json<Service>)> {
     validate(&call)?;
-    admit_from_home(&app, fencing, &call)?;
+    check_home_epoch(&app, fencing, &call)?;
     app.admit_restart().await?;
     let node = app.node.clone();
-    Ok((StatusCode::ACCEPTED, complete(&app, async move { node.set_aside(&call).await }).await?))
+    Ok((StatusCode::ACCEPTED, run_to_completion(&app, async move { node.set_aside(&call).await }).await?))
 }
 
 /// Lifts the write fence. Only an operator may do that.
@@ -90,23 +97,25 @@ pub(crate) async fn unfence_writes(
     }
     app.admit(&call).await?;
     let node = app.node.clone();
-    complete(&app, async move { node.unfence_writes().await }).await
+    run_to_completion(&app, async move { node.unfence_writes().await }).await
 }
 
 /// Refuses an epoch older than one that this stray has seen. The epochs are the home cluster's, so the stray's own
 /// state machine says nothing about them.
-fn admit_from_home(app: &App, fencing: Fencing, call: &StrayCall) -> ApiResult<()> {
+fn check_home_epoch(app: &App, fencing: Fencing, call: &StrayCall) -> ApiResult<()> {
     // If this node is not in the stray cluster that the call names, skip the check. The node refuses such a call later.
     if app.node.cluster_id().as_ref() != Some(&call.cluster_id) {
         return Ok(());
     }
     let home = Knowledge { cluster_id: Some(call.home_cluster_id.clone()), ..Knowledge::default() };
     let is_destructive = false;
-    app.fence.admit(&fencing.call(), &home, is_destructive).map_err(|(code, why)| ApiError::new(code, why))
+    app.fence
+        .admit(&fencing.into_call(), &home, is_destructive)
+        .map_err(|(code, why)| ApiError::new(code, why))
 }
 
 /// Runs `change` to its end, even if the caller hangs up.
-async fn complete(
+async fn run_to_completion(
     app: &App,
     change: impl Future<Output = Result<(), MembershipError>> + Send + 'static,
 ) -> ApiResult<Json<Service>> {
@@ -116,6 +125,7 @@ async fn complete(
     Ok(Json(service(app)))
 }
 
+/// Refuses a call whose cluster ids or peer addresses are malformed.
 fn validate(call: &StrayCall) -> ApiResult<()> {
     for (field, id) in [("cluster_id", &call.cluster_id), ("home_cluster_id", &call.home_cluster_id)] {
         if let Some(why) = name::fault(id, MAX_NODE_ID_BYTES) {

@@ -17,6 +17,7 @@ pub(crate) struct DivergenceQuery {
     compare: Option<bool>,
 }
 
+/// Returns the last saved comparison, and starts a new one if the query asks for that.
 pub(crate) async fn show(
     State(app): State<App>,
     Params(query): Params<DivergenceQuery>,
@@ -28,6 +29,7 @@ pub(crate) async fn show(
     Json(DivergenceReport { last })
 }
 
+/// Returns the records that a peer wants to compare with its own.
 pub(crate) async fn sample(
     State(app): State<App>,
     JsonBody(request): JsonBody<SampleRequest>,

@@ -30,12 +30,12 @@ use tokio::time::Instant;
 /// The longest stream.
 const STREAM_LIMIT: Duration = Duration::from_secs(3600);
 /// How often a stream's token is checked.
-const TOKEN_CHECK: Duration = Duration::from_secs(1);
+const TOKEN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two keep-alive messages of a quiet stream.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// After how long a client whose stream ended should come again.
 const RETRY: Duration = Duration::from_secs(2);
-/// Events that a stream takes out of the ring at once.
+/// How many of the node's stored events a stream reads at once.
 const BATCH_EVENTS: usize = 64;
 /// The number of events in one document if the request has no `limit`.
 const LIMIT_DEFAULT: usize = 200;
@@ -66,7 +66,7 @@ pub(crate) async fn events(
         return Err(ApiError::new(ErrorCode::Validation, why));
     }
 
-    let since = position(events, query.since.as_deref(), headers.get(LAST_EVENT_ID))?;
+    let since = start_position(events, query.since.as_deref(), headers.get(LAST_EVENT_ID))?;
     if wants_document(&headers) {
         return Ok(Json(document(events, since, limit)).into_response());
     }
@@ -76,13 +76,13 @@ pub(crate) async fn events(
         return Err(ApiError::new(ErrorCode::Overloaded, why));
     };
     let access = app.access.clone();
-    let lapsed = async move {
-        while crate::layers::access::lapse(&access, &headers).is_none() {
-            tokio::time::sleep(TOKEN_CHECK).await;
+    let until_token_is_invalid = async move {
+        while crate::layers::access::current_token_error(&access, &headers).is_none() {
+            tokio::time::sleep(TOKEN_CHECK_INTERVAL).await;
         }
     };
 
-    let sse = Sse::new(stream(events.clone(), since, place).take_until(lapsed))
+    let sse = Sse::new(stream(events.clone(), since, place).take_until(until_token_is_invalid))
         .keep_alive(KeepAlive::new().interval(KEEP_ALIVE));
     let mut response = sse.into_response();
     // A proxy that buffers the stream would hold the events back.
@@ -92,7 +92,7 @@ pub(crate) async fn events(
 
 /// Where the client starts reading. `Last-Event-ID` overrides `since`, because a client that reconnects repeats its
 /// first request, and adds this header to say how far it got.
-fn position(events: &Events, since: Option<&str>, last: Option<&HeaderValue>) -> ApiResult<Since> {
+fn start_position(events: &Events, since: Option<&str>, last: Option<&HeaderValue>) -> ApiResult<Since> {
     if let Some(last) = last.filter(|value| !value.is_empty()) {
         // An id that this process did not issue is no error: the reader is told of a gap, and gets the kept events.
         return Ok(last.to_str().ok().and_then(|id| events.since(id)).unwrap_or(Since::OtherRun));
@@ -132,9 +132,11 @@ fn document(events: &Events, since: Since, limit: usize) -> EventList {
 /// The position and pending events of one stream.
 struct Listener {
     events: Events,
+    /// The position after which the next read begins.
     since: Since,
+    /// Changes whenever the node has a new event.
     wake: watch::Receiver<u64>,
-    waiting: VecDeque<Event>,
+    unsent: VecDeque<Event>,
     ends_at: Instant,
     /// Counts this stream against [`MAX_LISTENERS`] until it is dropped.
     _place: Place,
@@ -143,9 +145,9 @@ struct Listener {
 fn stream(events: Events, since: Since, place: Place) -> impl Stream<Item = Result<Event, Infallible>> {
     let wake = events.subscribe();
     // Its first bytes tell the client that it is connected, and when to come again.
-    let waiting = VecDeque::from([Event::default().retry(RETRY)]);
+    let unsent = VecDeque::from([Event::default().retry(RETRY)]);
     let ends_at = Instant::now() + STREAM_LIMIT;
-    let listener = Listener { events, since, wake, waiting, ends_at, _place: place };
+    let listener = Listener { events, since, wake, unsent, ends_at, _place: place };
     futures_util::stream::unfold(listener, |mut listener| async move {
         let event = listener.next().await?;
         Some((Ok(event), listener))
@@ -157,13 +159,13 @@ impl Listener {
     async fn next(&mut self) -> Option<Event> {
         let closed = self.events.closed().clone();
         loop {
-            if let Some(event) = self.waiting.pop_front() {
+            if let Some(event) = self.unsent.pop_front() {
                 return Some(event);
             }
             self.wake.mark_unchanged();
             let read = self.events.read(self.since, BATCH_EVENTS);
             self.enqueue(&read);
-            if !self.waiting.is_empty() {
+            if !self.unsent.is_empty() {
                 continue;
             }
             tokio::select! {
@@ -174,17 +176,18 @@ impl Listener {
         }
     }
 
+    /// Queues the events that were read, after a notice if some were missed, and advances the position.
     fn enqueue(&mut self, read: &Read) {
         if read.gap {
             let why = r#"{"detail":"events in between are no longer kept, or the node was restarted; what follows is everything it has"}"#;
-            self.waiting.push_back(Event::default().event("gap").data(why));
+            self.unsent.push_back(Event::default().event("gap").data(why));
         }
-        self.waiting.extend(read.events.iter().map(of_event));
+        self.unsent.extend(read.events.iter().map(to_sse_event));
         self.since = Since::After(read.next);
     }
 }
 
-fn of_event(event: &Arc<ClusterEvent>) -> Event {
+fn to_sse_event(event: &Arc<ClusterEvent>) -> Event {
     let named = Event::default().event(&event.kind).id(&event.id);
     // A struct of strings and numbers has no failure to serialise.
     named.data(serde_json::to_string(event.as_ref()).unwrap_or_default())
@@ -214,7 +217,8 @@ mod tests {
     fn where_a_reader_stands() {
         let events = Events::new("n1", "ab");
         let header = HeaderValue::from_static;
-        let at = |since: Option<&str>, last: Option<HeaderValue>| position(&events, since, last.as_ref());
+        let at =
+            |since: Option<&str>, last: Option<HeaderValue>| start_position(&events, since, last.as_ref());
         assert_eq!(at(None, None).unwrap(), Since::Kept);
         assert_eq!(at(Some("now"), None).unwrap(), Since::Now);
         assert_eq!(at(Some("ab-0"), None).unwrap(), Since::After(0));

@@ -14,13 +14,14 @@ use coordinator_services::health;
 use serde::Deserialize;
 
 pub(crate) async fn overall(State(app): State<App>) -> Response {
-    verdict(health::overall(&app.health.vitals()))
+    health_response(health::overall(&app.health.vitals()))
 }
 
+/// The liveness probe. A supervisor kills a node that fails it, so a node that must not be killed is *spared*.
 pub(crate) async fn live(State(app): State<App>) -> Response {
     let live = health::live(&app.health.vitals());
     let why_spared = if live.status == HealthStatus::Failing { app.why_spared() } else { None };
-    verdict(match why_spared {
+    health_response(match why_spared {
         Some(why) => health::spared(live, &why),
         None => live,
     })
@@ -45,10 +46,11 @@ impl App {
 }
 
 pub(crate) async fn ready(State(app): State<App>) -> Response {
-    verdict(health::ready(&app.health.vitals()))
+    health_response(health::ready(&app.health.vitals()))
 }
 
-pub(crate) fn verdict(health: Health) -> Response {
+/// The response for a health result: 503 with `Retry-After` if it is failing, and 200 otherwise.
+pub(crate) fn health_response(health: Health) -> Response {
     let failing = health.status == HealthStatus::Failing;
     let status = if failing { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
     let mut response = (status, Json(health)).into_response();
@@ -79,24 +81,24 @@ pub(crate) async fn state_checksum(
     State(app): State<App>,
     Params(query): Params<ChecksumQuery>,
 ) -> ApiResult<Json<StateChecksum>> {
-    let mut present = app.health.state_checksum();
-    let Some(index) = query.index.filter(|index| *index != present.applied_index) else {
-        return Ok(Json(present));
+    let mut checksums = app.health.state_checksum();
+    let Some(index) = query.index.filter(|index| *index != checksums.applied_index) else {
+        return Ok(Json(checksums));
     };
 
-    let Some(then) = present.checkpoints.iter().find(|c| c.index == index).cloned() else {
-        let known: Vec<String> = present.checkpoints.iter().map(|c| c.index.to_string()).collect();
+    let Some(checkpoint) = checksums.checkpoints.iter().find(|c| c.index == index).cloned() else {
+        let known: Vec<String> = checksums.checkpoints.iter().map(|c| c.index.to_string()).collect();
         let why = format!(
             "no checksum is known for index {index}; this node has {} and the checkpoints {}",
-            present.applied_index,
+            checksums.applied_index,
             known.join(", ")
         );
         return Err(ApiError::new(ErrorCode::Validation, why));
     };
-    present.applied_index = then.index;
-    present.checksum = then.checksum;
-    present.log_chain = then.log_chain;
-    Ok(Json(present))
+    checksums.applied_index = checkpoint.index;
+    checksums.checksum = checkpoint.checksum;
+    checksums.log_chain = checkpoint.log_chain;
+    Ok(Json(checksums))
 }
 
 pub(crate) async fn resources(State(app): State<App>) -> Json<Resources> {

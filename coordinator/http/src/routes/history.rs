@@ -33,6 +33,7 @@ pub(crate) struct SliceQuery {
     after: u64,
 }
 
+/// Streams a file with the next rows of `table`, from the position `after`.
 pub(crate) async fn slice(
     State(app): State<App>,
     Id(table): Id,
@@ -46,6 +47,7 @@ pub(crate) async fn summary(State(app): State<App>) -> ApiResult<impl IntoRespon
     Ok(Json(app.history.summary().await?))
 }
 
+/// Returns hashes of the history in a range of keys, which the peer compares with its own.
 pub(crate) async fn digests(
     State(app): State<App>,
     Params(keys): Params<KeyRange>,
@@ -53,6 +55,7 @@ pub(crate) async fn digests(
     Ok(Json(app.history.digests(keys).await?))
 }
 
+/// Returns the rows of `table` in a range of keys.
 pub(crate) async fn rows(
     State(app): State<App>,
     Id(table): Id,

@@ -39,8 +39,8 @@ pub(crate) async fn raft_log(
 
     let view = app.node.view();
     // Without `from`, the page holds the newest entries.
-    let newest = (view.last_index + 1).saturating_sub(limit as u64);
-    let from = query.from.unwrap_or(newest).max(view.first_index);
+    let newest_page_start = (view.last_index + 1).saturating_sub(limit as u64);
+    let from = query.from.unwrap_or(newest_page_start).max(view.first_index);
 
     // Reading the log blocks on the disk.
     let node = app.node.clone();
@@ -52,6 +52,7 @@ pub(crate) async fn raft_log(
     Ok(Json(LogPage { first_index: view.first_index, last_index: view.last_index, entries }))
 }
 
+/// Decodes entries, each given as index, term, kind and data. Stops at [`PAGE_BYTES`], but keeps at least one entry.
 fn decode_page(entries: Vec<(u64, u64, &'static str, Vec<u8>)>) -> Vec<LogEntry> {
     let mut bytes = 0;
     let mut page = Vec::with_capacity(entries.len());

@@ -21,7 +21,8 @@ pub(crate) async fn enable(
     headers: HeaderMap,
     OptionalJson(body): OptionalJson<SwitchMaintenance>,
 ) -> ApiResult<Json<Maintenance>> {
-    set(&app, true, author(&headers, body)?).await
+    let by = author(&headers, body)?;
+    propose_switch(&app, Command::Maintenance { enabled: true, by }).await
 }
 
 pub(crate) async fn disable(
@@ -31,7 +32,7 @@ pub(crate) async fn disable(
 ) -> ApiResult<Json<Maintenance>> {
     let by = author(&headers, body)?;
     allow_skipping_numbers(&app).await?;
-    set(&app, false, by).await
+    propose_switch(&app, Command::Maintenance { enabled: false, by }).await
 }
 
 /// Raises the machine version of a cluster that was restored from a backup. The cluster can then skip run numbers, so
@@ -40,6 +41,7 @@ pub(crate) async fn disable(
 /// A member that is known to run an earlier version prevents this step. A silent member does not, because a host is
 /// often missing after a restore. If that member returns with an earlier version, it stops and asks for the upgrade.
 async fn allow_skipping_numbers(app: &App) -> ApiResult<()> {
+    // A restored cluster is "held back" until an operator ends its maintenance.
     let is_due = {
         let machine = app.node.machine();
         machine.is_held_back() && machine.version() < SKIPS_NUMBERS_SINCE
@@ -74,8 +76,9 @@ fn author(headers: &HeaderMap, body: SwitchMaintenance) -> ApiResult<Option<Stri
     Ok(program.map(|name| name.chars().take(MAX_AUTHOR_BYTES).collect()))
 }
 
-async fn set(app: &App, enabled: bool, by: Option<String>) -> ApiResult<Json<Maintenance>> {
-    app.propose(Command::Maintenance { enabled, by }).await?;
+/// Proposes `switch`, and returns the maintenance state that results.
+async fn propose_switch(app: &App, switch: Command) -> ApiResult<Json<Maintenance>> {
+    app.propose(switch).await?;
     Ok(Json(app.node.machine().maintenance()))
 }
 

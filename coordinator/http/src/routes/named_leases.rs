@@ -14,6 +14,7 @@ use coordinator_core::command::{Command, Reply};
 /// The longest a named lease may last.
 pub const MAX_TTL_MS: u64 = 24 * 3600 * 1000;
 
+/// Takes, renews or gives back the lease `name`.
 pub(crate) async fn acquire(
     State(app): State<App>,
     Id(name): Id,
@@ -25,6 +26,7 @@ pub(crate) async fn acquire(
         let why = format!("`ttl_ms` is {}; must be at most {MAX_TTL_MS}", body.ttl_ms);
         return Err(ApiError::new(ErrorCode::Validation, why));
     }
+
     let NamedLeaseRequest { holder, ttl_ms } = body;
     let command = Command::NamedLease { name: name.clone(), holder: holder.clone(), ttl_ms };
     let epoch = match app.propose(command).await?.reply {

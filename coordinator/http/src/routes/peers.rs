@@ -20,6 +20,7 @@ pub(crate) async fn identity(State(node): State<Node>) -> Json<IdentityCard> {
     Json(node.identity_card())
 }
 
+/// Accepts the record with which a peer founds a new cluster.
 pub(crate) async fn found(
     State(node): State<Node>,
     JsonBody(founding): JsonBody<Founding>,
@@ -37,6 +38,7 @@ pub(crate) async fn found(
     }
 }
 
+/// Takes the calling node into the cluster.
 pub(crate) async fn join(
     State(node): State<Node>,
     JsonBody(request): JsonBody<JoinRequest>,
@@ -68,6 +70,7 @@ pub fn membership_problem(error: &MembershipError, leader: Option<String>) -> ap
     api::Problem::new(code, detail).with_leader(leader)
 }
 
+/// Upgrades a peer's connection to the Raft transport.
 pub(crate) async fn connect(State(node): State<Node>, request: Request) -> Response<Body> {
     node.called_by(request.headers());
     match node.transport() {
@@ -91,6 +94,7 @@ pub(crate) struct ChunkQuery {
     from: u64,
 }
 
+/// Returns one chunk of a snapshot file, which begins at the byte `from`.
 pub(crate) async fn snapshot(
     State(node): State<Node>,
     Id(file): Id,
@@ -100,7 +104,7 @@ pub(crate) async fn snapshot(
     let name = file.clone();
     let read = tokio::task::spawn_blocking(move || snapshots.chunk(&name, query.from)).await;
     match read {
-        Ok(Ok((bytes, length))) if query.from < length => hashed(bytes),
+        Ok(Ok((bytes, length))) if query.from < length => response_with_hash(bytes),
         Ok(Ok((_, length))) => refuse(
             api::ErrorCode::Validation,
             format!("`from` is {}; the snapshot `{file}` has {length} bytes", query.from),
@@ -110,7 +114,7 @@ pub(crate) async fn snapshot(
 }
 
 /// A response with `bytes` as its body, and their hash in a header.
-fn hashed(bytes: Vec<u8>) -> Response<Body> {
+fn response_with_hash(bytes: Vec<u8>) -> Response<Body> {
     let hash = format!("{:032x}", xxhash_rust::xxh3::xxh3_128(&bytes));
     let mut response = Response::new(Body::from(bytes));
     let headers = response.headers_mut();

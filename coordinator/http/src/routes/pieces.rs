@@ -48,6 +48,7 @@ pub(crate) struct PeerQuery {
     damaged: bool,
 }
 
+/// Stores a piece that a client sends.
 pub(crate) async fn store(State(app): State<App>, Id(id): Id, request: Request) -> ApiResult<StatusCode> {
     let piece = piece_id(&id, "the id in the path")?;
 
@@ -56,6 +57,7 @@ pub(crate) async fn store(State(app): State<App>, Id(id): Id, request: Request) 
     Ok(StatusCode::NO_CONTENT)
 }
 
+/// Tells a client which pieces of a tree it still has to send.
 pub(crate) async fn missing(
     State(app): State<App>,
     Id(id): Id,
@@ -73,6 +75,7 @@ pub(crate) async fn missing(
     Ok(Json(app.piece_cache.missing(tree, pieces).await?))
 }
 
+/// Sends a piece to a worker whose lease allows that.
 pub(crate) async fn fetch(
     State(app): State<App>,
     Id(worker_id): Id,
@@ -96,6 +99,7 @@ pub(crate) async fn fetch(
     Ok(send(found?))
 }
 
+/// Stores a piece that a peer sends.
 pub(crate) async fn store_copy(
     State(app): State<App>,
     Id(id): Id,
@@ -106,6 +110,7 @@ pub(crate) async fn store_copy(
     Ok(StatusCode::NO_CONTENT)
 }
 
+/// Sends a piece to a peer.
 pub(crate) async fn fetch_copy(
     State(app): State<App>,
     Id(id): Id,
@@ -115,6 +120,7 @@ pub(crate) async fn fetch_copy(
     Ok(send(app.piece_cache.get_for_peer(piece, query.damaged).await?))
 }
 
+/// Answers a peer's question about the pieces in this node's cache.
 pub(crate) async fn survey(
     State(app): State<App>,
     JsonBody(survey): JsonBody<Survey>,
@@ -122,6 +128,7 @@ pub(crate) async fn survey(
     Ok(Json(app.piece_cache.answer_survey(Arc::new(survey)).await?))
 }
 
+/// Parses the id of a piece. `place` tells an error message where the id came from.
 fn piece_id(text: &str, place: &str) -> ApiResult<PieceId> {
     text.parse().map_err(|error| ApiError::new(ErrorCode::Validation, format!("{place}: {error}")))
 }
@@ -146,6 +153,7 @@ fn send(piece: Outgoing) -> Response {
     }
 }
 
+/// Streams a piece of `bytes` bytes, and holds `slot` until the transfer ends.
 fn stream(
     chunks: impl Stream<Item = std::io::Result<Bytes>> + Send + 'static,
     bytes: u64,

@@ -62,6 +62,7 @@ pub enum Format {
     Parquet,
 }
 
+/// Lists finished tasks, as a page of JSON or as one Parquet file.
 pub(crate) async fn list(
     State(app): State<App>,
     relay: Relay,
@@ -126,13 +127,13 @@ async fn parquet(app: &App, index: u64, filter: ResultFilter) -> ApiResult<Respo
     let file = tokio::fs::File::open(&scratch.path).await.map_err(failed)?;
 
     // The stream owns `scratch`, so the file is deleted once it was sent or the client has gone.
-    let pieces = tokio_util::io::ReaderStream::with_capacity(file, 256 * 1024);
-    let body = Body::from_stream(pieces.inspect(move |_| {
+    let chunks = tokio_util::io::ReaderStream::with_capacity(file, 256 * 1024);
+    let body = Body::from_stream(chunks.inspect(move |_| {
         let _kept = &scratch;
     }));
-    let kind = [
+    let headers = [
         (header::CONTENT_TYPE, "application/vnd.apache.parquet"),
         (header::CONTENT_DISPOSITION, "attachment; filename=\"results.parquet\""),
     ];
-    Ok((kind, body).into_response())
+    Ok((headers, body).into_response())
 }

@@ -24,6 +24,7 @@ pub(crate) async fn list(State(app): State<App>) -> ApiResult<Json<RevocationLis
     Ok(Json(RevocationList { revocations: all.ids().filter_map(|id| all.get(id)).collect() }))
 }
 
+/// Revokes a token, which the caller gives either in full or by its id.
 pub(crate) async fn revoke(
     State(app): State<App>,
     Extension(caller): Extension<Caller>,
@@ -46,7 +47,7 @@ pub(crate) async fn revoke(
             (found.id, Some(found.subject), found.expires_s)
         }
         // An id does not say when its token expires, so assume the longest life that a token can have.
-        (None, Some(id)) if is_id(&id) => (id, None, token::now_s() + token::MAX_LIFE.as_secs()),
+        (None, Some(id)) if is_valid_token_id(&id) => (id, None, token::now_s() + token::MAX_LIFE.as_secs()),
         (None, Some(_)) => {
             return Err(invalid(&format!(
                 "`id` must be a token's `jti` claim: 1 to {MAX_ID_BYTES} letters, digits, `-` or `_`"
@@ -69,7 +70,7 @@ pub(crate) async fn revoke(
     })
 }
 
-fn is_id(text: &str) -> bool {
+fn is_valid_token_id(text: &str) -> bool {
     (1..=MAX_ID_BYTES).contains(&text.len())
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }

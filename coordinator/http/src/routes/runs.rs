@@ -55,27 +55,29 @@ pub(crate) async fn attend(
     Id(name): Id,
     OptionalJson(Nothing {}): OptionalJson<Nothing>,
 ) -> ApiResult<Json<RunStanding>> {
-    let run = number_of(&app, &name).await?;
+    let run = require_number_in_memory(&app, &name).await?;
     let AppliedCommand { index, reply } = app.propose(Command::AttendRun { run }).await?;
     let Reply::Run { state, .. } = reply else { return Err(unexpected(&reply)) };
     Ok(Json(RunStanding { state, index }))
 }
 
+/// Ends a run. The run counts as cancelled if the body gives a reason for that.
 pub(crate) async fn end(
     State(app): State<App>,
     Id(name): Id,
     OptionalJson(body): OptionalJson<EndRun>,
 ) -> ApiResult<Json<RunStanding>> {
-    let run = number_of(&app, &name).await?;
+    let run = require_number_in_memory(&app, &name).await?;
     end_run(&app, run, body.cancelled_because).await.map(Json)
 }
 
+/// Cancels a run, and fails if it has already finished.
 pub(crate) async fn cancel(
     State(app): State<App>,
     Id(name): Id,
     OptionalJson(body): OptionalJson<EndRun>,
 ) -> ApiResult<Json<RunStanding>> {
-    let run = number_of(&app, &name).await?;
+    let run = require_number_in_memory(&app, &name).await?;
     let why = body.cancelled_because.unwrap_or_else(|| "cancelled by hand".to_owned());
     let standing = end_run(&app, run, Some(why)).await?;
     if standing.state == RunState::Finished {
@@ -101,13 +103,15 @@ async fn end_run(app: &App, run: u64, cancelled_because: Option<String>) -> ApiR
     }
 }
 
+/// Retries all failed and cancelled tasks of a run. A test suite is refused.
 pub(crate) async fn retry(
     State(app): State<App>,
     Id(name): Id,
     OptionalJson(Nothing {}): OptionalJson<Nothing>,
 ) -> ApiResult<Json<Retried>> {
-    let run = number_of(&app, &name).await?;
-    let has_tests = app.node.machine().run(run).is_some_and(|run| run.record(false).spec.tests > 0);
+    let run = require_number_in_memory(&app, &name).await?;
+    let with_origin = false;
+    let has_tests = app.node.machine().run(run).is_some_and(|run| run.record(with_origin).spec.tests > 0);
     if has_tests {
         let why = format!(
             "run {run} is a test suite, whose verdicts stand; to run its tests again: holdfast runs retry {run}"
@@ -160,16 +164,18 @@ pub(crate) async fn list(
     if filter.name.is_none() || page.next.is_some() {
         return Ok(json(page, None));
     }
+
     let answer = app
-        .read_history(&relay, WhileMigrating::Answer, with_history(&app, filter, page.runs.clone()), json)
+        .read_history(&relay, WhileMigrating::Answer, add_stored_runs(&app, filter, page.runs.clone()), json)
         .await;
     // The runs in memory are still found while no database is available.
-    Ok(answer
-        .unwrap_or_else(|error| json(page, Some(&format!("the history is partial: {}", error.0.detail)))))
+    Ok(answer.unwrap_or_else(|ApiError(problem)| {
+        json(page, Some(&format!("the history is partial: {}", problem.detail)))
+    }))
 }
 
 /// Adds the runs that have left memory.
-async fn with_history(app: &App, filter: RunFilter, mut runs: Vec<RunRecord>) -> ApiResult<RunPage> {
+async fn add_stored_runs(app: &App, filter: RunFilter, mut runs: Vec<RunRecord>) -> ApiResult<RunPage> {
     let limit = filter.limit;
     let stored = app.ask_store(move |store| store.runs(&RunFilter { limit: limit + 1, ..filter })).await?;
     runs.extend(stored.into_iter().filter(|run| app.node.machine().run(run.run).is_none()));
@@ -187,8 +193,11 @@ pub(crate) async fn show(
     relay: Relay,
 ) -> ApiResult<Response> {
     let index = app.catch_up(query.consistency, query.min_index).await?;
-    let number = in_memory(&app, &name);
-    if let Some(record) = number.and_then(|run| app.node.machine().run(run).map(|run| run.record(true))) {
+    let number = number_in_memory(&app, &name);
+    let with_origin = true;
+    if let Some(record) =
+        number.and_then(|run| app.node.machine().run(run).map(|run| run.record(with_origin)))
+    {
         return Ok(json(record, None));
     }
 
@@ -197,47 +206,48 @@ pub(crate) async fn show(
         app.store_caught_up(index).await?;
         let number = stored_number(&app, &name).await?;
         let record = app.ask_store(move |store| store.run(number)).await?;
-        record.ok_or_else(|| unknown(&name))
+        record.ok_or_else(|| unknown_run(&name))
     };
     app.read_history(&relay, WhileMigrating::Refuse, stored, json).await
 }
 
 /// The number of the run that `name` means, after this node has caught up. Fails unless the run is in memory.
-async fn number_of(app: &App, name: &str) -> ApiResult<u64> {
+async fn require_number_in_memory(app: &App, name: &str) -> ApiResult<u64> {
     app.catch_up(Consistency::Linearizable, None).await?;
-    in_memory(app, name).ok_or_else(|| unknown(name))
+    number_in_memory(app, name).ok_or_else(|| unknown_run(name))
 }
 
 /// The number of the run in memory that has `name` as its number or, failing that, as its client's id.
-fn in_memory(app: &App, name: &str) -> Option<u64> {
+fn number_in_memory(app: &App, name: &str) -> Option<u64> {
     let machine = app.node.machine();
     let number = name.parse().ok().filter(|number| machine.run(*number).is_some());
     number.or_else(|| machine.run_of_id(name))
 }
 
 /// The number of a run in memory or in the store.
-async fn number_of_any(app: &App, name: &str) -> ApiResult<u64> {
-    match in_memory(app, name) {
+async fn number_in_memory_or_store(app: &App, name: &str) -> ApiResult<u64> {
+    match number_in_memory(app, name) {
         Some(run) => Ok(run),
         None => stored_number(app, name).await,
     }
 }
 
+/// Reads `name` as a number if it is one, and otherwise looks it up in the store as a client's id.
 async fn stored_number(app: &App, name: &str) -> ApiResult<u64> {
     if let Ok(number) = name.parse() {
         return Ok(number);
     }
     let id = name.to_owned();
-    app.ask_store(move |store| store.run_of_id(&id)).await?.ok_or_else(|| unknown(name))
+    app.ask_store(move |store| store.run_of_id(&id)).await?.ok_or_else(|| unknown_run(name))
 }
 
 /// Whether to answer a query about this run while the database is being migrated. A run that is still in memory is
 /// answered, because the `holdfast` command that started the run needs to read its tests.
 fn while_migrating(app: &App, name: &str) -> WhileMigrating {
-    if in_memory(app, name).is_some() { WhileMigrating::Answer } else { WhileMigrating::Refuse }
+    if number_in_memory(app, name).is_some() { WhileMigrating::Answer } else { WhileMigrating::Refuse }
 }
 
-fn unknown(name: &str) -> ApiError {
+fn unknown_run(name: &str) -> ApiError {
     ApiError::new(ErrorCode::UnknownRun, format!("there is no run `{name}`"))
 }
 
@@ -304,6 +314,7 @@ pub struct TestsQuery {
     min_index: Option<u64>,
 }
 
+/// Lists one page of a run's tests.
 pub(crate) async fn tests(
     State(app): State<App>,
     Id(name): Id,
@@ -314,7 +325,7 @@ pub(crate) async fn tests(
     let index = app.index_for_store(query.consistency, query.min_index).await?;
     let stored = async {
         app.store_caught_up(index).await?;
-        let run = number_of_any(&app, &name).await?;
+        let run = number_in_memory_or_store(&app, &name).await?;
         let filter = TestFilter {
             run,
             wanted: query.outcome.map(OutcomeFilter::from),
@@ -333,31 +344,32 @@ pub(crate) async fn tests(
         let page = app.ask_store(move |store| store.run_tests(&filter)).await?;
 
         // An empty page may mean that no test matches, or that the run does not exist.
-        let is_known = page.total > 0 || in_memory(&app, &name).is_some();
+        let is_known = page.total > 0 || number_in_memory(&app, &name).is_some();
         if !is_known && app.ask_store(move |store| store.run(run)).await?.is_none() {
-            return Err(unknown(&name));
+            return Err(unknown_run(&name));
         }
-        OfVerdicts::check(&app, run, page).await
+        VerdictAnswer::check(&app, run, page).await
     };
-    app.read_history(&relay, while_migrating(&app, &name), stored, OfVerdicts::render).await
+    app.read_history(&relay, while_migrating(&app, &name), stored, VerdictAnswer::render).await
 }
 
 /// An answer that is made from the verdicts of one run.
-struct OfVerdicts<T> {
+struct VerdictAnswer<T> {
     answer: T,
     /// Says how many verdicts are gone, if any are.
     shortfall: Option<String>,
 }
 
-impl<T: Serialize> OfVerdicts<T> {
+impl<T: Serialize> VerdictAnswer<T> {
     /// Notes a shortfall if the run has ended and the database has fewer verdicts than the run counted.
-    async fn check(app: &App, run: u64, answer: T) -> ApiResult<OfVerdicts<T>> {
+    async fn check(app: &App, run: u64, answer: T) -> ApiResult<VerdictAnswer<T>> {
         // The stored record comes first, because the counts in memory may be ahead of the database.
         let stored = app.ask_store(move |store| store.run(run)).await?;
-        let record = stored.or_else(|| app.node.machine().run(run).map(|run| run.record(false)));
+        let with_origin = false;
+        let record = stored.or_else(|| app.node.machine().run(run).map(|run| run.record(with_origin)));
         let counted = match record {
             Some(record) if record.state != RunState::Running => u64::from(record.outcomes.ended()),
-            _ => return Ok(OfVerdicts { answer, shortfall: None }),
+            _ => return Ok(VerdictAnswer { answer, shortfall: None }),
         };
 
         let found = app.ask_store(move |store| store.first_verdicts(run)).await?;
@@ -368,7 +380,7 @@ impl<T: Serialize> OfVerdicts<T> {
                 app.node.node_id()
             )
         });
-        Ok(OfVerdicts { answer, shortfall })
+        Ok(VerdictAnswer { answer, shortfall })
     }
 
     /// `gap` describes what this node's history lacks as a whole. A gap explains any shortfall, so it is shown
@@ -387,11 +399,11 @@ pub(crate) async fn workers(
     let index = app.index_for_store(query.consistency, query.min_index).await?;
     let stored = async {
         app.store_caught_up(index).await?;
-        let run = number_of_any(&app, &name).await?;
+        let run = number_in_memory_or_store(&app, &name).await?;
         let workers = app.ask_store(move |store| store.run_workers(run, PAGE_MAX)).await?;
-        OfVerdicts::check(&app, run, RunWorkers { workers }).await
+        VerdictAnswer::check(&app, run, RunWorkers { workers }).await
     };
-    app.read_history(&relay, while_migrating(&app, &name), stored, OfVerdicts::render).await
+    app.read_history(&relay, while_migrating(&app, &name), stored, VerdictAnswer::render).await
 }
 
 /// Query of `tests`.
@@ -456,6 +468,7 @@ pub struct HistoryQuery {
     min_index: Option<u64>,
 }
 
+/// Lists tests with their results over the latest runs.
 pub(crate) async fn history(
     State(app): State<App>,
     Params(query): Params<HistoryQuery>,
@@ -490,12 +503,13 @@ pub(crate) async fn history(
     app.read_history(&relay, WhileMigrating::Answer, stored, json).await
 }
 
+/// Lists the run's batches that are running at the moment.
 pub(crate) async fn running(State(app): State<App>, Id(name): Id) -> ApiResult<Json<RunningBatches>> {
-    let run = number_of(&app, &name).await?;
+    let run = require_number_in_memory(&app, &name).await?;
     let running = app.node.machine().running_of(run);
     let batch = |task: RunningTask| RunningBatch {
         task_id: task.spec.id.to_string(),
-        tests: if task.spec.demand.kind == TESTS { tests_of(&task.spec.config) } else { 0 },
+        tests: if task.spec.demand.kind == TESTS { count_tests(&task.spec.config) } else { 0 },
         worker_id: task.worker_id.to_string(),
         since: wall(task.since_wall_ms),
         test: app.dispatch.running_test(task.token),
@@ -504,7 +518,7 @@ pub(crate) async fn running(State(app): State<App>, Id(name): Id) -> ApiResult<J
 }
 
 /// How many tests a batch has.
-fn tests_of(config: &str) -> u32 {
+fn count_tests(config: &str) -> u32 {
     #[derive(Deserialize)]
     struct Batch {
         tests: Vec<IgnoredAny>,

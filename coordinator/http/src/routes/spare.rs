@@ -39,6 +39,6 @@ pub(crate) async fn replace_member(
         app.node.standings_as_leader().map_err(|e| problem::of_proposal(&e, app.leader_address()))?;
     let spare = checks::may_replace(&members, &voter, &spare)
         .map_err(|why| ApiError::new(ErrorCode::InvalidState, format!("{why}; nothing was done")))?;
-    let order = AddMember { address: spare.address.clone(), replaces: Some(voter), learner: false };
-    super::cluster::add_member(&app, order, Some(spare.raft_id)).await.map(Json)
+    let request = AddMember { address: spare.address.clone(), replaces: Some(voter), learner: false };
+    super::cluster::add_member(&app, request, Some(spare.raft_id)).await.map(Json)
 }

@@ -21,7 +21,7 @@ pub(crate) async fn show_status(State(app): State<App>) -> Json<Status> {
 
 pub(crate) async fn show_report(State(app): State<App>) -> Json<FullReport> {
     // Read the config's reload status first, so that a report which shows a reload also shows the reload's effects.
-    let config = app.live.standing();
+    let config_status = app.live.standing();
     let backlog = app.node.machine().backlog(0);
     let drift = if app.config.enable_redundancy {
         config_drift::find(&app.node, &app.live.config())
@@ -29,7 +29,7 @@ pub(crate) async fn show_report(State(app): State<App>) -> Json<FullReport> {
         Drift::default()
     };
 
-    let mut full = FullReport::from(report(&app, config, &backlog, &drift));
+    let mut full = FullReport::from(report(&app, config_status, &backlog, &drift));
     full.service = Some(service(&app));
     full.witness = Some(witness(&app));
     full.stated = Some(stated(&app));
@@ -37,6 +37,7 @@ pub(crate) async fn show_report(State(app): State<App>) -> Json<FullReport> {
     Json(full)
 }
 
+/// What this node tells other programs in fields, so that they need not parse its sentences.
 fn facts(app: &App, backlog: &Backlog, drift: Drift) -> NodeFacts {
     let mut facts = NodeFacts::default();
     facts.link_faults = app.node.link_faults();

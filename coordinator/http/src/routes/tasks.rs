@@ -1,6 +1,6 @@
 //! Tasks: submit, list, show, cancel, retry, and the result of an attempt.
 
-use crate::extract::{Id, JsonBody, OptionalJson, Params, speaks_for};
+use crate::extract::{Id, JsonBody, OptionalJson, Params, check_may_act_as};
 use crate::history_read::{WhileMigrating, json};
 use crate::layers::idempotency::{self, KeyedBody, KeyedOptional};
 use crate::problem::{ApiError, ApiResult};
@@ -30,13 +30,16 @@ pub(crate) async fn submit(
     let has_chosen_id = body.task_id.is_some();
     let salt = key.as_ref().map(|key| key.salt);
     let limits = app.node.settings();
-    let spec = validate::new_task(body, &limits, idempotency::ids(salt)).map_err(invalid)?;
+    let spec = validate::new_task(body, &limits, idempotency::id_generator(salt)).map_err(invalid)?;
     let mut task_id = spec.task_id.clone();
+
     let written = app.write(key, KeyedWrite::Submit { tasks: vec![spec] }).await?;
     // A repeated request must get the id that was generated for the first request, from that request's salt.
-    if !has_chosen_id && written.replayed.is_some() {
-        task_id = idempotency::ids(written.replayed)();
+    if !has_chosen_id && written.original_salt.is_some() {
+        let mut next_id = idempotency::id_generator(written.original_salt);
+        task_id = next_id();
     }
+
     let index = written.applied.index;
     let answer = match written.applied.reply {
         Reply::Submitted { created: 1 } => {
@@ -50,7 +53,7 @@ pub(crate) async fn submit(
         }
         ref other => return Err(unexpected(other)),
     };
-    Ok(written.mark(answer))
+    Ok(written.mark_if_repeated(answer))
 }
 
 /// Answer to a repeated submission.
@@ -66,21 +69,23 @@ pub(crate) async fn submit_batch(
     State(app): State<App>,
     KeyedBody { key, body }: KeyedBody<NewBatch>,
 ) -> ApiResult<Response> {
-    let named: Vec<Option<String>> = body.tasks.iter().map(|task| task.task_id.clone()).collect();
+    let chosen_ids: Vec<Option<String>> = body.tasks.iter().map(|task| task.task_id.clone()).collect();
     let salt = key.as_ref().map(|key| key.salt);
     let limits = app.node.settings();
-    let specs = validate::new_batch(body.tasks, &limits, idempotency::ids(salt)).map_err(invalid)?;
+    let specs = validate::new_batch(body.tasks, &limits, idempotency::id_generator(salt)).map_err(invalid)?;
     let mut task_ids: Vec<String> = specs.iter().map(|spec| spec.task_id.clone()).collect();
+
     let written = app.write(key, KeyedWrite::Submit { tasks: specs }).await?;
     // A repeated request must get the ids that were generated for the first request, from that request's salt.
-    if written.replayed.is_some() {
-        let mut made = idempotency::ids(written.replayed);
-        task_ids = named.into_iter().map(|name| name.unwrap_or_else(&mut made)).collect();
+    if written.original_salt.is_some() {
+        let mut next_id = idempotency::id_generator(written.original_salt);
+        task_ids = chosen_ids.into_iter().map(|id| id.unwrap_or_else(&mut next_id)).collect();
     }
+
     let AppliedCommand { index, reply } = &written.applied;
     let Reply::Submitted { created } = reply else { return Err(unexpected(reply)) };
     let answer = BatchSubmitted { accepted: *created, task_ids, index: *index };
-    Ok(written.mark((StatusCode::CREATED, Json(answer)).into_response()))
+    Ok(written.mark_if_repeated((StatusCode::CREATED, Json(answer)).into_response()))
 }
 
 /// Body of a request that has nothing to say.
@@ -95,7 +100,7 @@ pub(crate) async fn cancel(
 ) -> ApiResult<Json<TaskStanding>> {
     let applied = app.propose(Command::Cancel { task_id: task_id.clone() }).await?;
     app.dispatch.task_cancelled(&task_id);
-    standing(task_id, applied)
+    task_state_answer(task_id, applied)
 }
 
 pub(crate) async fn retry(
@@ -104,8 +109,8 @@ pub(crate) async fn retry(
     KeyedOptional { key, body: Nothing {} }: KeyedOptional<Nothing>,
 ) -> ApiResult<Response> {
     let written = app.write(key, KeyedWrite::Retry { task_id: task_id.clone() }).await?;
-    let answer = standing(task_id, written.applied.clone())?;
-    Ok(written.mark(answer.into_response()))
+    let answer = task_state_answer(task_id, written.applied.clone())?;
+    Ok(written.mark_if_repeated(answer.into_response()))
 }
 
 pub(crate) async fn retry_many(
@@ -117,16 +122,17 @@ pub(crate) async fn retry_many(
     let AppliedCommand { index, reply } = &written.applied;
     let Reply::Retried { count, more } = reply else { return Err(unexpected(reply)) };
     let answer = Retried { retried: *count, more: *more, index: *index };
-    Ok(written.mark(Json(answer).into_response()))
+    Ok(written.mark_if_repeated(Json(answer).into_response()))
 }
 
+/// Accepts a worker's result for one attempt.
 pub(crate) async fn report(
     State(app): State<App>,
     Extension(caller): Extension<Caller>,
     Id(task_id): Id,
     JsonBody(report): JsonBody<ResultReport>,
 ) -> ApiResult<Json<TaskStanding>> {
-    speaks_for(&caller, &report.worker_id)?;
+    check_may_act_as(&caller, &report.worker_id)?;
     validate::named("worker_id", &report.worker_id).map_err(invalid)?;
     let result = report.result.as_deref().map(serde_json::value::RawValue::get);
     validate::attempt_end(result, report.error.as_deref(), report.resources.as_ref()).map_err(invalid)?;
@@ -148,10 +154,10 @@ pub(crate) async fn report(
     };
     let applied = app.propose(complete).await?;
     app.dispatch.reported(&worker_id, &[token]);
-    standing(task_id, applied)
+    task_state_answer(task_id, applied)
 }
 
-fn standing(task_id: String, applied: AppliedCommand) -> ApiResult<Json<TaskStanding>> {
+fn task_state_answer(task_id: String, applied: AppliedCommand) -> ApiResult<Json<TaskStanding>> {
     match applied.reply {
         Reply::Task { state } => Ok(Json(TaskStanding { task_id, state, index: applied.index })),
         other => Err(unexpected(&other)),
@@ -206,6 +212,8 @@ pub(crate) async fn list(
         newest_first: query.order == TaskOrder::Newest,
         limit,
     };
+
+    // Build the page in steps, and release the state machine's lock between them.
     let mut page = PageSoFar::default();
     while !app.node.machine().continue_page(&filter, &mut page) {
         tokio::task::yield_now().await;
@@ -223,13 +231,15 @@ pub(crate) async fn show(
     let in_memory = app.node.machine().task(&task_id);
     match in_memory {
         Some(record) => Ok(Json(record).into_response()),
-        None => app.read_history(&relay, WhileMigrating::Answer, stored(&app, &task_id, index), json).await,
+        None => {
+            app.read_history(&relay, WhileMigrating::Answer, stored_task(&app, &task_id, index), json).await
+        }
     }
 }
 
 /// Reads a task that has left memory from the store. The state machine has applied `index`, but the store may be a
 /// little behind. So if the task is missing, this waits for the store to reach `index` and asks again.
-async fn stored(app: &App, task_id: &str, index: u64) -> ApiResult<TaskRecord> {
+async fn stored_task(app: &App, task_id: &str, index: u64) -> ApiResult<TaskRecord> {
     let find_at = |index| {
         let id = task_id.to_owned();
         app.ask_store_at(index, move |store| store.task(&id))

@@ -13,6 +13,7 @@ use coordinator_config::access::Caller;
 use coordinator_core::command::{Command, HoldChange};
 use coordinator_services::dispatch::HoldsUnavailable;
 
+/// The current problems with tasks and workers, with details from the state machine.
 fn work(app: &App) -> Work {
     let with_group = |flood| Flood { largest_group: app.node.machine().largest_waiting_group(), ..flood };
     let with_owner = |backlog| Backlog { owner: app.node.machine().owner_of_backlog(), ..backlog };
@@ -39,7 +40,8 @@ pub(crate) async fn hold(
 ) -> ApiResult<Json<Work>> {
     // This call only refuses an unknown worker. A worker that is already held may be held again.
     is_held(&app, &worker_id).await?;
-    change(&app, HoldChange::Hold { worker_id, why: format!("held {}", reason(&app, caller, body)) }).await
+    propose_change(&app, HoldChange::Hold { worker_id, why: format!("held {}", reason(&app, caller, body)) })
+        .await
 }
 
 pub(crate) async fn release(
@@ -53,18 +55,19 @@ pub(crate) async fn release(
     if !is_held(&app, &worker_id).await? && !is_listed_as_bad {
         return Ok(Json(work(&app)));
     }
-    change(&app, HoldChange::Release { worker_id, why: reason(&app, caller, body) }).await
+    propose_change(&app, HoldChange::Release { worker_id, why: reason(&app, caller, body) }).await
 }
 
+/// Turns automatic holds on or off.
 pub(crate) async fn switch(
     State(app): State<App>,
     JsonBody(AutomaticHold { enabled }): JsonBody<AutomaticHold>,
 ) -> ApiResult<Json<Work>> {
-    change(&app, HoldChange::Automatic { enabled }).await
+    propose_change(&app, HoldChange::Automatic { enabled }).await
 }
 
-/// Whether the worker is held. Fails for an unknown worker, so that a mistyped id never reaches `change`, which may
-/// raise the cluster's machine version.
+/// Whether the worker is held. Fails for an unknown worker, so that a mistyped id never reaches `propose_change`,
+/// which may raise the cluster's machine version.
 async fn is_held(app: &App, worker_id: &str) -> ApiResult<bool> {
     app.node.read_barrier().await.map_err(|error| problem::of_read(&error, app.leader_address()))?;
     let machine = app.node.machine();
@@ -86,7 +89,8 @@ fn reason(app: &App, caller: Caller, body: HoldWorker) -> String {
     format!("by {}{why}", by.as_deref().unwrap_or("an operator"))
 }
 
-async fn change(app: &App, change: HoldChange) -> ApiResult<Json<Work>> {
+/// Makes sure that the cluster supports holds, proposes the change, and returns the resulting state.
+async fn propose_change(app: &App, change: HoldChange) -> ApiResult<Json<Work>> {
     app.dispatch.enable_holds().await.map_err(|error| match error {
         HoldsUnavailable::Node(error) => problem::of_proposal(&error, app.leader_address()),
         HoldsUnavailable::Members(_) => ApiError::new(ErrorCode::InvalidState, error.to_string()),

@@ -1,7 +1,7 @@
 //! The worker protocol: register, heartbeat, lease, drain; and the list of workers.
 
 use super::tasks::{invalid, unexpected};
-use crate::extract::{Id, JsonBody, OptionalJson, Params, speaks_for};
+use crate::extract::{Id, JsonBody, OptionalJson, Params, check_may_act_as};
 use crate::problem::{self, ApiError, ApiResult};
 use crate::read::Freshness;
 use crate::{App, validate};
@@ -29,11 +29,11 @@ pub(crate) async fn register(
     Extension(caller): Extension<Caller>,
     JsonBody(body): JsonBody<Register>,
 ) -> ApiResult<Json<Welcome>> {
-    speaks_for(&caller, &body.worker_id)?;
+    check_may_act_as(&caller, &body.worker_id)?;
     let worker = validate::worker(body).map_err(invalid)?;
     let worker_id = worker.worker_id.clone();
     // If another process has this worker id, it loses the id only if it has stopped responding.
-    app.dispatch.free_id(&worker).await.map_err(|e| of_dispatch(&app, e))?;
+    app.dispatch.free_id(&worker).await.map_err(|e| dispatch_error(&app, e))?;
     app.propose(Command::RegisterWorker { worker }).await?;
     app.dispatch.registered(&worker_id);
 
@@ -63,22 +63,23 @@ pub(crate) async fn heartbeat(
     Params(query): Params<HeartbeatQuery>,
     OptionalJson(body): OptionalJson<Heartbeat>,
 ) -> ApiResult<Json<HeartbeatAnswer>> {
-    check_tokens(&body.tokens)?;
-    let answer = app.dispatch.heartbeat(&worker_id, &body).await.map_err(|e| of_dispatch(&app, e))?;
+    check_fencing_token_count(&body.tokens)?;
+    let answer = app.dispatch.heartbeat(&worker_id, &body).await.map_err(|e| dispatch_error(&app, e))?;
     if query.preparing {
         app.dispatch.worker_is_preparing(&worker_id);
     }
     Ok(Json(answer))
 }
 
+/// Waits for tasks for the worker, for at most `wait_ms`, and leases them to it.
 pub(crate) async fn lease(
     State(app): State<App>,
     Id(worker_id): Id,
     headers: axum::http::HeaderMap,
     JsonBody(body): JsonBody<LeaseRequest>,
 ) -> ApiResult<Json<LeaseAnswer>> {
-    check_tokens(&body.tokens)?;
-    check_tokens(&body.reporting)?;
+    check_fencing_token_count(&body.tokens)?;
+    check_fencing_token_count(&body.reporting)?;
     let mut faults = validate::Faults::default();
     if body.slots > MAX_SLOTS {
         faults.add("slots", format!("is {}; must be 0 to {MAX_SLOTS}", body.slots));
@@ -88,10 +89,12 @@ pub(crate) async fn lease(
     }
     faults.or(()).map_err(invalid)?;
 
-    let mut answer = app.dispatch.lease(&worker_id, &body).await.map_err(|e| of_dispatch(&app, e))?;
+    let mut answer = app.dispatch.lease(&worker_id, &body).await.map_err(|e| dispatch_error(&app, e))?;
     // The worker's access token may have been revoked during the wait. The worker then gets only a refusal, and its
     // leased tasks are treated as if the answer had been lost.
-    if let Some(revoked @ TokenError::Revoked) = crate::layers::access::lapse(&app.access, &headers) {
+    if let Some(revoked @ TokenError::Revoked) =
+        crate::layers::access::current_token_error(&app.access, &headers)
+    {
         return Err(ApiError::new(ErrorCode::Unauthorized, revoked.to_string()));
     }
     app.telemetry.traces().leased(&mut answer.tasks, &worker_id);
@@ -108,9 +111,9 @@ pub(crate) async fn results(
         let why = format!("`results` has {} entries; must have 1 to {MAX_RESULTS}", body.results.len());
         return Err(ApiError::new(ErrorCode::Validation, why));
     }
-    for (position, done) in body.results.iter().enumerate() {
-        let result = done.result.as_deref().map(RawValue::get);
-        let checked = validate::attempt_end(result, done.error.as_deref(), done.resources.as_ref());
+    for (position, attempt) in body.results.iter().enumerate() {
+        let result = attempt.result.as_deref().map(RawValue::get);
+        let checked = validate::attempt_end(result, attempt.error.as_deref(), attempt.resources.as_ref());
         checked.map_err(|faults| {
             ApiError::new(ErrorCode::Validation, format!("results[{position}]: {faults}"))
         })?;
@@ -118,10 +121,10 @@ pub(crate) async fn results(
     app.dispatch
         .check_id_not_taken(&worker_id, body.instance.as_deref())
         .await
-        .map_err(|e| of_dispatch(&app, e))?;
+        .map_err(|e| dispatch_error(&app, e))?;
 
-    let names: Vec<(String, u64)> = body.results.iter().map(|r| (r.task_id.clone(), r.token)).collect();
-    let proposals = body.results.into_iter().map(|done| accept(&app, &worker_id, done));
+    let attempt_ids: Vec<(String, u64)> = body.results.iter().map(|r| (r.task_id.clone(), r.token)).collect();
+    let proposals = body.results.into_iter().map(|attempt| propose_result(&app, &worker_id, attempt));
     let outcomes = futures_util::future::join_all(proposals).await;
 
     // If every result was refused as unavailable, fail the whole call, so that the worker asks another node.
@@ -132,9 +135,9 @@ pub(crate) async fn results(
         return Err(refusal.clone());
     }
 
-    let mut accepted = Vec::with_capacity(names.len());
-    let mut verdicts = Vec::with_capacity(names.len());
-    for ((task_id, token), outcome) in names.into_iter().zip(outcomes) {
+    let mut accepted = Vec::with_capacity(attempt_ids.len());
+    let mut verdicts = Vec::with_capacity(attempt_ids.len());
+    for ((task_id, token), outcome) in attempt_ids.into_iter().zip(outcomes) {
         let (state, problem) = match outcome {
             Ok(AppliedCommand { reply: Reply::Task { state }, .. }) => (Some(state), None),
             Ok(applied) => (None, Some(unexpected(&applied.reply).0)),
@@ -150,28 +153,28 @@ pub(crate) async fn results(
 }
 
 /// Proposes a result, in the trace of its task if that is sampled.
-async fn accept(app: &App, worker_id: &str, done: FinishedAttempt) -> ApiResult<AppliedCommand> {
-    let result = done.result.as_deref().map(RawValue::get);
-    let tests = super::runs::tally(app, &done.task_id, result).await?;
-    let span = app.telemetry.traces().result(&done);
-    let proposal = app.propose(complete(worker_id, done, tests));
+async fn propose_result(app: &App, worker_id: &str, attempt: FinishedAttempt) -> ApiResult<AppliedCommand> {
+    let result = attempt.result.as_deref().map(RawValue::get);
+    let tests = super::runs::tally(app, &attempt.task_id, result).await?;
+    let span = app.telemetry.traces().result(&attempt);
+    let proposal = app.propose(complete_command(worker_id, attempt, tests));
     match span {
         None => proposal.await,
         Some(span) => otlp::context::within(&span, proposal).await,
     }
 }
 
-fn complete(worker_id: &str, done: FinishedAttempt, tests: Option<TestTally>) -> Command {
+fn complete_command(worker_id: &str, attempt: FinishedAttempt, tests: Option<TestTally>) -> Command {
     Command::Complete {
-        task_id: done.task_id,
+        task_id: attempt.task_id,
         worker_id: worker_id.to_owned(),
-        token: done.token,
-        status: done.status,
-        result: done.result.map(|raw| raw.get().to_owned()),
-        error: done.error,
-        started_ms: done.started_at.as_millisecond(),
-        finished_ms: done.finished_at.as_millisecond(),
-        resources: done.resources.unwrap_or_default(),
+        token: attempt.token,
+        status: attempt.status,
+        result: attempt.result.map(|raw| raw.get().to_owned()),
+        error: attempt.error,
+        started_ms: attempt.started_at.as_millisecond(),
+        finished_ms: attempt.finished_at.as_millisecond(),
+        resources: attempt.resources.unwrap_or_default(),
         tests,
     }
 }
@@ -186,17 +189,19 @@ pub(crate) struct Draining {
     index: u64,
 }
 
+/// Stops giving tasks to the worker, and takes back the leases in `hand_back`. A worker that has stopped is also
+/// marked as lost.
 pub(crate) async fn drain(
     State(app): State<App>,
     Id(worker_id): Id,
     OptionalJson(body): OptionalJson<Drain>,
 ) -> ApiResult<Json<Draining>> {
-    check_tokens(&body.hand_back)?;
+    check_fencing_token_count(&body.hand_back)?;
     if body.instance.is_some() {
         app.dispatch
             .check_id_not_taken(&worker_id, body.instance.as_deref())
             .await
-            .map_err(|e| of_dispatch(&app, e))?;
+            .map_err(|e| dispatch_error(&app, e))?;
     }
 
     let drain = Command::DrainWorker { worker_id: worker_id.clone(), hand_back: body.hand_back };
@@ -230,7 +235,7 @@ pub(crate) async fn list(
 }
 
 /// Refuses a list of fencing tokens that is too long.
-fn check_tokens(tokens: &[u64]) -> ApiResult<()> {
+fn check_fencing_token_count(tokens: &[u64]) -> ApiResult<()> {
     if tokens.len() <= MAX_TOKENS {
         return Ok(());
     }
@@ -239,7 +244,7 @@ fn check_tokens(tokens: &[u64]) -> ApiResult<()> {
 }
 
 /// The API error for a failed worker call. Such a call changed nothing, so a node error is reported as for a read.
-fn of_dispatch(app: &App, error: DispatchError) -> ApiError {
+fn dispatch_error(app: &App, error: DispatchError) -> ApiError {
     let leader = app.leader_address();
     match error {
         DispatchError::Node(error) => problem::of_read(&error, leader),
