@@ -19,12 +19,12 @@ const NOTICED_WITHIN: SignedDuration = SignedDuration::from_secs(3);
 #[derive(Debug, Clone, Default)]
 pub struct ChangeLog {
     entries: Arc<Vec<TimelineEntry>>,
-    /// What was known in the last round. Most rounds bring nothing new.
-    taken: KnownChanges,
+    /// The changes that the previous round reported. A round that reports the same changes is skipped.
+    last_reported: KnownChanges,
 }
 
 impl ChangeLog {
-    /// Adds what history has stored.
+    /// Adds the entries that were read back from history.
     pub fn recall(&mut self, stored: impl IntoIterator<Item = TimelineEntry>) {
         for entry in stored {
             self.add(entry);
@@ -33,13 +33,13 @@ impl ChangeLog {
 
     /// Adds the changes that a round reports, and returns the entries that history does not have yet.
     pub fn take(&mut self, known: &KnownChanges) -> Vec<TimelineEntry> {
-        if self.taken == *known {
+        if self.last_reported == *known {
             return Vec::new();
         }
-        self.taken = known.clone();
+        self.last_reported = known.clone();
 
         let mut new = Vec::new();
-        for entry in known.iter().map(entry_of) {
+        for entry in known.iter().map(to_timeline_entry) {
             if self.add(entry.clone()) {
                 new.push(entry);
             }
@@ -47,10 +47,10 @@ impl ChangeLog {
         new
     }
 
-    /// Returns whether the entry is new.
+    /// Inserts the entry in order of time, unless it is a duplicate or too old to keep. Returns whether it was inserted.
     fn add(&mut self, entry: TimelineEntry) -> bool {
         let is_too_old = self.entries.len() >= MAX_KEPT && entry.at <= self.entries[0].at;
-        if is_too_old || has(&self.entries, &entry) {
+        if is_too_old || contains_change(&self.entries, &entry) {
             return false;
         }
 
@@ -68,8 +68,8 @@ impl ChangeLog {
 
 /// Adds to an incident's timeline the changes that its record lists, unless they are in it already.
 pub fn add_to_timeline(timeline: &mut Vec<TimelineEntry>, changes: &[Change]) {
-    for entry in changes.iter().map(entry_of) {
-        if !has(timeline, &entry) {
+    for entry in changes.iter().map(to_timeline_entry) {
+        if !contains_change(timeline, &entry) {
             timeline.push(entry);
         }
     }
@@ -78,32 +78,33 @@ pub fn add_to_timeline(timeline: &mut Vec<TimelineEntry>, changes: &[Change]) {
 /// Removes duplicate orders from a timeline. An order can appear both as the operator's entry and as a change that the
 /// nodes reported. The operator's entry stays, because it also says who gave the order and why.
 pub fn drop_repeated_orders(timeline: &mut Vec<TimelineEntry>) {
-    let given = timeline.iter().filter(|entry| entry.is_order && entry.kind == EntryKind::Operator);
-    let given_at = Vec::from_iter(given.map(|entry| entry.at));
+    let operator_entries =
+        timeline.iter().filter(|entry| entry.is_order && entry.kind == EntryKind::Operator);
+    let order_times = Vec::from_iter(operator_entries.map(|entry| entry.at));
 
-    // Each operator's line replaces only the nearest change, so that another order of the same moment stays.
-    for at in given_at {
+    // Each operator's entry replaces only the nearest change, so that another order of the same moment stays.
+    for at in order_times {
         let distance = |entry: &TimelineEntry| entry.at.duration_since(at).abs();
-        let noticed = timeline.iter().enumerate().filter(|(_, entry)| {
+        let reported_orders = timeline.iter().enumerate().filter(|(_, entry)| {
             entry.is_order && entry.kind == EntryKind::Change && distance(entry) <= NOTICED_WITHIN
         });
-        let nearest = noticed.min_by_key(|(_, entry)| distance(entry)).map(|(index, _)| index);
+        let nearest = reported_orders.min_by_key(|(_, entry)| distance(entry)).map(|(index, _)| index);
         if let Some(index) = nearest {
             timeline.remove(index);
         }
     }
 }
 
-fn entry_of(change: &Change) -> TimelineEntry {
+fn to_timeline_entry(change: &Change) -> TimelineEntry {
     TimelineEntry {
         is_order: change.kind == ChangeKind::Order,
         ..TimelineEntry::new(change.at, EntryKind::Change, change.to_string())
     }
 }
 
-/// Whether an entry has the same text and nearly the same time. The times may differ, because a monitor that restarts
-/// receives the same changes again and may date them slightly differently.
-fn has(entries: &[TimelineEntry], entry: &TimelineEntry) -> bool {
+/// Whether one of `entries` has the same text as `entry`, and nearly the same time. The times may differ, because a
+/// monitor that restarts receives the same changes again and may date them slightly differently.
+fn contains_change(entries: &[TimelineEntry], entry: &TimelineEntry) -> bool {
     entries
         .iter()
         .any(|kept| kept.text == entry.text && kept.at.duration_since(entry.at).abs() <= SAME_WITHIN)
@@ -145,7 +146,7 @@ mod tests {
     #[test]
     fn an_order_stands_once_in_a_timeline() {
         let at = |second| Timestamp::from_second(second).unwrap();
-        let change = |second, kind, subject| entry_of(&Change::new(at(second), kind, "", subject));
+        let change = |second, kind, subject| to_timeline_entry(&Change::new(at(second), kind, "", subject));
         let paused =
             TimelineEntry { is_order: true, ..TimelineEntry::new(at(10), EntryKind::Operator, "Paused") };
         let mut timeline = vec![

@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use std::time::Duration;
 
 /// The smallest step of the monitor's clock that is reported. A smaller step does not mislead the detectors.
-const STEP: SignedDuration = SignedDuration::from_secs(5);
+const MIN_REPORTED_STEP: SignedDuration = SignedDuration::from_secs(5);
 /// How far the nodes' time may run ahead of the monitor's uptime, and still count for retention.
 const BELIEVED_LEAD: SignedDuration = SignedDuration::from_mins(5);
 /// The drift that is allowed in addition to `BELIEVED_LEAD`: one second per this many seconds of uptime.
@@ -21,29 +21,32 @@ pub(crate) fn days_of_jump(nodes_time: Timestamp, believed: Timestamp) -> Option
     (jump > REPORTED_JUMP).then(|| jump.as_hours() / 24)
 }
 
+/// Remembers when the monitor started, according to two clocks. If a clock is set, the start that is computed from it
+/// moves, because the uptime is not affected.
 #[derive(Debug, Default)]
 pub(crate) struct ClockWatch {
     /// When the monitor started, computed in the last round as its wall clock minus its uptime.
-    own_start: Option<Timestamp>,
+    start_by_own_clock: Option<Timestamp>,
     /// When the monitor started, computed once as the first time that the nodes reported minus the monitor's uptime.
-    believed_start: Option<Timestamp>,
+    start_by_nodes_clock: Option<Timestamp>,
 }
 
 impl ClockWatch {
-    /// By how much the monitor's clock was set since the last call, if by at least `STEP`.
+    /// By how much the monitor's clock was set since the last call, if by at least `MIN_REPORTED_STEP`.
     pub(crate) fn step(&mut self, now: Timestamp, uptime: Duration) -> Option<SignedDuration> {
         let start = now.checked_sub(uptime).ok()?;
-        let step = start.duration_since(self.own_start.replace(start)?);
-        (step.abs() >= STEP).then_some(step)
+        let previous_start = self.start_by_own_clock.replace(start)?;
+        let step = start.duration_since(previous_start);
+        (step.abs() >= MIN_REPORTED_STEP).then_some(step)
     }
 
     /// The believed time. Its limit comes from the uptime and not from the monitor's wall clock, because a wrong time
     /// server may mislead the nodes and the monitor alike.
     pub(crate) fn believed(&mut self, nodes_time: Timestamp, uptime: Duration) -> Option<Timestamp> {
-        let start = *self.believed_start.get_or_insert(nodes_time.checked_sub(uptime).ok()?);
-        let latest =
-            start.checked_add(uptime + uptime / DRIFT_ONE_IN).ok()?.checked_add(BELIEVED_LEAD).ok()?;
-        Some(nodes_time.min(latest))
+        let start = *self.start_by_nodes_clock.get_or_insert(nodes_time.checked_sub(uptime).ok()?);
+        let uptime_with_drift = uptime + uptime / DRIFT_ONE_IN;
+        let latest_plausible = start.checked_add(uptime_with_drift).ok()?.checked_add(BELIEVED_LEAD).ok()?;
+        Some(nodes_time.min(latest_plausible))
     }
 }
 

@@ -17,6 +17,7 @@ use triage::{ClusterView, NodeView};
 /// The most reigns that are kept.
 pub const MAX_REIGNS: usize = 500;
 
+/// Who led during a reign.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LeaderIdentity {
     /// This node, in this term.
@@ -32,7 +33,7 @@ pub enum LeaderIdentity {
 pub struct Reign {
     pub who: LeaderIdentity,
     pub from: Timestamp,
-    /// Until when it was seen.
+    /// The last time at which the monitor saw this reign.
     pub until: Timestamp,
 }
 
@@ -43,17 +44,19 @@ pub struct ClusterHistory {
     pub reigns: Arc<VecDeque<Reign>>,
     /// What was installed, edited or ordered.
     pub changes: ChangeLog,
-    /// Nodes that do not report, by address, as they reported last.
+    /// The last known state of each node that has stopped reporting, by the node's address.
     last_known: Arc<BTreeMap<String, NodeView>>,
     /// The cluster in the previous round.
-    before: Option<Arc<ClusterView>>,
+    previous_view: Option<Arc<ClusterView>>,
     /// True from the restoring of earlier runs' reigns until the first round of this run.
-    recalled: bool,
+    awaits_first_round: bool,
 }
 
 impl ClusterHistory {
-    /// Restores who led in earlier runs, from their events in order of time. Given the time at which a run began,
-    /// `last_round` returns the last round before it. Given none, it returns the last round of all.
+    /// Restores who led in earlier runs, from their events in order of time.
+    ///
+    /// `last_round(Some(time))` must return the time of the last round before `time`, and `last_round(None)` the time
+    /// of the last round of all.
     pub fn recall_reigns(
         &mut self,
         events: &[PastEvent],
@@ -70,15 +73,15 @@ impl ClusterHistory {
             };
             if let Some(last) = reigns.back_mut() {
                 let is_new_run = event.leader_change.is_some_and(|change| change.is_first_sight);
-                // The last reign lasts until this event if its leader is unchanged, or if the monitor ran all the time.
-                // If the leader changed between two runs, the reign ends with the earlier run's last round.
-                if last.who == who || !is_new_run {
+                if last.who == who {
                     last.until = event.at;
-                    if last.who == who {
-                        continue;
-                    }
+                    continue;
+                }
+                if is_new_run {
+                    // The leader changed between two runs, so the reign ends with the earlier run's last round.
+                    end_reign_with_gap(&mut reigns, last_round(Some(event.at)), event.at);
                 } else {
-                    end_unseen(&mut reigns, last_round(Some(event.at)), event.at);
+                    last.until = event.at;
                 }
             }
             reigns.push_back(Reign { who, from: event.at, until: event.at });
@@ -89,30 +92,31 @@ impl ClusterHistory {
         let surplus = reigns.len().saturating_sub(MAX_REIGNS);
         reigns.drain(..surplus);
         self.reigns = Arc::new(reigns);
-        self.recalled = true;
+        self.awaits_first_round = true;
     }
 
-    /// Takes in a round.
+    /// Updates the reigns and the silent nodes from a round.
     pub fn take(&mut self, round: &Round) {
-        self.take_leader(&round.view);
-        self.take_silent(&round.view);
+        self.update_reigns(&round.view);
+        self.update_silent_nodes(&round.view);
     }
 
-    fn take_leader(&mut self, view: &ClusterView) {
+    /// Extends the last reign up to this round, or begins a new reign if the leader has changed.
+    fn update_reigns(&mut self, view: &ClusterView) {
         let who = match &view.leader {
             Some(node) => LeaderIdentity::Leads { node: node.clone(), term: view.highest_term },
             None if view.reporting().next().is_some() => LeaderIdentity::Nobody,
             None => LeaderIdentity::Unseen,
         };
         let reigns = Arc::make_mut(&mut self.reigns);
-        let is_new_run = std::mem::take(&mut self.recalled);
+        let is_new_run = std::mem::take(&mut self.awaits_first_round);
         if let Some(last) = reigns.back_mut() {
             if last.who == who {
                 last.until = last.until.max(view.at);
                 return;
             }
             if is_new_run {
-                end_unseen(reigns, None, view.at);
+                end_reign_with_gap(reigns, None, view.at);
             } else {
                 last.until = last.until.max(view.at);
             }
@@ -124,12 +128,14 @@ impl ClusterHistory {
         reigns.push_back(Reign { who, from: view.at, until: view.at });
     }
 
-    fn take_silent(&mut self, view: &Arc<ClusterView>) {
-        let before = self.before.replace(Arc::clone(view));
+    /// Keeps the last state of the nodes that have just stopped reporting, and drops that of the nodes that report
+    /// again or are gone.
+    fn update_silent_nodes(&mut self, view: &Arc<ClusterView>) {
+        let previous_view = self.previous_view.replace(Arc::clone(view));
         let is_silent = |address: &str| view.node_at(address).is_some_and(|node| node.report.is_none());
-        let fell_silent = before.iter().flat_map(|before| &before.nodes);
+        let previous_nodes = previous_view.iter().flat_map(|previous| &previous.nodes);
         let fell_silent: Vec<&NodeView> =
-            fell_silent.filter(|node| node.report.is_some() && is_silent(&node.address)).collect();
+            previous_nodes.filter(|node| node.report.is_some() && is_silent(&node.address)).collect();
         if fell_silent.is_empty() && self.last_known.keys().all(|address| is_silent(address)) {
             return;
         }
@@ -145,13 +151,13 @@ impl ClusterHistory {
     }
 }
 
-/// Ends the last reign at `seen`, or where it ends already if that is none. Marks the time from then to `at` as unseen.
-fn end_unseen(reigns: &mut VecDeque<Reign>, seen: Option<Timestamp>, at: Timestamp) {
+/// Ends the last reign at `last_seen`, if that is given. Then marks the time from the reign's end to `gap_end` as unseen.
+fn end_reign_with_gap(reigns: &mut VecDeque<Reign>, last_seen: Option<Timestamp>, gap_end: Timestamp) {
     let Some(last) = reigns.back_mut() else { return };
-    last.until = seen.unwrap_or(last.until).clamp(last.from, at.max(last.from));
+    last.until = last_seen.unwrap_or(last.until).clamp(last.from, gap_end.max(last.from));
     let from = last.until;
-    if from < at {
-        reigns.push_back(Reign { who: LeaderIdentity::Unseen, from, until: at });
+    if from < gap_end {
+        reigns.push_back(Reign { who: LeaderIdentity::Unseen, from, until: gap_end });
     }
 }
 

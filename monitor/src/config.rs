@@ -1,5 +1,5 @@
-//! The monitor's settings. Flags override the config file, which overrides the defaults. All faults are reported
-//! together.
+//! The monitor's settings. Flags override the config file, which overrides the defaults. A *fault* here is an
+//! invalid setting. Each check adds its faults to one list, so that all of them are reported together.
 
 use crate::access::{AccessConfig, AuthUser, PublicUrl};
 use crate::discovery::MAX_NODES;
@@ -175,12 +175,14 @@ pub struct Links {
 pub const TRACE_ID: &str = "TRACE_ID";
 
 impl Links {
+    /// Takes each link from its flag, or else from the config file. An invalid link is a fault, and is left out.
     fn load(flags: &Flags, in_file: &InFile, faults: &mut Vec<ConfigError>) -> Links {
-        let mut check = |key: &str, flag: &Option<String>, in_file: &Option<String>| {
-            let text = flag.as_ref().or(in_file.as_ref())?;
+        let mut check = |key: &str, from_flag: &Option<String>, from_file: &Option<String>| {
+            let text = from_flag.as_ref().or(from_file.as_ref())?;
+            let may_have_query = matches!(key, "runbooks" | "traces");
             let url = match key {
                 "traces" if !text.contains(TRACE_ID) => Err("must contain TRACE_ID where a trace's id goes"),
-                _ => link(text, matches!(key, "runbooks" | "traces")),
+                _ => link(text, may_have_query),
             };
             url.map_err(|why| faults.push(ConfigError::invalid(key, why))).ok()
         };
@@ -201,11 +203,12 @@ impl Links {
 }
 
 /// Moves the access settings out of `in_file`, and checks them.
-fn access(flags: &Flags, in_file: &mut InFile, faults: &mut Vec<ConfigError>) -> AccessConfig {
+fn take_access_config(flags: &Flags, in_file: &mut InFile, faults: &mut Vec<ConfigError>) -> AccessConfig {
     // A `public_url` that is not a URL is ignored here, because `Links::load` reports it.
-    let public_url =
-        flags.public_url.as_ref().or(in_file.public_url.as_ref()).and_then(|url| link(url, false).ok());
-    let public_url = public_url.map(|url| PublicUrl::parse(&url)).transpose().unwrap_or_else(|why| {
+    let given_url = flags.public_url.as_ref().or(in_file.public_url.as_ref());
+    let may_have_query = false;
+    let valid_url = given_url.and_then(|url| link(url, may_have_query).ok());
+    let public_url = valid_url.map(|url| PublicUrl::parse(&url)).transpose().unwrap_or_else(|why| {
         faults.push(ConfigError::invalid("public_url", why));
         None
     });
@@ -319,16 +322,16 @@ impl MonitorConfig {
         // Every check adds to this list, so that the user learns of all faults at once.
         let mut faults = Vec::new();
         let links = Links::load(&flags, &in_file, &mut faults);
-        let access = access(&flags, &mut in_file, &mut faults);
+        let access = take_access_config(&flags, &mut in_file, &mut faults);
         if let (None, Some(folder), Some(file)) = (&flags.output_dir, &in_file.output_dir, &flags.config) {
             faults.extend(config::misplaced("output_dir", folder, file, |folder| {
                 folder.join(history::FILE).exists()
             }));
         }
 
-        let given = if flags.nodes.is_empty() { in_file.nodes } else { flags.nodes };
+        let node_lists = if flags.nodes.is_empty() { in_file.nodes } else { flags.nodes };
         let given: Vec<String> =
-            given.iter().flat_map(|text| program::input::list(text)).map(Into::into).collect();
+            node_lists.iter().flat_map(|text| program::input::list(text)).map(Into::into).collect();
         let secure = client::http::addresses(given.iter().cloned()).map(|(_, secure)| secure);
         let secure = secure.unwrap_or_else(|error| {
             faults.push(ConfigError::invalid("nodes", error.to_string()));
@@ -343,11 +346,12 @@ impl MonitorConfig {
 
         let cluster_name = check_name(flags.cluster_name.or(in_file.cluster_name), &mut faults);
         let (interval, timeout) =
-            timing(flags.interval.or(in_file.interval), in_file.timeout_seconds, &mut faults);
+            check_timing(flags.interval.or(in_file.interval), in_file.timeout_seconds, &mut faults);
         let listen = listen_address(flags.listen.or(in_file.listen), &mut faults);
 
         let others = if flags.other_daemons.is_empty() { in_file.other_daemons } else { flags.other_daemons };
-        let (recovery, other_daemons) = daemons(flags.recovery.or(in_file.recovery), &others, &mut faults);
+        let (recovery, other_daemons) =
+            check_daemon_urls(flags.recovery.or(in_file.recovery), &others, &mut faults);
         let recovery_token_file = flags.recovery_token_file.or(in_file.recovery_token_file);
         let is_loopback = listen.is_none_or(|address| address.ip().is_loopback());
         if recovery_token_file.is_some() && (recovery.is_none() || !is_loopback) {
@@ -408,7 +412,7 @@ fn check_name(name: Option<String>, faults: &mut Vec<ConfigError>) -> Option<Str
 }
 
 /// Returns the time between two rounds, and how long a node may take to answer.
-fn timing(
+fn check_timing(
     interval: Option<f64>,
     timeout: Option<f64>,
     faults: &mut Vec<ConfigError>,
@@ -429,6 +433,7 @@ fn timing(
     (usable(interval_seconds), usable(timeout_seconds))
 }
 
+/// Parses the address to listen on. Returns none, and adds a fault, if the address is invalid.
 fn listen_address(given: Option<String>, faults: &mut Vec<ConfigError>) -> Option<SocketAddr> {
     let listen = given.unwrap_or_else(|| DEFAULT_LISTEN.to_owned());
     let parsed = listen.parse().ok();
@@ -439,6 +444,7 @@ fn listen_address(given: Option<String>, faults: &mut Vec<ConfigError>) -> Optio
     parsed
 }
 
+/// Parses the `host:port` of the setting `dns`. Returns an empty string, and adds a fault, if it is invalid.
 fn check_dns(name: &str, faults: &mut Vec<ConfigError>) -> String {
     node_address(name).unwrap_or_else(|why| {
         faults.push(ConfigError::invalid("dns", format!("`{}`: {why}", without_credentials(name))));
@@ -446,9 +452,9 @@ fn check_dns(name: &str, faults: &mut Vec<ConfigError>) -> String {
     })
 }
 
-/// The valid addresses, without duplicates. `is_elsewhere` means that a file or a DNS name supplies nodes, so that
+/// The valid addresses, without duplicates. `has_other_source` means that a file or a DNS name supplies nodes, so that
 /// `given` may be empty.
-fn check_nodes(given: &[String], is_elsewhere: bool, faults: &mut Vec<ConfigError>) -> Vec<String> {
+fn check_nodes(given: &[String], has_other_source: bool, faults: &mut Vec<ConfigError>) -> Vec<String> {
     let mut nodes: Vec<String> = Vec::new();
     for text in given.iter().map(|n| n.trim()).filter(|n| !n.is_empty()) {
         match node_address(text) {
@@ -459,7 +465,7 @@ fn check_nodes(given: &[String], is_elsewhere: bool, faults: &mut Vec<ConfigErro
             }
         }
     }
-    if !is_elsewhere && given.iter().all(|n| n.trim().is_empty()) {
+    if !has_other_source && given.iter().all(|n| n.trim().is_empty()) {
         let message =
             "no node to watch; give --nodes host:port …, --nodes-file, --dns, or `nodes` in the config file";
         faults.push(ConfigError::invalid("nodes", message));
@@ -482,20 +488,20 @@ pub(crate) fn node_address(text: &str) -> Result<String, &'static str> {
     api::name::fault_of_address(bare).map_or(Ok(bare.to_owned()), Err)
 }
 
-/// The URLs of the configured daemons, each once.
-fn daemons(
-    own: Option<String>,
+/// Returns the URL of the daemon in `recovery`, and the URLs of the other daemons without duplicates.
+fn check_daemon_urls(
+    recovery: Option<String>,
     others: &[String],
     faults: &mut Vec<ConfigError>,
 ) -> (Option<String>, Vec<String>) {
-    let own = own.map(|url| check_url("recovery", &url, faults));
+    let recovery = recovery.map(|url| check_url("recovery", &url, faults));
     let others: std::collections::BTreeSet<_> =
         others.iter().map(|url| check_url("other_daemons", url, faults)).collect();
-    let others = others.into_iter().filter(|url| Some(url) != own.as_ref()).collect();
-    (own, others)
+    let others = others.into_iter().filter(|url| Some(url) != recovery.as_ref()).collect();
+    (recovery, others)
 }
 
-/// A URL of a host and port, without a path.
+/// Normalizes a daemon's URL to `scheme://host:port`. Returns an empty string, and adds a fault, if it is invalid.
 fn check_url(key: &str, text: &str, faults: &mut Vec<ConfigError>) -> String {
     let is_secure = program::input::unquoted(text).starts_with("https://");
     match node_address(text) {

@@ -16,7 +16,7 @@ pub struct Daemon {
     pub records: Vec<AuditRecord>,
     /// What the daemon would do now, or why that is unknown.
     pub plans: Result<Vec<Plan>, String>,
-    /// The daemon's status, or why that is unknown.
+    /// The daemon's health, or why that is unknown.
     pub standing: Result<DaemonHealth, String>,
 }
 
@@ -28,20 +28,22 @@ impl Daemon {
             return Vec::new();
         }
 
+        // Only a plan about a single node, whose cause is a state of that node's process, gives a fact.
         let fact = |plan: &Plan| {
             let [node] = &plan.nodes[..] else { return None };
             Some(HostFact {
                 node: node.clone(),
                 process: Process::parse(plan.cause.as_ref()?)?,
                 evidence: plan.evidence.first().cloned(),
+                // The gate `confirmation` holds a plan back until its fault is confirmed.
                 is_confirmed: plan.gate.as_deref() != Some("confirmation"),
             })
         };
         self.plans.iter().flatten().filter_map(fact).collect()
     }
 
-    /// The incidents that the daemon has plans for. Plans come from the daemon itself, so they are known even while no
-    /// node answers. Check-ins are not, because they come through the nodes.
+    /// The incidents that the daemon has plans for. The monitor reads plans from the daemon itself, so it knows these
+    /// claims even while no node answers. The claims in check-ins, by contrast, reach it only through the nodes.
     pub fn claims(&self) -> Vec<Claim> {
         let claim = |plan: &Plan| {
             Some(Claim::naming(

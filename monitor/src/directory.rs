@@ -50,12 +50,13 @@ impl Contact {
     }
 }
 
+/// The known recovery daemons, and the port on which each member serves its metrics.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Directory {
     /// The configured daemons, then those that have checked in.
     pub daemons: Vec<Contact>,
-    /// What each member last said of its metrics: their port, or that it serves none.
+    /// The port that each member last reported for its metrics, by its name. `None` means that it serves no metrics.
     metrics_ports: BTreeMap<String, Option<u16>>,
 }
 
@@ -75,21 +76,22 @@ impl Directory {
         self
     }
 
-    /// Updates the directory from one round. `answers` tells whether the daemon at a URL responds.
-    pub fn learn(&mut self, view: &ClusterView, answers: impl Fn(&str) -> bool) {
-        let mut listed = view.daemons();
+    /// Updates the directory from one round. `is_answering` tells whether the daemon at a URL responds.
+    pub fn learn(&mut self, view: &ClusterView, is_answering: impl Fn(&str) -> bool) {
+        let mut check_ins = view.daemons();
         // Apply the oldest check-in first, so that the later of two daemons at one address replaces the earlier.
-        listed.sort_by_key(|(_, age_ms)| std::cmp::Reverse(*age_ms));
+        check_ins.sort_by_key(|(_, age_ms)| std::cmp::Reverse(*age_ms));
 
         // Keep every configured daemon. Keep a discovered daemon while it is on a member's host, and either the nodes
         // list it, or it answers, or no node reports. In the last case, its absence from the list proves nothing.
-        let is_blind = view.reporting().next().is_none();
+        let no_node_reports = view.reporting().next().is_none();
         self.daemons.retain(|known| {
-            let is_listed = listed.iter().any(|(it, _)| it.id == known.id && it.listen == known.listen);
+            let is_listed = check_ins.iter().any(|(it, _)| it.id == known.id && it.listen == known.listen);
             let is_on_a_member = view.located_members().any(|node| node.host() == known.host());
-            known.is_configured || (is_on_a_member && (is_blind || is_listed || answers(&known.url)))
+            known.is_configured
+                || (is_on_a_member && (no_node_reports || is_listed || is_answering(&known.url)))
         });
-        listed.into_iter().for_each(|(check_in, _)| self.take_check_in(view, check_in));
+        check_ins.into_iter().for_each(|(check_in, _)| self.apply_check_in(view, check_in));
 
         // Drop duplicates and limit the number of daemons, but keep all that are configured.
         let mut urls = BTreeSet::new();
@@ -102,13 +104,15 @@ impl Directory {
 
         // A member that did not report its settings in this round keeps its last known port.
         let ports = view.located_members().filter_map(|node| {
-            let said = node.stated.as_ref().map(|stated| stated.metrics_port);
-            Some((node.name().to_owned(), said.or(self.metrics_ports.get(node.name()).copied())?))
+            let reported_port = node.stated.as_ref().map(|stated| stated.metrics_port);
+            let previous_port = self.metrics_ports.get(node.name()).copied();
+            Some((node.name().to_owned(), reported_port.or(previous_port)?))
         });
         self.metrics_ports = ports.collect();
     }
 
-    fn take_check_in(&mut self, view: &ClusterView, check_in: &CheckIn) {
+    /// Adds the daemon that sent this check-in, or updates its contact.
+    fn apply_check_in(&mut self, view: &ClusterView, check_in: &CheckIn) {
         if let Some(address) = view.daemon_address(check_in) {
             let url = address.url;
             let id = check_in.id.clone();
@@ -132,21 +136,28 @@ impl Directory {
     /// The URLs of the members' metrics, without the path; none while nothing is known of the cluster.
     pub fn node_urls(&self, view: &ClusterView) -> Option<BTreeSet<String>> {
         // A member of an older version does not report its port. Assume that it uses the same port as its peers.
-        let usual = self.metrics_ports.values().flatten().next().copied().unwrap_or(DEFAULT_METRICS_PORT);
+        let usual_port =
+            self.metrics_ports.values().flatten().next().copied().unwrap_or(DEFAULT_METRICS_PORT);
         let urls = view.located_members().filter_map(|node| {
-            let port = self.metrics_ports.get(node.name()).copied().unwrap_or(Some(usual))?;
+            let port = match self.metrics_ports.get(node.name()) {
+                Some(Some(port)) => *port,
+                // This member serves no metrics.
+                Some(None) => return None,
+                None => usual_port,
+            };
             Some(format!("{}://{}:{port}", client::http::scheme(view.secure), node.host()))
         });
-        self.knows(view).then(|| urls.collect())
+        self.knows_members(view).then(|| urls.collect())
     }
 
     /// The URLs of the recovery daemons; none while neither the cluster nor any daemon is known.
     pub fn daemon_urls(&self, view: &ClusterView) -> Option<BTreeSet<String>> {
-        let is_known = self.knows(view) || !self.daemons.is_empty();
+        let is_known = self.knows_members(view) || !self.daemons.is_empty();
         is_known.then(|| self.daemons.iter().map(|daemon| daemon.url.clone()).collect())
     }
 
-    fn knows(&self, view: &ClusterView) -> bool {
+    /// Whether a node reports in this round, or a member has reported its metrics port before.
+    fn knows_members(&self, view: &ClusterView) -> bool {
         view.reporting().next().is_some() || !self.metrics_ports.is_empty()
     }
 }

@@ -28,13 +28,13 @@ pub struct SourceState {
 /// The seeds, by source.
 #[derive(Debug, Clone, Default)]
 pub struct Seeds {
-    given: Vec<SourceState>,
+    sources: Vec<SourceState>,
 }
 
 impl Seeds {
     pub fn new(configured: Vec<String>) -> Self {
         Seeds {
-            given: vec![SourceState { kind: "configured", name: None, addresses: configured, error: None }],
+            sources: vec![SourceState { kind: "configured", name: None, addresses: configured, error: None }],
         }
     }
 
@@ -45,18 +45,18 @@ impl Seeds {
         name: &str,
         outcome: Result<Vec<String>, String>,
     ) -> Vec<Change> {
-        let at = self.given.iter().position(|s| s.kind == kind && s.name.as_deref() == Some(name));
-        let at = at.unwrap_or_else(|| {
-            self.given.push(SourceState {
+        let index = self.sources.iter().position(|s| s.kind == kind && s.name.as_deref() == Some(name));
+        let index = index.unwrap_or_else(|| {
+            self.sources.push(SourceState {
                 kind,
                 name: Some(name.to_owned()),
                 addresses: Vec::new(),
                 error: None,
             });
-            self.given.len() - 1
+            self.sources.len() - 1
         });
 
-        let source = &mut self.given[at];
+        let source = &mut self.sources[index];
         let mut addresses = match outcome {
             Ok(addresses) => addresses,
             Err(why) => {
@@ -82,7 +82,7 @@ impl Seeds {
     pub fn addresses(&self) -> Vec<String> {
         let mut all: Vec<String> = Vec::new();
         let mut known = std::collections::BTreeSet::new();
-        for address in self.given.iter().flat_map(|s| &s.addresses) {
+        for address in self.sources.iter().flat_map(|s| &s.addresses) {
             if all.len() < MAX_NODES && known.insert(address) {
                 all.push(address.clone());
             }
@@ -92,7 +92,7 @@ impl Seeds {
 
     /// The status of the sources.
     pub fn sources(&self) -> &[SourceState] {
-        &self.given
+        &self.sources
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! The handlers in this file answer from the last round or from history. Only the pages of tasks, workers and log lines
 //! (`view`) make the monitor send requests to a node, and those requests are limited.
+//!
+//! `shared.seen()` returns the result of the last round. `shared.gate` checks logins, and `shared.hub` sends updates to
+//! the open pages.
 
 pub(crate) mod history;
 mod login;
@@ -58,7 +61,7 @@ fn html_page<H: Handler<T, Arc<Shared>>, T: 'static>(
 fn routes() -> Vec<Route> {
     let of_last_round =
         |route: Route, what| route.answers(200, what, Content::AnyJson).refuses(&[ErrorCode::Unavailable]);
-    let own = vec![
+    let routes_of_this_file = vec![
         of_last_round(
             Route::get("/api/cluster", "The cluster as the monitor saw it last.", cluster),
             "Every node's report, and the links between them.",
@@ -96,15 +99,16 @@ fn routes() -> Vec<Route> {
         ),
     ];
 
-    [own, view::routes(), history::routes(), login::routes(), targets::routes()].concat()
+    [routes_of_this_file, view::routes(), history::routes(), login::routes(), targets::routes()].concat()
 }
 
+/// The monitor's router, with the layers that every request passes.
 pub fn router(shared: Arc<Shared>) -> Router {
     let routes = route_table::router(routes())
-        .fallback(unknown)
+        .fallback(unknown_path)
         .method_not_allowed_fallback(wrong_method)
         .layer(axum::middleware::from_fn_with_state(shared.clone(), login::check))
-        .layer(axum::middleware::map_response(secure))
+        .layer(axum::middleware::map_response(add_security_headers))
         .with_state(shared.clone());
     // The layer that strips the public path needs an outer router, because a layer runs only after its own router has
     // chosen the route.
@@ -115,8 +119,8 @@ pub fn router(shared: Arc<Shared>) -> Router {
         .layer(axum::middleware::from_fn(listener::scrapes::note))
 }
 
-/// Headers that go with every answer.
-async fn secure(mut response: Response) -> Response {
+/// Adds the security and caching headers that go with every answer.
+async fn add_security_headers(mut response: Response) -> Response {
     let fixed = [
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::X_FRAME_OPTIONS, "DENY"),
@@ -137,7 +141,7 @@ async fn secure(mut response: Response) -> Response {
 }
 
 /// Before the first round there is nothing to show.
-fn not_yet() -> Problem {
+fn no_round_yet() -> Problem {
     Problem::new(ErrorCode::Unavailable, "the first round is not over yet")
 }
 
@@ -152,38 +156,40 @@ struct ClusterAnswer<'a> {
 async fn cluster(State(shared): State<Arc<Shared>>) -> Response {
     match shared.seen() {
         Some(model) => Json(ClusterAnswer { view: &model.view, monitor: &model.own }).into_response(),
-        None => refuse(&not_yet()),
+        None => refuse(&no_round_yet()),
     }
 }
 
 /// Tells a probe, which needs no login, whether this monitor works. The answer says nothing about the cluster.
 async fn health(State(shared): State<Arc<Shared>>) -> Response {
-    let silence = shared.silence();
-    let troubled = shared.seen().is_some_and(|model| !model.own.troubles.is_empty());
-    let (code, status) = if silence > LONGEST_ROUND + shared.interval {
+    let since_last_round = shared.silence();
+    let has_own_troubles = shared.seen().is_some_and(|model| !model.own.troubles.is_empty());
+    let (code, status) = if since_last_round > LONGEST_ROUND + shared.interval {
         (StatusCode::SERVICE_UNAVAILABLE, HealthStatus::Failing)
-    } else if troubled {
+    } else if has_own_troubles {
         (StatusCode::OK, HealthStatus::Degraded)
     } else {
         (StatusCode::OK, HealthStatus::Ok)
     };
     let answer = serde_json::json!({
         "status": status,
-        "seconds_since_last_round": silence.as_secs(),
+        "seconds_since_last_round": since_last_round.as_secs(),
         "version": api::VERSION,
     });
     (code, Json(answer)).into_response()
 }
 
+/// Answers with the findings of the last round.
 async fn anomalies(State(shared): State<Arc<Shared>>) -> Response {
-    let Some(model) = shared.seen() else { return refuse(&not_yet()) };
+    let Some(model) = shared.seen() else { return refuse(&no_round_yet()) };
     let PageModel { view, findings, .. } = model.as_ref();
     let answer = serde_json::json!({ "round": view.round, "at": view.at, "anomalies": findings });
     Json(answer).into_response()
 }
 
+/// Answers with the verdict of the last round, its open incidents, and the service's last 24 hours.
 async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
-    let Some(model) = shared.seen() else { return refuse(&not_yet()) };
+    let Some(model) = shared.seen() else { return refuse(&no_round_yet()) };
     let ClusterView { round, at, service, cluster_ids, nodes, .. } = model.view.as_ref();
 
     let with_start = |incident: &triage::Incident| {
@@ -217,6 +223,8 @@ async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
     .into_response()
 }
 
+/// Which page an event stream updates. `node` selects a node's page, and `page` another page than the overview. `last`
+/// is the id of the last event that the page has.
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
 struct StreamQuery {
     node: Option<String>,
@@ -224,12 +232,13 @@ struct StreamQuery {
     last: Option<String>,
 }
 
+/// Sends the updates of an open page as server-sent events, until the login's session ends or the monitor stops.
 async fn stream(
     State(shared): State<Arc<Shared>>,
     Query(query): Query<StreamQuery>,
     headers: HeaderMap,
 ) -> Response {
-    let Some(place) = shared.hub.enter() else {
+    let Some(stream_slot) = shared.hub.enter() else {
         let full = Problem::new(ErrorCode::Overloaded, "too many open event streams");
         return (StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "5")], refuse(&full))
             .into_response();
@@ -247,11 +256,11 @@ async fn stream(
 
     // A login is checked only when the stream opens, so the stream has to end with its session.
     let session = headers.get(header::COOKIE).and_then(|value| value.to_str().ok()).and_then(session_of);
-    let over = shared.gate.session_over(session);
+    let session_ended = shared.gate.session_over(session);
     let stopping = shared.end.clone();
     let end = async move {
         tokio::select! {
-            () = over => {}
+            () = session_ended => {}
             () = stopping.cancelled() => {}
         }
     };
@@ -259,7 +268,7 @@ async fn stream(
     if let (WatchedPage::Node(name), Some(model)) = (&watched, shared.seen()) {
         shared.hub.offer_node(name, || pages::draw_node(&model, name));
     }
-    let events = shared.hub.watch(place, watched, last_id, end);
+    let events = shared.hub.watch(stream_slot, watched, last_id, end);
     let keep_alive = KeepAlive::new().interval(Duration::from_secs(10));
     // nginx would otherwise hold the events back until its buffer is full.
     ([("x-accel-buffering", "no")], Sse::new(events).keep_alive(keep_alive)).into_response()
@@ -293,7 +302,7 @@ async fn asset(State(shared): State<Arc<Shared>>, Path(name): Path<String>, head
     (caching, [(header::CONTENT_TYPE, asset.content_type)], asset.text).into_response()
 }
 
-async fn unknown(State(shared): State<Arc<Shared>>, request: Request) -> Response {
+async fn unknown_path(State(shared): State<Arc<Shared>>, request: Request) -> Response {
     let path = triage::evidence::report::shorten(request.uri().path(), 120);
     if path.starts_with("/api/") {
         return refuse(&Problem::new(

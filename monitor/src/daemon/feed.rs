@@ -3,6 +3,8 @@
 //! Every daemon records every fault that it sees, but a timeline should show each fault once. So the merged audit has
 //! the repair steps and orders of all daemons, but the observations of only one daemon per fault. That *primary
 //! observer* is the daemon that guards the node (can start its process), or another daemon while the guard is silent.
+//!
+//! A daemon's *audit* is its log of what it saw and did. The API calls a pause of repairs a `brake`.
 
 use super::Daemon;
 use crate::directory::Contact;
@@ -23,14 +25,14 @@ pub struct Reading {
     pub contact: Contact,
     /// The daemon's last answers. They are kept while it is silent, so that its records don't look new when it returns.
     pub answers: Option<Arc<Daemon>>,
-    /// When it last answered, or else when it was first asked.
+    /// When the daemon last answered. If it never has, when it was first asked.
     pub at: Timestamp,
-    /// Why it does not answer now.
+    /// Why the last request to the daemon failed; none if it succeeded.
     pub failure: Option<String>,
 }
 
 impl Reading {
-    /// Its answers, unless it is silent.
+    /// The daemon's answers, unless the daemon is silent.
     pub fn present(&self) -> Option<&Daemon> {
         if self.failure.is_none() { self.answers.as_deref() } else { None }
     }
@@ -48,7 +50,7 @@ impl Reading {
     }
 
     /// Whether the daemon could record an order and pass it on: it has not halted, and it reaches a node.
-    fn works(&self) -> bool {
+    fn can_relay_orders(&self) -> bool {
         self.health().is_some_and(|health| health.halted.is_none() && health.nodes_reporting > 0)
     }
 }
@@ -63,14 +65,17 @@ pub struct AuditFeed {
 
 impl AuditFeed {
     pub fn new(readings: Vec<Reading>) -> Self {
-        let answers = readings.iter().any(|reading| reading.present().is_some());
-        AuditFeed { joined: answers.then(|| join(&readings)), readings }
+        let any_answers = readings.iter().any(|reading| reading.present().is_some());
+        AuditFeed { joined: any_answers.then(|| join(&readings)), readings }
     }
 
     /// If no daemon answers, the error of the first configured daemon. The silence of a daemon that was only discovered
     /// is not an error, because that daemon may be behind a firewall.
     pub fn error(&self) -> Option<String> {
-        let configured = self.readings.iter().find(|it| it.contact.is_configured && self.joined.is_none())?;
+        if self.joined.is_some() {
+            return None;
+        }
+        let configured = self.readings.iter().find(|it| it.contact.is_configured)?;
         Some(format!("{}: {}", configured.contact.url, configured.failure.as_ref()?))
     }
 
@@ -95,7 +100,7 @@ impl AuditFeed {
             (
                 reading.failure.is_none(),
                 contact.takes_tokens(),
-                reading.works(),
+                reading.can_relay_orders(),
                 is_paused,
                 Reverse(&contact.url),
             )
@@ -103,51 +108,59 @@ impl AuditFeed {
         best.map(|reading| &reading.contact)
     }
 
-    /// The daemon that should get an order about a plan, and its own id for that plan. An order that `spreads` may go
-    /// to any daemon that has a plan for the same fault.
+    /// The daemon that should get an order about the plan `id`, and that daemon's id for the plan.
+    ///
+    /// `spreads` means that the daemons pass this order on to each other, so it may go to any daemon that has a plan
+    /// for the same fault. A daemon that may be sent tokens is preferred, and then the daemon that made the plan.
     pub fn recipient_for(&self, id: &str, spreads: bool) -> Option<(&Contact, &str)> {
         let all = || self.readings.iter().flat_map(|it| it.plans().map(move |plan| (&it.contact, plan)));
-        let (_, meant) = all().find(|(_, plan)| plan.id == id)?;
+        let (_, named_plan) = all().find(|(_, plan)| plan.id == id)?;
         all()
             .filter(|(_, plan)| {
-                plan.id == id || (spreads && plan.kind == meant.kind && plan.nodes == meant.nodes)
+                plan.id == id || (spreads && plan.kind == named_plan.kind && plan.nodes == named_plan.nodes)
             })
             .max_by_key(|(contact, plan)| (contact.takes_tokens(), plan.id == id))
             .map(|(contact, plan)| (contact, plan.id.as_str()))
     }
 }
 
-/// The index of the primary observer of these nodes at time `at`. Among the daemons that answer, or that last answered
-/// no earlier than `at`, this is the first that guards one of the nodes, or else simply the first.
+/// The index of the primary observer of these nodes at time `at`.
+///
+/// The candidates are the daemons that had not fallen silent by then. The first candidate that guards one of the nodes
+/// is chosen. If none guards one, the first candidate is chosen.
 fn primary_observer(readings: &[Reading], nodes: &[String], at: Timestamp) -> Option<usize> {
-    let heard =
-        readings.iter().enumerate().filter(|(_, reading)| reading.failure.is_none() || at <= reading.at);
-    let nearest =
-        heard.min_by_key(|(_, reading)| !nodes.iter().any(|node| reading.contact.guards.contains(node)));
-    nearest.map(|(index, _)| index)
+    let was_answering = |reading: &Reading| reading.failure.is_none() || at <= reading.at;
+    let guards_a_node = |reading: &Reading| nodes.iter().any(|node| reading.contact.guards.contains(node));
+
+    let first_guard = readings.iter().position(|reading| was_answering(reading) && guards_a_node(reading));
+    first_guard.or_else(|| readings.iter().position(was_answering))
 }
 
 /// Whether a record only notes the arrival of a pause, or of its end, that an operator ordered at another daemon.
-fn is_relayed(record: &AuditRecord, own: &Reading, readings: &[Reading]) -> bool {
-    let is_its_order = |order: &AuditRecord| {
+/// `recorded_by` is the daemon that wrote the record.
+fn is_relayed(record: &AuditRecord, recorded_by: &Reading, readings: &[Reading]) -> bool {
+    let is_original_order = |order: &AuditRecord| {
         let gap = || Some(order.time()?.duration_since(record.time()?).abs());
-        order.on == record.on && !order.by.is_empty() && gap().is_some_and(|gap| gap < RELAY_LIMIT)
+        let both_pause_or_both_resume = order.on == record.on;
+        both_pause_or_both_resume && !order.by.is_empty() && gap().is_some_and(|gap| gap < RELAY_LIMIT)
     };
-    let others = readings.iter().filter(|other| other.contact.url != own.contact.url);
-    record.phase == "brake" && record.by.is_empty() && others.flat_map(Reading::records).any(is_its_order)
+    let is_pause_without_operator = record.phase == "brake" && record.by.is_empty();
+    let others = readings.iter().filter(|other| other.contact.url != recorded_by.contact.url);
+    is_pause_without_operator && others.flat_map(Reading::records).any(is_original_order)
 }
 
+/// Merges the records, plans and health of all daemons, as if one daemon had given them.
 fn join(readings: &[Reading]) -> Daemon {
     let mut records = Vec::new();
     let mut plans = Vec::new();
-    let mut known = BTreeSet::new();
+    let mut merged_keys = BTreeSet::new();
     for (index, reading) in readings.iter().enumerate() {
         let is_primary = |nodes: &[String], at| primary_observer(readings, nodes, at) == Some(index);
-        // `acted` has the ids of the plans for which this daemon began a step. `open` has the ids of its open plans for
-        // which it is the primary observer.
-        let acted: BTreeSet<_> =
+        // The plans for which this daemon began a step. It writes an `intent` record before each step.
+        let acted_plan_ids: BTreeSet<_> =
             reading.records().filter(|it| it.phase == "intent").map(|it| &it.id).collect();
-        let open: BTreeSet<_> = reading
+        // The open plans for which this daemon is the primary observer at present.
+        let primary_plan_ids: BTreeSet<_> = reading
             .plans()
             .filter(|plan| is_primary(&plan.nodes, Timestamp::MAX))
             .map(|plan| &plan.id)
@@ -155,51 +168,58 @@ fn join(readings: &[Reading]) -> Daemon {
 
         // A record is kept in three cases:
         // - It belongs to an action of this daemon, or to an operator's order.
-        // - It belongs to a plan in `open`.
+        // - It belongs to a plan in `primary_plan_ids`.
         // - It is recent, this daemon was the primary observer then, and it does not repeat another daemon's pause.
-        let counts = |record: &&AuditRecord| {
+        let is_kept = |record: &&AuditRecord| {
             let at = record.time().unwrap_or(reading.at);
             // Sightings and take-overs don't count as actions, because every daemon records them.
             let is_action = !matches!(record.phase.as_str(), "seen" | "acknowledged")
-                && (!record.by.is_empty() || acted.contains(&record.id));
+                && (!record.by.is_empty() || acted_plan_ids.contains(&record.id));
             // With several daemons, observations older than a day are dropped, because the incident recorder detects
             // duplicates only for a day.
             let is_recent = readings.len() == 1 || reading.at.duration_since(at) < DAY;
             is_action
-                || open.contains(&record.id)
+                || primary_plan_ids.contains(&record.id)
                 || (is_recent && is_primary(&record.nodes, at) && !is_relayed(record, reading, readings))
         };
         // Drop identical records. A daemon of an older version does not report its id, so it may be polled at two URLs.
         let new = reading
             .records()
-            .filter(counts)
-            .filter(|&it| known.insert((&it.at, &it.id, &it.phase, &it.detail)));
+            .filter(is_kept)
+            .filter(|&it| merged_keys.insert((&it.at, &it.id, &it.phase, &it.detail)));
         records.extend(new.cloned());
 
-        let shown = reading.plans().filter(|plan| open.contains(&plan.id) || acted.contains(&plan.id));
-        plans.extend(shown.map(|plan| (acted.contains(&plan.id), plan)));
+        let shown = reading
+            .plans()
+            .filter(|plan| primary_plan_ids.contains(&plan.id) || acted_plan_ids.contains(&plan.id));
+        plans.extend(shown.map(|plan| (acted_plan_ids.contains(&plan.id), plan)));
     }
 
     records.sort_by_cached_key(|record| Reverse(record.time()));
     // Put the plans that were acted on first, because a page shows only the first plan of an incident.
     plans.sort_by_key(|(has_acted, _)| !has_acted);
     let plans = Ok(plans.into_iter().map(|(_, plan)| plan.clone()).collect());
-    Daemon { records, plans, standing: health(readings).ok_or_else(|| "no daemon gave its status".into()) }
+    Daemon {
+        records,
+        plans,
+        standing: joined_health(readings).ok_or_else(|| "no daemon gave its status".into()),
+    }
 }
 
 /// The status of the daemon that reaches the most nodes, combined with the pauses and faults of the other daemons.
-fn health(readings: &[Reading]) -> Option<DaemonHealth> {
+fn joined_health(readings: &[Reading]) -> Option<DaemonHealth> {
     let mut joined = readings.iter().filter_map(Reading::health).max_by_key(|it| it.nodes_reporting)?.clone();
 
+    // These fields are rebuilt from all daemons.
     joined.halted = None;
     joined.config_fault = None;
     joined.statements = Vec::new();
     joined.watches_only = readings.iter().filter_map(Reading::health).all(|it| it.watches_only);
 
     for (url, health) in readings.iter().filter_map(|it| Some((&it.contact.url, it.health()?))) {
-        let named = |why: &String| if readings.len() == 1 { why.clone() } else { format!("{url}: {why}") };
-        joined.halted = joined.halted.or_else(|| health.halted.as_ref().map(named));
-        joined.config_fault = joined.config_fault.or_else(|| health.config_fault.as_ref().map(named));
+        let with_url = |why: &String| if readings.len() == 1 { why.clone() } else { format!("{url}: {why}") };
+        joined.halted = joined.halted.or_else(|| health.halted.as_ref().map(with_url));
+        joined.config_fault = joined.config_fault.or_else(|| health.config_fault.as_ref().map(with_url));
         joined.statements.extend(health.statements.iter().cloned());
         joined.watches_only &= health.watches_only;
         joined.requires_token |= health.requires_token;

@@ -12,10 +12,14 @@ const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a look-up may take.
 const LOOKUP_LIMIT: Duration = Duration::from_secs(3);
 
+/// The most addresses that one call of [`resolve`] looks up.
+const MAX_RESOLVED: usize = 64;
+
 /// A file of addresses: a JSON array, or a list in which `#` starts a comment.
 #[derive(Debug)]
 pub struct NodesFile {
     path: PathBuf,
+    /// Whether the monitor asks the nodes by https.
     secure: bool,
     /// The file's modification time and size when it was last read.
     last_read: Option<(SystemTime, u64)>,
@@ -33,15 +37,15 @@ impl NodesFile {
 
     /// The file's addresses, or none if it has not changed since it was last read.
     pub async fn changed(&mut self) -> Option<Result<Vec<String>, String>> {
-        let found = match tokio::fs::metadata(&self.path).await {
-            Ok(found) => found,
+        let metadata = match tokio::fs::metadata(&self.path).await {
+            Ok(metadata) => metadata,
             Err(error) => {
                 self.last_read = None;
                 return Some(Err(format!("{}: {error}", self.path.display())));
             }
         };
-        let stamp = (found.modified().unwrap_or(SystemTime::UNIX_EPOCH), found.len());
-        if self.last_read == Some(stamp) {
+        let modified_and_size = (metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH), metadata.len());
+        if self.last_read == Some(modified_and_size) {
             return None;
         }
 
@@ -50,7 +54,7 @@ impl NodesFile {
             Ok(text) => text,
             Err(error) => return Some(Err(format!("{}: {error}", self.path.display()))),
         };
-        self.last_read = Some(stamp);
+        self.last_read = Some(modified_and_size);
         Some(read_addresses(&text, self.secure).map_err(|why| format!("{}: {why}", self.path.display())))
     }
 }
@@ -119,6 +123,7 @@ impl NodesName {
     }
 }
 
+/// The addresses of `host:port`, sorted and without duplicates. A name without an address is an error.
 async fn lookup(name: &str) -> Result<Vec<SocketAddr>, String> {
     let found = tokio::time::timeout(LOOKUP_LIMIT, tokio::net::lookup_host(name)).await;
     let found = found.map_err(|_| format!("{name}: not looked up within {} s", LOOKUP_LIMIT.as_secs()))?;
@@ -133,11 +138,11 @@ async fn lookup(name: &str) -> Result<Vec<SocketAddr>, String> {
 
 /// Resolves the addresses, so that the caller can tell which of them lead to the same node.
 pub async fn resolve(addresses: &[String]) -> BTreeMap<String, Vec<SocketAddr>> {
-    let looked = addresses.iter().take(64).map(|address| async {
+    let lookups = addresses.iter().take(MAX_RESOLVED).map(|address| async {
         let found = lookup(address).await.unwrap_or_default();
         (address.clone(), found)
     });
-    futures_util::future::join_all(looked).await.into_iter().collect()
+    futures_util::future::join_all(lookups).await.into_iter().collect()
 }
 
 #[cfg(test)]

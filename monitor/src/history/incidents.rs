@@ -4,7 +4,7 @@
 //! afterwards. Each row holds its value as JSON, beside the columns that it is looked up by.
 
 use super::error::{HistoryContext, HistoryError};
-use super::{History, MAX_ENTRIES, PastEvent, QUESTION_LIMIT, reader};
+use super::{History, MAX_ENTRIES, PastEvent, QUERY_TIMEOUT, reader};
 use crate::incidents::availability::DAY;
 use crate::incidents::{
     Changes, DAEMON_LOG, EntryKind, IncidentOutcome, IncidentRecord, IncidentReport, MAX_RECENT,
@@ -28,10 +28,10 @@ const TABLES: &str = "
 /// Each table, with the column that gives a row's age for retention. That column is null for an ongoing incident.
 pub(super) const AGED_BY: [(&str, &str); 4] =
     [("incidents", "ended_ms"), ("timeline", "at_ms"), ("log_lines", "at_ms"), ("service", "to_ms")];
-/// A report has this many lines from each end of its timeline, and of its log.
+/// A report keeps this many first lines and this many last lines of its timeline. The same holds for its log.
 const END_LINES: usize = 200;
 /// An incident's timeline includes the cluster's events from this long before its start to this long after its end.
-const AROUND: SignedDuration = SignedDuration::from_secs(3);
+const TIMELINE_MARGIN: SignedDuration = SignedDuration::from_secs(3);
 
 /// Adds the tables if they are missing. Each finding of an earlier release becomes an incident of unknown impact.
 pub(super) fn prepare(connection: &Connection) -> Result<(), HistoryError> {
@@ -67,6 +67,7 @@ pub(super) fn prepare(connection: &Connection) -> Result<(), HistoryError> {
         .tried("add the tables of incidents")
 }
 
+/// A value as the JSON text that the tables store.
 pub(super) fn json(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }
@@ -86,6 +87,7 @@ fn append_records(connection: &Connection, records: &[Arc<IncidentRecord>]) -> d
     table.flush()
 }
 
+/// Writes what one round changed: incident records, spans of the service's state, timeline entries and log lines.
 pub(super) fn store(connection: &Connection, changes: &Changes) -> duckdb::Result<()> {
     for record in &changes.records {
         let sql = "UPDATE incidents SET repair_ids = ?, started_ms = ?, ended_ms = ?, value = ? WHERE id = ?";
@@ -125,8 +127,8 @@ pub(super) fn store(connection: &Connection, changes: &Changes) -> duckdb::Resul
     timeline.flush().and_then(|()| lines.flush())
 }
 
-/// Runs `SELECT value FROM {rows}` and parses each value as JSON. A value that can't be parsed is skipped, because a
-/// newer monitor may have written it.
+/// Runs `SELECT value FROM {rows}`, where `rows` is a table's name with any SQL clauses, and parses each value as JSON.
+/// A value that can't be parsed is skipped, because a newer monitor may have written it.
 pub(super) fn values<T: DeserializeOwned>(
     connection: &Connection,
     rows: &str,
@@ -139,6 +141,7 @@ pub(super) fn values<T: DeserializeOwned>(
     Ok(texts.iter().filter_map(|text| serde_json::from_str(text).ok()).collect())
 }
 
+/// The incidents that were open at any moment between `from` and `to`, the newest first.
 pub(super) fn between(
     connection: &Connection,
     from: Timestamp,
@@ -149,11 +152,11 @@ pub(super) fn between(
         "incidents WHERE (ended_ms IS NULL OR ended_ms >= ?) AND started_ms < ? ORDER BY started_ms DESC LIMIT {limit}"
     );
     let records = values(connection, &rows, [from.as_millisecond(), to.as_millisecond()])?;
-    Ok(records.into_iter().map(completed_record).collect())
+    Ok(records.into_iter().map(upgrade_record).collect())
 }
 
 /// Fills in the fields of a stored record that releases up to 0.2.0 kept only in its text.
-fn completed_record(mut record: IncidentRecord) -> IncidentRecord {
+fn upgrade_record(mut record: IncidentRecord) -> IncidentRecord {
     if record.missing_history.is_none() {
         record.missing_history = released::missing_history(&record.evidence);
     }
@@ -161,7 +164,7 @@ fn completed_record(mut record: IncidentRecord) -> IncidentRecord {
 }
 
 /// Fills in the fields of a stored timeline entry that earlier releases kept only in its text.
-fn completed_entry(mut entry: TimelineEntry) -> TimelineEntry {
+fn upgrade_entry(mut entry: TimelineEntry) -> TimelineEntry {
     match entry.kind {
         EntryKind::Service if entry.service.is_none() => entry.service = released::service_state(&entry.text),
         EntryKind::Repair if !entry.is_repaired => entry.is_repaired = released::is_repaired(&entry.text),
@@ -170,6 +173,7 @@ fn completed_entry(mut entry: TimelineEntry) -> TimelineEntry {
     entry
 }
 
+/// Adds to an incident's record its timeline, and the stored log lines of its time except those of the recovery daemon.
 fn report(
     connection: &Connection,
     record: IncidentRecord,
@@ -178,12 +182,15 @@ fn report(
     let (from, to) = record.window(now);
     let mut logs = values(
         connection,
-        &format!("log_lines WHERE at_ms BETWEEN ? AND ? AND NOT starts_with(value, ?) {}", both_ends()),
-        params![from.as_millisecond(), to.as_millisecond(), super::period::lines_of(DAEMON_LOG)],
+        &format!(
+            "log_lines WHERE at_ms BETWEEN ? AND ? AND NOT starts_with(value, ?) {}",
+            first_and_last_rows_sql()
+        ),
+        params![from.as_millisecond(), to.as_millisecond(), super::period::line_prefix_of(DAEMON_LOG)],
     )?;
 
-    let (timeline, is_truncated) = timeline(connection, &record, now)?;
-    let truncated = is_truncated || logs.len() == 2 * END_LINES;
+    let (timeline, is_timeline_truncated) = timeline(connection, &record, now)?;
+    let truncated = is_timeline_truncated || logs.len() == 2 * END_LINES;
     // Remove duplicates, which arise because a monitor that restarts reads the nodes' last lines again.
     logs.sort_by_key(|kept: &crate::incidents::NodeLine| kept.line.at);
     logs.dedup();
@@ -191,7 +198,7 @@ fn report(
 }
 
 /// The SQL clauses that keep only the first and the last `END_LINES` rows of a query.
-fn both_ends() -> String {
+fn first_and_last_rows_sql() -> String {
     format!(
         "QUALIFY row_number() OVER (ORDER BY at_ms, rowid) NOT BETWEEN {END_LINES} + 1 AND count(*) OVER () - {END_LINES} ORDER BY at_ms, rowid"
     )
@@ -203,19 +210,19 @@ pub(super) fn timeline(
     record: &IncidentRecord,
     now: Timestamp,
 ) -> Result<(Vec<TimelineEntry>, bool), HistoryError> {
-    let from = record.started_at - AROUND;
-    let to = record.ended_at.unwrap_or(now) + AROUND;
+    let from = record.started_at - TIMELINE_MARGIN;
+    let to = record.ended_at.unwrap_or(now) + TIMELINE_MARGIN;
     let rows = format!(
         "timeline WHERE incident = ? OR (incident IS NULL AND at_ms BETWEEN ? AND ?) {}",
-        both_ends()
+        first_and_last_rows_sql()
     );
     let stored = values(connection, &rows, params![record.id, from.as_millisecond(), to.as_millisecond()])?;
-    let mut timeline = Vec::from_iter(stored.into_iter().map(completed_entry));
+    let mut timeline = Vec::from_iter(stored.into_iter().map(upgrade_entry));
 
     let kinds =
         ["leader_changed", "leader_lost", "node_down", "node_unknown", "node_returned", "node_restarted"];
     let events = reader::events(connection, from, to, 2 * END_LINES, &kinds)?;
-    let is_truncated = [timeline.len(), events.len()].contains(&(2 * END_LINES));
+    let is_truncated = timeline.len() == 2 * END_LINES || events.len() == 2 * END_LINES;
     timeline.extend(events.into_iter().rev().map(|PastEvent { at, kind, text, .. }| {
         TimelineEntry::new(
             at,
@@ -226,6 +233,7 @@ pub(super) fn timeline(
 
     crate::change_log::add_to_timeline(&mut timeline, &record.changes);
     crate::change_log::drop_repeated_orders(&mut timeline);
+    // Within one millisecond, a change of the service's state comes after the other entries.
     timeline.sort_by_key(|entry| (entry.at.as_millisecond(), entry.kind == EntryKind::Service));
     Ok((timeline, is_truncated))
 }
@@ -233,14 +241,14 @@ pub(super) fn timeline(
 impl History {
     /// The stored state from which the incident recorder continues after a restart.
     pub async fn recall_incidents(&self, now: Timestamp) -> Result<Changes, HistoryError> {
-        self.ask(QUESTION_LIMIT, move |connection| {
+        self.with_reader(QUERY_TIMEOUT, move |connection| {
             let sql = format!("SELECT incident, value FROM timeline ORDER BY at_ms DESC LIMIT {MAX_ENTRIES}");
             let rows: Vec<(Option<String>, String)> = connection
                 .prepare(&sql)
                 .and_then(|mut rows| rows.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?.collect())
                 .tried("read timelines")?;
             let entries = rows.into_iter().filter_map(|(incident, value)| {
-                Some(completed_entry(TimelineEntry { incident, ..serde_json::from_str(&value).ok()? }))
+                Some(upgrade_entry(TimelineEntry { incident, ..serde_json::from_str(&value).ok()? }))
             });
 
             let since = now - DAY;
@@ -264,8 +272,10 @@ impl History {
         to: Timestamp,
         limit: usize,
     ) -> Result<Vec<IncidentRecord>, HistoryError> {
-        self.ask(QUESTION_LIMIT, move |connection| between(connection, from, to, limit.min(MAX_ENTRIES)))
-            .await
+        self.with_reader(QUERY_TIMEOUT, move |connection| {
+            between(connection, from, to, limit.min(MAX_ENTRIES))
+        })
+        .await
     }
 
     /// The incident with this id, which may also be the id of one of its repairs. `recent` is the incident's record in
@@ -275,7 +285,7 @@ impl History {
         id: String,
         recent: Option<IncidentRecord>,
     ) -> Result<Option<IncidentReport>, HistoryError> {
-        self.ask(QUESTION_LIMIT, move |connection| {
+        self.with_reader(QUERY_TIMEOUT, move |connection| {
             let record = match recent {
                 None => values(
                     connection,
@@ -283,7 +293,7 @@ impl History {
                     [&id, &json(&id)],
                 )?
                 .pop()
-                .map(completed_record),
+                .map(upgrade_record),
                 recent => recent,
             };
             record.map(|record| report(connection, record, Timestamp::now())).transpose()
@@ -301,7 +311,7 @@ impl History {
         let rows = format!(
             r#"timeline WHERE at_ms BETWEEN ? AND ? AND contains(value, ',"kind":"change",') ORDER BY at_ms DESC LIMIT {limit}"#
         );
-        self.ask(QUESTION_LIMIT, move |connection| {
+        self.with_reader(QUERY_TIMEOUT, move |connection| {
             values(connection, &rows, [from.as_millisecond(), to.as_millisecond()])
         })
         .await
@@ -317,7 +327,7 @@ impl History {
         let rows = format!(
             r#"timeline WHERE at_ms BETWEEN ? AND ? AND contains(value, ',"by":') ORDER BY at_ms DESC LIMIT {limit}"#
         );
-        self.ask(QUESTION_LIMIT, move |connection| {
+        self.with_reader(QUERY_TIMEOUT, move |connection| {
             values(connection, &rows, [from.as_millisecond(), to.as_millisecond()])
         })
         .await

@@ -50,12 +50,15 @@ pub struct Metric {
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub states: &'static [&'static str],
     /// Its query on a Prometheus-compatible server.
-    #[serde(rename = "prometheus", serialize_with = "is_there")]
+    #[serde(rename = "prometheus", serialize_with = "serialize_presence")]
     pub promql: Option<&'static str>,
 }
 
 /// Serializes only whether there is a query, because its text is internal.
-fn is_there<S: Serializer>(promql: &Option<&'static str>, serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_presence<S: Serializer>(
+    promql: &Option<&'static str>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     serializer.serialize_bool(promql.is_some())
 }
 
@@ -71,6 +74,8 @@ const ROLES: &[&str] = &[
     "removed",
 ];
 
+// Declares a constant for each metric, and the list `ALL`. A row has this form:
+// CONSTANT = "name" "unit" Scope Kind [names of states] PromQL query, "help";
 macro_rules! metrics {
     ($( $id:ident = $name:literal $unit:literal $scope:ident $kind:ident [$states:expr] $promql:expr, $help:literal ; )*) => {
         $(
@@ -90,8 +95,8 @@ macro_rules! metrics {
     };
 }
 
-// In a query `$w` stands for the width of a rate's window. Every vector keeps `instance`; the
-// reader turns it into a node's id. `{$j}` stands for the labels that choose a cluster.
+// In a query, `$w` stands for the width of a rate's window, and `$j` for the labels that choose a cluster. A query about
+// nodes keeps the label `instance`, which `super::prometheus` turns into a node's id.
 metrics! {
     WRITES = "writes" "writes/s" Node Rate [&[]] Some("sum by (instance) (rate(holdfast_raft_proposals_total{outcome=\"applied\",$j}[$w]))"), "Writes that this node saw through, a second.";
     WRITES_FAILED = "writes_failed" "writes/s" Node Rate [&[]] Some("sum by (instance) (rate(holdfast_raft_proposals_total{outcome!=\"applied\",$j}[$w]))"), "Writes that this node could not see through, a second.";

@@ -52,18 +52,18 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use triage::evidence::events::{Event, LeaderChange};
 use triage::{FaultKind, Finding};
-use writer::{Order, Writer};
+use writer::{Writer, WriterMessage};
 
 /// The file of history in the output directory.
 pub const FILE: &str = "history.duckdb";
 /// Rounds that may wait to be written.
 const QUEUE_ROUNDS: usize = 256;
 /// The most queries at once. One is answered while the others wait.
-const MAX_QUESTIONS: usize = 16;
+const MAX_QUERIES: usize = 16;
 /// How long a query may take.
-const QUESTION_LIMIT: Duration = Duration::from_secs(10);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an export may take.
-const EXPORT_LIMIT: Duration = Duration::from_secs(120);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Events or findings in one answer, at most.
 pub const MAX_ENTRIES: usize = 1_000;
 
@@ -93,9 +93,11 @@ pub struct Record {
     /// The latest time that the clocks of most reporting nodes had reached then; none if no node reported.
     pub cluster_at: Option<Timestamp>,
     pub samples: Vec<Sample>,
-    /// What happened in it.
+    /// The events of this round.
     pub events: Vec<Event>,
+    /// The findings that began in this round.
     pub begun: Vec<FindingStart>,
+    /// The findings that ended in this round.
     pub ended: Vec<FindingEnd>,
     /// What changed in the incident records.
     pub incidents: crate::incidents::Changes,
@@ -106,7 +108,7 @@ pub struct Record {
 pub struct PastEvent {
     /// When it was seen.
     pub at: Timestamp,
-    /// What kind of thing.
+    /// The kind of event, such as `leader_changed`.
     pub kind: String,
     /// How much it mattered.
     pub severity: String,
@@ -114,10 +116,10 @@ pub struct PastEvent {
     pub nodes: Vec<String>,
     /// The full description, for people.
     pub text: String,
-    /// For findings: of what kind.
+    /// For an event about a finding: the finding's kind.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fault: Option<String>,
-    /// For a new leader: its term, and what the monitor knew before.
+    /// For an event about a new leader: its term, and whether it is the first leader that this monitor process saw.
     #[serde(skip)]
     pub leader_change: Option<LeaderChange>,
 }
@@ -140,6 +142,7 @@ pub struct PastFinding {
     pub evidence: Vec<String>,
 }
 
+/// The size and the health of history, for the monitor's pages and API.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct HistoryStatus {
     /// The file; none if history is in memory or elsewhere.
@@ -167,18 +170,23 @@ pub struct HistoryStatus {
     pub salvage: Option<String>,
 }
 
-/// What writer and readers share.
+/// The state that the writer thread shares with the queries.
 #[derive(Default)]
 struct Shared {
+    /// The file; none if history is configured to stay in memory.
     path: Option<PathBuf>,
-    known: Mutex<CommittedState>,
+    committed: Mutex<CommittedState>,
     rounds_written: AtomicU64,
     rounds_lost: AtomicU64,
+    /// The last error of writing, until a write succeeds again.
     error: Mutex<Option<String>>,
     /// The evidence that the file is damaged, until the writer has replaced it.
     damage: Mutex<Option<String>>,
+    /// The newest damaged file that was replaced.
     set_aside: Mutex<Option<salvage::SetAside>>,
+    /// The connection on which queries run; none once history is closed.
     reader: Mutex<Option<Connection>>,
+    /// Whether the data from before the monitor's start is available.
     has_past: AtomicBool,
 }
 
@@ -186,32 +194,36 @@ struct Shared {
 #[derive(Default)]
 struct CommittedState {
     series: Arc<schema::SeriesIds>,
+    /// The name that each stored number stands for, in metrics whose values are names, such as the leader.
     names: Arc<BTreeMap<u64, String>>,
-    /// The time range that each tier covers.
-    held: Option<[tier::TierRange; tier::COUNT]>,
+    /// The time range that each [`tier`] covers.
+    tier_ranges: Option<[tier::TierRange; tier::COUNT]>,
     rows: u64,
+    /// The inode of the open file; none in memory.
     inode: Option<u64>,
 }
 
 impl Shared {
+    /// Shows the writer's committed state to the queries. Series and names are only ever added, so a map whose length
+    /// is unchanged needs no new copy.
     fn publish(&self, open: &schema::OpenDatabase) {
-        let mut known = self.known.lock();
-        if known.series.len() != open.series.len() {
-            known.series = Arc::new(open.series.clone());
+        let mut committed = self.committed.lock();
+        if committed.series.len() != open.series.len() {
+            committed.series = Arc::new(open.series.clone());
         }
-        if known.names.len() != open.names.len() {
-            known.names = Arc::new(open.names.iter().map(|(name, id)| (*id, name.clone())).collect());
+        if committed.names.len() != open.names.len() {
+            committed.names = Arc::new(open.names.iter().map(|(name, id)| (*id, name.clone())).collect());
         }
-        known.held = Some(open.held);
-        known.rows = open.rows.iter().sum();
-        known.inode = open.inode;
+        committed.tier_ranges = Some(open.tier_ranges);
+        committed.rows = open.rows.iter().sum();
+        committed.inode = open.inode;
     }
 
     /// A message for the operator if the open file is not at its path any more. The monitor does not switch to the file
     /// at that path: the open file may be the only copy, and a restore may still be writing the new one.
-    fn displacement(&self) -> Option<String> {
+    fn moved_file_warning(&self) -> Option<String> {
         let path = self.path.as_ref()?;
-        let inode = self.known.lock().inode?;
+        let inode = self.committed.lock().inode?;
         let is_gone = match path.metadata() {
             Ok(found) => found.ino() != inode,
             Err(error) => error.kind() == std::io::ErrorKind::NotFound,
@@ -225,35 +237,37 @@ impl Shared {
     }
 
     fn series(&self) -> Arc<schema::SeriesIds> {
-        self.known.lock().series.clone()
+        self.committed.lock().series.clone()
     }
 
     fn names(&self) -> Arc<BTreeMap<u64, String>> {
-        self.known.lock().names.clone()
+        self.committed.lock().names.clone()
     }
 
-    fn held(&self) -> [tier::TierRange; tier::COUNT] {
-        self.known.lock().held.unwrap_or([tier::TierRange { from_ms: 0, to_ms: 0 }; tier::COUNT])
+    fn tier_ranges(&self) -> [tier::TierRange; tier::COUNT] {
+        self.committed.lock().tier_ranges.unwrap_or([tier::TierRange { from_ms: 0, to_ms: 0 }; tier::COUNT])
     }
 
-    fn written(&self, rounds: u64) {
+    fn note_written(&self, rounds: u64) {
         self.rounds_written.fetch_add(rounds, Ordering::Relaxed);
         if self.error.lock().take().is_some() {
             tracing::info!("history is being written again");
         }
     }
 
-    fn lost(&self, rounds: u64) {
+    fn note_lost(&self, rounds: u64) {
         self.rounds_lost.fetch_add(rounds, Ordering::Relaxed);
     }
 
+    /// If the error proves that the file is damaged, records that, so that the writer replaces the file.
     fn note_damage(&self, error: &HistoryError) {
         if let HistoryError::Damaged { why, .. } = error {
             self.damage.lock().get_or_insert_with(|| why.clone());
         }
     }
 
-    fn failed(&self, error: &HistoryError) {
+    /// Records a failed write. Only the first of several failures in a row is logged.
+    fn note_failure(&self, error: &HistoryError) {
         self.note_damage(error);
         if self.error.lock().replace(error.to_string()).is_none() {
             program::diagnosed!("HoldfastMonitorLosesHistory", error, %error, "history can't be written; new rounds are kept in memory until it can");
@@ -265,10 +279,12 @@ impl Shared {
 #[derive(Clone)]
 pub struct History {
     shared: Arc<Shared>,
-    orders: SyncSender<Order>,
-
-    questions: Arc<Semaphore>,
+    to_writer: SyncSender<WriterMessage>,
+    /// One permit for each query that may run or wait.
+    query_permits: Arc<Semaphore>,
+    /// The Prometheus-compatible server, if one is configured.
     server: Option<Arc<prometheus::Server>>,
+    /// The writer thread; none once history is closed.
     thread: Arc<Mutex<Option<JoinHandle<()>>>>,
 }
 
@@ -302,10 +318,10 @@ impl History {
             ..Shared::default()
         });
 
-        let (orders, received) = sync_channel(QUEUE_ROUNDS);
+        let (to_writer, received) = sync_channel(QUEUE_ROUNDS);
         let mut writer = Writer::new(open, settings, shared.clone());
         if let Some(error) = unavailable {
-            shared.failed(&error);
+            shared.note_failure(&error);
             writer.reopen_at = Some(std::time::Instant::now() + writer::REOPEN_INTERVAL);
         }
         let thread =
@@ -314,9 +330,8 @@ impl History {
             )?;
         Ok(History {
             shared,
-            orders,
-
-            questions: Arc::new(Semaphore::new(MAX_QUESTIONS)),
+            to_writer,
+            query_permits: Arc::new(Semaphore::new(MAX_QUERIES)),
             server: None,
             thread: Arc::new(Mutex::new(Some(thread))),
         })
@@ -330,10 +345,10 @@ impl History {
 
     /// Queues a round for the writer, without waiting. If the queue is full, the round is dropped and counted as lost.
     pub fn record(&self, record: Record) {
-        match self.orders.try_send(Order::Record(Box::new(record))) {
+        match self.to_writer.try_send(WriterMessage::Record(Box::new(record))) {
             Ok(()) => {}
             Err(TrySendError::Full(_)) => {
-                self.shared.lost(1);
+                self.shared.note_lost(1);
                 let lost = self.shared.rounds_lost.load(Ordering::Relaxed);
                 if lost.is_power_of_two() {
                     program::diagnosed!(
@@ -344,22 +359,22 @@ impl History {
                     );
                 }
             }
-            Err(TrySendError::Disconnected(_)) => self.shared.lost(1),
+            Err(TrySendError::Disconnected(_)) => self.shared.note_lost(1),
         }
     }
 
     /// Answers a query. If a server is configured, it answers for the metrics that have a PromQL expression, and
     /// the embedded history answers for the rest.
     pub async fn query(&self, query: Query) -> Result<Answer, HistoryError> {
-        let Some(server) = &self.server else { return self.query_own(query).await };
-        let theirs = {
-            let _permit = self.questions.clone().try_acquire_owned().map_err(|_| HistoryError::Busy)?;
+        let Some(server) = &self.server else { return self.query_embedded(query).await };
+        let server_series = {
+            let _permit = self.query_permits.clone().try_acquire_owned().map_err(|_| HistoryError::Busy)?;
             server.ask(&query).await?
         };
 
-        let mut own = query.clone();
-        own.metrics.retain(|metric| metric.promql.is_none());
-        let mut answer = if own.metrics.is_empty() {
+        let mut embedded_query = query.clone();
+        embedded_query.metrics.retain(|metric| metric.promql.is_none());
+        let mut answer = if embedded_query.metrics.is_empty() {
             let series = Vec::new();
             Answer {
                 from: query.from,
@@ -369,17 +384,18 @@ impl History {
                 series,
             }
         } else {
-            self.query_own(own).await?
+            self.query_embedded(embedded_query).await?
         };
-        answer.series.extend(theirs);
+        answer.series.extend(server_series);
         answer.series.sort_by_key(|s| query.metrics.iter().position(|metric| *metric == s.metric));
         answer.source = server.url().to_owned();
         Ok(answer)
     }
 
-    async fn query_own(&self, query: Query) -> Result<Answer, HistoryError> {
+    async fn query_embedded(&self, query: Query) -> Result<Answer, HistoryError> {
         let shared = self.shared.clone();
-        self.ask(QUESTION_LIMIT, move |connection| reader::ask(connection, &shared, &query)).await
+        self.with_reader(QUERY_TIMEOUT, move |connection| reader::answer_query(connection, &shared, &query))
+            .await
     }
 
     /// Events of that time, the latest first.
@@ -390,7 +406,8 @@ impl History {
         limit: usize,
     ) -> Result<Vec<PastEvent>, HistoryError> {
         let limit = limit.min(MAX_ENTRIES);
-        self.ask(QUESTION_LIMIT, move |connection| reader::events(connection, from, to, limit, &[])).await
+        self.with_reader(QUERY_TIMEOUT, move |connection| reader::events(connection, from, to, limit, &[]))
+            .await
     }
 
     /// Changes of the leader in that time, the latest first.
@@ -402,12 +419,13 @@ impl History {
     ) -> Result<Vec<PastEvent>, HistoryError> {
         let limit = limit.min(MAX_ENTRIES);
         let kinds = ["leader_changed", "leader_lost"];
-        self.ask(QUESTION_LIMIT, move |connection| reader::events(connection, from, to, limit, &kinds)).await
+        self.with_reader(QUERY_TIMEOUT, move |connection| reader::events(connection, from, to, limit, &kinds))
+            .await
     }
 
     /// The time of the last stored round before `before`, or of the last round of all if `before` is none.
     pub async fn last_round(&self, before: Option<Timestamp>) -> Result<Option<Timestamp>, HistoryError> {
-        self.ask(QUESTION_LIMIT, move |connection| reader::last_round(connection, before)).await
+        self.with_reader(QUERY_TIMEOUT, move |connection| reader::last_round(connection, before)).await
     }
 
     /// Findings that were open at any moment in that range, newest first.
@@ -418,7 +436,7 @@ impl History {
         limit: usize,
     ) -> Result<Vec<PastFinding>, HistoryError> {
         let limit = limit.min(MAX_ENTRIES);
-        self.ask(QUESTION_LIMIT, move |connection| reader::findings(connection, from, to, limit)).await
+        self.with_reader(QUERY_TIMEOUT, move |connection| reader::findings(connection, from, to, limit)).await
     }
 
     /// Writes a Parquet file of that time to `path`. Returns the rows in it.
@@ -430,17 +448,19 @@ impl History {
         path: PathBuf,
     ) -> Result<u64, HistoryError> {
         let shared = self.shared.clone();
-        self.ask(EXPORT_LIMIT, move |connection| reader::export(connection, &shared, what, from, to, &path))
-            .await
+        self.with_reader(EXPORT_TIMEOUT, move |connection| {
+            reader::export(connection, &shared, what, from, to, &path)
+        })
+        .await
     }
 
-    /// Runs `work` on the reader's connection; interrupts it at the limit.
-    async fn ask<T: Send + 'static>(
+    /// Runs `work` on the reader's connection, and interrupts it after `timeout`.
+    async fn with_reader<T: Send + 'static>(
         &self,
-        limit: Duration,
+        timeout: Duration,
         work: impl FnOnce(&Connection) -> Result<T, HistoryError> + Send + 'static,
     ) -> Result<T, HistoryError> {
-        let permit = self.questions.clone().try_acquire_owned().map_err(|_| HistoryError::Busy)?;
+        let permit = self.query_permits.clone().try_acquire_owned().map_err(|_| HistoryError::Busy)?;
         let shared = self.shared.clone();
         let (started, has_started) = tokio::sync::oneshot::channel();
         let mut answer = tokio::task::spawn_blocking(move || {
@@ -452,15 +472,15 @@ impl History {
         });
 
         let ended = |_| HistoryError::Ended;
-        let slow = HistoryError::Slow { limit_seconds: limit.as_secs() };
-        // The limit applies once to the wait for the connection and once to the query itself. Only a query that has
+        let slow = HistoryError::Slow { limit_seconds: timeout.as_secs() };
+        // The timeout applies once to the wait for the connection and once to the query itself. Only a query that has
         // started can be interrupted.
-        let Ok(handle) = tokio::time::timeout(limit, has_started).await else { return Err(slow) };
-        match tokio::time::timeout(limit, &mut answer).await {
+        let Ok(interrupter) = tokio::time::timeout(timeout, has_started).await else { return Err(slow) };
+        match tokio::time::timeout(timeout, &mut answer).await {
             Ok(answer) => answer.map_err(ended)?,
             Err(_) => {
-                if let Ok(handle) = handle {
-                    handle.interrupt();
+                if let Ok(interrupter) = interrupter {
+                    interrupter.interrupt();
                 }
                 Err(slow)
             }
@@ -472,10 +492,11 @@ impl History {
         self.shared.has_past.load(Ordering::Relaxed)
     }
 
+    /// The size and the health of history.
     pub fn standing(&self) -> HistoryStatus {
         let shared = &self.shared;
         // The writer clears the error last. Reading it first keeps an empty, just reopened file from looking healthy.
-        let error = shared.displacement().or_else(|| shared.error.lock().clone());
+        let error = shared.moved_file_warning().or_else(|| shared.error.lock().clone());
 
         let bytes = |path: &Path| std::fs::metadata(path).map_or(0, |found| found.len());
         let file_bytes = shared
@@ -483,10 +504,10 @@ impl History {
             .as_deref()
             .map_or(0, |path| bytes(path) + bytes(Path::new(&format!("{}.wal", path.display()))));
         let (rows, series) = {
-            let known = shared.known.lock();
-            (known.rows, known.series.len())
+            let committed = shared.committed.lock();
+            (committed.rows, committed.series.len())
         };
-        let oldest_ms = shared.held().iter().filter(|h| h.from_ms < h.to_ms).map(|h| h.from_ms).min();
+        let oldest_ms = shared.tier_ranges().iter().filter(|h| h.from_ms < h.to_ms).map(|h| h.from_ms).min();
         let set_aside = shared.set_aside.lock().clone().filter(|aside| aside.path.exists());
         let (put_aside, salvage) = set_aside.map(|aside| (aside.path, aside.note)).unzip();
         HistoryStatus {
@@ -507,7 +528,7 @@ impl History {
     pub fn close(&self) {
         let Some(thread) = self.thread.lock().take() else { return };
         // The queue may be full: the writer is emptying it.
-        if self.orders.send(Order::Close).is_err() {
+        if self.to_writer.send(WriterMessage::Close).is_err() {
             program::passing!(error, "history's thread is gone");
         }
         if thread.join().is_err() {

@@ -2,7 +2,7 @@
 
 use super::error::HistoryError;
 use super::incidents::{between, json, timeline, values};
-use super::{History, MAX_ENTRIES, PastEvent, QUESTION_LIMIT, reader};
+use super::{History, MAX_ENTRIES, PastEvent, QUERY_TIMEOUT, reader};
 use crate::incidents::availability::ServiceSpan;
 use crate::incidents::{IncidentRecord, IncidentReport, MONITOR_LOG, NodeLine};
 use api::cluster::LogLine;
@@ -18,13 +18,13 @@ const MAX_FOUND: usize = 20;
 /// Everything that is stored of a range of time.
 #[derive(Debug, Default)]
 pub struct Period {
-    /// The newest first, at most [`MAX_ENTRIES`].
+    /// The incidents, the newest first, at most [`MAX_ENTRIES`].
     pub records: Vec<IncidentRecord>,
     /// The newest of the `records` with their timelines, but without log lines.
     pub stories: Vec<IncidentReport>,
-    /// The oldest first.
+    /// The spans in which the service had one state, the oldest first.
     pub spans: Vec<ServiceSpan>,
-    /// The latest first.
+    /// The cluster's events, the latest first.
     pub events: Vec<PastEvent>,
     /// Warnings and errors of the nodes and the recovery daemon, the latest first.
     pub lines: Vec<NodeLine>,
@@ -40,9 +40,9 @@ impl Period {
 /// How much of a period is read.
 #[derive(Debug, Clone, Copy)]
 pub struct PeriodLimits {
-    /// Incidents that come with their timeline.
+    /// The most incidents that are read with their timeline.
     pub stories: usize,
-    /// Events, and log lines.
+    /// The most events that are read, and also the most log lines.
     pub rows: usize,
 }
 
@@ -52,15 +52,15 @@ pub struct LineFilter {
     pub from: Timestamp,
     pub to: Timestamp,
     pub levels: &'static [&'static str],
-    /// A node, or one of the names for the daemon and the monitor; empty for all.
+    /// The name of a node, `DAEMON_LOG` or `MONITOR_LOG`. An empty name selects the lines of all of them.
     pub source: String,
-    /// What the stored line must contain, in any case.
+    /// What the stored line must contain, ignoring upper and lower case.
     pub text: String,
     pub limit: usize,
 }
 
 /// The JSON prefix that all stored lines of one node or program share, such as `{"node":"n1",`.
-pub(super) fn lines_of(source: &str) -> String {
+pub(super) fn line_prefix_of(source: &str) -> String {
     format!(r#"{{"node":{},"#, json(&source))
 }
 
@@ -70,6 +70,7 @@ fn as_stored(text: &str) -> String {
     quoted[1..quoted.len() - 1].to_owned()
 }
 
+/// The stored lines of the nodes and the recovery daemon that match the filter, the latest first.
 fn stored_lines(connection: &Connection, filter: &LineFilter) -> Result<Vec<NodeLine>, HistoryError> {
     // Only our own names of levels go into the SQL text.
     let of_level = filter.levels.iter().map(|level| format!(r#"contains(value, '"level":"{level}"')"#));
@@ -79,7 +80,7 @@ fn stored_lines(connection: &Connection, filter: &LineFilter) -> Result<Vec<Node
          ORDER BY at_ms DESC, value",
         of_level.collect::<Vec<_>>().join(" OR "),
     );
-    let source = if filter.source.is_empty() { String::new() } else { lines_of(&filter.source) };
+    let source = if filter.source.is_empty() { String::new() } else { line_prefix_of(&filter.source) };
     let from = filter.from.as_millisecond();
     let to = filter.to.as_millisecond();
     let text = as_stored(&filter.text);
@@ -88,22 +89,22 @@ fn stored_lines(connection: &Connection, filter: &LineFilter) -> Result<Vec<Node
 
     // A monitor that restarts stores the last lines again. Ask for more rows until the limit is reached without
     // duplicates.
-    let mut asked = filter.limit;
+    let mut row_limit = filter.limit;
     loop {
-        let rows = format!("{matching} LIMIT {asked}");
+        let rows = format!("{matching} LIMIT {row_limit}");
         let mut lines: Vec<NodeLine> = values(connection, &rows, params![from, to, source, text, as_field])?;
-        let is_all = lines.len() < asked;
+        let has_read_all = lines.len() < row_limit;
         lines.dedup();
-        if is_all || lines.len() >= filter.limit {
+        if has_read_all || lines.len() >= filter.limit {
             lines.truncate(filter.limit);
             return Ok(lines);
         }
-        asked *= 2;
+        row_limit *= 2;
     }
 }
 
 /// The monitor's events as log lines. They stand in for the monitor's own log.
-fn own_lines(connection: &Connection, filter: &LineFilter) -> Result<Vec<NodeLine>, HistoryError> {
+fn monitor_lines(connection: &Connection, filter: &LineFilter) -> Result<Vec<NodeLine>, HistoryError> {
     let line = |(seq, event): (usize, PastEvent)| {
         let level = match event.severity.as_str() {
             "critical" => "ERROR",
@@ -127,10 +128,10 @@ fn own_lines(connection: &Connection, filter: &LineFilter) -> Result<Vec<NodeLin
 impl History {
     /// Stored log lines, in no order. The caller still has to match the text against the fields that it shows.
     pub async fn log_lines(&self, filter: LineFilter) -> Result<Vec<NodeLine>, HistoryError> {
-        self.ask(QUESTION_LIMIT, move |connection| {
+        self.with_reader(QUERY_TIMEOUT, move |connection| {
             let mut lines = stored_lines(connection, &filter)?;
-            if ["", MONITOR_LOG].contains(&filter.source.as_str()) {
-                lines.extend(own_lines(connection, &filter)?);
+            if filter.source.is_empty() || filter.source == MONITOR_LOG {
+                lines.extend(monitor_lines(connection, &filter)?);
             }
             Ok(lines)
         })
@@ -144,7 +145,7 @@ impl History {
         let causes = Cause::ALL.iter().filter(|cause| cause.title().to_lowercase().contains(&wanted));
         let causes = Vec::from_iter(causes.map(|cause| format!("<{}>", cause.as_str()))).concat();
 
-        self.ask(QUESTION_LIMIT, move |connection| {
+        self.with_reader(QUERY_TIMEOUT, move |connection| {
             let rows = format!(
                 r#"incidents WHERE contains(lower(id), $1) OR contains(lower(repair_ids), $2)
                    OR contains(lower(split_part(split_part(value, '"title":"', 2), '","', 1)), $2)
@@ -163,7 +164,7 @@ impl History {
         recent: Vec<IncidentRecord>,
         limits: PeriodLimits,
     ) -> Result<Period, HistoryError> {
-        self.ask(QUESTION_LIMIT, move |connection| {
+        self.with_reader(QUERY_TIMEOUT, move |connection| {
             let mut records = between(connection, from, to, MAX_ENTRIES)?;
             let ids: std::collections::BTreeSet<&String> = recent.iter().map(|record| &record.id).collect();
             records.retain(|stored| !ids.contains(&stored.id));
@@ -187,7 +188,7 @@ impl History {
                 values(connection, &rows, [from.as_millisecond(), to.as_millisecond()])?;
             spans.reverse();
 
-            let grave = LineFilter {
+            let warnings_and_errors = LineFilter {
                 from,
                 to,
                 levels: &["ERROR", "WARN"],
@@ -196,7 +197,13 @@ impl History {
                 limit: limits.rows,
             };
             let events = reader::events(connection, from, to, limits.rows, &[])?;
-            Ok(Period { records, stories, spans, events, lines: stored_lines(connection, &grave)? })
+            Ok(Period {
+                records,
+                stories,
+                spans,
+                events,
+                lines: stored_lines(connection, &warnings_and_errors)?,
+            })
         })
         .await
     }

@@ -30,14 +30,17 @@ const LEAST_WINDOW_SECONDS: u64 = 60;
 /// A server that keeps history.
 #[derive(Debug, Clone)]
 pub struct Server {
-    /// Without credentials.
+    /// The server's address without credentials, for messages.
     url: String,
+    /// The URL to which queries are sent.
     query_range: reqwest::Url,
+    /// The PromQL label matchers that choose one cluster's nodes.
     selector: String,
     http: reqwest::Client,
     access: Access,
 }
 
+/// The server's JSON answer to a range query.
 #[derive(Deserialize)]
 struct Answer {
     status: String,
@@ -50,9 +53,12 @@ struct Data {
     result: Vec<RangeSeries>,
 }
 
+/// One series in the server's answer.
 #[derive(Deserialize)]
 struct RangeSeries {
+    /// The series' labels.
     metric: BTreeMap<String, String>,
+    /// Pairs of a time in Unix seconds and a number as text.
     #[serde(default)]
     values: Vec<(f64, String)>,
 }
@@ -63,20 +69,20 @@ impl Server {
     pub fn new(url: &str, selector: &str, access: Access) -> Result<Server, HistoryError> {
         let parsed = reqwest::Url::parse(url);
         let url = program::input::without_credentials(url.trim_end_matches('/'));
-        let wrong = |why: String| HistoryError::Server { url: url.clone(), why };
-        let parsed = parsed.map_err(|e| wrong(e.to_string()))?;
+        let server_error = |why: String| HistoryError::Server { url: url.clone(), why };
+        let parsed = parsed.map_err(|e| server_error(e.to_string()))?;
         if !matches!(parsed.scheme(), "http" | "https") || parsed.host_str().is_none() {
-            return Err(wrong("it is no http:// or https:// address".into()));
+            return Err(server_error("it is no http:// or https:// address".into()));
         }
 
         let http = access
             .builder(parsed.scheme() == "https")
-            .map_err(|e| wrong(e.to_string()))?
+            .map_err(|e| server_error(e.to_string()))?
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
             .timeout(TIMEOUT)
             .build()
-            .map_err(|e| wrong(e.to_string()))?;
+            .map_err(|e| server_error(e.to_string()))?;
 
         let mut query_range = parsed.clone();
         query_range.set_path(&format!("{}/api/v1/query_range", parsed.path().trim_end_matches('/')));
@@ -91,20 +97,23 @@ impl Server {
     pub(super) async fn ask(&self, query: &Query) -> Result<Vec<Series>, HistoryError> {
         let metrics: Vec<&'static Metric> =
             query.metrics.iter().copied().filter(|metric| metric.promql.is_some()).collect();
+        // A rate's window covers a whole step, and at least four scrapes.
         let window_seconds =
             query.step_seconds.max(LEAST_WINDOW_SECONDS).max(4 * self.scrape_seconds(query).await?);
 
         let mut found = Vec::new();
-        for some in metrics.chunks(MAX_IN_FLIGHT) {
+        for chunk in metrics.chunks(MAX_IN_FLIGHT) {
             let asked: Vec<_> =
-                some.iter().map(|metric| self.ask_one(metric, query, window_seconds)).collect();
-            found.extend(some.iter().copied().zip(try_join_all(asked).await?));
+                chunk.iter().map(|metric| self.ask_one(metric, query, window_seconds)).collect();
+            found.extend(chunk.iter().copied().zip(try_join_all(asked).await?));
         }
 
         // The names are fetched last, so that a node that has only just been scraped has its name, too.
-        let names = self.names(query).await?;
-        let series: Vec<Series> =
-            found.into_iter().flat_map(|(metric, found)| named(metric, found, query, &names)).collect();
+        let names = self.node_names(query).await?;
+        let series: Vec<Series> = found
+            .into_iter()
+            .flat_map(|(metric, found)| convert_series(metric, found, query, &names))
+            .collect();
         let points: usize = series.iter().map(|s| s.points.len()).sum();
         if points > MAX_ANSWER_POINTS {
             return Err(HistoryError::TooLong { most: MAX_ANSWER_POINTS });
@@ -119,13 +128,14 @@ impl Server {
         window_seconds: u64,
     ) -> Result<Vec<RangeSeries>, HistoryError> {
         let promql = metric.promql.unwrap_or_default().replace("$w", &format!("{window_seconds}s"));
-        self.range(&self.selecting(&promql), query).await
+        self.send_range_query(&self.with_selector(&promql), query).await
     }
 
     /// The median scrape interval, which is how much a node's uptime grows from one sample to the next.
     async fn scrape_seconds(&self, query: &Query) -> Result<u64, HistoryError> {
-        let found =
-            self.range(&self.selecting("max(idelta(holdfast_uptime_seconds{$j}[15m]))"), query).await?;
+        let found = self
+            .send_range_query(&self.with_selector("max(idelta(holdfast_uptime_seconds{$j}[15m]))"), query)
+            .await?;
         let points = found.iter().flat_map(|series| &series.values).filter_map(|value| point(value, query));
         let mut seconds: Vec<u64> = points.map(|point| point.last.min(900.0).round() as u64).collect();
         seconds.sort_unstable();
@@ -133,25 +143,26 @@ impl Server {
     }
 
     /// Replaces `$j` in a query with the selector. If the selector is empty, also removes the comma before `$j`.
-    fn selecting(&self, promql: &str) -> String {
+    fn with_selector(&self, promql: &str) -> String {
         let comma = if self.selector.is_empty() { "" } else { "," };
         promql.replace(",$j", &format!("{comma}$j")).replace("$j", &self.selector)
     }
 
     /// Node ids by instance.
-    async fn names(&self, query: &Query) -> Result<BTreeMap<String, String>, HistoryError> {
+    async fn node_names(&self, query: &Query) -> Result<BTreeMap<String, String>, HistoryError> {
         // Other programs export `target_info` too, so keep only the instances that also have a Raft term.
-        let promql = self.selecting(
+        let promql = self.with_selector(
             "max by (instance, service_instance_id) (target_info{$j} and on (job, instance) holdfast_raft_term{$j})",
         );
-        let found = self.range(&promql, query).await?;
+        let found = self.send_range_query(&promql, query).await?;
         let name = |mut found: RangeSeries| {
             Some((found.metric.remove("instance")?, found.metric.remove("service_instance_id")?))
         };
         Ok(found.into_iter().filter_map(name).collect())
     }
 
-    async fn range(&self, promql: &str, query: &Query) -> Result<Vec<RangeSeries>, HistoryError> {
+    /// Evaluates `promql` on the server, at the end of each step of `query`.
+    async fn send_range_query(&self, promql: &str, query: &Query) -> Result<Vec<RangeSeries>, HistoryError> {
         let failed = |why: String| HistoryError::Server { url: self.url.clone(), why };
         let step = query.step_seconds as f64;
         let start = query.from.as_millisecond() as f64 / 1_000.0 + step;
@@ -173,29 +184,28 @@ impl Server {
             .post(self.query_range.clone())
             .header("content-type", "application/x-www-form-urlencoded")
             .body(body.join("&"));
-        let answer = self.access.authorize(request).send().await;
-        let answer = answer.map_err(|e| failed(program::error_chain(&e.without_url())))?;
-        let status = answer.status();
-        let body = client::body::read(answer, MAX_BODY_BYTES).await.map_err(|e| failed(e.to_string()))?;
+        let sent = self.access.authorize(request).send().await;
+        let response = sent.map_err(|e| failed(program::error_chain(&e.without_url())))?;
+        let status = response.status();
+        let body = client::body::read(response, MAX_BODY_BYTES).await.map_err(|e| failed(e.to_string()))?;
 
         let answer: Answer = serde_json::from_slice(&body).map_err(|_| {
             failed(format!("it answered with status {} and no Prometheus JSON", status.as_u16()))
         })?;
         match answer.data {
             Some(data) if answer.status == "success" => Ok(data.result),
-            _ => Err(failed(triage::evidence::report::shorten(
-                &self
-                    .access
-                    .secrets_sent_to(&self.query_range)
-                    .hide(answer.error.as_deref().unwrap_or("it gave no data")),
-                300,
-            ))),
+            _ => {
+                // The server's error text may repeat the credentials that were sent to it.
+                let error = answer.error.as_deref().unwrap_or("it gave no data");
+                let secrets = self.access.secrets_sent_to(&self.query_range);
+                Err(failed(triage::evidence::report::shorten(&secrets.hide(error), 300)))
+            }
         }
     }
 }
 
 /// Converts the server's series of a metric into ours. `names` maps instances to node names.
-fn named(
+fn convert_series(
     metric: &'static Metric,
     found: Vec<RangeSeries>,
     query: &Query,
@@ -224,7 +234,8 @@ fn named(
     series
 }
 
-/// The value at the end of a step, if it is a finite number.
+/// Converts a value that the server took at the end of a step into a point at that step's start. Returns none unless
+/// the value is a finite number.
 fn point((at, value): &(f64, String), query: &Query) -> Option<Point> {
     let value: f64 = value.parse().ok().filter(|value: &f64| value.is_finite())?;
     let begin_ms = (at * 1_000.0).round() as i64 - query.step_seconds as i64 * 1_000;

@@ -55,8 +55,8 @@ pub struct Query {
 
 impl Query {
     /// Parses and checks the query string. Relative times count back from `now`.
-    pub fn read(asked: &HistoryParams, now: Timestamp) -> Result<Query, String> {
-        let names = asked.metric.as_deref().unwrap_or_default();
+    pub fn read(params: &HistoryParams, now: Timestamp) -> Result<Query, String> {
+        let names = params.metric.as_deref().unwrap_or_default();
         let mut metrics = Vec::new();
         for name in names.split(',').map(str::trim).filter(|name| !name.is_empty()) {
             let found = metric::named(name).ok_or_else(|| {
@@ -74,12 +74,12 @@ impl Query {
             return Err(format!("{} metrics at once; at most {MAX_METRICS}", metrics.len()));
         }
 
-        let (from, to) = span(asked.from.as_deref(), asked.to.as_deref(), now)?;
-        let step_seconds = match &asked.step {
-            Some(text) => step(text)?,
-            None => fitting_step(seconds_of(from, to), DEFAULT_POINTS),
+        let (from, to) = span(params.from.as_deref(), params.to.as_deref(), now)?;
+        let step_seconds = match &params.step {
+            Some(text) => parse_step(text)?,
+            None => fitting_step(seconds_rounded_up(from, to), DEFAULT_POINTS),
         };
-        Query::new(metrics, asked.node.clone(), from, to, step_seconds)
+        Query::new(metrics, params.node.clone(), from, to, step_seconds)
     }
 
     /// Creates a query, and rounds `from` down to a whole step. Fails if a series would have too many points.
@@ -90,7 +90,7 @@ impl Query {
         to: Timestamp,
         step_seconds: u64,
     ) -> Result<Query, String> {
-        let seconds = seconds_of(from, to);
+        let seconds = seconds_rounded_up(from, to);
         let points = seconds.div_ceil(step_seconds.max(1));
         if points > MAX_POINTS {
             let wanted = fitting_step(seconds, MAX_POINTS);
@@ -120,17 +120,19 @@ impl Query {
 
 /// Parses the bounds of a time range. By default, it ends now and lasts `DEFAULT_SECONDS`.
 pub fn span(from: Option<&str>, to: Option<&str>, now: Timestamp) -> Result<(Timestamp, Timestamp), String> {
-    let to = to.map_or(Ok(now), |text| moment("to", text, now))?;
+    let to = to.map_or(Ok(now), |text| parse_time("to", text, now))?;
     let back = SignedDuration::from_secs(DEFAULT_SECONDS);
-    let from = from
-        .map_or_else(|| to.checked_sub(back).map_err(|e| e.to_string()), |text| moment("from", text, now))?;
+    let from = from.map_or_else(
+        || to.checked_sub(back).map_err(|e| e.to_string()),
+        |text| parse_time("from", text, now),
+    )?;
     if from >= to {
         return Err(format!("`from` ({from}) is not before `to` ({to})"));
     }
     Ok((from, to))
 }
 
-fn seconds_of(from: Timestamp, to: Timestamp) -> u64 {
+fn seconds_rounded_up(from: Timestamp, to: Timestamp) -> u64 {
     (to.duration_since(from).as_millis().max(0) as u64).div_ceil(1_000)
 }
 
@@ -141,9 +143,9 @@ pub fn fitting_step(seconds: u64, points: u64) -> u64 {
     usual.unwrap_or_else(|| least.div_ceil(MAX_STEP_SECONDS) * MAX_STEP_SECONDS)
 }
 
-/// RFC 3339, Unix seconds, or a duration before now.
-fn moment(key: &str, text: &str, now: Timestamp) -> Result<Timestamp, String> {
-    let wrong = || {
+/// Parses the value of the parameter `key`: RFC 3339, Unix seconds, or a duration before `now`.
+fn parse_time(key: &str, text: &str, now: Timestamp) -> Result<Timestamp, String> {
+    let invalid = || {
         let text = triage::evidence::report::shorten(text, 60);
         format!("`{key}` is `{text}`; give a time such as {now:.0}, Unix seconds, or how long ago (`-15m`)")
     };
@@ -151,17 +153,17 @@ fn moment(key: &str, text: &str, now: Timestamp) -> Result<Timestamp, String> {
         return Ok(now);
     }
     if let Some(ago) = text.strip_prefix("now-").or(text.strip_prefix('-')) {
-        let seconds = duration_seconds(ago).ok_or_else(wrong)?;
-        let back = SignedDuration::from_secs(i64::try_from(seconds).map_err(|_| wrong())?);
-        return now.checked_sub(back).map_err(|_| wrong());
+        let seconds = duration_seconds(ago).ok_or_else(invalid)?;
+        let back = SignedDuration::from_secs(i64::try_from(seconds).map_err(|_| invalid())?);
+        return now.checked_sub(back).map_err(|_| invalid());
     }
     if let Ok(seconds) = text.parse::<f64>() {
-        return Timestamp::from_millisecond((seconds * 1_000.0) as i64).map_err(|_| wrong());
+        return Timestamp::from_millisecond((seconds * 1_000.0) as i64).map_err(|_| invalid());
     }
-    listener::time::parse(text).ok_or_else(wrong)
+    listener::time::parse(text).ok_or_else(invalid)
 }
 
-fn step(text: &str) -> Result<u64, String> {
+fn parse_step(text: &str) -> Result<u64, String> {
     duration_seconds(text).filter(|seconds| (1..=MAX_STEP_SECONDS).contains(seconds)).ok_or_else(|| {
         let text = triage::evidence::report::shorten(text, 40);
         format!("`step` is `{text}`; give seconds, or `10s`, `5m`, `1h`, at most a day")
@@ -185,6 +187,7 @@ pub struct Point {
     pub last: f64,
 }
 
+/// The points of one metric, for the cluster, for one node, or for one node and its peer.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Series {
     pub metric: &'static Metric,
@@ -196,6 +199,7 @@ pub struct Series {
     pub states: BTreeMap<u64, String>,
 }
 
+/// The result of a [`Query`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct Answer {
     pub from: Timestamp,
@@ -208,6 +212,7 @@ pub struct Answer {
     pub series: Vec<Series>,
 }
 
+/// A [`Series`] as it is serialized.
 #[derive(Serialize)]
 struct SeriesJson<'a> {
     metric: &'a str,
@@ -227,7 +232,7 @@ impl Serialize for Answer {
         use serde::ser::SerializeStruct;
         // Six significant digits are enough for a chart, and halve the size of the answer.
         let round = |value: f64| format!("{value:.5e}").parse::<f64>().unwrap_or(value);
-        let exact = |value: f64| if value.fract() == 0.0 { value } else { round(value) };
+        let round_unless_whole = |value: f64| if value.fract() == 0.0 { value } else { round(value) };
 
         let series: Vec<SeriesJson<'_>> = self
             .series
@@ -244,7 +249,13 @@ impl Serialize for Answer {
                     .iter()
                     .map(|p| {
                         let after = p.at.duration_since(self.from).as_secs().max(0) as u64;
-                        (after, exact(p.mean), exact(p.min), exact(p.max), exact(p.last))
+                        (
+                            after,
+                            round_unless_whole(p.mean),
+                            round_unless_whole(p.min),
+                            round_unless_whole(p.max),
+                            round_unless_whole(p.last),
+                        )
                     })
                     .collect(),
             })

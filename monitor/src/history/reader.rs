@@ -1,4 +1,6 @@
 //! Queries of the embedded history, on their own connection.
+//!
+//! Samples are stored at several resolutions, called *tiers* ([`tier`]). One answer may combine several tiers.
 
 use super::error::{HistoryContext, HistoryError};
 use super::metric::{Kind, Metric};
@@ -21,7 +23,9 @@ struct RequestedSeries {
 
 /// The aggregates of a series in one step.
 struct Cell {
+    /// The series' id.
     series: u32,
+    /// The number of the step, counted from the Unix epoch.
     bucket: i64,
     min: f64,
     max: f64,
@@ -29,8 +33,13 @@ struct Cell {
     last: f64,
 }
 
-pub(super) fn ask(connection: &Connection, shared: &Shared, query: &Query) -> Result<Answer, HistoryError> {
-    let wanted = wanted(shared, query);
+/// Answers a query with one point for each series and step that has a sample.
+pub(super) fn answer_query(
+    connection: &Connection,
+    shared: &Shared,
+    query: &Query,
+) -> Result<Answer, HistoryError> {
+    let wanted = requested_series(shared, query);
     let answer = |series| Answer {
         from: query.from,
         to: query.to,
@@ -42,14 +51,14 @@ pub(super) fn ask(connection: &Connection, shared: &Shared, query: &Query) -> Re
         return Ok(answer(Vec::new()));
     }
 
-    let held = shared.held();
+    let tier_ranges = shared.tier_ranges();
     let tier = tier::fitting(query.step_seconds);
-    let parts = tier::parts(&held, tier, query.from.as_millisecond(), query.to.as_millisecond());
+    let parts = tier::parts(&tier_ranges, tier, query.from.as_millisecond(), query.to.as_millisecond());
     if parts.is_empty() {
         return Ok(answer(Vec::new()));
     }
 
-    let sql = sql(&wanted, &parts, query.step_seconds);
+    let sql = aggregation_sql(&wanted, &parts, query.step_seconds);
     let mut statement = connection.prepare(&sql).tried("ask for samples")?;
     let cell = |row: &Row| {
         Ok(Cell {
@@ -65,10 +74,11 @@ pub(super) fn ask(connection: &Connection, shared: &Shared, query: &Query) -> Re
     if cells.len() > MAX_ANSWER_POINTS {
         return Err(HistoryError::TooLong { most: MAX_ANSWER_POINTS });
     }
-    Ok(answer(series(&wanted, &cells, query.step_seconds, shared)))
+    Ok(answer(cells_to_series(&wanted, &cells, query.step_seconds, shared)))
 }
 
-fn wanted(shared: &Shared, query: &Query) -> Vec<RequestedSeries> {
+/// The stored series that belong to the query's metrics, and to its node if it names one.
+fn requested_series(shared: &Shared, query: &Query) -> Vec<RequestedSeries> {
     let known = shared.series();
     let mut wanted = Vec::new();
     for metric in &query.metrics {
@@ -87,8 +97,8 @@ fn wanted(shared: &Shared, query: &Query) -> Vec<RequestedSeries> {
 }
 
 /// The query that aggregates the wanted series into steps. It needs no escaping, because only numbers are inserted.
-fn sql(wanted: &[RequestedSeries], parts: &[Part], step_seconds: u64) -> String {
-    let ids: Vec<String> = wanted.iter().map(|w| w.id.to_string()).collect();
+fn aggregation_sql(wanted: &[RequestedSeries], parts: &[Part], step_seconds: u64) -> String {
+    let ids: Vec<String> = wanted.iter().map(|requested| requested.id.to_string()).collect();
     let ids = ids.join(", ");
     let parts: Vec<String> = parts
         .iter()
@@ -114,7 +124,13 @@ fn sql(wanted: &[RequestedSeries], parts: &[Part], step_seconds: u64) -> String 
     )
 }
 
-fn series(wanted: &[RequestedSeries], cells: &[Cell], step_seconds: u64, shared: &Shared) -> Vec<Series> {
+/// Groups the cells by series. A series of a state also gets the name of each value that occurs in it.
+fn cells_to_series(
+    wanted: &[RequestedSeries],
+    cells: &[Cell],
+    step_seconds: u64,
+    shared: &Shared,
+) -> Vec<Series> {
     let names = shared.names();
     let mut by_id: BTreeMap<u32, Vec<&Cell>> = BTreeMap::new();
     for cell in cells {
@@ -122,9 +138,9 @@ fn series(wanted: &[RequestedSeries], cells: &[Cell], step_seconds: u64, shared:
     }
     wanted
         .iter()
-        .filter_map(|w| {
-            let cells = by_id.get(&w.id)?;
-            let is_state = w.metric.kind == Kind::State;
+        .filter_map(|requested| {
+            let cells = by_id.get(&requested.id)?;
+            let is_state = requested.metric.kind == Kind::State;
             let point = |cell: &&Cell| {
                 let at = Timestamp::from_millisecond(cell.bucket * step_seconds as i64 * 1_000).ok()?;
                 let mean = if is_state { cell.last } else { cell.mean };
@@ -134,21 +150,28 @@ fn series(wanted: &[RequestedSeries], cells: &[Cell], step_seconds: u64, shared:
             let mut states = BTreeMap::new();
             if is_state {
                 for value in points.iter().map(|p| p.last as u64) {
-                    let fixed = w.metric.states.get(value as usize).map(|name| (*name).to_owned());
+                    let fixed = requested.metric.states.get(value as usize).map(|name| (*name).to_owned());
                     let name = fixed.or_else(|| names.get(&value).cloned());
                     states.entry(value).or_insert_with(|| name.unwrap_or_else(|| value.to_string()));
                 }
             }
-            Some(Series { metric: w.metric, node: w.node.clone(), peer: w.peer.clone(), points, states })
+            Some(Series {
+                metric: requested.metric,
+                node: requested.node.clone(),
+                peer: requested.peer.clone(),
+                points,
+                states,
+            })
         })
         .collect()
 }
 
-fn nodes(text: String) -> Vec<String> {
+/// Parses a column that holds a JSON array of strings.
+fn parse_string_list(text: String) -> Vec<String> {
     serde_json::from_str(&text).unwrap_or_default()
 }
 
-fn moment(ms: i64) -> Timestamp {
+fn timestamp_from_ms(ms: i64) -> Timestamp {
     Timestamp::from_millisecond(ms).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
@@ -174,10 +197,10 @@ pub(super) fn events(
         let text: String = row.get(4)?;
         let leader_change = if kind == "leader_changed" { released::leader_change(&text) } else { None };
         Ok(PastEvent {
-            at: moment(row.get(0)?),
+            at: timestamp_from_ms(row.get(0)?),
             kind,
             severity: row.get(2)?,
-            nodes: nodes(row.get(3)?),
+            nodes: parse_string_list(row.get(3)?),
             text,
             fault: row.get(5)?,
             leader_change,
@@ -198,7 +221,7 @@ pub(super) fn last_round(
         let found: Option<i64> =
             connection.query_row(&sql, [before_ms], |row| row.get(0)).tried("look for the last round")?;
         if let Some(at_ms) = found {
-            return Ok(Some(moment(at_ms)));
+            return Ok(Some(timestamp_from_ms(at_ms)));
         }
     }
     Ok(None)
@@ -220,12 +243,12 @@ pub(super) fn findings(
     let row = |row: &Row| {
         Ok(PastFinding {
             kind: row.get(0)?,
-            nodes: nodes(row.get(1)?),
+            nodes: parse_string_list(row.get(1)?),
             severity: row.get(2)?,
-            since: moment(row.get(3)?),
-            found_at: moment(row.get(4)?),
-            ended_at: row.get::<_, Option<i64>>(5)?.map(moment),
-            evidence: nodes(row.get(6)?),
+            since: timestamp_from_ms(row.get(3)?),
+            found_at: timestamp_from_ms(row.get(4)?),
+            ended_at: row.get::<_, Option<i64>>(5)?.map(timestamp_from_ms),
+            evidence: parse_string_list(row.get(6)?),
         })
     };
     let span = [to.as_millisecond(), from.as_millisecond()];
@@ -255,11 +278,11 @@ pub(super) fn export(
     let to_ms = to.as_millisecond();
     let select = match what {
         Export::Samples => {
-            let parts = tier::parts(&shared.held(), 0, from_ms, to_ms);
-            let mut selects: Vec<String> = parts.iter().map(samples_of).collect();
+            let parts = tier::parts(&shared.tier_ranges(), 0, from_ms, to_ms);
+            let mut selects: Vec<String> = parts.iter().map(export_samples_sql).collect();
             if selects.is_empty() {
                 // An empty range still gives the file its columns.
-                selects.push(samples_of(&Part { tier: 0, from_ms, to_ms: from_ms }));
+                selects.push(export_samples_sql(&Part { tier: 0, from_ms, to_ms: from_ms }));
             }
             selects.join(" UNION ALL ")
         }
@@ -279,7 +302,8 @@ pub(super) fn export(
     connection.execute(&sql, []).map(|rows| rows as u64).tried("write a Parquet file")
 }
 
-fn samples_of(part: &Part) -> String {
+/// The query that selects one tier's share of an export.
+fn export_samples_sql(part: &Part) -> String {
     let columns = match part.tier {
         0 => "value AS min, value AS max, value AS mean, 1::UINTEGER AS count, value AS last",
         _ => "min, max, sum / count AS mean, count, last",

@@ -24,7 +24,9 @@ const PIECE_ROWS: u64 = 4_096;
 const DRAFT: &str = ".salvaged";
 /// The suffix of a second name for the damaged file, under which DuckDB finds no write-ahead log.
 const WITHOUT_LOG: &str = ".without-log";
+/// The suffix of a file's write-ahead log.
 const WAL: &str = ".wal";
+/// The suffix of the note that lies beside a damaged file.
 const NOTE: &str = ".txt";
 
 /// A damaged file that was replaced.
@@ -41,7 +43,7 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-fn unless_missing(done: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(done: io::Result<()>) -> io::Result<()> {
     done.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
@@ -60,30 +62,30 @@ pub(super) fn replace(path: &Path, why: &str, memory_limit_mb: u64) -> Result<()
     let aside = with_suffix(path, &Timestamp::now().strftime(".damaged-%Y%m%dT%H%M%S%.3fZ").to_string());
     let attempt = || {
         let failed = |source| HistoryError::File { path: aside.clone(), source };
-        settle(path).map_err(failed)?;
+        finish_replacement(path).map_err(failed)?;
         let note = copy_readable_rows(path, memory_limit_mb)?;
         fs::write(with_suffix(&aside, NOTE), &note)
             .and_then(|()| fs::rename(path, &aside))
-            .and_then(|()| unless_missing(fs::rename(with_suffix(path, WAL), with_suffix(&aside, WAL))))
-            .and_then(|()| settle(path))
+            .and_then(|()| ignore_not_found(fs::rename(with_suffix(path, WAL), with_suffix(&aside, WAL))))
+            .and_then(|()| finish_replacement(path))
             .map_err(failed)?;
         program::passing!(error, aside = %aside.display(), why, note, "the damaged history was set aside");
         Ok(())
     };
     attempt().map_err(|error: HistoryError| {
         // The next attempt reports it if this fails too.
-        let _ = settle(path);
+        let _ = finish_replacement(path);
         let why = format!("it is damaged ({why}), and its readable rows can't be copied yet: {error}");
         HistoryError::Unavailable { path: path.to_owned(), why }
     })
 }
 
 /// Renames the draft to `path` if the damaged file has been moved away. Then removes an attempt's temporary files.
-pub(super) fn settle(path: &Path) -> io::Result<()> {
+pub(super) fn finish_replacement(path: &Path) -> io::Result<()> {
     let draft = with_suffix(path, DRAFT);
     if draft.exists() && !path.exists() {
         // This log belongs to the damaged file.
-        unless_missing(fs::remove_file(with_suffix(path, WAL)))?;
+        ignore_not_found(fs::remove_file(with_suffix(path, WAL)))?;
         fs::rename(&draft, path)?;
     }
     let leftovers = [with_suffix(&draft, WAL), draft, with_suffix(path, WITHOUT_LOG)];
@@ -102,12 +104,12 @@ fn copy_readable_rows(path: &Path, memory_limit_mb: u64) -> Result<String, Histo
 
     // If the file can't be attached, the damage may be in its write-ahead log. Under a second name, DuckDB opens
     // the file without that log.
-    if copier.read(|_| Ok(()))?.is_none() {
+    if !copier.can_attach_source()? {
         copier.source = with_suffix(path, WITHOUT_LOG);
         fs::hard_link(path, &copier.source)
             .or_else(|_| fs::copy(path, &copier.source).map(drop))
             .map_err(|source| HistoryError::File { path: copier.source.clone(), source })?;
-        if copier.read(|_| Ok(()))?.is_none() {
+        if !copier.can_attach_source()? {
             return copier.finish().map(|()| "nothing could be read from it".into());
         }
         losses.push("the newest rounds, which were in its write-ahead log".to_owned());
@@ -132,16 +134,22 @@ fn copy_readable_rows(path: &Path, memory_limit_mb: u64) -> Result<String, Histo
 /// The tables in the order of copying, each with the SQL condition for a row to be kept. The table `tiers` is not
 /// copied, because it is recomputed from the samples.
 fn tables() -> impl Iterator<Item = (&'static str, String)> {
-    let named = metric::ALL.iter().filter(|metric| metric.kind == Kind::State && metric.states.is_empty());
-    let named = named.map(|metric| format!("'{}'", metric.name)).collect::<Vec<_>>().join(", ");
-    let known =
-        format!("series IN (SELECT id FROM series WHERE metric NOT IN ({named}) OR EXISTS (FROM names))");
-    let others =
-        ["series", "names", "events", "findings"].into_iter().chain(incidents::AGED_BY.map(|aged| aged.0));
-    let samples = (0..tier::COUNT).map(move |tier| (tier::table(tier), known.clone()));
+    // The values of these metrics are ids in the table `names`.
+    let metrics_with_names =
+        metric::ALL.iter().filter(|metric| metric.kind == Kind::State && metric.states.is_empty());
+    let quoted = metrics_with_names.map(|metric| format!("'{}'", metric.name)).collect::<Vec<_>>().join(", ");
+
+    // A sample is kept if its series was copied and, where it needs the table `names`, that table was copied too.
+    let is_explained =
+        format!("series IN (SELECT id FROM series WHERE metric NOT IN ({quoted}) OR EXISTS (FROM names))");
+    let samples = (0..tier::COUNT).map(move |tier| (tier::table(tier), is_explained.clone()));
+
+    let incident_tables = incidents::AGED_BY.map(|(table, _)| table);
+    let others = ["series", "names", "events", "findings"].into_iter().chain(incident_tables);
     others.map(|table| (table, "true".to_owned())).chain(samples)
 }
 
+/// Copies the readable rows of the damaged file, the *source*, into the draft.
 struct Copier {
     source: PathBuf,
     draft: PathBuf,
@@ -157,6 +165,11 @@ impl Copier {
         Ok(schema::prepare(connection)?.connection)
     }
 
+    /// Whether DuckDB can attach the source without meeting damage.
+    fn can_attach_source(&mut self) -> Result<bool, HistoryError> {
+        Ok(self.read(|_| Ok(()))?.is_some())
+    }
+
     /// Runs a statement that reads the source. Returns none if it meets damage.
     fn read<T>(
         &mut self,
@@ -170,7 +183,8 @@ impl Copier {
         // Keep the connection only if it still works. After some errors, DuckDB refuses everything until it is
         // reopened.
         let probe = "SELECT count(*) FROM damaged.meta";
-        self.connection = (outcome.is_ok() || connection.execute_batch(probe).is_ok()).then_some(connection);
+        let still_works = outcome.is_ok() || connection.execute_batch(probe).is_ok();
+        self.connection = still_works.then_some(connection);
         match outcome.tried("copy rows") {
             Err(HistoryError::Damaged { .. }) => Ok(None),
             other => other.map(Some),
@@ -193,6 +207,7 @@ impl Copier {
         Ok((self.copy_rows(table, condition, 0..end, CHUNK_ROWS)?, Some(rows)))
     }
 
+    /// Copies the rows with these `ids` that meet `condition`, `step` rows at a time. Returns how many were copied.
     fn copy_rows(
         &mut self,
         table: &str,

@@ -45,11 +45,13 @@ pub struct OwnFigures {
 /// Totals of a node's last report, for the rates of the next.
 #[derive(Debug, Clone)]
 struct PreviousReport {
+    /// A value that changes whenever the node's process restarts.
     boot_nonce: String,
     at: Timestamp,
-    report: Totals,
+    totals: Totals,
 }
 
+/// A node's counters and latency histograms, which only grow while its process runs.
 #[derive(Debug, Clone)]
 struct Totals {
     writes: u64,
@@ -67,52 +69,53 @@ struct Totals {
 /// Turns rounds into samples. Keeps the totals of the round before.
 #[derive(Debug, Default)]
 pub struct Sampler {
-    before: BTreeMap<String, PreviousReport>,
+    /// The last report of each node, by the node's name.
+    previous_reports: BTreeMap<String, PreviousReport>,
 }
 
 impl Sampler {
-    /// The samples of one round.
-    pub fn take(&mut self, now: &ClusterView, findings: usize, own: OwnFigures) -> Vec<Sample> {
-        let mut out = Samples(Vec::with_capacity(32 * now.nodes.len() + 16));
-        for node in &now.nodes {
+    /// Returns the samples of one round, and keeps its totals for the next. `findings` is the count of [`above_info`].
+    pub fn take(&mut self, view: &ClusterView, findings: usize, own: OwnFigures) -> Vec<Sample> {
+        let mut out = Samples { list: Vec::with_capacity(32 * view.nodes.len() + 16) };
+        for node in &view.nodes {
             let name = node.name();
-            out.state(&metric::STANDING, name, node.state.as_str());
-            out.node(&metric::SCRAPE, name, node.took_ms);
+            out.add_node_state(&metric::STANDING, name, node.state.as_str());
+            out.add_node_number(&metric::SCRAPE, name, node.took_ms);
             if let Some(report) = &node.report {
                 add_reported_values(&mut out, name, report);
-                if let Some(lag) = now.lag_entries(name) {
-                    out.node(&metric::LAG, name, lag as f64);
+                if let Some(lag) = view.lag_entries(name) {
+                    out.add_node_number(&metric::LAG, name, lag as f64);
                 }
-                self.rates(&mut out, name, report, now);
+                self.add_rates(&mut out, name, report, view);
             }
         }
-        self.before.retain(|name, _| now.nodes.iter().any(|n| n.name() == name));
-        cluster(&mut out, now, findings);
+        self.previous_reports.retain(|name, _| view.nodes.iter().any(|n| n.name() == name));
+        add_cluster_values(&mut out, view, findings);
         out.add(&metric::ROUND, None, None, Value::Number(own.round_ms));
         out.add(&metric::LATE, None, None, Value::Number(own.late_ms));
-        out.0
+        out.list
     }
 
     /// Adds the rates and quantiles since the node's last report, if that report came from the same process.
-    fn rates(&mut self, out: &mut Samples, name: &str, report: &Report, now: &ClusterView) {
-        let totals = totals(report);
+    fn add_rates(&mut self, out: &mut Samples, name: &str, report: &Report, view: &ClusterView) {
+        let totals = read_totals(report);
         let next = PreviousReport {
             boot_nonce: report.status.boot_nonce.clone(),
             at: report.now,
-            report: totals.clone(),
+            totals: totals.clone(),
         };
-        let Some(before) = self.before.insert(name.to_owned(), next) else { return };
+        let Some(previous) = self.previous_reports.insert(name.to_owned(), next) else { return };
 
         // The node's own clock is used, because it dates the moments at which both totals were read.
-        let seconds = seconds_between(before.at, report.now);
-        if before.boot_nonce != report.status.boot_nonce || seconds <= 0.0 || seconds > MAX_RATE_SECONDS {
+        let seconds = seconds_between(previous.at, report.now);
+        if previous.boot_nonce != report.status.boot_nonce || seconds <= 0.0 || seconds > MAX_RATE_SECONDS {
             return;
         }
 
-        let then = &before.report;
+        let then = &previous.totals;
         let mut rate = |metric, now: u64, then: u64| {
             if let Some(done) = now.checked_sub(then) {
-                out.node(metric, name, done as f64 / seconds);
+                out.add_node_number(metric, name, done as f64 / seconds);
             }
         };
         rate(&metric::WRITES, totals.writes, then.writes);
@@ -125,7 +128,7 @@ impl Sampler {
 
         let mut quantile = |metric, now: &Latency, then: &Latency, q| {
             if let Some(seconds) = now.since(then).and_then(|between| between.quantile(q)) {
-                out.node(metric, name, seconds * 1_000.0);
+                out.add_node_number(metric, name, seconds * 1_000.0);
             }
         };
         quantile(&metric::COMMIT_P50, &totals.commit, &then.commit, 0.5);
@@ -133,7 +136,7 @@ impl Sampler {
         quantile(&metric::LOG_SYNC_P99, &totals.log_sync, &then.log_sync, 0.99);
 
         // Every replica counts all tasks, so the rates come from one of them and are never added up.
-        if now.work.as_ref().is_some_and(|work| work.from == name) {
+        if view.work.as_ref().is_some_and(|work| work.from == name) {
             for (metric, key) in [
                 (&metric::SUBMITTED, "submitted"),
                 (&metric::COMPLETED, "completed"),
@@ -149,7 +152,10 @@ impl Sampler {
     }
 }
 
-struct Samples(Vec<Sample>);
+/// Collects the samples of one round. A number that is not finite is left out.
+struct Samples {
+    list: Vec<Sample>,
+}
 
 impl Samples {
     fn add(&mut self, metric: &'static Metric, node: Option<&str>, peer: Option<&str>, value: Value) {
@@ -157,14 +163,14 @@ impl Samples {
             return;
         }
         let owned = |text: Option<&str>| text.map(str::to_owned);
-        self.0.push(Sample { metric, node: owned(node), peer: owned(peer), value });
+        self.list.push(Sample { metric, node: owned(node), peer: owned(peer), value });
     }
 
-    fn node(&mut self, metric: &'static Metric, node: &str, value: f64) {
+    fn add_node_number(&mut self, metric: &'static Metric, node: &str, value: f64) {
         self.add(metric, Some(node), None, Value::Number(value));
     }
 
-    fn state(&mut self, metric: &'static Metric, node: &str, value: &str) {
+    fn add_node_state(&mut self, metric: &'static Metric, node: &str, value: &str) {
         self.add(metric, Some(node), None, Value::Name(value.to_owned()));
     }
 }
@@ -174,20 +180,20 @@ fn add_reported_values(out: &mut Samples, name: &str, report: &Report) {
     let status = &report.status;
     let resources = &report.resources;
 
-    out.state(&metric::ROLE, name, status.role.as_str());
-    out.node(&metric::TERM, name, status.term as f64);
-    out.node(&metric::APPLIED_INDEX, name, status.applied_index as f64);
-    out.node(&metric::COMMIT_INDEX, name, status.commit_index as f64);
+    out.add_node_state(&metric::ROLE, name, status.role.as_str());
+    out.add_node_number(&metric::TERM, name, status.term as f64);
+    out.add_node_number(&metric::APPLIED_INDEX, name, status.applied_index as f64);
+    out.add_node_number(&metric::COMMIT_INDEX, name, status.commit_index as f64);
     if let Some(lag) = report.db.details.get("lag_entries").and_then(serde_json::Value::as_f64) {
-        out.node(&metric::DB_LAG, name, lag);
+        out.add_node_number(&metric::DB_LAG, name, lag);
     }
     if resources.disk_total_bytes > 0 {
-        out.node(&metric::DISK, name, resources.disk_usage);
-        out.node(&metric::DISK_FREE, name, resources.disk_free_bytes as f64);
+        out.add_node_number(&metric::DISK, name, resources.disk_usage);
+        out.add_node_number(&metric::DISK_FREE, name, resources.disk_free_bytes as f64);
     }
-    out.node(&metric::MEMORY, name, resources.memory_bytes as f64);
-    out.node(&metric::CPU, name, resources.cpu_usage);
-    out.node(&metric::OPEN_FDS, name, resources.open_fds as f64);
+    out.add_node_number(&metric::MEMORY, name, resources.memory_bytes as f64);
+    out.add_node_number(&metric::CPU, name, resources.cpu_usage);
+    out.add_node_number(&metric::OPEN_FDS, name, resources.open_fds as f64);
     for peer in status.peers.iter().filter(|peer| peer.reachable) {
         if let Some(rtt_ms) = peer.rtt_ms {
             out.add(&metric::RTT, Some(name), Some(&peer.node_id), Value::Number(rtt_ms));
@@ -199,46 +205,47 @@ fn add_reported_values(out: &mut Samples, name: &str, report: &Report) {
     }
 }
 
-fn cluster(out: &mut Samples, now: &ClusterView, findings: usize) {
+/// Adds the samples that describe the cluster as a whole.
+fn add_cluster_values(out: &mut Samples, view: &ClusterView, findings: usize) {
     let mut number = |metric, value: f64| out.add(metric, None, None, Value::Number(value));
-    number(&metric::REPORTING, now.reporting().count() as f64);
+    number(&metric::REPORTING, view.reporting().count() as f64);
     number(&metric::FINDINGS, findings as f64);
-    if let Some(work) = &now.work {
+    if let Some(work) = &view.work {
         let tasks = |state| work.tasks.get(&state).copied().unwrap_or(0) as f64;
         number(&metric::PENDING, tasks(TaskState::Pending));
         number(&metric::RUNNING, tasks(TaskState::Running));
         let workers = |state| work.workers.get(&state).copied().unwrap_or(0);
         number(&metric::WORKERS, (workers(WorkerState::Active) + workers(WorkerState::Busy)) as f64);
     }
-    if let Some(leader) = &now.leader {
+    if let Some(leader) = &view.leader {
         out.add(&metric::LEADER, None, None, Value::Name(leader.clone()));
     }
 }
 
-fn totals(report: &Report) -> Totals {
-    let did = &report.performance;
+fn read_totals(report: &Report) -> Totals {
+    let performance = &report.performance;
     Totals {
-        writes: did.writes,
-        writes_failed: did.writes_failed,
-        reads: did.reads,
-        requests: did.requests,
-        requests_failed: did.requests_failed,
+        writes: performance.writes,
+        writes_failed: performance.writes_failed,
+        reads: performance.reads,
+        requests: performance.requests,
+        requests_failed: performance.requests_failed,
         log_syncs: report.progress.log_syncs,
         applied_entries: report.progress.applied_entries,
-        commit: did.commit.clone(),
-        log_sync: did.log_sync.clone(),
+        commit: performance.commit.clone(),
+        log_sync: performance.log_sync.clone(),
         tasks: report.totals.clone(),
     }
 }
 
-/// Findings that count in the metric `findings`.
+/// The number of findings that are more severe than info, which is the value of the metric `findings`.
 pub fn above_info(findings: &[triage::Finding]) -> usize {
     findings.iter().filter(|finding| finding.severity > Severity::Info).count()
 }
 
 /// The number that is stored for a state's name: its index in `metric.states`, if it is listed there.
-pub fn place_of(metric: &Metric, name: &str) -> Option<f64> {
-    metric.states.iter().position(|state| *state == name).map(|place| place as f64)
+pub fn state_index(metric: &Metric, name: &str) -> Option<f64> {
+    metric.states.iter().position(|state| *state == name).map(|index| index as f64)
 }
 
 #[cfg(test)]
@@ -338,6 +345,6 @@ mod tests {
         assert_eq!(value(&samples, &metric::PENDING, None), Some(Value::Number(412.0)));
         let role = value(&samples, &metric::ROLE, Some("node-2"));
         assert_eq!(role, Some(Value::Name("leader".into())));
-        assert_eq!(place_of(&metric::ROLE, "follower"), Some(1.0));
+        assert_eq!(state_index(&metric::ROLE, "follower"), Some(1.0));
     }
 }

@@ -30,17 +30,17 @@ pub(super) struct OpenDatabase {
     pub(super) series: SeriesIds,
     /// The number that samples store for each name that a metric does not list, such as a leader's name.
     pub(super) names: BTreeMap<String, u64>,
-    /// The time range that each tier covers.
-    pub(super) held: [TierRange; tier::COUNT],
+    /// The time range that each [`tier`] covers.
+    pub(super) tier_ranges: [TierRange; tier::COUNT],
     /// Rows of each tier.
     pub(super) rows: [u64; tier::COUNT],
-    /// The time of the last round; after opening, that of the newest sample.
+    /// The time of the last round; after opening, that of the newest sample. `i64::MIN` if history is empty.
     pub(super) newest_ms: i64,
     /// The file's inode; none in memory.
     pub(super) inode: Option<u64>,
 }
 
-/// Opens the file, or memory.
+/// Opens the file at `path`, and replaces it first if it is damaged. Without a path, opens a database in memory.
 pub(super) fn open(path: Option<&Path>, memory_limit_mb: u64) -> Result<OpenDatabase, HistoryError> {
     let Some(path) = path else {
         let connection =
@@ -53,78 +53,81 @@ pub(super) fn open(path: Option<&Path>, memory_limit_mb: u64) -> Result<OpenData
             .map_err(|source| HistoryError::File { path: folder.to_owned(), source })?;
     }
     if !path.exists() {
-        salvage::settle(path).map_err(|source| HistoryError::File { path: path.to_owned(), source })?;
+        salvage::finish_replacement(path)
+            .map_err(|source| HistoryError::File { path: path.to_owned(), source })?;
     }
 
     let mut opened = open_file(path, memory_limit_mb);
-    if let Err(Refusal::Damaged(why)) = &opened {
+    if let Err(OpenFailure::Damaged(why)) = &opened {
         salvage::replace(path, why, memory_limit_mb)?;
         opened = open_file(path, memory_limit_mb);
     }
-    opened.map_err(|refusal| match refusal {
-        Refusal::Unavailable(why) => HistoryError::Unavailable { path: path.to_owned(), why },
-        Refusal::Unusable(why) | Refusal::Damaged(why) => {
+    opened.map_err(|failure| match failure {
+        OpenFailure::Unavailable(why) => HistoryError::Unavailable { path: path.to_owned(), why },
+        OpenFailure::Unusable(why) | OpenFailure::Damaged(why) => {
             HistoryError::Open { path: path.to_owned(), why: program::owner::refusal(path).unwrap_or(why) }
         }
     })
 }
 
-enum Refusal {
+/// Why the file could not be opened.
+enum OpenFailure {
     /// The file is not known to be damaged, but the monitor can't use it: for example, it is another program's.
     Unusable(String),
-    /// It may be usable later.
+    /// The file may be usable later: for example, its disk is full.
     Unavailable(String),
     Damaged(String),
 }
 
-impl Refusal {
+impl OpenFailure {
     /// Classifies an error by its message, because DuckDB has no error codes for these cases.
-    fn of(error: impl ToString) -> Refusal {
+    fn classify(error: impl ToString) -> OpenFailure {
         let why = error.to_string();
         let text = why.to_lowercase();
-        let says = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
-        if says(&["/monitor (pid"]) {
-            Refusal::Unusable("another monitor has it open; give another --output-dir".into())
+        let mentions_any = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
+        if mentions_any(&["/monitor (pid"]) {
+            OpenFailure::Unusable("another monitor has it open; give another --output-dir".into())
         } else if let Some((holder, _)) =
             why.split_once("lock is held in ").and_then(|(_, rest)| rest.split_once(". "))
         {
-            Refusal::Unavailable(format!("{holder} has it open"))
+            OpenFailure::Unavailable(format!("{holder} has it open"))
         } else if proves_damage(&why) {
-            Refusal::Damaged(why)
-        } else if says(&[
+            OpenFailure::Damaged(why)
+        } else if mentions_any(&[
             "could not set lock",
             "no space",
             "quota exceeded",
             "could not write",
             "too many open",
         ]) {
-            Refusal::Unavailable(why)
-        } else if says(&["permission denied", "read-only", "version number", "cannot open file"]) {
-            Refusal::Unusable(why)
+            OpenFailure::Unavailable(why)
+        } else if mentions_any(&["permission denied", "read-only", "version number", "cannot open file"]) {
+            OpenFailure::Unusable(why)
         } else {
-            Refusal::Unavailable(why)
+            OpenFailure::Unavailable(why)
         }
     }
 }
 
-fn open_file(path: &Path, memory_limit_mb: u64) -> Result<OpenDatabase, Refusal> {
+fn open_file(path: &Path, memory_limit_mb: u64) -> Result<OpenDatabase, OpenFailure> {
     // Remove an empty file. A full disk leaves one when the file is created, and DuckDB would report it as damaged.
     if path.metadata().is_ok_and(|found| found.is_file() && found.len() == 0) {
         let _ = std::fs::remove_file(path);
     }
-    let config = config(memory_limit_mb).map_err(|e| Refusal::Unusable(e.to_string()))?;
+    let config = config(memory_limit_mb).map_err(|e| OpenFailure::Unusable(e.to_string()))?;
     let opened = program::descriptors::with_one_free(|| Connection::open_with_flags(path, config));
-    let connection = opened.map_err(|e| Refusal::Unusable(e.to_string()))?.map_err(Refusal::of)?;
-    let foreign = is_foreign(&connection).map_err(Refusal::of)?;
+    let connection =
+        opened.map_err(|e| OpenFailure::Unusable(e.to_string()))?.map_err(OpenFailure::classify)?;
+    let foreign = why_foreign(&connection).map_err(OpenFailure::classify)?;
     if let Some(why) = foreign {
-        return Err(Refusal::Unusable(why));
+        return Err(OpenFailure::Unusable(why));
     }
-    let inode = path.metadata().map_err(Refusal::of)?.ino();
-    Ok(OpenDatabase { inode: Some(inode), ..prepare(connection).map_err(Refusal::of)? })
+    let inode = path.metadata().map_err(OpenFailure::classify)?.ino();
+    Ok(OpenDatabase { inode: Some(inode), ..prepare(connection).map_err(OpenFailure::classify)? })
 }
 
-/// Why the file is not ours, if it is not.
-fn is_foreign(connection: &Connection) -> duckdb::Result<Option<String>> {
+/// Why the file belongs to another program or to another version of the tables. None if this monitor can use it.
+fn why_foreign(connection: &Connection) -> duckdb::Result<Option<String>> {
     let count =
         "SELECT count(*), count(*) FILTER (table_name = 'meta') FROM duckdb_tables() WHERE NOT internal";
     let (tables, metas): (u64, u64) =
@@ -163,7 +166,7 @@ pub(super) fn config(memory_limit_mb: u64) -> Result<Config, HistoryError> {
 }
 
 fn tables_sql() -> String {
-    let joined = (1..tier::COUNT).map(|tier| {
+    let aggregate_tables = (1..tier::COUNT).map(|tier| {
         format!(
             "CREATE TABLE {} (at_ms BIGINT NOT NULL, series UINTEGER NOT NULL, min DOUBLE NOT NULL,
              max DOUBLE NOT NULL, sum DOUBLE NOT NULL, count UINTEGER NOT NULL, last DOUBLE NOT NULL);",
@@ -185,7 +188,7 @@ fn tables_sql() -> String {
              since BIGINT NOT NULL, found_at BIGINT NOT NULL, ended_at BIGINT, evidence VARCHAR NOT NULL);
          COMMIT;",
         tier::table(0),
-        joined.collect::<String>()
+        aggregate_tables.collect::<String>()
     )
 }
 
@@ -200,7 +203,7 @@ pub(super) fn prepare(connection: Connection) -> Result<OpenDatabase, HistoryErr
     let mut open = OpenDatabase {
         series: BTreeMap::new(),
         names: BTreeMap::new(),
-        held: [TierRange { from_ms: 0, to_ms: 0 }; tier::COUNT],
+        tier_ranges: [TierRange { from_ms: 0, to_ms: 0 }; tier::COUNT],
         rows: [0; tier::COUNT],
         newest_ms: i64::MIN,
         inode: None,
@@ -215,12 +218,14 @@ pub(super) fn prepare(connection: Connection) -> Result<OpenDatabase, HistoryErr
             open.connection.query_row(&sql, [], row).tried("read the tiers")?;
         let width_ms = tier::SECONDS[tier] as i64 * 1_000;
         open.rows[tier] = rows;
-        open.held[tier] = match (tier, first, last) {
+        open.tier_ranges[tier] = match (tier, first, last) {
+            // The tier of raw samples has no end.
             (0, first, last) => {
                 open.newest_ms = last.unwrap_or(i64::MIN);
                 TierRange { from_ms: first.unwrap_or(i64::MIN), to_ms: i64::MAX }
             }
             (_, Some(first), Some(last)) => TierRange { from_ms: first, to_ms: last + width_ms },
+            // An empty tier gets its range from `place_empty_tiers`.
             _ => TierRange { from_ms: i64::MIN, to_ms: i64::MIN },
         };
     }
@@ -234,8 +239,8 @@ pub(super) fn prepare(connection: Connection) -> Result<OpenDatabase, HistoryErr
         statement.query_map([], row).and_then(Iterator::collect).tried("read the tiers")?;
     drop(statement);
     for (tier, from_ms, to_ms) in rows {
-        if let Some(held) = open.held.get_mut(tier as usize) {
-            *held = TierRange { from_ms, to_ms };
+        if let Some(range) = open.tier_ranges.get_mut(tier as usize) {
+            *range = TierRange { from_ms, to_ms };
         }
     }
 
@@ -254,15 +259,16 @@ fn place_empty_tiers(open: &mut OpenDatabase) {
         return;
     }
     if open.rows[0] == 0 {
-        open.newest_ms = open.held[1..].iter().map(|held| held.to_ms).max().unwrap_or_default() - 1;
-        open.held[0].from_ms = open.newest_ms + 1;
+        open.newest_ms = open.tier_ranges[1..].iter().map(|range| range.to_ms).max().unwrap_or_default() - 1;
+        open.tier_ranges[0].from_ms = open.newest_ms + 1;
     }
     for tier in (1..tier::COUNT).filter(|tier| open.rows[*tier] == 0) {
-        let from_ms = tier::complete_to(tier, open.held[tier - 1].from_ms);
-        open.held[tier] = TierRange { from_ms, to_ms: from_ms };
+        let from_ms = tier::complete_to(tier, open.tier_ranges[tier - 1].from_ms);
+        open.tier_ranges[tier] = TierRange { from_ms, to_ms: from_ms };
     }
 }
 
+/// Loads the tables `series` and `names`.
 fn read_series(open: &mut OpenDatabase) -> duckdb::Result<()> {
     let mut statement = open.connection.prepare("SELECT id, metric, node, peer FROM series")?;
     let row = |row: &Row| Ok(((row.get(1)?, row.get(2)?, row.get(3)?), row.get(0)?));

@@ -1,7 +1,11 @@
-//! PURE. Retention settings for the monitor's history.
+//! PURE. Retention settings for the monitor's history. It stores samples at four resolutions, called *tiers*
+//! ([`tier`]), and keeps each tier for a different time.
 
 use super::tier;
 use serde::Deserialize;
+
+/// The longest time for which a tier may be kept.
+const TEN_YEARS_MS: i64 = 3_660 * 86_400_000;
 
 /// The section `history` of the config file.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
@@ -47,20 +51,20 @@ impl Settings {
         }
     }
 
-    /// How long a tier lasts, milliseconds.
+    /// How long the rows of a tier are kept, in milliseconds.
     pub fn age_ms(&self, tier: usize) -> i64 {
         const HOUR_MS: f64 = 3_600_000.0;
         let hours = [self.raw_hours, self.ten_seconds_hours, self.minute_days * 24.0, self.hour_days * 24.0];
         (hours[tier] * HOUR_MS) as i64
     }
 
-    /// What is wrong with it, if anything is.
+    /// A message about the first invalid setting, if there is one.
     pub fn fault(&self) -> Option<String> {
         for tier in 0..tier::COUNT {
             // A tier must last for three buckets of the next tier, so that those are always made from complete data.
             let least_ms = tier::SECONDS.get(tier + 1).map_or(0, |seconds| 3_000 * *seconds as i64);
-            let known = self.age_ms(tier);
-            if known < least_ms.max(1) || known > 3_660 * 86_400_000 {
+            let kept_ms = self.age_ms(tier);
+            if kept_ms < least_ms.max(1) || kept_ms > TEN_YEARS_MS {
                 let name = ["raw_hours", "ten_seconds_hours", "minute_days", "hour_days"][tier];
                 return Some(format!(
                     "{name}: steps of {} s must be kept for {} s to ten years",

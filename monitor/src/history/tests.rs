@@ -229,7 +229,7 @@ async fn retention_drops_the_old_and_keeps_what_is_not_joined() {
         writer.write_for_test(&[record(after(second), vec![sample(&metric::WRITES, Some("node-1"), 1.0)])]);
     }
     writer.try_retention().unwrap();
-    assert_eq!(writer.open.held[0].from_ms, after(69).as_millisecond());
+    assert_eq!(writer.open.tier_ranges[0].from_ms, after(69).as_millisecond());
     assert_eq!((writer.open.rows[0], writer.open.rows[1], writer.open.rows[2]), (31, 9, 1));
     let Writer { open, settings, shared, .. } = writer;
     let settings = Settings { max_rows: 20, ..settings };

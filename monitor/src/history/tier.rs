@@ -38,48 +38,61 @@ pub fn fitting(step_seconds: u64) -> usize {
     SECONDS.iter().rposition(|seconds| *seconds <= step_seconds).unwrap_or(0)
 }
 
-/// Splits the time from `from_ms` to `to_ms` among the tiers, preferring `tier`. `held` is the range that each tier
+/// Splits the time from `from_ms` to `to_ms` among the tiers, preferring `tier`. `ranges` has the range that each tier
 /// covers. The parts are in order of time and don't overlap.
-pub fn parts(held: &[TierRange; COUNT], tier: usize, from_ms: i64, to_ms: i64) -> Vec<Part> {
+pub fn parts(ranges: &[TierRange; COUNT], tier: usize, from_ms: i64, to_ms: i64) -> Vec<Part> {
     let mut parts = Vec::new();
-    older(held, tier, from_ms, to_ms.min(held[tier].from_ms), &mut parts);
-    add(&mut parts, tier, from_ms.max(held[tier].from_ms), to_ms.min(held[tier].to_ms));
-    newer(held, tier, from_ms.max(held[tier].to_ms), to_ms, &mut parts);
+    add_older_parts(ranges, tier, from_ms, to_ms.min(ranges[tier].from_ms), &mut parts);
+    add_unless_empty(&mut parts, tier, from_ms.max(ranges[tier].from_ms), to_ms.min(ranges[tier].to_ms));
+    add_newer_parts(ranges, tier, from_ms.max(ranges[tier].to_ms), to_ms, &mut parts);
     parts
 }
 
-fn add(parts: &mut Vec<Part>, tier: usize, from_ms: i64, to_ms: i64) {
+fn add_unless_empty(parts: &mut Vec<Part>, tier: usize, from_ms: i64, to_ms: i64) {
     if from_ms < to_ms {
         parts.push(Part { tier, from_ms, to_ms });
     }
 }
 
 /// Adds the parts for the time that `tier` has already dropped. They come from coarser tiers, which are kept longer.
-fn older(held: &[TierRange; COUNT], tier: usize, from_ms: i64, to_ms: i64, parts: &mut Vec<Part>) {
+fn add_older_parts(
+    ranges: &[TierRange; COUNT],
+    tier: usize,
+    from_ms: i64,
+    to_ms: i64,
+    parts: &mut Vec<Part>,
+) {
     let coarser = tier + 1;
     if from_ms >= to_ms || coarser >= COUNT {
         return;
     }
-    older(held, coarser, from_ms, to_ms.min(held[coarser].from_ms), parts);
+    add_older_parts(ranges, coarser, from_ms, to_ms.min(ranges[coarser].from_ms), parts);
     // Skip the coarser tier unless it has a whole bucket from before this tier's start. A history's first bucket begins
     // before the first sample, so a chart would draw a point at a time when nothing was observed.
-    if held[coarser].from_ms + SECONDS[coarser] as i64 * 1_000 > held[tier].from_ms {
+    if ranges[coarser].from_ms + SECONDS[coarser] as i64 * 1_000 > ranges[tier].from_ms {
         return;
     }
-    add(parts, coarser, from_ms.max(held[coarser].from_ms), to_ms.min(held[coarser].to_ms));
+    add_unless_empty(parts, coarser, from_ms.max(ranges[coarser].from_ms), to_ms.min(ranges[coarser].to_ms));
 }
 
 /// Adds the parts for the time that `tier` has not aggregated yet. They come from finer tiers.
-fn newer(held: &[TierRange; COUNT], tier: usize, from_ms: i64, to_ms: i64, parts: &mut Vec<Part>) {
+fn add_newer_parts(
+    ranges: &[TierRange; COUNT],
+    tier: usize,
+    from_ms: i64,
+    to_ms: i64,
+    parts: &mut Vec<Part>,
+) {
     if from_ms >= to_ms || tier == 0 {
         return;
     }
     let finer = tier - 1;
-    add(parts, finer, from_ms.max(held[finer].from_ms), to_ms.min(held[finer].to_ms));
-    newer(held, finer, from_ms.max(held[finer].to_ms), to_ms, parts);
+    add_unless_empty(parts, finer, from_ms.max(ranges[finer].from_ms), to_ms.min(ranges[finer].to_ms));
+    add_newer_parts(ranges, finer, from_ms.max(ranges[finer].to_ms), to_ms, parts);
 }
 
-/// The end of the buckets of a tier that are complete when the newest sample is of `newest_ms`.
+/// Rounds `newest_ms` down to the start of its bucket in `tier`. If the newest sample has that time, all buckets before
+/// the result are complete.
 pub const fn complete_to(tier: usize, newest_ms: i64) -> i64 {
     let width = SECONDS[tier] as i64 * 1_000;
     newest_ms.div_euclid(width) * width

@@ -33,13 +33,15 @@ pub(super) const REOPEN_INTERVAL: Duration = Duration::from_secs(3);
 const MAX_SERIES: usize = 100_000;
 const MAX_NAMES: usize = 10_000;
 
-/// What the thread is told.
-pub(super) enum Order {
+/// A message to the writer thread.
+pub(super) enum WriterMessage {
     Record(Box<Record>),
     Close,
 }
 
+/// The state of the writer thread.
 pub(super) struct Writer {
+    /// The database in use: the file, or the one in memory.
     pub(super) open: OpenDatabase,
     pub(super) settings: Settings,
     pub(super) shared: Arc<Shared>,
@@ -73,32 +75,35 @@ impl Writer {
     }
 
     /// Writes until it is told to close or all senders are gone.
-    pub(super) fn run(mut self, orders: &Receiver<Order>) {
+    pub(super) fn run(mut self, messages: &Receiver<WriterMessage>) {
         let mut closing = false;
         while !closing {
-            let Ok(first) = orders.recv() else { break };
+            let Ok(first) = messages.recv() else { break };
             let mut batch = Vec::new();
-            closing = !take(first, &mut batch);
+            match first {
+                WriterMessage::Record(record) => batch.push(*record),
+                WriterMessage::Close => closing = true,
+            }
 
             // Collect more rounds until the next transaction is due.
             let due = self.last_commit.map(|at| at + BATCH_INTERVAL);
             while !closing && batch.len() < BATCH_ROUNDS {
                 let wait = due.map_or(Duration::ZERO, |due| due.saturating_duration_since(Instant::now()));
-                match orders.recv_timeout(wait) {
-                    Ok(order) => closing = !take(order, &mut batch),
+                match messages.recv_timeout(wait) {
+                    Ok(WriterMessage::Record(record)) => batch.push(*record),
                     Err(RecvTimeoutError::Timeout) => break,
-                    Err(RecvTimeoutError::Disconnected) => closing = true,
+                    Ok(WriterMessage::Close) | Err(RecvTimeoutError::Disconnected) => closing = true,
                 }
             }
 
-            self.write(batch, closing);
+            self.write_batch(batch, closing);
             if self.retention_checked_at.elapsed() >= RETENTION_INTERVAL {
                 self.retention_checked_at = Instant::now();
-                self.keep_retention();
+                self.apply_retention();
             }
         }
 
-        self.shared.lost(self.unsaved.len() as u64);
+        self.shared.note_lost(self.unsaved.len() as u64);
         if let Err(error) = self.open.connection.execute_batch("CHECKPOINT") {
             // The next start replays the write-ahead log: nothing is lost.
             program::passing!(warn, %error, "history was not checkpointed at the end");
@@ -106,21 +111,21 @@ impl Writer {
     }
 
     /// Writes the batch, after any earlier rounds that are still unsaved.
-    fn write(&mut self, batch: Vec<Record>, closing: bool) {
+    fn write_batch(&mut self, batch: Vec<Record>, closing: bool) {
         let is_damaged = self.shared.damage.lock().is_some();
         if is_damaged {
             self.close_file(Duration::ZERO);
         }
 
         // While the file is closed, the database in memory gets the batch too, so that queries see it.
-        if self.reopen_at.is_some() && self.try_write(&batch).is_ok() {
+        if self.reopen_at.is_some() && self.write_transaction(&batch).is_ok() {
             self.shared.publish(&self.open);
         }
 
-        self.shared.lost(self.unsaved.add(batch));
+        self.shared.note_lost(self.unsaved.add(batch));
         let is_due = self.reopen_at.is_none_or(|at| closing || at <= Instant::now());
-        if is_due && let Err(error) = self.save() {
-            self.shared.failed(&error);
+        if is_due && let Err(error) = self.write_unsaved_rounds() {
+            self.shared.note_failure(&error);
             // After a failed checkpoint, DuckDB refuses everything until the file is opened again.
             if error.to_string().contains("invalidated") {
                 self.close_file(REOPEN_INTERVAL);
@@ -144,7 +149,7 @@ impl Writer {
             && path.exists()
         {
             let state = "it is damaged, and its readable rows are being copied".into();
-            self.shared.failed(&HistoryError::Unavailable { path: path.clone(), why: state });
+            self.shared.note_failure(&HistoryError::Unavailable { path: path.clone(), why: state });
             salvage::replace(&path, &why, self.settings.memory_limit_mb)?;
         }
         *self.shared.damage.lock() = None;
@@ -153,7 +158,8 @@ impl Writer {
         Ok(())
     }
 
-    fn save(&mut self) -> Result<(), HistoryError> {
+    /// Writes the waiting rounds. If history has fallen back to memory, it reopens the file first.
+    fn write_unsaved_rounds(&mut self) -> Result<(), HistoryError> {
         let reopens = self.reopen_at.is_some();
         if reopens {
             let began = Instant::now();
@@ -169,11 +175,12 @@ impl Writer {
         let saved = unsaved.save(BATCH_ROUNDS, |rounds| {
             // After reopening, skip the rounds that the file has already. A commit that reported a failed checkpoint
             // has stored its rounds all the same.
-            let stored =
+            let last_stored =
                 rounds.iter().position(|round| reopens && round.at.as_millisecond() == self.open.newest_ms);
-            self.try_write(&rounds[stored.map_or(0, |last| last + 1)..])?;
+            let first_new = last_stored.map_or(0, |index| index + 1);
+            self.write_transaction(&rounds[first_new..])?;
             self.shared.publish(&self.open);
-            self.shared.written(rounds.len() as u64);
+            self.shared.note_written(rounds.len() as u64);
             Ok(())
         });
         self.unsaved = unsaved;
@@ -186,19 +193,20 @@ impl Writer {
         let mut reader = self.shared.reader.lock();
         *reader = Some(open.connection.try_clone().tried("open a second connection")?);
         self.open = open;
-        *self.shared.known.lock() = Default::default();
+        *self.shared.committed.lock() = Default::default();
         self.shared.publish(&self.open);
         Ok(())
     }
 
     #[cfg(test)]
     pub(super) fn write_for_test(&mut self, batch: &[Record]) {
-        self.try_write(batch).unwrap();
+        self.write_transaction(batch).unwrap();
     }
 
-    fn try_write(&mut self, batch: &[Record]) -> Result<(), HistoryError> {
+    /// Writes the rounds in one transaction, or none of them.
+    fn write_transaction(&mut self, batch: &[Record]) -> Result<(), HistoryError> {
         // A rollback must also undo the changes to this state in memory.
-        let held = self.open.held;
+        let tier_ranges = self.open.tier_ranges;
         let rows = self.open.rows;
         let newest_ms = self.open.newest_ms;
 
@@ -215,7 +223,7 @@ impl Writer {
 
         if outcome.is_err() {
             let _ = self.open.connection.execute_batch("ROLLBACK");
-            self.open.held = held;
+            self.open.tier_ranges = tier_ranges;
             self.open.rows = rows;
             self.open.newest_ms = newest_ms;
             for key in &self.added_series {
@@ -230,10 +238,12 @@ impl Writer {
         outcome
     }
 
+    /// Appends a round's samples to the first tier.
     fn add_samples(&mut self, record: &Record) -> Result<(), HistoryError> {
         let at_ms = record.at.as_millisecond();
+        // The first round of an empty history sets where every tier begins.
         if self.open.newest_ms == i64::MIN {
-            self.open.held = std::array::from_fn(|tier| {
+            self.open.tier_ranges = std::array::from_fn(|tier| {
                 let begin = tier::complete_to(tier, at_ms);
                 TierRange { from_ms: begin, to_ms: if tier == 0 { i64::MAX } else { begin } }
             });
@@ -244,24 +254,14 @@ impl Writer {
         self.agreed_ms = record.cluster_at.map(|cluster_at| cluster_at.as_millisecond().min(at_ms));
 
         let mut rows = Vec::with_capacity(record.samples.len());
-        let named_series = self.added_series.len();
+        let already_inserted = self.added_series.len();
         for sample in &record.samples {
-            let Some(series) = self.series_id(sample)? else { continue };
-            let value = match &sample.value {
-                Value::Number(number) => *number,
-                Value::Name(name) => match super::sample::place_of(sample.metric, name) {
-                    Some(place) => place,
-                    None if sample.metric.states.is_empty() => match self.name_id(name)? {
-                        Some(id) => id as f64,
-                        None => continue,
-                    },
-                    None => continue,
-                },
-            };
+            let Some(series) = self.get_or_add_series_id(sample)? else { continue };
+            let Some(value) = self.stored_number(sample)? else { continue };
             rows.push((series, value));
         }
 
-        self.name_series(named_series)?;
+        self.insert_added_series(already_inserted)?;
         let mut out = self.open.connection.appender(tier::table(0)).tried("open an appender")?;
         for (series, value) in &rows {
             out.append_row(params![at_ms, series, value]).tried("append a sample")?;
@@ -271,8 +271,20 @@ impl Writer {
 
         self.open.rows[0] += rows.len() as u64;
         self.open.newest_ms = at_ms;
-        self.open.held[0].from_ms = self.open.held[0].from_ms.min(at_ms);
+        self.open.tier_ranges[0].from_ms = self.open.tier_ranges[0].from_ms.min(at_ms);
         Ok(())
+    }
+
+    /// The number that is stored for a sample, or none if the sample must be dropped. A name is stored as its index
+    /// among the metric's states. If the metric lists no states, a name is stored as its id in the table `names`.
+    fn stored_number(&mut self, sample: &Sample) -> Result<Option<f64>, HistoryError> {
+        match &sample.value {
+            Value::Number(number) => Ok(Some(*number)),
+            Value::Name(name) if sample.metric.states.is_empty() => {
+                Ok(self.get_or_add_name_id(name)?.map(|id| id as f64))
+            }
+            Value::Name(name) => Ok(super::sample::state_index(sample.metric, name)),
+        }
     }
 
     /// Makes aggregation continue from `at_ms`, after the clock was set back. Rows with later times stay, since the
@@ -280,14 +292,15 @@ impl Writer {
     fn rewind_tiers(&mut self, at_ms: i64) -> Result<(), HistoryError> {
         for tier in 1..tier::COUNT {
             let bucket_ms = tier::complete_to(tier, at_ms);
-            let held = &mut self.open.held[tier];
-            held.from_ms = held.from_ms.min(bucket_ms);
-            held.to_ms = held.to_ms.min(bucket_ms);
+            let range = &mut self.open.tier_ranges[tier];
+            range.from_ms = range.from_ms.min(bucket_ms);
+            range.to_ms = range.to_ms.min(bucket_ms);
         }
-        self.write_tiers()
+        self.save_tier_ranges()
     }
 
-    fn series_id(&mut self, sample: &Sample) -> Result<Option<u32>, HistoryError> {
+    /// The id of the sample's series. A new series gets the next id, or none if there are `MAX_SERIES` already.
+    fn get_or_add_series_id(&mut self, sample: &Sample) -> Result<Option<u32>, HistoryError> {
         let key = (sample.metric.name.to_owned(), sample.node.clone(), sample.peer.clone());
         if let Some(id) = self.open.series.get(&key) {
             return Ok(Some(*id));
@@ -301,20 +314,22 @@ impl Writer {
         Ok(Some(id))
     }
 
-    /// Writes `added_series[known..]` to the table `series`. It uses an appender, because the first round of a large
-    /// cluster adds thousands of series.
-    fn name_series(&self, known: usize) -> Result<(), HistoryError> {
-        if self.added_series.len() == known {
+    /// Writes `added_series[already_inserted..]` to the table `series`. It uses an appender, because the first round
+    /// of a large cluster adds thousands of series.
+    fn insert_added_series(&self, already_inserted: usize) -> Result<(), HistoryError> {
+        if self.added_series.len() == already_inserted {
             return Ok(());
         }
         let mut out = self.open.connection.appender("series").tried("open an appender")?;
-        for key in &self.added_series[known..] {
-            out.append_row(params![self.open.series.get(key), key.0, key.1, key.2]).tried("name a series")?;
+        for key in &self.added_series[already_inserted..] {
+            let (metric, node, peer) = key;
+            out.append_row(params![self.open.series.get(key), metric, node, peer]).tried("name a series")?;
         }
         out.flush().tried("name series")
     }
 
-    fn name_id(&mut self, name: &str) -> Result<Option<u64>, HistoryError> {
+    /// The id of a name. A new name gets the next id, or none if there are `MAX_NAMES` already.
+    fn get_or_add_name_id(&mut self, name: &str) -> Result<Option<u64>, HistoryError> {
         if let Some(id) = self.open.names.get(name) {
             return Ok(Some(*id));
         }
@@ -339,44 +354,51 @@ impl Writer {
         let mut moved = false;
         let mut available_ms = self.open.newest_ms;
         for tier in 1..tier::COUNT {
-            let from_ms = self.open.held[tier].to_ms;
+            let from_ms = self.open.tier_ranges[tier].to_ms;
             let to_ms = tier::complete_to(tier, available_ms);
             if to_ms <= from_ms {
                 break;
             }
             let added = self.open.connection.execute(&join_sql(tier), params![from_ms, to_ms]);
             self.open.rows[tier] += added.tried("join samples")? as u64;
-            self.open.held[tier].to_ms = to_ms;
+            self.open.tier_ranges[tier].to_ms = to_ms;
             available_ms = to_ms;
             moved = true;
         }
         if moved {
-            self.write_tiers()?;
+            self.save_tier_ranges()?;
         }
         Ok(())
     }
 
-    fn write_tiers(&self) -> Result<(), HistoryError> {
+    fn save_tier_ranges(&self) -> Result<(), HistoryError> {
         let rows: Vec<String> = (1..tier::COUNT)
-            .map(|tier| format!("({tier}, {}, {})", self.open.held[tier].from_ms, self.open.held[tier].to_ms))
+            .map(|tier| {
+                format!(
+                    "({tier}, {}, {})",
+                    self.open.tier_ranges[tier].from_ms, self.open.tier_ranges[tier].to_ms
+                )
+            })
             .collect();
         let sql = format!("DELETE FROM tiers; INSERT INTO tiers VALUES {};", rows.join(", "));
         self.open.connection.execute_batch(&sql).tried("note the tiers")
     }
 
     /// Deletes the rows that are too old or exceed the row limit.
-    fn keep_retention(&mut self) {
-        let held = self.open.held;
+    fn apply_retention(&mut self) {
+        let tier_ranges = self.open.tier_ranges;
         let rows = self.open.rows;
         if let Err(error) = self.try_retention() {
             let _ = self.open.connection.execute_batch("ROLLBACK");
-            self.open.held = held;
+            self.open.tier_ranges = tier_ranges;
             self.open.rows = rows;
-            self.shared.failed(&error);
+            self.shared.note_failure(&error);
         }
         self.shared.publish(&self.open);
     }
 
+    /// Deletes old samples, events, findings and incidents in one transaction. After an error, the caller must roll it
+    /// back.
     pub(super) fn try_retention(&mut self) -> Result<(), HistoryError> {
         if self.open.newest_ms == i64::MIN {
             return Ok(());
@@ -386,7 +408,7 @@ impl Writer {
         begin(&self.open.connection)?;
 
         for tier in 0..tier::COUNT {
-            let TierRange { from_ms, .. } = self.open.held[tier];
+            let TierRange { from_ms, .. } = self.open.tier_ranges[tier];
             let age_ms = settings.age_ms(tier);
             // Rows before this time are deleted.
             let mut keep_from_ms = from_ms;
@@ -401,17 +423,18 @@ impl Writer {
                 keep_from_ms = keep_from_ms.max(self.end_of_oldest_tenth(tier)?);
             }
             // Rows that the next tier has not aggregated yet must stay.
-            let joined_ms = self.open.held.get(tier + 1).map_or(i64::MAX, |next| next.to_ms);
+            let joined_ms = self.open.tier_ranges.get(tier + 1).map_or(i64::MAX, |next| next.to_ms);
             keep_from_ms = tier::complete_to(tier, keep_from_ms.min(joined_ms));
             if keep_from_ms > from_ms {
                 let sql = format!("DELETE FROM {} WHERE at_ms < ?", tier::table(tier));
                 let gone = self.open.connection.execute(&sql, [keep_from_ms]).tried("drop old samples")?;
                 self.open.rows[tier] = self.open.rows[tier].saturating_sub(gone as u64);
-                self.open.held[tier].from_ms = keep_from_ms;
+                self.open.tier_ranges[tier].from_ms = keep_from_ms;
             }
         }
-        self.write_tiers()?;
+        self.save_tier_ranges()?;
 
+        // The other tables are kept as long as the coarsest tier, and only up to their row limit.
         let oldest_ms = self.agreed_ms.map_or(0, |now_ms| now_ms - settings.age_ms(tier::COUNT - 1));
         for (table, time) in [("events", "at_ms"), ("findings", "coalesce(ended_at, found_at)")]
             .into_iter()
@@ -439,21 +462,11 @@ impl Writer {
     }
 }
 
-/// Adds the order's round to `batch`. Returns false if the order is to close.
-fn take(order: Order, batch: &mut Vec<Record>) -> bool {
-    match order {
-        Order::Record(record) => {
-            batch.push(*record);
-            true
-        }
-        Order::Close => false,
-    }
-}
-
 fn begin(connection: &Connection) -> Result<(), HistoryError> {
     connection.execute_batch("BEGIN").tried("begin a transaction")
 }
 
+/// The statement that aggregates the next finer tier's rows between `$1` and `$2` into the buckets of `tier`.
 fn join_sql(tier: usize) -> String {
     let width_ms = tier::SECONDS[tier] * 1_000;
     let source = tier::table(tier - 1);

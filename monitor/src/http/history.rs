@@ -32,10 +32,18 @@ pub(super) fn routes() -> Vec<Route> {
             "The `metrics`, and the status of the `history`.",
             Content::AnyJson,
         ),
-        over_span(Route::get("/api/history/events", "The cluster's events.", events)),
-        over_span(Route::get("/api/history/findings", "What each detector has reported.", findings)),
-        over_span(Route::get("/api/history/incidents", "The incidents.", incidents)),
-        over_span(Route::get("/api/history/actions", "What operators and daemons have done.", actions)),
+        describe_list_route(Route::get("/api/history/events", "The cluster's events.", events)),
+        describe_list_route(Route::get(
+            "/api/history/findings",
+            "What each detector has reported.",
+            findings,
+        )),
+        describe_list_route(Route::get("/api/history/incidents", "The incidents.", incidents)),
+        describe_list_route(Route::get(
+            "/api/history/actions",
+            "What operators and daemons have done.",
+            actions,
+        )),
         Route::get("/api/history/export", "The records of a period as a file.", export)
             .query::<ExportQuery>()
             .answers(200, "A Parquet file.", Content::Other("application/vnd.apache.parquet"))
@@ -44,15 +52,16 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// Describes a route that lists the entries of a period.
-fn over_span(route: Route) -> Route {
+fn describe_list_route(route: Route) -> Route {
     route.query::<SpanQuery>().answers(200, "Those of the period.", Content::AnyJson).refuses(REFUSALS)
 }
 
-fn wrong(why: impl Into<String>) -> Response {
+fn invalid_request(why: impl Into<String>) -> Response {
     refuse(&Problem::new(ErrorCode::Validation, why.into()))
 }
 
-pub(crate) fn failed(error: &HistoryError) -> Response {
+/// Converts an error of history into a problem document.
+pub(crate) fn error_response(error: &HistoryError) -> Response {
     let code = match error {
         HistoryError::TooLong { .. } | HistoryError::Unsupported(_) => ErrorCode::Validation,
         HistoryError::Busy | HistoryError::Slow { .. } => ErrorCode::Overloaded,
@@ -68,28 +77,29 @@ pub(crate) fn failed(error: &HistoryError) -> Response {
 /// Returns the recorded values of the requested metrics.
 async fn history(
     State(shared): State<Arc<Shared>>,
-    asked: Result<UrlQuery<HistoryParams>, QueryRejection>,
+    params: Result<UrlQuery<HistoryParams>, QueryRejection>,
 ) -> Response {
-    let asked = match asked {
-        Ok(UrlQuery(asked)) => asked,
-        Err(rejection) => return wrong(rejection.body_text()),
+    let params = match params {
+        Ok(UrlQuery(params)) => params,
+        Err(rejection) => return invalid_request(rejection.body_text()),
     };
-    let query = match Query::read(&asked, Timestamp::now()) {
+    let query = match Query::read(&params, Timestamp::now()) {
         Ok(query) => query,
-        Err(why) => return wrong(why),
+        Err(why) => return invalid_request(why),
     };
     match shared.history.query(query).await {
         Ok(answer) => Json(answer).into_response(),
-        Err(error) => failed(&error),
+        Err(error) => error_response(&error),
     }
 }
 
 /// The metrics that can be queried, and the status of history.
 async fn metrics(State(shared): State<Arc<Shared>>) -> Response {
-    let standing = shared.history.standing();
-    Json(serde_json::json!({ "metrics": metric::ALL, "history": standing })).into_response()
+    let status = shared.history.standing();
+    Json(serde_json::json!({ "metrics": metric::ALL, "history": status })).into_response()
 }
 
+/// The query string of a route that lists the entries of a period.
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
 struct SpanQuery {
@@ -99,6 +109,7 @@ struct SpanQuery {
 }
 
 impl SpanQuery {
+    /// Returns the period's start, its end, and the most entries to list.
     fn read(&self) -> Result<(Timestamp, Timestamp, usize), String> {
         let (from, to) = query::span(self.from.as_deref(), self.to.as_deref(), Timestamp::now())?;
         let limit = self.limit.unwrap_or(100);
@@ -111,33 +122,37 @@ impl SpanQuery {
 
 async fn events(
     State(shared): State<Arc<Shared>>,
-    asked: Result<UrlQuery<SpanQuery>, QueryRejection>,
+    params: Result<UrlQuery<SpanQuery>, QueryRejection>,
 ) -> Response {
-    listed("events", asked, |from, to, limit| async move { shared.history.events(from, to, limit).await })
-        .await
+    answer_with_list("events", params, |from, to, limit| async move {
+        shared.history.events(from, to, limit).await
+    })
+    .await
 }
 
 async fn findings(
     State(shared): State<Arc<Shared>>,
-    asked: Result<UrlQuery<SpanQuery>, QueryRejection>,
+    params: Result<UrlQuery<SpanQuery>, QueryRejection>,
 ) -> Response {
-    listed("findings", asked, |from, to, limit| async move { shared.history.findings(from, to, limit).await })
-        .await
+    answer_with_list("findings", params, |from, to, limit| async move {
+        shared.history.findings(from, to, limit).await
+    })
+    .await
 }
 
 async fn incidents(
     State(shared): State<Arc<Shared>>,
-    asked: Result<UrlQuery<SpanQuery>, QueryRejection>,
+    params: Result<UrlQuery<SpanQuery>, QueryRejection>,
 ) -> Response {
     let ask = |from, to, limit| async move {
-        let listed = |record| {
+        let with_durations = |record| {
             let row = crate::pages::incidents::row(&record, Timestamp::now());
             let shown = serde_json::json!({"lasted": row.lasted, "without_writes": row.without_writes.text});
             ListedIncident { record, shown }
         };
-        Ok(shared.incidents(from, to, limit).await?.into_iter().map(listed).collect::<Vec<_>>())
+        Ok(shared.incidents(from, to, limit).await?.into_iter().map(with_durations).collect::<Vec<_>>())
     };
-    listed("incidents", asked, ask).await
+    answer_with_list("incidents", params, ask).await
 }
 
 #[derive(Serialize)]
@@ -150,28 +165,30 @@ struct ListedIncident {
 
 async fn actions(
     State(shared): State<Arc<Shared>>,
-    asked: Result<UrlQuery<SpanQuery>, QueryRejection>,
+    params: Result<UrlQuery<SpanQuery>, QueryRejection>,
 ) -> Response {
-    listed("actions", asked, |from, to, limit| async move { shared.history.actions(from, to, limit).await })
-        .await
+    answer_with_list("actions", params, |from, to, limit| async move {
+        shared.history.actions(from, to, limit).await
+    })
+    .await
 }
 
 /// Reads the period and the limit from the query, passes them to `ask`, and returns its entries in the field `key`.
-async fn listed<T: Serialize, F>(
+async fn answer_with_list<T: Serialize, F>(
     key: &str,
-    asked: Result<UrlQuery<SpanQuery>, QueryRejection>,
+    params: Result<UrlQuery<SpanQuery>, QueryRejection>,
     ask: impl FnOnce(Timestamp, Timestamp, usize) -> F,
 ) -> Response
 where
     F: Future<Output = Result<Vec<T>, HistoryError>>,
 {
-    let (from, to, limit) = match asked.map_err(|e| e.body_text()).and_then(|asked| asked.read()) {
-        Ok(asked) => asked,
-        Err(why) => return wrong(why),
+    let (from, to, limit) = match params.map_err(|e| e.body_text()).and_then(|params| params.read()) {
+        Ok(span_and_limit) => span_and_limit,
+        Err(why) => return invalid_request(why),
     };
     match ask(from, to, limit).await {
         Ok(found) => Json(serde_json::json!({ "from": from, "to": to, key: found })).into_response(),
-        Err(error) => failed(&error),
+        Err(error) => error_response(&error),
     }
 }
 
@@ -193,37 +210,37 @@ const fn samples() -> Export {
 /// Serves a Parquet file. It is written to a temporary folder first, and is deleted when the response ends.
 async fn export(
     State(shared): State<Arc<Shared>>,
-    asked: Result<UrlQuery<ExportQuery>, QueryRejection>,
+    params: Result<UrlQuery<ExportQuery>, QueryRejection>,
 ) -> Response {
-    let asked = match asked {
-        Ok(UrlQuery(asked)) => asked,
-        Err(rejection) => return wrong(rejection.body_text()),
+    let params = match params {
+        Ok(UrlQuery(params)) => params,
+        Err(rejection) => return invalid_request(rejection.body_text()),
     };
-    let (from, to) = match query::span(asked.from.as_deref(), asked.to.as_deref(), Timestamp::now()) {
+    let (from, to) = match query::span(params.from.as_deref(), params.to.as_deref(), Timestamp::now()) {
         Ok(span) => span,
-        Err(why) => return wrong(why),
+        Err(why) => return invalid_request(why),
     };
 
-    let io = |error: std::io::Error| {
+    let io_failure = |error: std::io::Error| {
         refuse(&Problem::new(ErrorCode::Unavailable, format!("the Parquet file can't be made: {error}")))
     };
     let folder = match tempfile::Builder::new().prefix("holdfast-export-").tempdir() {
         Ok(folder) => folder,
-        Err(error) => return io(error),
+        Err(error) => return io_failure(error),
     };
     let path = folder.path().join("history.parquet");
-    if let Err(error) = shared.history.export(asked.what, from, to, path.clone()).await {
-        return failed(&error);
+    if let Err(error) = shared.history.export(params.what, from, to, path.clone()).await {
+        return error_response(&error);
     }
 
     // Open the file before its folder is deleted. An open file stays readable after its deletion.
     let file = match tokio::fs::File::open(&path).await {
         Ok(file) => file,
-        Err(error) => return io(error),
+        Err(error) => return io_failure(error),
     };
     drop(folder);
 
-    let name = match asked.what {
+    let name = match params.what {
         Export::Samples => "attachment; filename=\"history-samples.parquet\"",
         Export::Events => "attachment; filename=\"history-events.parquet\"",
         Export::Findings => "attachment; filename=\"history-findings.parquet\"",

@@ -1,4 +1,6 @@
 //! The login page, sessions, and the access check that runs before every route.
+//!
+//! `shared.gate` knows the monitor's users and their sessions, and decides who is admitted.
 
 use super::{FORM, HTML, Route, html_page};
 use crate::access::{guard, session_of};
@@ -23,17 +25,17 @@ use std::sync::Arc;
 /// The size limit of a request's body.
 const MAX_FORM_BYTES: usize = 16 * 1024;
 /// Where `holdfast login` sends a password. The nodes have the same path.
-const COMMAND_LOGIN: &str = "/api/auth/login";
+const COMMAND_LOGIN_PATH: &str = "/api/auth/login";
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        html_page("/login", "The login form.", show).reads_at_most(MAX_FORM_BYTES),
+        html_page("/login", "The login form.", login_form).reads_at_most(MAX_FORM_BYTES),
         Route::post("/login", "Logs a browser in.", log_in)
             .takes_bytes(FORM)
             .answers(303, "Sets the login's cookie.", Content::Empty)
             .answers(401, "The form again, with the reason.", HTML)
             .reads_at_most(MAX_FORM_BYTES),
-        Route::post(COMMAND_LOGIN, "Issues a token for a name and its password.", log_in_command)
+        Route::post(COMMAND_LOGIN_PATH, "Issues a token for a name and its password.", log_in_command)
             .takes::<Login>()
             .gives::<api::access::LoggedIn>(200, "The token.")
             .refuses(&[ErrorCode::MalformedJson, ErrorCode::Unauthorized, ErrorCode::RateLimited])
@@ -52,7 +54,7 @@ fn page(status: StatusCode, page: &impl Template) -> Response {
     }
 }
 
-fn text_of(headers: &HeaderMap, name: header::HeaderName) -> Option<&str> {
+fn header_text(headers: &HeaderMap, name: header::HeaderName) -> Option<&str> {
     headers.get(name).and_then(|value| value.to_str().ok())
 }
 
@@ -60,7 +62,7 @@ fn text_of(headers: &HeaderMap, name: header::HeaderName) -> Option<&str> {
 pub(super) fn needs_login(path: &str) -> bool {
     !(path.starts_with("/static/")
         || path == "/login"
-        || path == COMMAND_LOGIN
+        || path == COMMAND_LOGIN_PATH
         || listener::probe::is_probe(path))
 }
 
@@ -68,14 +70,15 @@ pub(super) fn needs_login(path: &str) -> bool {
 pub(super) async fn check(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
     let headers = request.headers();
     let path = request.uri().path();
-    let takes_page = text_of(headers, header::ACCEPT).is_some_and(|accepted| accepted.contains("text/html"));
+    let accepts_html =
+        header_text(headers, header::ACCEPT).is_some_and(|accepted| accepted.contains("text/html"));
 
     // Static files skip all checks: they say nothing about the cluster, and the page that shows a refusal needs them.
     if path.starts_with("/static/") {
         return next.run(request).await;
     }
     match shared.gate.check_source(&request) {
-        Err(refusal) if takes_page => {
+        Err(refusal) if accepts_html => {
             return page(StatusCode::FORBIDDEN, &pages::refusal_page(shared.interval, &refusal.detail));
         }
         Err(refusal) => {
@@ -88,16 +91,16 @@ pub(super) async fn check(State(shared): State<Arc<Shared>>, request: Request, n
     if !needs_login(path) {
         return next.run(request).await;
     }
-    let session = text_of(headers, header::COOKIE).and_then(session_of);
+    let session = header_text(headers, header::COOKIE).and_then(session_of);
     // Accept the token without the prefix `Bearer ` too. The service discovery of Prometheus 2.42 sends no prefix
     // unless its config names one.
-    let bearer =
-        text_of(headers, header::AUTHORIZATION).map(|value| value.strip_prefix("Bearer ").unwrap_or(value));
+    let bearer = header_text(headers, header::AUTHORIZATION)
+        .map(|value| value.strip_prefix("Bearer ").unwrap_or(value));
     if shared.gate.admits(session, bearer) {
         return next.run(request).await;
     }
 
-    if takes_page && request.method() == Method::GET {
+    if accepts_html && request.method() == Method::GET {
         let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
         return Redirect::to(&format!("/login?next={}", program::percent_encode(target))).into_response();
     }
@@ -114,7 +117,8 @@ struct LoginQuery {
     next: Option<String>,
 }
 
-async fn show(State(shared): State<Arc<Shared>>, Query(query): Query<LoginQuery>) -> Response {
+/// Shows the login form. A monitor that requires no login redirects at once.
+async fn login_form(State(shared): State<Arc<Shared>>, Query(query): Query<LoginQuery>) -> Response {
     let next = guard::local_path(query.next.as_deref().unwrap_or("/"));
     if shared.gate.is_open() {
         return Redirect::to(next).into_response();
@@ -130,6 +134,7 @@ struct LoginForm {
     next: String,
 }
 
+/// Logs a browser in: sets the session's cookie, or shows the form again with the reason.
 async fn log_in(
     State(shared): State<Arc<Shared>>,
     RemoteAddress(from): RemoteAddress,
@@ -145,6 +150,7 @@ async fn log_in(
     }
 }
 
+/// Issues a token to `holdfast login`.
 async fn log_in_command(
     State(shared): State<Arc<Shared>>,
     RemoteAddress(from): RemoteAddress,
@@ -170,8 +176,9 @@ async fn log_in_command(
     }
 }
 
+/// Ends both of a browser's sessions: the one for operators' actions, and the one for viewing pages.
 async fn log_out(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> Response {
     shared.actions.log_out(&headers);
-    let cookie = shared.gate.log_out(text_of(&headers, header::COOKIE).and_then(session_of));
+    let cookie = shared.gate.log_out(header_text(&headers, header::COOKIE).and_then(session_of));
     ([(header::SET_COOKIE, cookie)], Redirect::to("/login")).into_response()
 }

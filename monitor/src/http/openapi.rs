@@ -25,6 +25,7 @@ fn document() -> OpenApi {
     document.finish(&PREFACE)
 }
 
+/// What the document says about a route's group, its login, and the errors that it shares with other routes.
 fn terms(route: &Route) -> Terms {
     let (tag, about) = if route.path.starts_with("/api/history") {
         ("history", "What the monitor has recorded.")

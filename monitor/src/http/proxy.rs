@@ -19,8 +19,8 @@ pub(super) async fn follow_public_url(
 ) -> Response {
     let public = shared.gate.public_url();
     let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
-    if let Some(own) = public.and_then(|url| url.strip(target)?.parse().ok()) {
-        *request.uri_mut() = own;
+    if let Some(stripped_uri) = public.and_then(|url| url.strip(target)?.parse().ok()) {
+        *request.uri_mut() = stripped_uri;
     }
 
     // Cookies are marked `Secure` only if the browser uses https. Its `Origin` takes precedence over `public_url`,
@@ -33,8 +33,8 @@ pub(super) async fn follow_public_url(
     let mut response = next.run(request).await;
     let path = public.map_or("", |url| url.path());
     let headers = response.headers_mut();
-    change(headers, header::LOCATION, |location| format!("{path}{location}"));
-    change(headers, header::SET_COOKIE, |cookie| {
+    rewrite_header(headers, header::LOCATION, |location| format!("{path}{location}"));
+    rewrite_header(headers, header::SET_COOKIE, |cookie| {
         let secure = if is_https && !cookie.ends_with("; Secure") { "; Secure" } else { "" };
         let cookie =
             if path.is_empty() { cookie.into() } else { cookie.replace("Path=/;", &format!("Path={path};")) };
@@ -59,11 +59,12 @@ pub(super) async fn follow_public_url(
     }
 }
 
-/// Replaces each value of the header `name` with the result of `how`.
-fn change(headers: &mut HeaderMap, name: header::HeaderName, how: impl Fn(&str) -> String) {
+/// Replaces each value of the header `name` with the result of `rewrite`.
+fn rewrite_header(headers: &mut HeaderMap, name: header::HeaderName, rewrite: impl Fn(&str) -> String) {
     let header::Entry::Occupied(mut values) = headers.entry(name) else { return };
     for value in values.iter_mut() {
-        if let Some(changed) = value.to_str().ok().and_then(|text| HeaderValue::from_str(&how(text)).ok()) {
+        if let Some(changed) = value.to_str().ok().and_then(|text| HeaderValue::from_str(&rewrite(text)).ok())
+        {
             *value = changed;
         }
     }

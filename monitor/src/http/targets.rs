@@ -16,7 +16,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use triage::ClusterView;
 
-type Urls = fn(&Directory, &ClusterView) -> Option<BTreeSet<String>>;
+/// Lists the URLs of one kind of target. Returns none while they are unknown.
+type ListUrls = fn(&Directory, &ClusterView) -> Option<BTreeSet<String>>;
 
 #[derive(serde::Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -40,9 +41,9 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-fn route(path: &'static str, summary: &'static str, urls: Urls) -> Route {
+fn route(path: &'static str, summary: &'static str, list_urls: ListUrls) -> Route {
     let handler = move |State(shared): State<Arc<Shared>>, Query(labels): Query<Labels>| {
-        std::future::ready(answer(&shared, urls, &labels))
+        std::future::ready(answer(&shared, list_urls, &labels))
     };
     Route::get(path, summary, handler)
         .query::<Labels>()
@@ -50,11 +51,12 @@ fn route(path: &'static str, summary: &'static str, urls: Urls) -> Route {
         .refuses(&[ErrorCode::Unavailable])
 }
 
-fn answer(shared: &Shared, urls: Urls, Labels { cluster }: &Labels) -> Response {
+fn answer(shared: &Shared, list_urls: ListUrls, Labels { cluster }: &Labels) -> Response {
     // While the members are unknown, answer with an error. Prometheus then keeps its targets, whereas an empty list
     // would make it drop them.
-    let Some(urls) = shared.seen().and_then(|model| urls(shared.directory.read().as_ref()?, &model.view))
-    else {
+    let known_urls =
+        shared.seen().and_then(|model| list_urls(shared.directory.read().as_ref()?, &model.view));
+    let Some(urls) = known_urls else {
         return refuse(&Problem::new(ErrorCode::Unavailable, "the monitor has not learned the members yet"));
     };
 

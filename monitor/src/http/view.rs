@@ -75,6 +75,7 @@ pub(crate) fn routes() -> Vec<Route> {
     .concat()
 }
 
+/// Renders a page with the given status.
 fn page(status: StatusCode, page: &impl Template) -> Response {
     match page.render() {
         Ok(html) => (status, Html(html)).into_response(),
@@ -94,7 +95,7 @@ pub(crate) fn message(shared: &Shared, status: StatusCode, heading: &str, text: 
 }
 
 /// The model of the last round, or an error page if the first round has not ended yet.
-fn seen(shared: &Shared) -> Result<Arc<PageModel>, Box<Response>> {
+fn last_round(shared: &Shared) -> Result<Arc<PageModel>, Box<Response>> {
     shared.seen().ok_or_else(|| {
         Box::new(message(
             shared,
@@ -124,6 +125,7 @@ macro_rules! or_answer {
 }
 use or_answer;
 
+/// A range of time in a page's URL: either the name of a `range`, or `from` and `to`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct RangeAddress {
@@ -134,18 +136,19 @@ struct RangeAddress {
 
 impl RangeAddress {
     /// The range in the URL, or the default range if the URL has none.
-    fn read(&self, shared: &Shared) -> Result<Range, Box<Response>> {
-        Ok(self.chosen(shared)?.unwrap_or_default())
+    fn range_or_default(&self, shared: &Shared) -> Result<Range, Box<Response>> {
+        Ok(self.range_or_error_page(shared)?.unwrap_or_default())
     }
 
     /// The range in the URL, if there is one. An invalid range yields an error page.
-    fn chosen(&self, shared: &Shared) -> Result<Option<Range>, Box<Response>> {
+    fn range_or_error_page(&self, shared: &Shared) -> Result<Option<Range>, Box<Response>> {
         self.parse().map_err(|why| Box::new(bad_address(shared, &why)))
     }
 
     /// Reads the range. `from` and `to` take precedence over a named `range`.
     fn parse(&self) -> Result<Option<Range>, String> {
-        let [from, to] = [&self.from, &self.to].map(|text| (!text.is_empty()).then_some(text.as_str()));
+        let from = (!self.from.is_empty()).then_some(self.from.as_str());
+        let to = (!self.to.is_empty()).then_some(self.to.as_str());
         if from.is_some() || to.is_some() {
             let (from, to) = history::query::span(from, to, jiff::Timestamp::now())?;
             return Ok(Some(Range::between(from, to)));
@@ -160,7 +163,12 @@ impl RangeAddress {
 }
 
 /// Queries the history for the charts of `subject` over a range.
-async fn past(shared: &Shared, subject: Subject<'_>, range: Range, model: &PageModel) -> HistoryAnswer {
+async fn chart_history(
+    shared: &Shared,
+    subject: Subject<'_>,
+    range: Range,
+    model: &PageModel,
+) -> HistoryAnswer {
     let metrics = pages::charts::metrics(subject);
     let mut query =
         history::Query::last(metrics, range.seconds(), pages::charts::POINTS, range.end(model.view.at))?;
@@ -181,22 +189,22 @@ async fn past(shared: &Shared, subject: Subject<'_>, range: Range, model: &PageM
 }
 
 async fn cluster_page(State(shared): State<Arc<Shared>>, Query(address): Query<RangeAddress>) -> Response {
-    let model = or_answer!(seen(&shared));
-    let range = or_answer!(address.read(&shared));
-    let past = past(&shared, Subject::Cluster, range, &model);
-    let (past, runs) = tokio::join!(past, runs::newest(&shared, &model));
+    let model = or_answer!(last_round(&shared));
+    let range = or_answer!(address.range_or_default(&shared));
+    let charts = chart_history(&shared, Subject::Cluster, range, &model);
+    let (past, runs) = tokio::join!(charts, runs::newest(&shared, &model));
     page(StatusCode::OK, &pages::cluster_page(&model, range, &ClusterPageExtras { past, runs }))
 }
 
 async fn nodes_page(State(shared): State<Arc<Shared>>, Query(address): Query<RangeAddress>) -> Response {
-    let model = or_answer!(seen(&shared));
-    let range = or_answer!(address.read(&shared));
-    let past = past(&shared, Subject::Nodes, range, &model).await;
+    let model = or_answer!(last_round(&shared));
+    let range = or_answer!(address.range_or_default(&shared));
+    let past = chart_history(&shared, Subject::Nodes, range, &model).await;
     page(StatusCode::OK, &pages::nodes_page(&model, range, &past))
 }
 
 async fn protection_page(State(shared): State<Arc<Shared>>) -> Response {
-    let model = or_answer!(seen(&shared));
+    let model = or_answer!(last_round(&shared));
     page(StatusCode::OK, &pages::protection::page(&model))
 }
 
@@ -205,13 +213,13 @@ async fn node_page(
     Path(id): Path<String>,
     Query(address): Query<RangeAddress>,
 ) -> Response {
-    let model = or_answer!(seen(&shared));
-    let range = or_answer!(address.read(&shared));
+    let model = or_answer!(last_round(&shared));
+    let range = or_answer!(address.range_or_default(&shared));
     let Some(node) = model.view.node(&id) else {
         let text = format!("This monitor watches no node named {}.", shorten(&id, 80));
         return not_found(&shared, "No such node", &text);
     };
-    let past = past(&shared, Subject::Node(node.name()), range, &model).await;
+    let past = chart_history(&shared, Subject::Node(node.name()), range, &model).await;
     match pages::node_page(&model, &id, range, &past) {
         Some(found) => page(StatusCode::OK, &found),
         None => not_found(&shared, "No such node", "This monitor watches no node of that name."),
@@ -229,10 +237,11 @@ async fn task_page(
     Path(id): Path<String>,
     Query(address): Query<TaskAddress>,
 ) -> Response {
-    let model = or_answer!(seen(&shared));
+    let model = or_answer!(last_round(&shared));
     let path = format!("/api/tasks/{}?consistency=local", percent_encode(&id));
-    let asked = shared.asker.ask_any(&model, &path, TASK_BYTES).await;
-    match tasks::task_page(&model, &id, &asked, address.output == "all") {
+    let lookup = shared.asker.ask_any(&model, &path, TASK_BYTES).await;
+    let shows_all_output = address.output == "all";
+    match tasks::task_page(&model, &id, &lookup, shows_all_output) {
         Ok(found) => page(StatusCode::OK, &found),
         Err(why) => not_found(&shared, "No such task", &why),
     }
@@ -245,7 +254,7 @@ struct WorkersAddress {
 }
 
 async fn workers_page(State(shared): State<Arc<Shared>>, Query(address): Query<WorkersAddress>) -> Response {
-    let model = or_answer!(seen(&shared));
+    let model = or_answer!(last_round(&shared));
     let state = match address.state.as_str() {
         "" => None,
         name => match WorkerState::ALL.into_iter().find(|state| state.as_str() == name) {
@@ -255,6 +264,6 @@ async fn workers_page(State(shared): State<Arc<Shared>>, Query(address): Query<W
             }
         },
     };
-    let asked = shared.asker.ask_any(&model, "/api/workers?consistency=local", LIST_BYTES).await;
-    page(StatusCode::OK, &workers::workers_page(&model, state, &asked))
+    let lookup = shared.asker.ask_any(&model, "/api/workers?consistency=local", LIST_BYTES).await;
+    page(StatusCode::OK, &workers::workers_page(&model, state, &lookup))
 }

@@ -15,7 +15,7 @@ pub const DAY: SignedDuration = SignedDuration::from_hours(24);
 pub(crate) const LATE: SignedDuration = SignedDuration::from_secs(4);
 
 /// The longest pause of writes that can go unnoticed. A pause is seen only if it has already lasted [`OUTAGE_MS`]
-/// when a round takes index.
+/// when a round takes place.
 pub fn resolution_seconds(interval_seconds: f64) -> f64 {
     (interval_seconds + OUTAGE_MS as f64 / 1e3).ceil()
 }
@@ -49,6 +49,7 @@ pub struct Availability {
 }
 
 impl Availability {
+    /// Restores the spans that were read back from history.
     pub(crate) fn recall(spans: Vec<ServiceSpan>) -> Self {
         Availability { spans, is_watching: false }
     }
@@ -61,25 +62,14 @@ impl Availability {
     pub(super) fn take(&mut self, view: &ClusterView, interval: SignedDuration) -> bool {
         // Use the time of the earliest report, because a round ends only after the silent nodes have timed out.
         let at = view.reporting().filter_map(|(node, _)| node.last_report_at).min().unwrap_or(view.at);
-        let state = match view.service.state {
-            ServiceState::ServingWithoutSpare => ServiceState::Serving,
-            // A cluster without known voters or commits may just be starting, together with its first monitor. So this
-            // counts as an outage only if the monitor has seen the cluster in a known state before.
-            ServiceState::NotServing if view.quorum.voters.is_empty() || view.highest_commit == 0 => {
-                if self.spans.iter().all(|span| span.state == ServiceState::Unknown) {
-                    ServiceState::Unknown
-                } else {
-                    ServiceState::NotServing
-                }
-            }
-            state => state,
-        };
+        let state = self.state_to_record(view);
 
         // Drop the spans that ended over a day ago, and any that begin in the future because the clock was set back.
         self.spans.retain(|span| span.to > at - DAY && span.from <= at);
 
         // A round that is on time continues from the last span. A late round, or this process's first, leaves a gap.
-        let was_watching = std::mem::replace(&mut self.is_watching, true);
+        let was_watching = self.is_watching;
+        self.is_watching = true;
         let mut from = at;
         if let Some(last) = self.spans.last_mut()
             && was_watching
@@ -104,8 +94,26 @@ impl Availability {
         true
     }
 
+    /// The service's state in this round, as a span records it.
+    fn state_to_record(&self, view: &ClusterView) -> ServiceState {
+        match view.service.state {
+            ServiceState::ServingWithoutSpare => ServiceState::Serving,
+            // A cluster without known voters or commits may just be starting, together with its first monitor. So this
+            // counts as an outage only if the monitor has seen the cluster in a known state before.
+            ServiceState::NotServing if view.quorum.voters.is_empty() || view.highest_commit == 0 => {
+                if self.spans.iter().all(|span| span.state == ServiceState::Unknown) {
+                    ServiceState::Unknown
+                } else {
+                    ServiceState::NotServing
+                }
+            }
+            state => state,
+        }
+    }
+
     /// When the monitor last knew the service's state. None unless that state was `Serving` or `NotServing`.
     pub(super) fn unknown_since(&self) -> Option<Timestamp> {
+        // Skip a last span of unknown state, if it follows its predecessor without a gap.
         let known = match &self.spans[..] {
             [.., before, last] if last.state == ServiceState::Unknown && before.to == last.from => before,
             [.., last] => last,
@@ -152,10 +160,9 @@ impl Availability {
     }
 }
 
-/// For how long the leader's writes have waited or failed, by its own count.
+/// For how long the leader's writes have waited or failed, by its own count, up to a minute.
 fn failing_for(view: &ClusterView) -> SignedDuration {
     let service = view.acting_leader().and_then(|(node, _)| node.service.as_ref());
-    SignedDuration::from_millis(
-        service.map_or(0, |service| service.failing_ms.max(service.commit_wait_ms)).min(60_000) as i64,
-    )
+    let failing_ms = service.map_or(0, |service| service.failing_ms.max(service.commit_wait_ms));
+    SignedDuration::from_millis(failing_ms.min(60_000) as i64)
 }

@@ -20,7 +20,7 @@ fn measure(writer: &mut Writer, seconds: std::ops::Range<i64>, ahead_seconds: i6
 
 /// How many rows a question for the first 30 seconds finds in a tier.
 fn first_rows(writer: &Writer, tier: usize) -> u64 {
-    let held = writer.open.held[tier];
+    let held = writer.open.tier_ranges[tier];
     let from_ms = held.from_ms.max(after(0).as_millisecond());
     let to_ms = held.to_ms.min(after(30).as_millisecond());
     let sql = format!("SELECT count(*) FROM {} WHERE at_ms >= ? AND at_ms < ?", tier::table(tier));

@@ -24,7 +24,7 @@ async fn read(history: &History, table: &'static str) -> Result<u64, HistoryErro
     use error::HistoryContext;
     let sql = format!("SELECT count(*), bit_xor(hash(t)) FROM {table} t");
     history
-        .ask(QUESTION_LIMIT, move |reader| reader.query_row(&sql, [], |row| row.get(0)).tried("read"))
+        .with_reader(QUERY_TIMEOUT, move |reader| reader.query_row(&sql, [], |row| row.get(0)).tried("read"))
         .await
 }
 

@@ -1,7 +1,7 @@
 //! IO: the pages of operators' actions, such as pausing repairs. A GET shows a form that describes the action, and only
 //! the POST of that form carries the action out.
 
-use super::{message, or_answer, page, seen};
+use super::{last_round, message, or_answer, page};
 use crate::access::guard::local_path;
 use crate::actions::{Action, COOKIE, Choices, Operator, Order, has_no_logins};
 use crate::http::{FORM, HTML, Route, html_page};
@@ -33,10 +33,13 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
+/// The fields of an action's form. The page that shows the form takes the same fields from its URL.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Fields {
+    /// What the action applies to, such as a worker.
     target: String,
+    /// The path of the page from which the operator came.
     back: String,
     note: String,
     /// How long a pause lasts. 0 means until an operator resumes the repairs.
@@ -45,20 +48,22 @@ struct Fields {
     password: String,
 }
 
-fn order(
+/// Builds the order for an action without sending it, or a page that says why the action is not possible.
+fn prepare_order(
     shared: &Shared,
     model: &PageModel,
     action: Action,
     fields: &Fields,
-    by: &str,
+    operator_name: &str,
 ) -> Result<Order, Box<Response>> {
     let minutes = std::num::NonZeroU16::new(fields.minutes);
     action
-        .order(model, &Choices { target: &fields.target, note: &fields.note, minutes }, by)
+        .order(model, &Choices { target: &fields.target, note: &fields.note, minutes }, operator_name)
         .map_err(|why| Box::new(message(shared, StatusCode::CONFLICT, "That can't be done now", &why)))
 }
 
-fn form(
+/// The page that describes an order and asks for its confirmation. `operator` is none until someone may act.
+fn action_form(
     model: &PageModel,
     action: Action,
     order: &Order,
@@ -67,6 +72,7 @@ fn form(
 ) -> ActionPage {
     let refusal = match operator {
         None if has_no_logins(model) => Some(NO_LOGINS.to_owned()),
+        // A local user acts without a login, so the order carries no login's token.
         Some(operator) if !operator.is_logged_in() => None,
         // The operator is logged in or has yet to log in, so the order would carry a login's token. Refuse the order if
         // its recipient can't be trusted with that token.
@@ -89,20 +95,22 @@ fn form(
     }
 }
 
+/// Shows the form of an action. Nothing is carried out.
 async fn confirm(
     State(shared): State<Arc<Shared>>,
     Path(action): Path<Action>,
     headers: HeaderMap,
     Query(fields): Query<Fields>,
 ) -> Response {
-    let model = or_answer!(seen(&shared));
-    let order = or_answer!(order(&shared, &model, action, &fields, ""));
+    let model = or_answer!(last_round(&shared));
+    let order = or_answer!(prepare_order(&shared, &model, action, &fields, ""));
     page(
         StatusCode::OK,
-        &form(&model, action, &order, &fields, shared.actions.operator(&headers, &model).as_ref()),
+        &action_form(&model, action, &order, &fields, shared.actions.operator(&headers, &model).as_ref()),
     )
 }
 
+/// Carries out the action of a submitted form. If the operator has no session yet, the form's login starts one.
 async fn act(
     State(shared): State<Arc<Shared>>,
     Path(action): Path<Action>,
@@ -119,7 +127,8 @@ async fn act(
         );
     }
 
-    let model = or_answer!(seen(&shared));
+    let model = or_answer!(last_round(&shared));
+    // The operator, and the secret of a session if this request has started one.
     let admitted = match shared.actions.operator(&headers, &model) {
         Some(operator) => Ok((operator, None)),
         None if has_no_logins(&model) => Err(NO_LOGINS.to_owned()),
@@ -130,7 +139,7 @@ async fn act(
             .await
             .map(|(operator, secret)| (operator, Some(secret))),
     };
-    let order = or_answer!(order(
+    let order = or_answer!(prepare_order(
         &shared,
         &model,
         action,
@@ -144,11 +153,11 @@ async fn act(
             program::passing!(warn, action = order.title, why, "an action was refused");
             return page(
                 StatusCode::FORBIDDEN,
-                &ActionPage { failure: Some(why), ..form(&model, action, &order, &fields, None) },
+                &ActionPage { failure: Some(why), ..action_form(&model, action, &order, &fields, None) },
             );
         }
     };
-    let form = form(&model, action, &order, &fields, Some(&operator));
+    let form = action_form(&model, action, &order, &fields, Some(&operator));
     let cookie =
         secret.map(|secret| (header::SET_COOKIE, shared.gate.cookie(COOKIE, &secret, COOKIE_SECONDS)));
     // A spawned task finishes and records the action even if the browser disconnects.

@@ -1,7 +1,7 @@
 //! IO: fetches a page's data from the coordinators, with limits on time, size and concurrency.
 //!
 //! A request waits at most [`TIMEOUT`] for its node, and reads at most as many bytes as the caller allows. At most
-//! [`MAX_QUESTIONS`] requests are under way at once, however many browsers there are.
+//! [`MAX_CONCURRENT_REQUESTS`] requests are under way at once, however many browsers there are.
 
 use crate::pages::PageModel;
 use crate::pages::cluster_lookup::{ClusterLookup, LookupAnswer, LookupFailure};
@@ -18,7 +18,7 @@ use triage::{NodeState, NodeView};
 /// How long a node may take to answer.
 pub const TIMEOUT: Duration = Duration::from_secs(2);
 /// The most requests to nodes that may be under way at once.
-const MAX_QUESTIONS: usize = 12;
+const MAX_CONCURRENT_REQUESTS: usize = 12;
 
 /// Why a node gave no answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -58,7 +58,7 @@ pub enum AskError {
 
 impl AskError {
     /// Whether the node says that the thing asked for is not there.
-    fn is_unknown(&self) -> bool {
+    fn is_not_found(&self) -> bool {
         let AskError::Refused { code: Some(code), .. } = self else { return false };
         code.status() == 404 && *code != ErrorCode::UnknownEndpoint
     }
@@ -69,6 +69,7 @@ impl AskError {
     }
 }
 
+/// The HTTP client with which pages fetch their data from the nodes.
 #[derive(Debug)]
 pub struct CoordinatorReader {
     http: reqwest::Client,
@@ -90,7 +91,7 @@ impl CoordinatorReader {
             .tcp_nodelay(true)
             .user_agent(concat!("holdfast-monitor/", env!("CARGO_PKG_VERSION")))
             .build()?;
-        Ok(CoordinatorReader { http, access, secure, permits: Semaphore::new(MAX_QUESTIONS) })
+        Ok(CoordinatorReader { http, access, secure, permits: Semaphore::new(MAX_CONCURRENT_REQUESTS) })
     }
 
     /// Requests `path` from one node, and parses the JSON answer.
@@ -111,15 +112,16 @@ impl CoordinatorReader {
         most_bytes: usize,
     ) -> Result<LookupAnswer<T>, AskError> {
         #[derive(serde::Deserialize)]
-        struct Mark {
+        struct PartialNote {
             partial: String,
         }
 
         let body = self.fetch_in_time(node, path, most_bytes).await?;
-        let partial = parse(node, &body).ok().map(|Mark { partial }| shorten(&partial, 300));
+        let partial = parse(node, &body).ok().map(|PartialNote { partial }| shorten(&partial, 300));
         Ok(LookupAnswer { node: node.name().to_owned(), value: parse(node, &body)?, partial })
     }
 
+    /// Waits for a permit, and then fetches `path`. Each of the two steps may take up to [`TIMEOUT`].
     async fn fetch_in_time(
         &self,
         node: &NodeView,
@@ -142,6 +144,7 @@ impl CoordinatorReader {
                 AskError::Unreachable { node: name(), why: program::root_cause(&error) }
             }
         };
+        // Send nothing to an address at which the last round found that something other than the node answers.
         if let Some(failure @ triage::ScrapeFailure::Stranger { .. }) = &node.failure {
             return Err(AskError::Unreachable { node: name(), why: failure.to_string() });
         }
@@ -172,28 +175,30 @@ impl CoordinatorReader {
         path: &str,
         most_bytes: usize,
     ) -> ClusterLookup<T> {
+        // One sentence for each node that gave no answer.
         let mut missing = Vec::new();
-        let mut unknown = false;
-        let mut unsupported = 0;
+        let mut is_not_found = false;
+        let mut unsupported_count = 0;
         for node in by_freshness(model) {
             match self.look_up(node, path, most_bytes).await {
                 Ok(answered) => return ClusterLookup { outcome: Ok(answered), missing },
-                Err(error) if error.is_unknown() => unknown = true,
+                Err(error) if error.is_not_found() => is_not_found = true,
                 Err(error) => {
-                    unsupported += usize::from(error.is_unsupported());
+                    unsupported_count += usize::from(error.is_unsupported());
                     missing.push(error.to_string());
                 }
             }
         }
 
-        let failure = if unknown {
+        // One node's "not found" decides. The route counts as unsupported only if every node that was asked lacks it.
+        let failure = if is_not_found {
             LookupFailure::Unknown
-        } else if unsupported > 0 && unsupported == missing.len() {
+        } else if unsupported_count > 0 && unsupported_count == missing.len() {
             LookupFailure::Unsupported
         } else {
             LookupFailure::Nobody
         };
-        missing.extend(silent(model));
+        missing.extend(silent_node_notes(model));
         ClusterLookup { outcome: Err(failure), missing }
     }
 }
@@ -217,7 +222,7 @@ fn by_freshness(model: &PageModel) -> Vec<&NodeView> {
 }
 
 /// A sentence for each node that does not report and so is not asked.
-pub(super) fn silent(model: &PageModel) -> impl Iterator<Item = String> {
+pub(super) fn silent_node_notes(model: &PageModel) -> impl Iterator<Item = String> {
     model.view.nodes.iter().filter_map(|node| match &node.state {
         NodeState::Reporting => None,
         NodeState::Unknown { why } => Some(format!("{} does not report: {why}", node.name())),

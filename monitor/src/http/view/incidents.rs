@@ -1,6 +1,6 @@
 //! IO: incidents as pages, JSON and Markdown. `/anomalies` and `/recovery` are the addresses of earlier releases.
 
-use super::{bad_address, message, not_found, or_answer, page, past, seen};
+use super::{bad_address, chart_history, last_round, message, not_found, or_answer, page};
 use crate::history::HistoryError;
 use crate::http::{Route, html_page};
 use crate::incidents::IncidentReport;
@@ -16,7 +16,7 @@ use listener::route_table::{Content, Describe};
 use std::sync::Arc;
 
 const SHOWN_ACTIONS: usize = 20;
-const UNKNOWN: &str = "This monitor has no incident with that id. It knows the ids of the daemons that it reaches, \
+const NO_SUCH_INCIDENT: &str = "This monitor has no incident with that id. It knows the ids of the daemons that it reaches, \
      and keeps incidents across a restart only with --output-dir.";
 
 pub(super) fn routes() -> Vec<Route> {
@@ -41,7 +41,7 @@ struct ListAddress {
 }
 
 async fn list(State(shared): State<Arc<Shared>>, Query(address): Query<ListAddress>) -> Response {
-    let model = or_answer!(seen(&shared));
+    let model = or_answer!(last_round(&shared));
     let Ok(before) = address.before.map(|text| listener::time::parse(&text).ok_or(())).transpose() else {
         return bad_address(&shared, "`before` must be a time such as 2026-01-31T12:00:00Z.");
     };
@@ -51,7 +51,8 @@ async fn list(State(shared): State<Arc<Shared>>, Query(address): Query<ListAddre
     let actions = shared.history.actions(Timestamp::MIN, to, SHOWN_ACTIONS).await;
     match records.and_then(|records| Ok((records, actions?))) {
         Ok((records, actions)) => {
-            page(StatusCode::OK, &incidents::page(&model, &records, &actions, before.is_none()))
+            let is_first_page = before.is_none();
+            page(StatusCode::OK, &incidents::page(&model, &records, &actions, is_first_page))
         }
         Err(error) => unreadable(&shared, &error),
     }
@@ -66,31 +67,33 @@ fn unreadable(shared: &Shared, error: &HistoryError) -> Response {
     )
 }
 
-async fn report(shared: &Shared, id: String) -> Result<Option<IncidentReport>, HistoryError> {
+/// The report of the incident with this id. The incident's record in memory is preferred to the stored one.
+async fn find_report(shared: &Shared, id: String) -> Result<Option<IncidentReport>, HistoryError> {
     let recent =
         shared.seen().and_then(|model| model.records.iter().find(|record| record.has_id(&id)).cloned());
     shared.history.incident(id, recent.map(Arc::unwrap_or_clone)).await
 }
 
 async fn show(State(shared): State<Arc<Shared>>, Path(id): Path<String>) -> Response {
-    let model = or_answer!(seen(&shared));
-    let report = match report(&shared, id).await {
+    let model = or_answer!(last_round(&shared));
+    let report = match find_report(&shared, id).await {
         Ok(Some(report)) => report,
-        Ok(None) => return not_found(&shared, "No such incident", UNKNOWN),
+        Ok(None) => return not_found(&shared, "No such incident", NO_SUCH_INCIDENT),
         Err(error) => return unreadable(&shared, &error),
     };
 
     let (from, to) = report.record.window(model.view.at);
     let range = Range::between(from, to);
-    let past = past(&shared, Subject::Incident, range, &model).await;
+    let past = chart_history(&shared, Subject::Incident, range, &model).await;
     page(StatusCode::OK, &incident::page(&model, &report, range, &past, &shared.links))
 }
 
+/// Answers with an incident's report in the format that `write` produces, or with a problem document.
 async fn export(shared: &Shared, id: String, write: impl FnOnce(IncidentReport) -> Response) -> Response {
-    match report(shared, id).await {
+    match find_report(shared, id).await {
         Ok(Some(report)) => write(report),
-        Ok(None) => listener::answer::refuse(&Problem::new(ErrorCode::UnknownFault, UNKNOWN)),
-        Err(error) => crate::http::history::failed(&error),
+        Ok(None) => listener::answer::refuse(&Problem::new(ErrorCode::UnknownFault, NO_SUCH_INCIDENT)),
+        Err(error) => crate::http::history::error_response(&error),
     }
 }
 

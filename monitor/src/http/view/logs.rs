@@ -1,6 +1,6 @@
 //! IO: the page of log lines, from the nodes' memory or from history.
 
-use super::{RangeAddress, TEXT_CHARS, bad_address, or_answer, page, seen};
+use super::{RangeAddress, TEXT_CHARS, bad_address, last_round, or_answer, page};
 use crate::history::LineFilter;
 use crate::incidents::{DAEMON_LOG, MONITOR_LOG};
 use crate::pages::logs::{self, LogQuery, NodeLines};
@@ -42,17 +42,20 @@ impl LogsAddress {
             other => return Err(format!("There is no log level {}.", shorten(other, 60))),
         };
         let limit = self.limit.parse().ok().filter(|limit| logs::LIMITS.contains(limit));
+        // Only a named range ends at the present, so a range with fixed bounds gets no new lines.
+        let reaches_present = range.is_none_or(|range| !range.name.is_empty());
         Ok(LogQuery {
             level,
             node: self.node,
             text: self.q.trim().chars().take(TEXT_CHARS).collect(),
             limit: limit.unwrap_or(logs::DEFAULT_LIMIT),
-            follow: self.follow != "off" && range.is_none_or(|range| !range.name.is_empty()),
+            follow: self.follow != "off" && reaches_present,
             range,
         })
     }
 }
 
+/// Serves the stored lines as a text file, by default those of the last day.
 pub(super) async fn download(
     State(shared): State<Arc<Shared>>,
     Query(address): Query<LogsAddress>,
@@ -61,50 +64,51 @@ pub(super) async fn download(
         Ok(wanted) => LogQuery { limit: logs::FILE_LINES, ..wanted },
         Err(why) => return refuse(&Problem::new(ErrorCode::Validation, why)),
     };
-    let from = stored(&shared, &wanted, &wanted.node, wanted.range.unwrap_or(Range::DAY)).await;
-    if let Some((why, _)) = from.iter().find_map(|node| node.outcome.as_ref().err()) {
+    let sources = stored_lines(&shared, &wanted, &wanted.node, wanted.range.unwrap_or(Range::DAY)).await;
+    if let Some((why, _)) = sources.iter().find_map(|node| node.outcome.as_ref().err()) {
         return refuse(&Problem::new(ErrorCode::Unavailable, why.clone()));
     }
     let attachment = (header::CONTENT_DISPOSITION, "attachment; filename=\"holdfast-logs.txt\"");
-    ([attachment], logs::text_file(&wanted, &from)).into_response()
+    ([attachment], logs::text_file(&wanted, &sources)).into_response()
 }
 
+/// Shows the stored lines of a range. Without a range, it shows the lines that the nodes have in memory.
 pub(super) async fn logs_page(
     State(shared): State<Arc<Shared>>,
     Query(address): Query<LogsAddress>,
 ) -> Response {
-    let model = or_answer!(seen(&shared));
-    let range = or_answer!(address.range.chosen(&shared));
+    let model = or_answer!(last_round(&shared));
+    let range = or_answer!(address.range.range_or_error_page(&shared));
     let wanted = match address.query(range) {
         Ok(wanted) => wanted,
         Err(why) => return bad_address(&shared, &why),
     };
 
-    let is_program = ["", DAEMON_LOG, MONITOR_LOG].contains(&wanted.node.as_str());
+    let names_a_node = !["", DAEMON_LOG, MONITOR_LOG].contains(&wanted.node.as_str());
     // Reject an unknown node only if no range is given. With a range the lines come from history, which also has the
     // lines of nodes that have left the cluster.
-    if !is_program && range.is_none() && model.view.node(&wanted.node).is_none() {
+    if names_a_node && range.is_none() && model.view.node(&wanted.node).is_none() {
         let text = format!("This monitor watches no node named {}.", shorten(&wanted.node, 80));
         return bad_address(&shared, &text);
     }
 
-    let from = match range {
-        Some(range) => stored(&shared, &wanted, &wanted.node, range).await,
+    let sources = match range {
+        Some(range) => stored_lines(&shared, &wanted, &wanted.node, range).await,
         None => {
-            let mut from = lines(&shared, &model, &wanted).await;
+            let mut sources = fetch_node_lines(&shared, &model, &wanted).await;
             // The daemon's and the monitor's own lines always come from history.
             let is_wanted = |name: &&str| wanted.node.is_empty() || wanted.node == *name;
             for program in [DAEMON_LOG, MONITOR_LOG].into_iter().filter(is_wanted) {
-                from.extend(stored(&shared, &wanted, program, Range::DAY).await);
+                sources.extend(stored_lines(&shared, &wanted, program, Range::DAY).await);
             }
-            from
+            sources
         }
     };
-    page(StatusCode::OK, &logs::logs_page(&model, &wanted, &from))
+    page(StatusCode::OK, &logs::logs_page(&model, &wanted, &sources))
 }
 
 /// The stored lines of the node or program `source`, or of all nodes and programs if `source` is empty.
-async fn stored(shared: &Shared, wanted: &LogQuery, source: &str, range: Range) -> Vec<NodeLines> {
+async fn stored_lines(shared: &Shared, wanted: &LogQuery, source: &str, range: Range) -> Vec<NodeLines> {
     let now = jiff::Timestamp::now();
     let rank = logs::LEVELS.iter().position(|level| *level == wanted.level);
     let filter = LineFilter {
@@ -127,7 +131,7 @@ async fn stored(shared: &Shared, wanted: &LogQuery, source: &str, range: Range) 
 
 /// Fetches the lines of all wanted nodes concurrently. Nodes that sent no report are asked too, because their lines may
 /// say why. If a node does not answer, the result has the last lines that the monitor kept of it.
-async fn lines(shared: &Shared, model: &PageModel, wanted: &LogQuery) -> Vec<NodeLines> {
+async fn fetch_node_lines(shared: &Shared, model: &PageModel, wanted: &LogQuery) -> Vec<NodeLines> {
     let limit = if wanted.text.is_empty() { wanted.limit } else { SEARCHED_LINES };
     let path = format!("/api/logs?level={}&limit={limit}", wanted.level);
     let nodes = model.view.nodes.iter().filter(|n| wanted.node.is_empty() || n.name() == wanted.node);
@@ -137,12 +141,12 @@ async fn lines(shared: &Shared, model: &PageModel, wanted: &LogQuery) -> Vec<Nod
         let address = node.address.clone();
         async move {
             let answer = shared.asker.ask::<LogLines>(&node, &path, LINES_BYTES).await;
-            let node = node.name().to_owned();
+            let name = node.name().to_owned();
             match answer {
-                Ok(lines) => NodeLines::of(node, lines),
+                Ok(lines) => NodeLines::of(name, lines),
                 Err(error) => {
                     let kept = shared.last_lines.of(&address, &wanted.level);
-                    NodeLines { node, lost_lines: 0, outcome: Err((error.to_string(), kept)) }
+                    NodeLines { node: name, lost_lines: 0, outcome: Err((error.to_string(), kept)) }
                 }
             }
         }

@@ -23,6 +23,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
+/// Redirects `/tasks/find?id=ID` to that task. Without an `id`, the path itself names the task `find`.
 async fn find_task(Query(search): Query<TaskSearch>) -> Redirect {
     match search.id.as_deref().map_or("find", str::trim) {
         "" => Redirect::to("/tasks"),

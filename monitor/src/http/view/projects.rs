@@ -1,6 +1,6 @@
 //! IO: the list of projects, and the page of one.
 
-use super::{LIST_BYTES, TASK_BYTES, message, not_found, or_answer, page, seen};
+use super::{LIST_BYTES, TASK_BYTES, last_round, message, not_found, or_answer, page};
 use crate::pages::cluster_lookup::LookupFailure;
 use crate::pages::project::{self, ProjectQuery, TestFacts};
 use crate::pages::{PageModel, projects};
@@ -17,24 +17,25 @@ pub(super) async fn projects_page(
     State(shared): State<Arc<Shared>>,
     Query(wanted): Query<ProjectQuery>,
 ) -> Response {
-    let model = or_answer!(seen(&shared));
+    let model = or_answer!(last_round(&shared));
     if wanted.name.is_empty() {
-        let asked = shared.asker.ask_any(&model, projects::RUNS_PATH, TASK_BYTES).await;
-        return page(StatusCode::OK, &projects::projects_page(&model, &asked));
+        let lookup = shared.asker.ask_any(&model, projects::RUNS_PATH, TASK_BYTES).await;
+        return page(StatusCode::OK, &projects::projects_page(&model, &lookup));
     }
 
     let name = shorten(&wanted.name, 120);
-    let asked = shared.asker.ask_any::<RunPage>(&model, &wanted.path_of_runs(), TASK_BYTES).await;
-    let Some(RunPage { runs, .. }) = asked.value() else {
-        let text = format!("The runs of project {name} can't be read. {}.", asked.missing.join(". "));
+    let lookup = shared.asker.ask_any::<RunPage>(&model, &wanted.path_of_runs(), TASK_BYTES).await;
+    let Some(RunPage { runs, .. }) = lookup.value() else {
+        let text = format!("The runs of project {name} can't be read. {}.", lookup.missing.join(". "));
         return message(&shared, StatusCode::SERVICE_UNAVAILABLE, "No node answered", &text);
     };
 
     // If a partial answer lacks the wanted runs, report an incomplete history instead of "not found". A node that can't
     // read its database knows only the runs in its memory, so the wanted runs may still exist.
     let has_wanted_run = runs.iter().any(|run| wanted.takes(run));
-    if !has_wanted_run && let Some(lack) = asked.partial() {
-        let text = format!("The runs of project {name} can't be read: {}.", lack.trim_end_matches('.'));
+    if !has_wanted_run && let Some(what_is_missing) = lookup.partial() {
+        let text =
+            format!("The runs of project {name} can't be read: {}.", what_is_missing.trim_end_matches('.'));
         return message(&shared, StatusCode::SERVICE_UNAVAILABLE, "The history is incomplete", &text);
     }
     if runs.is_empty() {
@@ -49,9 +50,10 @@ pub(super) async fn projects_page(
     }
 
     let facts = test_facts(&shared, &model, &wanted, runs).await;
-    page(StatusCode::OK, &project::project_page(&model, &wanted, &asked, &facts))
+    page(StatusCode::OK, &project::project_page(&model, &wanted, &lookup, &facts))
 }
 
+/// Fetches what the cluster knows about how the project's tests behave over time.
 async fn test_facts(
     shared: &Shared,
     model: &PageModel,

@@ -1,6 +1,6 @@
 //! IO: the report on a range of time, as a page and as a file.
 
-use super::{RangeAddress, or_answer, page, past, seen};
+use super::{RangeAddress, chart_history, last_round, or_answer, page};
 use crate::history::{Period, PeriodLimits};
 use crate::http::{Route, html_page};
 use crate::pages::report::{self, FILE_LIMITS, PAGE_LIMITS, Sources};
@@ -21,22 +21,22 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// Reads what the report needs from history. If the period can't be read, the incidents in memory are used instead.
-async fn sources(shared: &Shared, model: &PageModel, range: Range, limits: PeriodLimits) -> Sources {
+async fn read_sources(shared: &Shared, model: &PageModel, range: Range, limits: PeriodLimits) -> Sources {
     let from = range.start(model.view.at);
     let to = range.end(jiff::Timestamp::now());
-    let recent = || model.records.iter().map(|record| (**record).clone());
+    let records_in_memory = || model.records.iter().map(|record| (**record).clone());
     let (period, actions, changes, measurements) = tokio::join!(
-        shared.history.period((from, to), recent().collect(), limits),
+        shared.history.period((from, to), records_in_memory().collect(), limits),
         shared.history.actions(from, to, limits.rows),
         shared.history.changes(from, to, limits.rows),
-        past(shared, Subject::Report, range, model),
+        chart_history(shared, Subject::Report, range, model),
     );
 
     let failure =
         period.as_ref().err().or(actions.as_ref().err()).or(changes.as_ref().err()).map(ToString::to_string);
     let period = period.unwrap_or_else(|_| {
-        let records =
-            recent().filter(|record| record.started_at < to && record.ended_at.is_none_or(|end| end >= from));
+        let records = records_in_memory()
+            .filter(|record| record.started_at < to && record.ended_at.is_none_or(|end| end >= from));
         Period { records: records.collect(), ..Period::default() }
     });
     let changes = changes.unwrap_or_default();
@@ -46,15 +46,15 @@ async fn sources(shared: &Shared, model: &PageModel, range: Range, limits: Perio
 /// Renders the report on `range` as one HTML file. Before the first round has ended, the report has no data.
 pub(crate) async fn file(shared: &Shared, range: Range) -> askama::Result<String> {
     match shared.seen() {
-        Some(model) => report::file(&model, &sources(shared, &model, range, FILE_LIMITS).await),
+        Some(model) => report::file(&model, &read_sources(shared, &model, range, FILE_LIMITS).await),
         None => report::of_nothing(shared.interval),
     }
 }
 
 async fn show(State(shared): State<Arc<Shared>>, Query(address): Query<RangeAddress>) -> Response {
-    let model = or_answer!(seen(&shared));
-    let range = or_answer!(address.chosen(&shared)).unwrap_or(Range::DAY);
-    page(StatusCode::OK, &report::page(&model, &sources(&shared, &model, range, PAGE_LIMITS).await))
+    let model = or_answer!(last_round(&shared));
+    let range = or_answer!(address.range_or_error_page(&shared)).unwrap_or(Range::DAY);
+    page(StatusCode::OK, &report::page(&model, &read_sources(&shared, &model, range, PAGE_LIMITS).await))
 }
 
 async fn download(State(shared): State<Arc<Shared>>, Query(address): Query<RangeAddress>) -> Response {

@@ -1,9 +1,13 @@
 //! IO: the pages of runs and their tests, and the search page.
 //!
+//! A run's *former* runs are the earlier ones with the same name and project.
+//!
 //! A page fetches its data when it is viewed. Only the newest runs are also fetched in the background, so that the
 //! overview can still say how many tests are waiting after the cluster has lost its majority.
 
-use super::{LIST_BYTES, TASK_BYTES, TEXT_CHARS, bad_address, message, not_found, or_answer, page, seen};
+use super::{
+    LIST_BYTES, TASK_BYTES, TEXT_CHARS, bad_address, last_round, message, not_found, or_answer, page,
+};
 use crate::http::{Route, html_page};
 use crate::pages::PageModel;
 use crate::pages::cluster_lookup::{ClusterLookup, LookupFailure};
@@ -38,7 +42,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// The minimum time between two background requests for the newest runs.
-const LEAST_INTERVAL: Duration = Duration::from_secs(5);
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Periodically fetches the newest runs, until the monitor stops.
 pub(crate) async fn follow_newest(shared: Arc<Shared>) {
@@ -46,7 +50,7 @@ pub(crate) async fn follow_newest(shared: Arc<Shared>) {
         let mut pause = shared.interval;
         if let Some(model) = shared.seen() {
             newest(&shared, &model).await;
-            pause = pause.max(LEAST_INTERVAL);
+            pause = pause.max(MIN_REFRESH_INTERVAL);
         }
         tokio::select! {
             () = shared.end.cancelled() => return,
@@ -58,8 +62,8 @@ pub(crate) async fn follow_newest(shared: Arc<Shared>) {
 /// Fetches and caches the newest runs. If no node answers in time, returns the cached runs.
 pub(super) async fn newest(shared: &Shared, model: &PageModel) -> Option<Arc<RunPage>> {
     let question = shared.asker.ask_any::<RunPage>(model, runs::NEWEST_PATH, LIST_BYTES);
-    let asked = tokio::time::timeout(NEWEST_TIMEOUT, question).await;
-    if let Some(answered) = asked.ok().and_then(|asked| asked.outcome.ok()) {
+    let in_time = tokio::time::timeout(NEWEST_TIMEOUT, question).await;
+    if let Some(answered) = in_time.ok().and_then(|lookup| lookup.outcome.ok()) {
         *shared.newest_runs.write() = Some(Arc::new(answered.value));
     }
     shared.newest_runs.read().clone()
@@ -75,12 +79,12 @@ struct RunsAddress {
 }
 
 /// Trims a search text that the user typed, and limits its length.
-fn typed(text: &str) -> String {
+fn clean_search_text(text: &str) -> String {
     text.trim().chars().take(TEXT_CHARS).collect()
 }
 
 async fn runs_page(State(shared): State<Arc<Shared>>, Query(address): Query<RunsAddress>) -> Response {
-    let model = or_answer!(seen(&shared));
+    let model = or_answer!(last_round(&shared));
     let state = RunQuery::state_named(&address.state);
     if state.is_none() && !address.state.is_empty() {
         let text = format!("There is no run state {}.", shorten(&address.state, 60));
@@ -89,17 +93,17 @@ async fn runs_page(State(shared): State<Arc<Shared>>, Query(address): Query<Runs
 
     let wanted = RunQuery {
         state,
-        name: typed(&address.name),
-        project: typed(&address.project),
+        name: clean_search_text(&address.name),
+        project: clean_search_text(&address.project),
         before: address.before.parse().ok(),
     };
-    let asked = shared.asker.ask_any(&model, &wanted.path(), LIST_BYTES).await;
-    page(StatusCode::OK, &runs::runs_page(&model, &wanted, &asked))
+    let lookup = shared.asker.ask_any(&model, &wanted.path(), LIST_BYTES).await;
+    page(StatusCode::OK, &runs::runs_page(&model, &wanted, &lookup))
 }
 
 /// The answer, or the page that says why there is none.
-fn found<T>(shared: &Shared, asked: ClusterLookup<T>, what: &str) -> Result<T, Box<Response>> {
-    match asked.outcome {
+fn value_or_error_page<T>(shared: &Shared, lookup: ClusterLookup<T>, what: &str) -> Result<T, Box<Response>> {
+    match lookup.outcome {
         Ok(answered) => Ok(answered.value),
         Err(LookupFailure::Unknown) => {
             let text = format!(
@@ -108,20 +112,21 @@ fn found<T>(shared: &Shared, asked: ClusterLookup<T>, what: &str) -> Result<T, B
             Err(Box::new(not_found(shared, "No such run", &text)))
         }
         Err(LookupFailure::Nobody | LookupFailure::Unsupported) => {
-            let text = format!("So {what} can't be shown. {}.", asked.missing.join(". "));
+            let text = format!("So {what} can't be shown. {}.", lookup.missing.join(". "));
             Err(Box::new(message(shared, StatusCode::SERVICE_UNAVAILABLE, "No node answered", &text)))
         }
     }
 }
 
-async fn record(shared: &Shared, model: &PageModel, number: &str) -> Result<RunRecord, Box<Response>> {
+/// Fetches the run whose number is in the URL, or returns the page that says why it can't be shown.
+async fn fetch_run(shared: &Shared, model: &PageModel, number: &str) -> Result<RunRecord, Box<Response>> {
     let Ok(number) = number.parse::<u64>() else {
         let text = format!("{} is not the number of a run.", shorten(number, 60));
         return Err(Box::new(not_found(shared, "No such run", &text)));
     };
-    let asked =
+    let lookup =
         shared.asker.ask_any(model, &format!("/api/runs/{number}?consistency=local"), TASK_BYTES).await;
-    found(shared, asked, &format!("run {number}"))
+    value_or_error_page(shared, lookup, &format!("run {number}"))
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -138,24 +143,29 @@ async fn run_page(
     Path(number): Path<String>,
     Query(address): Query<RunAddress>,
 ) -> Response {
-    let model = or_answer!(seen(&shared));
+    let model = or_answer!(last_round(&shared));
     let tab = Tab::named(&address.show);
     if tab.is_none() && !address.show.is_empty() {
         let text = format!("A run has no list named {}.", shorten(&address.show, 60));
         return bad_address(&shared, &text);
     }
 
-    let run = or_answer!(record(&shared, &model, &number).await);
-    let wanted =
-        ListQuery { tab, find: typed(&address.find), worker: typed(&address.worker), after: address.after };
+    let run = or_answer!(fetch_run(&shared, &model, &number).await);
+    let wanted = ListQuery {
+        tab,
+        find: clean_search_text(&address.find),
+        worker: clean_search_text(&address.worker),
+        after: address.after,
+    };
     let former_path = run::path_of_former(&run);
-    let former = shared.asker.ask_any::<RunPage>(&model, &former_path, LIST_BYTES);
+    let former_lookup = shared.asker.ask_any::<RunPage>(&model, &former_path, LIST_BYTES);
     let question = wanted.question(&run, model.view.leader.is_some());
-    let (former, answer) = tokio::join!(former, answer(&shared, &model, question));
+    let (former, answer) = tokio::join!(former_lookup, fetch_tab(&shared, &model, question));
     page(StatusCode::OK, &run::run_page(&model, &run, former.value(), &wanted, &answer))
 }
 
-async fn answer(shared: &Shared, model: &PageModel, question: Question) -> Answer {
+/// Fetches the list that the selected tab of a run's page shows.
+async fn fetch_tab(shared: &Shared, model: &PageModel, question: Question) -> Answer {
     let asker = &shared.asker;
     match question {
         Question::Tests(path) => Answer::Tests(asker.ask_any(model, &path, LIST_BYTES).await),
@@ -170,10 +180,10 @@ async fn test_page(
     Path(number): Path<String>,
     Query(wanted): Query<TestQuery>,
 ) -> Response {
-    let model = or_answer!(seen(&shared));
-    let run = or_answer!(record(&shared, &model, &number).await);
-    let asked = page_with(&shared, &model, run.run, &wanted).await;
-    let tests = or_answer!(found(&shared, asked, &format!("the tests of run {}", run.run)));
+    let model = or_answer!(last_round(&shared));
+    let run = or_answer!(fetch_run(&shared, &model, &number).await);
+    let lookup = fetch_page_with_test(&shared, &model, run.run, &wanted).await;
+    let tests = or_answer!(value_or_error_page(&shared, lookup, &format!("the tests of run {}", run.run)));
     let Some(test) = wanted.pick(&tests) else {
         let text = format!("Run {} has no result for {}.", run.run, shorten(&wanted.name, 200));
         return not_found(&shared, "No such test", &text);
@@ -183,44 +193,53 @@ async fn test_page(
     let history_path = wanted.path_of_history(project);
     let is_bad = test.result.outcome.is_bad();
     let (past, history, failed, task) = tokio::join!(
-        past(&shared, &model, &run, &wanted),
+        earlier_results(&shared, &model, &run, &wanted),
         shared.asker.ask_any::<TestHistoryPage>(&model, &history_path, LIST_BYTES),
-        maybe::<RunTestPage>(&shared, &model, is_bad.then(|| test_results::path_of_failures(run.run))),
-        maybe::<TaskRecord>(&shared, &model, search::path_of_task(&test.task_id)),
+        fetch_optional::<RunTestPage>(
+            &shared,
+            &model,
+            is_bad.then(|| test_results::path_of_failures(run.run))
+        ),
+        fetch_optional::<TaskRecord>(&shared, &model, search::path_of_task(&test.task_id)),
     );
-    let around = TestBackground { past, history, failed, task };
-    page(StatusCode::OK, &test_results::test_page(&model, &run, test, &around))
+    let background = TestBackground { past, history, failed, task };
+    page(StatusCode::OK, &test_results::test_page(&model, &run, test, &background))
 }
 
 /// Pages through a run's tests until a page has the wanted one. Otherwise returns the last answer.
-async fn page_with(
+async fn fetch_page_with_test(
     shared: &Shared,
     model: &PageModel,
     run: u64,
     wanted: &TestQuery,
 ) -> ClusterLookup<RunTestPage> {
     const MAX_PAGES: usize = 50;
-    let mut asked = shared.asker.ask_any(model, &wanted.path_in(run), LIST_BYTES).await;
+    let mut lookup = shared.asker.ask_any(model, &wanted.path_in(run), LIST_BYTES).await;
     for _ in 1..MAX_PAGES {
-        let Some(path) = asked.value().and_then(|page| wanted.path_after(run, page)) else { break };
-        asked = shared.asker.ask_any(model, &path, LIST_BYTES).await;
+        let Some(path) = lookup.value().and_then(|page| wanted.path_after(run, page)) else { break };
+        lookup = shared.asker.ask_any(model, &path, LIST_BYTES).await;
     }
-    asked
+    lookup
 }
 
 /// The wanted test's results in earlier runs that have the same name and project as `run`.
-async fn past(shared: &Shared, model: &PageModel, run: &RunRecord, wanted: &TestQuery) -> Vec<RunTest> {
-    let asked = shared.asker.ask_any::<RunPage>(model, &run::path_of_former(run), LIST_BYTES).await;
-    let former = asked.value().map_or(&[][..], |page| &page.runs);
-    let verdict = |former: &RunRecord| {
-        let run = former.run;
+async fn earlier_results(
+    shared: &Shared,
+    model: &PageModel,
+    run: &RunRecord,
+    wanted: &TestQuery,
+) -> Vec<RunTest> {
+    let lookup = shared.asker.ask_any::<RunPage>(model, &run::path_of_former(run), LIST_BYTES).await;
+    let former = lookup.value().map_or(&[][..], |page| &page.runs);
+    let result_in = |former_run: &RunRecord| {
+        let number = former_run.run;
         async move {
-            let asked = page_with(shared, model, run, wanted).await;
-            asked.value().and_then(|page| wanted.pick(page)).cloned()
+            let lookup = fetch_page_with_test(shared, model, number, wanted).await;
+            lookup.value().and_then(|page| wanted.pick(page)).cloned()
         }
     };
-    let verdicts = futures_util::future::join_all(runs::former(run, former).map(verdict)).await;
-    verdicts.into_iter().flatten().collect()
+    let results = futures_util::future::join_all(runs::former(run, former).map(result_in)).await;
+    results.into_iter().flatten().collect()
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -230,15 +249,19 @@ struct FindAddress {
 }
 
 /// Fetches `path` from any node. Returns none if there is no path or no answer.
-async fn maybe<T: DeserializeOwned>(shared: &Shared, model: &PageModel, path: Option<String>) -> Option<T> {
-    let asked = shared.asker.ask_any::<T>(model, &path?, TASK_BYTES).await;
-    asked.outcome.ok().map(|answered| answered.value)
+async fn fetch_optional<T: DeserializeOwned>(
+    shared: &Shared,
+    model: &PageModel,
+    path: Option<String>,
+) -> Option<T> {
+    let lookup = shared.asker.ask_any::<T>(model, &path?, TASK_BYTES).await;
+    lookup.outcome.ok().map(|answered| answered.value)
 }
 
 /// Searches for `q`, and redirects to the result if there is only one. The search needs no JavaScript.
 async fn find_page(State(shared): State<Arc<Shared>>, Query(address): Query<FindAddress>) -> Response {
-    let model = or_answer!(seen(&shared));
-    let text = typed(&address.q);
+    let model = or_answer!(last_round(&shared));
+    let text = clean_search_text(&address.q);
     if text.is_empty() {
         return page(StatusCode::OK, &search::find_page(&model, "", None));
     }
@@ -249,19 +272,20 @@ async fn find_page(State(shared): State<Arc<Shared>>, Query(address): Query<Find
         shared.history.find_incidents(text.clone()),
         shared.asker.ask_any(&model, &tests_path, LIST_BYTES),
         shared.asker.ask_any(&model, &runs_path, LIST_BYTES),
-        maybe::<RunPage>(&shared, &model, Some(projects::RUNS_PATH.to_owned())),
-        maybe::<RunRecord>(&shared, &model, search::path_of_run(&text)),
-        maybe::<TaskRecord>(&shared, &model, search::path_of_task(&text)),
+        fetch_optional::<RunPage>(&shared, &model, Some(projects::RUNS_PATH.to_owned())),
+        fetch_optional::<RunRecord>(&shared, &model, search::path_of_run(&text)),
+        fetch_optional::<TaskRecord>(&shared, &model, search::path_of_task(&text)),
     );
 
-    let unread = incidents.as_ref().err().map(|error| format!("Incidents can't be searched: {error}"));
+    let incident_error =
+        incidents.as_ref().err().map(|error| format!("Incidents can't be searched: {error}"));
     // If the text is a run's number, list no incidents: the same digits in an incident's id are a coincidence.
     let is_run = search::path_of_run(&text).is_some();
     let incidents = if is_run { Vec::new() } else { incidents.unwrap_or_default() };
     let newest = newest.map(|page| page.runs).unwrap_or_default();
     let results = SearchResults { tests, runs, newest, run, task, incidents };
     let mut found = search::find_page(&model, &text, Some(&results));
-    found.source.missing.extend(unread);
+    found.source.missing.extend(incident_error);
 
     match search::only_hit(&found) {
         Some(href) => Redirect::to(href).into_response(),

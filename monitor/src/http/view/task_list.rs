@@ -1,6 +1,8 @@
 //! IO: the list of tasks, from the nodes' memory and their history.
+//!
+//! The list consists of several [`Part`]s, each of which takes its own request. A [`Cursor`] is a position in one part.
 
-use super::{LIST_BYTES, bad_address, or_answer, page, seen};
+use super::{LIST_BYTES, bad_address, last_round, or_answer, page};
 use crate::pages::PageModel;
 use crate::pages::cluster_lookup::{ClusterLookup, LookupAnswer};
 use crate::pages::task_list::{self, Cursor, Part, TaskList, TaskQuery};
@@ -30,7 +32,7 @@ pub(super) async fn tasks_page(
     State(shared): State<Arc<Shared>>,
     Query(address): Query<TasksAddress>,
 ) -> Response {
-    let model = or_answer!(seen(&shared));
+    let model = or_answer!(last_round(&shared));
     let state = TaskState::parse(&address.status);
     if state.is_none() && !address.status.is_empty() {
         return bad_address(&shared, &format!("There is no task state {}.", shorten(&address.status, 60)));
@@ -45,17 +47,18 @@ pub(super) async fn tasks_page(
         limit: limit.unwrap_or(task_list::DEFAULT_LIMIT),
     };
 
-    let (list, stored) = tokio::join!(read_parts(&shared, &model, &wanted), count(&shared, &model, &wanted));
+    let (list, stored) =
+        tokio::join!(read_parts(&shared, &model, &wanted), count_stored_tasks(&shared, &model, &wanted));
     page(StatusCode::OK, &task_list::tasks_page(&model, &wanted, &list, stored.as_ref()))
 }
 
 /// The number of finished tasks in the history, if the page shows it and a node can tell.
-async fn count(shared: &Shared, model: &PageModel, wanted: &TaskQuery) -> Option<ResultCounts> {
+async fn count_stored_tasks(shared: &Shared, model: &PageModel, wanted: &TaskQuery) -> Option<ResultCounts> {
     if wanted.is_narrowed() {
         return None;
     }
-    let asked = shared.asker.ask_any::<ResultCounts>(model, task_list::COUNTS_PATH, LIST_BYTES).await;
-    Some(asked.outcome.ok()?.value)
+    let lookup = shared.asker.ask_any::<ResultCounts>(model, task_list::COUNTS_PATH, LIST_BYTES).await;
+    Some(lookup.outcome.ok()?.value)
 }
 
 /// Reads one [`Part`] of the list after another until the page is full. If a later part can't be read, the tasks found
@@ -65,15 +68,16 @@ async fn read_parts(shared: &Shared, model: &PageModel, wanted: &TaskQuery) -> C
     let mut missing = Vec::new();
 
     for cursor in wanted.parts() {
-        let room = wanted.limit.saturating_sub(found.value.tasks.len());
-        if room == 0 {
+        let free_rows = wanted.limit.saturating_sub(found.value.tasks.len());
+        if free_rows == 0 {
             found.value.next = Some(cursor);
             break;
         }
 
-        let asked = shared.asker.ask_any::<TaskPage>(model, &wanted.path(&cursor, room), LIST_BYTES).await;
-        missing = asked.missing;
-        let answer = match asked.outcome {
+        let lookup =
+            shared.asker.ask_any::<TaskPage>(model, &wanted.path(&cursor, free_rows), LIST_BYTES).await;
+        missing = lookup.missing;
+        let answer = match lookup.outcome {
             Ok(answer) => answer,
             Err(failure) if found.value.tasks.is_empty() => {
                 return ClusterLookup { outcome: Err(failure), missing };
