@@ -40,12 +40,16 @@ impl Forecast {
     }
 
     /// Returns a refusal if the client's token has none of the `allowed` roles.
-    pub(crate) async fn of_role(client: &Client, allowed: &[Role]) -> Result<Option<Forecast>, CliError> {
+    pub(crate) async fn refusal_for_role(
+        client: &Client,
+        allowed: &[Role],
+    ) -> Result<Option<Forecast>, CliError> {
         if client.access().token().is_none() {
             return Ok(None);
         }
 
         let holder: TokenHolder = client.get("/api/auth/whoami").await?;
+        // A token is unverified if the cluster requires no login. Its role then does not matter.
         if !holder.verified || allowed.contains(&holder.role) {
             return Ok(None);
         }

@@ -33,21 +33,21 @@ impl HealthCommand {
 
         let Some(cluster) = connection::usual_cluster(self.ca.as_deref()) else { return Ok(None) };
         let Ok(client) = cluster.client() else { return Ok(None) };
-        let call = RollCall::take(&client, ANSWER_LIMIT).await;
+        let roll_call = RollCall::take(&client, ANSWER_LIMIT).await;
 
         // A word that is not the name of a node is taken for a host without a port.
-        if !call.names().contains(self.target.as_str()) {
-            if !call.answers.is_empty() {
+        if !roll_call.names().contains(self.target.as_str()) {
+            if !roll_call.answers.is_empty() {
                 let target = print::name(&program::secrets::without_login(&self.target));
                 print::say(&format!(
                     "note: {target} is taken for a host; the nodes are {}",
-                    call.listed_names()
+                    roll_call.listed_names()
                 ));
             }
             return Ok(None);
         }
 
-        let node = node_name::find_in(&call, &client, &self.target).await?;
+        let node = node_name::find_in(&roll_call, &client, &self.target).await?;
         Ok(Some(format!("{}://{}/api/health/ready", scheme(node.is_secure()), node.addresses().concat())))
     }
 
@@ -56,6 +56,7 @@ impl HealthCommand {
             self.target = url;
         }
 
+        // This call only checks that the target is a valid address.
         client::http::base_url(&self.target).map_err(CliError::CouldNotTell)?;
         let Endpoint { is_secure, address, path } = Endpoint::parse(&self.target);
         let base = format!("{}://{address}", scheme(is_secure));
@@ -77,8 +78,9 @@ impl HealthCommand {
         }
 
         // The address may contain a user and a password, and the error page may repeat them.
-        let login = format!("http://{address}").parse();
-        let secrets = login.map(|login| Access::default().secrets_sent_to(&login)).unwrap_or_default();
+        let url_with_login = format!("http://{address}").parse();
+        let secrets =
+            url_with_login.map(|parsed| Access::default().secrets_sent_to(&parsed)).unwrap_or_default();
         Err(CliError::NotSo(format!(
             "{}: {}{proxy}",
             program::secrets::without_login(&url),

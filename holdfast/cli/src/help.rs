@@ -45,9 +45,9 @@ fn grouped(command: clap::Command) -> clap::Command {
     let _ = write!(template, "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{heading}Commands:{heading:#}");
     for (title, names) in GROUPS {
         let _ = write!(template, "\n  [{title}]");
-        for below in names.iter().filter_map(|name| command.find_subcommand(name)) {
-            let about = below.get_about().map(ToString::to_string).unwrap_or_default();
-            let _ = write!(template, "\n  {name_style}{:<16}{name_style:#} {about}", below.get_name());
+        for subcommand in names.iter().filter_map(|name| command.find_subcommand(name)) {
+            let about = subcommand.get_about().map(ToString::to_string).unwrap_or_default();
+            let _ = write!(template, "\n  {name_style}{:<16}{name_style:#} {about}", subcommand.get_name());
         }
     }
     let _ = write!(template, "\n\n{heading}Options:{heading:#}\n{{options}}{{after-help}}");
@@ -58,6 +58,7 @@ fn grouped(command: clap::Command) -> clap::Command {
 ///
 /// `--help` is an exception, so that it shows the help of the command itself.
 pub(crate) fn with_default_subcommand(mut words: Vec<OsString>) -> Vec<OsString> {
+    // Word 0 is the program, word 1 the command, and word 2 the place of its subcommand.
     let is_option = |word: &OsString| word.as_encoded_bytes().starts_with(b"--") && word != "--help";
     let lacks_subcommand = words.get(2).is_none_or(is_option);
 

@@ -103,8 +103,9 @@ struct Row {
     ended_at: Option<jiff::Timestamp>,
     outcome: String,
     seconds_without_writes: f64,
+    /// For how long during the incident the monitor did not know whether tasks were accepted.
     unobserved_seconds: f64,
-    /// None if the monitor is of an earlier release.
+    /// The durations as text. None if the monitor is of an earlier release.
     shown: Option<Durations>,
 }
 
@@ -178,7 +179,7 @@ async fn list(monitor: &MonitorArgs, since: &str, limit: u16) -> Result<(), CliE
 
     let query = [("from", from), ("limit", limit.to_string())];
     let answer = monitor.get_json(&["api", "history", "incidents"], &query).await?;
-    let rows = Vec::<Row>::deserialize(&answer["incidents"]).map_err(|error| monitor.failed(error))?;
+    let rows = Vec::<Row>::deserialize(&answer["incidents"]).map_err(|error| monitor.read_error(error))?;
     if rows.len() == usize::from(limit) {
         print::say("there may be more: raise --limit");
     }
@@ -284,7 +285,7 @@ impl MonitorArgs {
     }
 
     /// The error for a request that brought no usable answer.
-    fn failed(&self, why: impl std::fmt::Display) -> CliError {
+    fn read_error(&self, why: impl std::fmt::Display) -> CliError {
         let shown = program::input::without_credentials(&self.monitor);
         let proxy = client::http::proxy_note(&client::http::base_url(&self.monitor).unwrap_or_default());
         CliError::CouldNotTell(format!(
@@ -294,7 +295,7 @@ impl MonitorArgs {
 
     /// Fetches the JSON document at this path.
     pub async fn get_json(&self, path: &[&str], query: &[(&str, String)]) -> Result<Value, CliError> {
-        serde_json::from_str(&self.get(path, query).await?).map_err(|error| self.failed(error))
+        serde_json::from_str(&self.get(path, query).await?).map_err(|error| self.read_error(error))
     }
 
     /// Fetches the text of the page at this path.
@@ -305,20 +306,20 @@ impl MonitorArgs {
         let answer = self.send(&address, url).await?;
 
         let status = answer.status();
-        let refusal = refusal(&answer, "--token-file");
+        let missing_credentials = refusal(&answer, "--token-file");
         let text =
-            client::body::text(answer, client::body::MAX_PAGE_BYTES).await.map_err(|e| self.failed(e))?;
+            client::body::text(answer, client::body::MAX_PAGE_BYTES).await.map_err(|e| self.read_error(e))?;
 
         if status.is_success() {
             if is_expected_document(path, &text) {
                 return Ok(text);
             }
-            return Err(self.failed(format!(
+            return Err(self.read_error(format!(
                 "its answer to /{} is cut short or is another page, such as a proxy's sign-in page",
                 path.join("/")
             )));
         }
-        if let Some(why) = refusal {
+        if let Some(why) = missing_credentials {
             return Err(CliError::Usage(format!("{} {why}", program::input::without_credentials(&address))));
         }
         Err(self.error_of_answer(status, &text))
@@ -334,7 +335,7 @@ impl MonitorArgs {
         )?;
 
         let usage = |error: client::http::AccessError| CliError::Usage(error.to_string());
-        let failed = |error: reqwest::Error| self.failed(program::error_chain(&error.without_url()));
+        let failed = |error: reqwest::Error| self.read_error(program::error_chain(&error.without_url()));
         let http = access
             .builder(url.scheme() == "https")
             .map_err(usage)?
@@ -346,14 +347,14 @@ impl MonitorArgs {
 
     /// The error for an answer with an error status.
     fn error_of_answer(&self, status: StatusCode, body: &str) -> CliError {
-        let Ok(problem) = serde_json::from_str::<Problem>(body) else { return self.failed(status) };
+        let Ok(problem) = serde_json::from_str::<Problem>(body) else { return self.read_error(status) };
         match problem.code {
             api::ErrorCode::UnknownFault => CliError::NotSo(problem.detail),
             // The monitor names its query parameters, but the user has typed flags.
             api::ErrorCode::Validation => {
                 CliError::Usage(problem.detail.replace("`from`", "--since").replace("`to`", "--until"))
             }
-            _ => self.failed(problem),
+            _ => self.read_error(problem),
         }
     }
 }

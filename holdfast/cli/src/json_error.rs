@@ -16,7 +16,7 @@ use std::ffi::OsString;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Whether the command line has asked for JSON.
-static IS_WANTED: AtomicBool = AtomicBool::new(false);
+static IS_JSON_WANTED: AtomicBool = AtomicBool::new(false);
 
 #[derive(Debug, Clone, Copy, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -70,15 +70,15 @@ impl JsonError {
 
     /// Prints the document if the command line asks for JSON. Print the text for people first, so that this line is last.
     pub fn print(&self) {
-        if IS_WANTED.load(Ordering::Relaxed) {
+        if IS_JSON_WANTED.load(Ordering::Relaxed) {
             print::say(&json!({ "error": self }).to_string());
         }
     }
 }
 
-/// Notes whether this command line asks for errors as JSON.
+/// Records whether the command line `words` asks for errors as JSON. `declared` is clap's definition of the program.
 pub(crate) fn note_command_line(declared: &clap::Command, words: &[OsString]) {
-    IS_WANTED.store(asks_for_json(declared, words), Ordering::Relaxed);
+    IS_JSON_WANTED.store(asks_for_json(declared, words), Ordering::Relaxed);
 }
 
 fn asks_for_json(declared: &clap::Command, words: &[OsString]) -> bool {
@@ -90,8 +90,8 @@ fn asks_for_json(declared: &clap::Command, words: &[OsString]) -> bool {
     // flag is taken to be Holdfast's.
     let Ok(matches) = declared.clone().try_get_matches_from(words) else { return true };
     let mut innermost = &matches;
-    while let Some((_, below)) = innermost.subcommand() {
-        innermost = below;
+    while let Some((_, subcommand_matches)) = innermost.subcommand() {
+        innermost = subcommand_matches;
     }
 
     let is_flag_off = matches!(innermost.try_get_one::<bool>("json"), Ok(Some(false)));

@@ -380,6 +380,7 @@ impl CliError {
             CliError::NotSo(_) => EXIT_NOT_SO,
             CliError::Client(error)
             | CliError::NotSubmitted { source: SendError { source: error, .. }, .. } => match error.code() {
+                // Only a final refusal counts as "no". A temporary one leaves the answer open.
                 Some(code) if code.retryable() || code == ErrorCode::UnknownOutcome => EXIT_UNKNOWN,
                 Some(_) => EXIT_NOT_SO,
                 None => EXIT_UNKNOWN,

@@ -68,15 +68,15 @@ impl UpCommand {
         }
 
         // Unless the start is fresh, the stack keeps the size and the ports of its last start.
-        let (nodes, base_port) = match Record::read(&data)? {
+        let (default_nodes, default_base_port) = match Record::read(&data)? {
             Some(last) if !self.fresh => (last.layout.nodes, last.layout.base_port),
             _ => (DEFAULT_NODES, DEFAULT_BASE_PORT),
         };
         let options = up::Options {
             layout: Layout {
                 data,
-                nodes: self.nodes.unwrap_or(nodes),
-                base_port: self.base_port.unwrap_or(base_port),
+                nodes: self.nodes.unwrap_or(default_nodes),
+                base_port: self.base_port.unwrap_or(default_base_port),
             },
             workers: self.workers,
             recovery: !self.no_recovery,
@@ -87,7 +87,8 @@ impl UpCommand {
             register: true,
         };
         if self.dry_run {
-            return Ok(forecast_fresh_start(&options.layout).show(false));
+            let as_json = false;
+            return Ok(forecast_fresh_start(&options.layout).show(as_json));
         }
 
         connection::note_profile_before_stack();

@@ -45,7 +45,7 @@ pub struct LoginCommand {
 
 impl LoginCommand {
     pub async fn run(self) -> Result<u8, CliError> {
-        let path = replaceable_path()?;
+        let path = replaceable_profile_path()?;
         let mut profile = self.draft_profile()?;
         self.authenticate(&mut profile).await?;
 
@@ -58,7 +58,7 @@ impl LoginCommand {
             _ => error.into(),
         })?;
 
-        let cluster_ids = discover(&client, &mut profile).await?;
+        let cluster_ids = record_members_and_daemons(&client, &mut profile).await?;
         if let Err(why) = check_monitor(&profile, &cluster_ids).await {
             print::say(&format!("warning: {why}"));
         }
@@ -222,7 +222,7 @@ impl LoginCommand {
         let recovery = profile.all_daemons().next().map(|daemon| without_login(daemon));
         if self.cluster.json {
             return print::json(&json!({
-                "name": holder.map(|it| &it.name), "role": holder.map(|it| it.role), "expires_at": expires_at,
+                "name": holder.map(|holder| &holder.name), "role": holder.map(|holder| holder.role), "expires_at": expires_at,
                 "coordinators": nodes, "monitor": monitor, "recovery": recovery, "profile": path.to_string_lossy(),
             }));
         }
@@ -278,17 +278,17 @@ fn client_of(profile: &Profile, token: Option<String>) -> Result<Client, ClientE
 /// Records in the profile which members and recovery daemons may be sent the token. This needs no quorum.
 ///
 /// Returns a list with the cluster's id, or an empty list if the node can't tell the id or the members.
-async fn discover(client: &Client, profile: &mut Profile) -> Result<Vec<String>, CliError> {
+async fn record_members_and_daemons(client: &Client, profile: &mut Profile) -> Result<Vec<String>, CliError> {
     let status: api::cluster::Status = client.get("/api/status").await?;
     let members = client.get::<Members>("/api/cluster/members?consistency=local").await;
     // A node that has failed or has not joined can't tell, and its operator must still be able to log in.
     let (Some(cluster_id), Ok(members)) = (status.cluster_id, members) else { return Ok(Vec::new()) };
 
-    let quick = client.with_deadline(Duration::from_secs(1));
+    let quick_client = client.with_deadline(Duration::from_secs(1));
     let mut addresses = Vec::new();
     for address in members.members.into_iter().filter_map(|member| member.address) {
         // With TLS, a member's certificate identifies it on every call, so even a member that is down can be recorded.
-        if client.is_secure() || quick.confirm_peer(&address, &cluster_id).await.is_ok() {
+        if client.is_secure() || quick_client.confirm_peer(&address, &cluster_id).await.is_ok() {
             addresses.push(address);
         }
     }
@@ -312,9 +312,9 @@ async fn log_in_to_monitor(profile: &mut Profile, login: &Login) -> Result<(), S
     let http = builder.redirect(reqwest::redirect::Policy::none()).timeout(MONITOR_LIMIT).build();
     let http = http.map_err(|e| e.to_string())?;
 
-    // The password is sent only if the monitor refuses this request with 401. The request carries a token that never
-    // expires, as that of `access_token_file`, so such a token is kept for as long as it works. If the monitor does not
-    // answer, `check_monitor` reports that.
+    // The password is sent only if the monitor refuses this request with 401. If the profile has a token that never
+    // expires, the request carries it, so that token is kept for as long as it works. A token that expires is left out,
+    // so that the login renews it. If the monitor does not answer, `check_monitor` reports that.
     let mut request = http.get(format!("{url}/api/incidents"));
     if access.token_expiry().is_none() {
         request = access.authorize(request);
@@ -354,15 +354,15 @@ async fn check_monitor(profile: &Profile, cluster_ids: &[String]) -> Result<(), 
 /// The path of the profile, which the caller may overwrite or delete.
 ///
 /// Fails if `HOLDFAST_PROFILE` names a file that is not a valid profile, because that file must not be lost.
-fn replaceable_path() -> Result<PathBuf, CliError> {
+fn replaceable_profile_path() -> Result<PathBuf, CliError> {
     let path = profile::path().ok_or_else(|| {
         CliError::Usage(format!(
             "{VARIABLE} is `none`, or HOME is not set: set {VARIABLE} to the profile's file"
         ))
     })?;
 
-    let is_taken = path.metadata().is_ok_and(|found| !found.is_file() || found.len() > 0);
-    if is_taken && profile::file_variable(VARIABLE).is_some() && profile::current().is_err() {
+    let is_occupied = path.metadata().is_ok_and(|found| !found.is_file() || found.len() > 0);
+    if is_occupied && profile::file_variable(VARIABLE).is_some() && profile::current().is_err() {
         return Err(CliError::Usage(format!(
             "{VARIABLE} names {}, which is not a valid profile: name another file, or move that one away",
             path.display()
@@ -373,7 +373,7 @@ fn replaceable_path() -> Result<PathBuf, CliError> {
 
 /// Deletes the profile.
 pub fn log_out() -> Result<u8, CliError> {
-    let path = replaceable_path()?;
+    let path = replaceable_profile_path()?;
     match std::fs::remove_file(&path) {
         Ok(()) => print::out(&format!("deleted {}", path.display())),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => print::out("you are not logged in"),

@@ -27,7 +27,7 @@ pub async fn report_and_facts(node: &Client) -> Result<(Report, NodeFacts), Clie
 
 /// Shows the node's progress until `call` is answered.
 pub async fn during<T>(node: &Client, call: impl Future<Output = T>) -> T {
-    let show = async {
+    let show_progress = async {
         let mut progress = Progress::default();
         loop {
             tokio::time::sleep(PAUSE).await;
@@ -38,7 +38,7 @@ pub async fn during<T>(node: &Client, call: impl Future<Output = T>) -> T {
     };
     tokio::select! {
         answer = call => answer,
-        never = show => never,
+        never = show_progress => never,
     }
 }
 
@@ -53,7 +53,7 @@ pub async fn until_done(
 ) -> Result<(Report, NodeFacts), CliError> {
     let mut progress = Progress::default();
     loop {
-        let last = match report_and_facts(&node.with_deadline(REPORT_LIMIT)).await {
+        let latest_text = match report_and_facts(&node.with_deadline(REPORT_LIMIT)).await {
             Ok((report, facts)) => {
                 let Some(text) = describe_work(&report) else { return Ok((report, facts)) };
                 progress.show(&text);
@@ -65,7 +65,7 @@ pub async fn until_done(
         if progress.unchanged_for() >= limit {
             let seconds = limit.as_secs();
             return Err(CliError::CouldNotTell(format!(
-                "no progress for {seconds} s: {last}; see: holdfast status"
+                "no progress for {seconds} s: {latest_text}; see: holdfast status"
             )));
         }
         tokio::time::sleep(PAUSE).await;

@@ -39,42 +39,44 @@ impl MaintenanceCommand {
         match self {
             MaintenanceCommand::Enable { cluster, wait, wait_seconds } => {
                 let client = cluster.client()?;
-                let now = switch(&client, "enable").await?;
+                let state = switch(&client, "enable").await?;
                 if wait {
                     return wait_and_show(&cluster, &client, wait_seconds).await;
                 }
-                present(&cluster, &now);
-                Ok(if now.enabled { 0 } else { EXIT_NOT_SO })
+                print_state(&cluster, &state);
+                Ok(if state.enabled { 0 } else { EXIT_NOT_SO })
             }
             MaintenanceCommand::Disable { cluster } => disable(&cluster).await,
             MaintenanceCommand::Status { cluster } => {
-                let now: Maintenance = cluster.client()?.get("/api/maintenance").await?;
-                present(&cluster, &now);
-                Ok(if now.enabled { 0 } else { EXIT_NOT_SO })
+                let state: Maintenance = cluster.client()?.get("/api/maintenance").await?;
+                print_state(&cluster, &state);
+                Ok(if state.enabled { 0 } else { EXIT_NOT_SO })
             }
         }
     }
 }
 
-/// The rest of `enable --wait`: waits for the running tasks, prints the result, and returns the exit code.
+/// For `enable --wait`: waits for the running tasks, prints the result, and returns the exit code.
 async fn wait_and_show(cluster: &ClusterArgs, client: &Client, wait_seconds: u64) -> Result<u8, CliError> {
     let started = Instant::now();
-    let left = wait_for_running_tasks(client, Duration::from_secs(wait_seconds), cluster.json).await?;
+    let unfinished = wait_for_running_tasks(client, Duration::from_secs(wait_seconds), cluster.json).await?;
 
-    let now: Maintenance = client.get("/api/maintenance").await?;
+    let state: Maintenance = client.get("/api/maintenance").await?;
     if cluster.json {
         let waited_seconds = started.elapsed().as_secs_f64();
-        print::json(&json!({ "maintenance": now, "unfinished": left, "waited_seconds": waited_seconds }));
+        print::json(
+            &json!({ "maintenance": state, "unfinished": unfinished, "waited_seconds": waited_seconds }),
+        );
     } else {
-        show(&now);
+        print_state_as_text(&state);
     }
 
-    if !now.enabled {
+    if !state.enabled {
         return Err(CliError::NotSo("maintenance was turned off in the meantime".into()));
     }
-    if left > 0 {
-        let left = print::counted(left as usize, "task");
-        print::say(&format!("{left} still running after {wait_seconds} s"));
+    if unfinished > 0 {
+        let unfinished = print::counted(unfinished as usize, "task");
+        print::say(&format!("{unfinished} still running after {wait_seconds} s"));
         return Ok(EXIT_NOT_SO);
     }
     Ok(0)
@@ -87,22 +89,22 @@ async fn disable(cluster: &ClusterArgs) -> Result<u8, CliError> {
     let reader = client.with_deadline(Duration::from_secs(1));
     let before: Maintenance = reader.get("/api/maintenance").await.unwrap_or_default();
 
-    let now = switch(&client, "disable").await?;
-    present(cluster, &now);
+    let state = switch(&client, "disable").await?;
+    print_state(cluster, &state);
 
     // The user should know if they have ended somebody else's maintenance.
-    if before.enabled && !now.enabled && before.by != Some(author()) {
+    if before.enabled && !state.enabled && before.by != Some(author()) {
         print::say(&format!("it was on{}", since(&before)));
     }
-    Ok(if now.enabled { EXIT_NOT_SO } else { 0 })
+    Ok(if state.enabled { EXIT_NOT_SO } else { 0 })
 }
 
-/// Turns maintenance on or off, and returns the state afterwards. `to` is `enable` or `disable`.
-async fn switch(client: &Client, to: &str) -> Result<Maintenance, CliError> {
+/// Turns maintenance on or off, and returns the state afterwards. `action` is `enable` or `disable`.
+async fn switch(client: &Client, action: &str) -> Result<Maintenance, CliError> {
     let body = SwitchMaintenance { by: Some(author()) };
     let _: Value = client
         .without_waiting_for_quorum()
-        .post(&format!("/api/maintenance/{to}"), &body, Repeat::Idempotent)
+        .post(&format!("/api/maintenance/{action}"), &body, Repeat::Idempotent)
         .await?;
     Ok(client.get("/api/maintenance").await?)
 }
@@ -116,22 +118,22 @@ pub fn author() -> String {
 }
 
 /// Prints the state as JSON or as text, as the user has chosen.
-fn present(cluster: &ClusterArgs, now: &Maintenance) {
-    if cluster.json { print::json(now) } else { show(now) }
+fn print_state(cluster: &ClusterArgs, state: &Maintenance) {
+    if cluster.json { print::json(state) } else { print_state_as_text(state) }
 }
 
-fn show(now: &Maintenance) {
-    if now.enabled {
-        print::out(&format!("maintenance is on{}", since(now)));
+fn print_state_as_text(state: &Maintenance) {
+    if state.enabled {
+        print::out(&format!("maintenance is on{}", since(state)));
     } else {
         print::out("maintenance is off");
     }
 }
 
 /// The words that follow "maintenance is on", such as ` since TIME, by USER`. Unknown parts are left out.
-pub(super) fn since(now: &Maintenance) -> String {
-    let since = now.since.map(|t| format!(" since {t}")).unwrap_or_default();
-    let by = now.by.as_ref().map(|by| format!(", by {}", print::visible(by))).unwrap_or_default();
+pub(super) fn since(state: &Maintenance) -> String {
+    let since = state.since.map(|t| format!(" since {t}")).unwrap_or_default();
+    let by = state.by.as_ref().map(|by| format!(", by {}", print::visible(by))).unwrap_or_default();
     format!("{since}{by}")
 }
 
@@ -140,22 +142,22 @@ pub(super) fn since(now: &Maintenance) -> String {
 /// This reads the list of tasks, and not the count in a node's status. The list is read after the switch to maintenance
 /// has been applied, so a node that lags can't end the wait too early. Failed requests are repeated until the limit, so
 /// the wait survives the loss of the leader.
-async fn wait_for_running_tasks(client: &Client, limit: Duration, quiet: bool) -> Result<u64, CliError> {
+async fn wait_for_running_tasks(client: &Client, limit: Duration, is_quiet: bool) -> Result<u64, CliError> {
     let started = Instant::now();
     let mut waiting = print::WaitNotice::default();
     loop {
-        let left = count_running_tasks(client).await;
-        match left {
+        let unfinished = count_running_tasks(client).await;
+        match unfinished {
             Ok(0) => return Ok(0),
-            _ if started.elapsed() >= limit => return left,
-            Ok(left) if !quiet => {
-                let more = if left >= PAGE_MAX as u64 { " or more" } else { "" };
+            _ if started.elapsed() >= limit => return unfinished,
+            Ok(unfinished) if !is_quiet => {
+                let more = if unfinished >= PAGE_MAX as u64 { " or more" } else { "" };
                 waiting.print_if_changed(format!(
                     "{}{more} still running",
-                    print::counted(left as usize, "task")
+                    print::counted(unfinished as usize, "task")
                 ));
             }
-            Err(error) if !quiet => {
+            Err(error) if !is_quiet => {
                 waiting.print_if_changed(format!("can't count the running tasks: {error}"))
             }
             _ => {}

@@ -185,6 +185,7 @@ fn show_members(members: &Members) {
     });
     print::table_of_states(header, 3, rows);
 
+    // `joint` is true while Raft's joint configuration, with both the old and the new voters, is in force.
     if members.joint {
         print::say("a membership change is in progress");
     }
@@ -249,7 +250,7 @@ async fn address_of_new_node(cluster: &ClusterArgs, word: &str) -> Result<String
 /// Advice on how to bring back a member that is about to be removed.
 ///
 /// Call this before the removal, because the advice needs the member's address, which the cluster then forgets.
-async fn way_back(cluster: &ClusterArgs, client: &Client, name: &str) -> String {
+async fn rejoin_advice(cluster: &ClusterArgs, client: &Client, name: &str) -> String {
     let kept = format!("The data of {name} stays on its host.");
     let members =
         client.with_deadline(ANSWER_LIMIT).get::<Members>("/api/cluster/members?consistency=local").await;
@@ -280,8 +281,7 @@ async fn wait_for_vote(
     let started = Instant::now();
     let mut waiting = print::WaitNotice::default();
     loop {
-        // The messages quote what this round has seen: the node's progress, or the error.
-        let seen = match of_leader(client).await {
+        let progress_or_error = match of_leader(client).await {
             Ok(members) => match reason_to_wait(client, &members, node, replaced).await {
                 Some(reason) => reason,
                 None => return Ok(()),
@@ -291,10 +291,10 @@ async fn wait_for_vote(
 
         if started.elapsed() >= Duration::from_secs(wait_seconds) {
             return Err(CliError::CouldNotTell(format!(
-                "{node} is not a voter after {wait_seconds} s ({seen}); it is still catching up: holdfast members list"
+                "{node} is not a voter after {wait_seconds} s ({progress_or_error}); it is still catching up: holdfast members list"
             )));
         }
-        waiting.print_if_silent(&format!("{node} is not a voter yet: {seen}"));
+        waiting.print_if_silent(&format!("{node} is not a voter yet: {progress_or_error}"));
         tokio::time::sleep(PAUSE).await;
     }
 }
@@ -313,14 +313,14 @@ async fn reason_to_wait(
         return None;
     }
 
-    let new = members.members.iter().find(|member| member.node_id == node);
-    let mut reason = match new.and_then(|member| member.lag_entries) {
+    let new_member = members.members.iter().find(|member| member.node_id == node);
+    let mut reason = match new_member.and_then(|member| member.lag_entries) {
         Some(n) => format!("{n} entries behind"),
         None => "the end of its log is unknown".to_owned(),
     };
     if is_old_still_member
-        && let Some(address) = new.and_then(|member| member.address.as_deref())
-        && let Some(remark) = missing_history(client, address).await
+        && let Some(address) = new_member.and_then(|member| member.address.as_deref())
+        && let Some(remark) = missing_history_remark(client, address).await
     {
         reason.push_str(&remark);
     }
@@ -328,7 +328,7 @@ async fn reason_to_wait(
 }
 
 /// A remark to append if the history of the node at `address` is incomplete, because that can hold up a replacement.
-async fn missing_history(client: &Client, address: &str) -> Option<String> {
+async fn missing_history_remark(client: &Client, address: &str) -> Option<String> {
     let node = client.at(address).with_deadline(Duration::from_secs(1));
     let database: PartHealth = node.get("/api/health/db").await.ok()?;
     let history = HistoryStatus::of(&database);
@@ -353,7 +353,7 @@ impl RemoveCommand {
         if self.dry_run {
             return Ok(forecast::removal(&client, &self.node_id).await?.show(self.cluster.json));
         }
-        let way_back = way_back(&self.cluster, &client, &self.node_id).await;
+        let advice = rejoin_advice(&self.cluster, &client, &self.node_id).await;
 
         // The id goes into the query, because a path can't hold every node id. The URL serves only to encode the query,
         // so its host is never called.
@@ -374,7 +374,7 @@ impl RemoveCommand {
                 removed.node_id
             ));
         }
-        say_way_back(&way_back);
+        say_way_back(&advice);
         Ok(0)
     }
 }
@@ -386,7 +386,7 @@ impl ReplaceCommand {
         if self.dry_run {
             return Ok(forecast::replacement(&client, &self.old, &address).await?.show(self.cluster.json));
         }
-        let way_back = way_back(&self.cluster, &client, &self.old).await;
+        let advice = rejoin_advice(&self.cluster, &client, &self.old).await;
 
         let body = AddMember { address, replaces: Some(self.old.clone()), learner: false };
         let added: MemberChanged = match client.post("/api/cluster/members", &body, Repeat::Idempotent).await
@@ -403,7 +403,7 @@ impl ReplaceCommand {
         } else {
             print::out(&format!("{} has replaced {}", added.node_id, self.old));
         }
-        say_way_back(&way_back);
+        say_way_back(&advice);
         Ok(0)
     }
 }
@@ -412,8 +412,8 @@ impl RejoinCommand {
     /// The dry run: checks that `client` leads to the named node, and prints what a rejoin would do.
     async fn forecast(&self, client: &Client) -> Result<u8, CliError> {
         let status: Status = client.get("/api/status").await?;
-        let finding = format!("{} leads to", client.addresses().concat());
-        program::arguments::check_node(Some(&self.node_id), &status.node_id, &finding)
+        let error_prefix = format!("{} leads to", client.addresses().concat());
+        program::arguments::check_node(Some(&self.node_id), &status.node_id, &error_prefix)
             .map_err(CliError::NotSo)?;
 
         let request = node::forecast::Request { repair: Repair::Rejoin, from: None, distrust_clock: false };

@@ -106,7 +106,7 @@ struct RepairCall {
     route: &'static str,
     body: Value,
     /// What follows the node's name in the message that reports success.
-    done: &'static str,
+    success_text: &'static str,
 }
 
 /// What the command makes of the node's answer.
@@ -118,10 +118,10 @@ struct Outcome {
 
 impl NodeCommand {
     /// Tells what the repair has kept and how to undo it. None for a repair that replaces and deletes nothing.
-    fn way_back(&self, node: &Client, answer: &Value, code: u8) -> Option<String> {
+    fn undo_advice(&self, node: &Client, answer: &Value, exit_code: u8) -> Option<String> {
         let text = match self.repair {
             Repair::Verify | Repair::Cancel | Repair::ImportHistory | Repair::Unfence => return None,
-            Repair::RebuildDb if code == 0 => {
+            Repair::RebuildDb if exit_code == 0 => {
                 // There is nothing to say unless the node has moved a database into quarantine.
                 answer.get("quarantined")?;
                 "The old database is kept in the node's quarantine folder. If you ever miss finished tasks, \
@@ -180,18 +180,19 @@ impl NodeCommand {
             return Ok(request.forecast(&node, &self.cluster).await?.show(self.cluster.json));
         }
 
-        let RepairCall { route: call, body, done } = self.prepare_call(&node, &status).await?;
-        let path = format!("/api/admin/{call}");
-        let (mut answer, done) = match long_work::during(&node, post_once(&node, &path, &body)).await? {
-            CallOutcome::Done(answer) => (answer, done.to_owned()),
-            CallOutcome::StillRunning { id } => {
+        let RepairCall { route, body, success_text } = self.prepare_call(&node, &status).await?;
+        let path = format!("/api/admin/{route}");
+        let (mut answer, result_text) = match long_work::during(&node, post_once(&node, &path, &body)).await?
+        {
+            CallProgress::Done(answer) => (answer, success_text.to_owned()),
+            CallProgress::StillRunning { id } => {
                 let (report, facts) = await_operation(&node, &id).await?;
                 let answer = answer_from_report(self.repair, &status, &report, &facts)?;
                 (answer, format!("has ended {id}; its log has the details"))
             }
         };
 
-        let mut outcome = outcome(&answer);
+        let mut outcome = interpret_answer(&answer);
         if matches!(self.repair, Repair::RebuildDb | Repair::ImportHistory) {
             await_history(&node, &status.node_id, &mut answer, &mut outcome).await?;
         }
@@ -199,13 +200,14 @@ impl NodeCommand {
         if self.cluster.json {
             print::json(&answer);
         } else {
-            let done = if outcome.exit_code == EXIT_UNKNOWN { "was not fully checked" } else { &done };
-            print::out(&print::visible(&format!("{} {done}", status.node_id)));
+            let summary =
+                if outcome.exit_code == EXIT_UNKNOWN { "was not fully checked" } else { &result_text };
+            print::out(&print::visible(&format!("{} {summary}", status.node_id)));
             for line in &outcome.lines {
                 print::out(&print::visible(&format!("  {line}")));
             }
         }
-        if let Some(text) = self.way_back(&node, &answer, outcome.exit_code) {
+        if let Some(text) = self.undo_advice(&node, &answer, outcome.exit_code) {
             say_way_back(&text);
         }
         Ok(outcome.exit_code)
@@ -213,12 +215,12 @@ impl NodeCommand {
 
     /// Fails unless the node that sent `status` has the name that the user gave, as the target or with `--node`.
     fn check_identity(&self, status: &Status) -> Result<(), CliError> {
-        let finding = format!("{} leads to", self.target);
+        let error_prefix = format!("{} leads to", self.target);
         if !node_name::is_address(&self.target) {
-            program::arguments::check_node(Some(&self.target), &status.node_id, &finding)
+            program::arguments::check_node(Some(&self.target), &status.node_id, &error_prefix)
                 .map_err(CliError::NotSo)?;
         }
-        program::arguments::check_node(self.node_id.as_deref(), &status.node_id, &finding)
+        program::arguments::check_node(self.node_id.as_deref(), &status.node_id, &error_prefix)
             .map_err(CliError::NotSo)
     }
 
@@ -227,58 +229,60 @@ impl NodeCommand {
         let manual_call =
             AdminCall { by_hand: true, cluster_id: status.cluster_id.clone(), ..AdminCall::default() };
         let call = match self.repair {
-            Repair::Verify => RepairCall { route: "verify", body: json!(manual_call), done: "was checked" },
+            Repair::Verify => {
+                RepairCall { route: "verify", body: json!(manual_call), success_text: "was checked" }
+            }
             Repair::CleanUp => {
                 // The node takes `by_hand` as the operator's confirmation that its date is right.
                 let by_hand = !self.distrust_clock && clock_jump::may_confirm(node, &status.node_id).await?;
                 let body = json!(AdminCall { by_hand, ..manual_call });
-                RepairCall { route: "cleanup_resources", body, done: "has cleaned up" }
+                RepairCall { route: "cleanup_resources", body, success_text: "has cleaned up" }
             }
             Repair::Cancel => RepairCall {
                 route: "cancel_operations",
                 body: json!(manual_call),
-                done: "has cancelled what it can",
+                success_text: "has cancelled what it can",
             },
             Repair::RebuildDb => RepairCall {
                 route: "rebuild_db",
                 body: json!(manual_call),
-                done: "has rebuilt its database from its state",
+                success_text: "has rebuilt its database from its state",
             },
             Repair::ImportHistory => {
                 let from = self.from.clone().unwrap_or_default();
                 RepairCall {
                     route: "import_history",
                     body: json!(ImportHistory { from }),
-                    done: "has finished the import",
+                    success_text: "has finished the import",
                 }
             }
             Repair::AcceptLoss => RepairCall {
                 route: "accept_history_loss",
                 body: json!(manual_call),
-                done: "no longer looks for missing tasks",
+                success_text: "no longer looks for missing tasks",
             },
             Repair::ForceSync => RepairCall {
                 route: "force_sync",
                 body: json!(manual_call),
-                done: "is fetching the majority's state, and will restart with it",
+                success_text: "is fetching the majority's state, and will restart with it",
             },
             Repair::Rejoin => RepairCall {
                 route: "rejoin",
                 body: json!({"node_id": status.node_id}),
-                done: "is rejoining as a new member",
+                success_text: "is rejoining as a new member",
             },
             Repair::SetAside => {
                 let body = set_aside_call(status, &self.cluster.client()?).await?;
                 RepairCall {
                     route: "set_aside",
                     body: json!(body),
-                    done: "is setting its data aside, and will rejoin",
+                    success_text: "is setting its data aside, and will rejoin",
                 }
             }
             Repair::Unfence => RepairCall {
                 route: "unfence_writes",
                 body: json!(manual_call),
-                done: "accepts writes in its own cluster",
+                success_text: "accepts writes in its own cluster",
             },
         };
         Ok(call)
@@ -343,6 +347,7 @@ fn answer_from_report(
                 report.now.duration_since(part.check.checked_at).as_secs_f64() <= took_seconds
             });
 
+            // `sound` is a placeholder here. Its real value is derived from the parts below.
             let found = Verification { sound: false, parts };
             if found.parts.len() < VERIFIED_PARTS && found.outcome() != CheckOutcome::Damaged {
                 return unknown(
@@ -359,7 +364,7 @@ fn answer_from_report(
 }
 
 /// The result of a call that the node has accepted.
-enum CallOutcome {
+enum CallProgress {
     /// The work is done, and this is the node's answer.
     Done(Value),
     /// The work has outlasted the call, and continues as the operation with this id.
@@ -367,7 +372,7 @@ enum CallOutcome {
 }
 
 /// Sends the call to this node and to no other. [`Client`] would follow a refusal to the leader, and repair the leader.
-async fn post_once(node: &Client, path: &str, body: &Value) -> Result<CallOutcome, CliError> {
+async fn post_once(node: &Client, path: &str, body: &Value) -> Result<CallProgress, CliError> {
     let access = node.access();
     let secure = node.is_secure();
     let url = format!("{}://{}{path}", scheme(secure), node.addresses().concat());
@@ -381,7 +386,7 @@ async fn post_once(node: &Client, path: &str, body: &Value) -> Result<CallOutcom
     let unreadable = |error: client::body::BodyError| CliError::CouldNotTell(error.to_string() + &proxy);
     if answer.status().is_success() {
         let answer = client::body::json(answer).await.map_err(unreadable)?;
-        return Ok(CallOutcome::Done(released::admin_answer(answer)));
+        return Ok(CallProgress::Done(released::admin_answer(answer)));
     }
 
     // A header names the operation if the work continues. An earlier release names it only in the text of its refusal.
@@ -389,12 +394,13 @@ async fn post_once(node: &Client, path: &str, body: &Value) -> Result<CallOutcom
         answer.headers().get(api::STILL_RUNNING).and_then(|id| id.to_str().ok()).map(str::to_owned);
     let refusal = client::body::json::<api::Problem>(answer).await.map_err(unreadable)?.detail;
     match id_in_header.or_else(|| released::still_running(&refusal).map(str::to_owned)) {
-        Some(id) => Ok(CallOutcome::StillRunning { id }),
+        Some(id) => Ok(CallProgress::StillRunning { id }),
         None => Err(CliError::NotSo(refusal)),
     }
 }
 
-/// The body of the call that makes `node` give up its cluster and join `home`. Fails unless the two clusters differ.
+/// The body of the call that makes `node` give up its cluster and join the cluster that `home` calls.
+/// Fails unless the two clusters differ.
 async fn set_aside_call(node: &Status, home: &Client) -> Result<StrayCall, CliError> {
     let leader = super::cluster::leader_status(home).await?;
     match (node.cluster_id.clone(), leader.cluster_id) {
@@ -409,7 +415,7 @@ async fn set_aside_call(node: &Status, home: &Client) -> Result<StrayCall, CliEr
 }
 
 /// Interprets the answer to any repair. The answer to `verify` is recognized by its form.
-fn outcome(answer: &Value) -> Outcome {
+fn interpret_answer(answer: &Value) -> Outcome {
     if let Ok(found) = serde_json::from_value::<Verification>(answer.clone()) {
         let lines =
             found.parts.iter().map(|part| format!("{}: {}", part.check.part, storage::describe_check(part)));
@@ -438,7 +444,7 @@ mod tests {
 
     #[test]
     fn a_cancellation_fails_if_an_operation_keeps_running() {
-        assert_eq!(outcome(&json!({"cancelled": ["a"], "left": []})).exit_code, 0);
-        assert_eq!(outcome(&json!({"cancelled": ["a"], "left": ["b"]})).exit_code, EXIT_NOT_SO);
+        assert_eq!(interpret_answer(&json!({"cancelled": ["a"], "left": []})).exit_code, 0);
+        assert_eq!(interpret_answer(&json!({"cancelled": ["a"], "left": ["b"]})).exit_code, EXIT_NOT_SO);
     }
 }

@@ -4,6 +4,7 @@
 //! processes, the command stops, because the wrong one might lose its data.
 //!
 //! Processes are told apart by the boot nonce in their status, which differs for each start of a node.
+//! A *roll call* asks every node for its status.
 
 use crate::roll_call::{ANSWER_LIMIT, RollCall, status_at};
 use crate::{CliError, ClusterArgs, print};
@@ -26,13 +27,13 @@ pub async fn find(cluster: &ClusterArgs, word: &str) -> Result<Client, CliError>
     }
 
     let client = cluster.client()?;
-    let call = RollCall::take(&client, ANSWER_LIMIT).await.answered()?;
-    find_in(&call, &client, word).await
+    let roll_call = RollCall::take(&client, ANSWER_LIMIT).await.answered()?;
+    find_in(&roll_call, &client, word).await
 }
 
-/// A client of the node that has answered `call` under this name.
-pub async fn find_in(call: &RollCall, client: &Client, name: &str) -> Result<Client, CliError> {
-    let place = locate(call, name)?;
+/// A client of the node that has answered `roll_call` under this name.
+pub async fn find_in(roll_call: &RollCall, client: &Client, name: &str) -> Result<Client, CliError> {
+    let place = locate(roll_call, name)?;
     if !place.is_member_address {
         refuse_balancer(client, &place, name).await?;
     }
@@ -43,9 +44,9 @@ pub async fn find_in(call: &RollCall, client: &Client, name: &str) -> Result<Cli
 pub async fn with_known_names(client: &Client, error: ClientError) -> CliError {
     match error {
         ClientError::Problem(mut problem) if problem.code == ErrorCode::UnknownMember => {
-            let call = RollCall::take(client, ANSWER_LIMIT).await;
-            if !call.answers.is_empty() {
-                problem.detail += &format!("; the nodes are {}", call.listed_names());
+            let roll_call = RollCall::take(client, ANSWER_LIMIT).await;
+            if !roll_call.answers.is_empty() {
+                problem.detail += &format!("; the nodes are {}", roll_call.listed_names());
             }
             ClientError::Problem(problem).into()
         }
@@ -58,30 +59,30 @@ pub async fn with_known_names(client: &Client, error: ClientError) -> CliError {
 struct Place<'a> {
     address: &'a str,
     boot_nonce: &'a str,
-    /// Whether other nodes know it by this address. Any other may be a tunnel or a load balancer.
+    /// Whether other nodes know the node by this address. Any other address may be a tunnel or a load balancer.
     is_member_address: bool,
 }
 
 /// Finds where the node called `name` has answered. Fails if the name is unknown or ambiguous, or if the node is silent.
-fn locate<'a>(call: &'a RollCall, name: &str) -> Result<Place<'a>, CliError> {
+fn locate<'a>(roll_call: &'a RollCall, name: &str) -> Result<Place<'a>, CliError> {
     let shown = print::name(name);
-    if !call.names().contains(name) {
+    if !roll_call.names().contains(name) {
         return Err(CliError::Usage(format!(
             "there is no node named {shown}; the nodes are {}. For any other node, give its HOST:PORT",
-            call.listed_names()
+            roll_call.listed_names()
         )));
     }
 
     // Collect the addresses that other nodes list for this name, each with the cluster id of the node that lists it.
     let mut listed = Vec::new();
-    for status in call.answers.values() {
+    for status in roll_call.answers.values() {
         let peers = status.peers.iter().filter(|peer| peer.node_id == name);
         listed.extend(peers.map(|peer| (peer.address.as_str(), &status.cluster_id)));
     }
     let mut addresses = BTreeSet::from_iter(listed.iter().map(|(address, _)| *address));
 
     // Prefer an answer from one of those addresses, because any other address may be a load balancer.
-    let answers = Vec::from_iter(call.answers.iter().filter(|(_, status)| status.node_id == name));
+    let answers = Vec::from_iter(roll_call.answers.iter().filter(|(_, status)| status.node_id == name));
     let at_member_address = answers.iter().find(|(address, _)| addresses.contains(address.as_str()));
     let Some(&(address, status)) = at_member_address.or(answers.first()) else {
         let at = if addresses.is_empty() { String::new() } else { format!(" at {}", joined(&addresses)) };
@@ -93,12 +94,12 @@ fn locate<'a>(call: &'a RollCall, name: &str) -> Result<Place<'a>, CliError> {
 
     // The name is ambiguous if two processes have answered under it, or if another cluster lists it at another address.
     let has_second_process = answers.iter().any(|(_, other)| other.boot_nonce != status.boot_nonce);
-    let is_listed_elsewhere = listed.iter().any(|(there, cluster_id)| {
+    let is_listed_by_other_cluster = listed.iter().any(|(listed_address, cluster_id)| {
         let is_other_cluster =
             cluster_id.is_some() && status.cluster_id.is_some() && **cluster_id != status.cluster_id;
-        is_other_cluster && answers.iter().all(|(answered, _)| answered.as_str() != *there)
+        is_other_cluster && answers.iter().all(|(answered, _)| answered.as_str() != *listed_address)
     });
-    if has_second_process || is_listed_elsewhere {
+    if has_second_process || is_listed_by_other_cluster {
         addresses.extend(answers.iter().map(|(address, _)| address.as_str()));
         return Err(CliError::Usage(format!(
             "more than one node is named {shown} ({}), so nothing was done. Give the HOST:PORT of the one that you mean",

@@ -1,6 +1,7 @@
 //! Tells the user why a command waits, or has failed, while the cluster has no leader.
 //!
 //! This module only observes. The command keeps trying for as long as it would anyway, so it outlasts an election.
+//! A *roll call* asks every node for its status.
 //!
 //! An error that leaves open whether a change was made is never reworded. The added text never claims that nothing was
 //! done, because earlier requests of the command may have taken effect.

@@ -36,7 +36,8 @@ pub async fn visit<T, F: Future<Output = T>>(
     futures_util::future::join_all(visits).await
 }
 
-/// Returns one entry for each member that has neither answered nor one of the client's addresses, in order of node id.
+/// Returns one entry for each member that has not answered and whose address the client does not have.
+/// The entries are in order of node id.
 fn unasked_peers<'a>(client: &Client, answered: &[&'a Status]) -> Vec<ListedPeer<'a>> {
     let mut listed = Vec::new();
     for &status in answered {

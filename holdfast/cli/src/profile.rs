@@ -13,18 +13,23 @@ pub const VARIABLE: &str = "HOLDFAST_PROFILE";
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Profile {
-    /// The addresses that the user gave.
+    /// The addresses of nodes that the user gave.
     pub coordinators: Vec<String>,
     /// The members' addresses at the last login.
     pub members: Vec<String>,
+    /// The file with the certificate authorities that are trusted for the cluster.
     pub ca_path: Option<PathBuf>,
     /// The user whose password the next login asks for.
     pub user: Option<String>,
+    /// The user's token for the cluster.
     pub token: Option<String>,
     /// A file with the token. It takes precedence over `token`, and a long-running command follows changes to it.
     pub token_file: Option<PathBuf>,
+    /// The monitor's URL.
     pub monitor: Option<String>,
+    /// The file with the certificate authorities that are trusted for the monitor.
     pub monitor_ca_path: Option<PathBuf>,
+    /// The user's token for the monitor.
     pub monitor_token: Option<String>,
     /// The recovery daemon that the user gave.
     pub recovery: Option<String>,
@@ -153,7 +158,7 @@ impl Profile {
     /// Whether every address in these lists belongs to one of the profile's nodes.
     pub fn has_nodes(&self, lists: &[String]) -> bool {
         let mut addresses = lists.iter().flat_map(|list| program::input::list(list));
-        addresses.all(|address| self.nodes().any(|own| is_same(own, address)))
+        addresses.all(|address| self.nodes().any(|known| is_same(known, address)))
     }
 
     /// Returns the default of `--coordinators`: the addresses that the user gave, followed by the other members.
@@ -161,7 +166,7 @@ impl Profile {
     /// If none of the given addresses is a member's, the user goes through a balancer or a tunnel, and the members are
     /// left out.
     pub fn default_coordinators(&self) -> String {
-        let is_in = |list: &[String], address: &str| list.iter().any(|own| is_same(own, address));
+        let is_in = |list: &[String], address: &str| list.iter().any(|known| is_same(known, address));
         let is_direct = self.coordinators.iter().any(|given| is_in(&self.members, given));
 
         let mut addresses = self.coordinators.clone();

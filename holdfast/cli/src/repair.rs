@@ -3,6 +3,9 @@
 //! A *plan* is what the daemon would do about an incident on one node, so an incident may have several plans. An *order*
 //! is an operator's request to pause or resume repairs, or to take over or retry a plan. The command sends an order to
 //! one daemon, which passes it on to the others. The daemon's API calls the pause of all repairs the *brake*.
+//!
+//! A plan's *standing* says how far its repair has come, and its *gate* is the check that denies its next step. The
+//! *verdict* is the monitor's summary of the cluster's state.
 
 use super::roll_call::{ANSWER_LIMIT as NODE_LIMIT, RollCall};
 use super::verdict::{SourcedVerdict, VerdictArgs};
@@ -24,7 +27,9 @@ use triage::evidence::released;
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// How long a daemon may take to answer before the next one in the profile is tried.
 const CHOICE_LIMIT: Duration = Duration::from_secs(2);
+/// Printed after an order to resume, if a colleague's pause remains.
 const STILL_PAUSED: &str = "one pause has ended, but automatic repair stays paused";
+/// Printed after an order that has not reached every daemon.
 const PARTLY_IN_FORCE: &str =
     "the exit code is 1, but the change stays in force at this daemon and at those it reached";
 
@@ -214,13 +219,13 @@ fn incident_lines(plans: &[&Plan], detail: Detail, palette: Palette) -> Vec<Stri
     let mut lines = vec![palette.paint(Tone::Strong, &headline(plans))];
 
     // A state that all plans share is printed once. Otherwise each state is prefixed with its plan's nodes.
-    let is_state_shared = plans.iter().all(|plan| state(plan) == state(plans[0]));
+    let is_state_shared = plans.iter().all(|plan| describe_state(plan) == describe_state(plans[0]));
     let plans_with_line = if is_state_shared { &plans[..1] } else { plans };
     for plan in plans_with_line {
         let has_prefix = !is_state_shared && !plan.nodes.is_empty();
         let nodes = if has_prefix { format!("{}: ", plan.nodes.join(", ")) } else { String::new() };
         let tone = if plan.needs_operator { Tone::Warn } else { Tone::Plain };
-        lines.push(palette.paint(tone, &format!("  {nodes}{}", state(plan))));
+        lines.push(palette.paint(tone, &format!("  {nodes}{}", describe_state(plan))));
     }
 
     let max_facts = match detail {
@@ -248,12 +253,14 @@ fn other_operator(plan: &Plan) -> Option<&str> {
 }
 
 /// Returns a line to append to the message of an order, if that order ends a colleague's take-over.
-fn ended_take_over(plan: &Plan) -> Option<String> {
+fn ended_take_over_line(plan: &Plan) -> Option<String> {
     other_operator(plan).map(|by| format!("\nthis ends the take-over by {by}"))
 }
 
 /// Describes how far the repair of a plan has come, and why.
-fn state(plan: &Plan) -> String {
+///
+/// The first case that applies wins: a repair in progress, a take-over, the need for an operator, containment, a wait.
+fn describe_state(plan: &Plan) -> String {
     let why = &plan.why;
     if plan.standing == "allowed" {
         return format!("being repaired: {why}");
@@ -274,9 +281,8 @@ fn state(plan: &Plan) -> String {
         return format!("contained: {why}");
     }
 
-    // The gate is the check that denies the plan's next step.
     match plan.gate.as_deref() {
-        // Behind these two gates, the daemon is not waiting for anything.
+        // The node was stopped on purpose or repairs are paused, so the daemon is not waiting for anything.
         Some("stopped" | "brake") => why.clone(),
         Some(gate) => format!("waiting ({}): {why}", gate.replace('_', " ")),
         None => format!("waiting: {why}"),
@@ -291,16 +297,16 @@ impl RepairCommand {
         | Self::Resume { daemon, .. }
         | Self::Ack { daemon, .. }
         | Self::Retry { daemon, .. }) = &mut self;
-        let lowest_code = daemon.choose_daemon().await;
+        let min_exit_code = daemon.choose_daemon().await;
 
         match self {
             RepairCommand::Status { daemon, verdict } => {
                 let code = daemon.show(&verdict, Detail::Brief).await?;
-                Ok(code.max(lowest_code))
+                Ok(code.max(min_exit_code))
             }
             RepairCommand::Plan { daemon, verdict } => {
                 let code = daemon.show(&verdict, Detail::Full).await?;
-                Ok(code.max(lowest_code))
+                Ok(code.max(min_exit_code))
             }
             RepairCommand::Pause { daemon, node, lasts, why } => daemon.pause(node, lasts, &why).await,
             RepairCommand::Resume { daemon, name, node } => daemon.resume(name.or(node)).await,
@@ -422,12 +428,12 @@ impl DaemonArgs {
 
         // The message is made from the health before the order, without the pause that the order ends.
         let summary = match node {
-            None => unpaused_state(&health, None),
+            None => describe_unpaused_repair(&health, None),
             Some(node) => {
                 health.paused_nodes.remove(&node);
                 match &health.brake {
                     Some(why) => format!("the pause of {node} has ended, but all repair is paused: {why}"),
-                    None => unpaused_state(&health, Some(node.as_str())),
+                    None => describe_unpaused_repair(&health, Some(node.as_str())),
                 }
             }
         };
@@ -462,7 +468,7 @@ impl DaemonArgs {
         let mut failures = Vec::new();
         let mut code = 0;
         for plan in &plans {
-            if let Some(colleague) = kept_by(plan, &plans) {
+            if let Some(colleague) = colleague_who_keeps(plan, &plans) {
                 let why = format!(
                     "skipped, because {colleague} has taken it over. To end that, repeat this command with the id {}",
                     plan.id
@@ -506,7 +512,7 @@ impl DaemonArgs {
     /// Tells the daemon to leave the plan to the user.
     async fn take_over(&self, plan: &Plan) -> Result<AcceptedOrder, CliError> {
         let mut message = format!("you have taken over: {}", headline(&[plan]));
-        message.extend(ended_take_over(plan));
+        message.extend(ended_take_over_line(plan));
         if plan.cause.as_deref() == Some(triage::Cause::ClusterReplaced.as_str()) {
             message.push_str("\nonly this daemon accepts the new cluster: repeat this on each daemon's host");
         } else {
@@ -538,7 +544,8 @@ impl DaemonArgs {
         }
 
         let what = if plan.operator().is_some() { "handed back" } else { "trying again" };
-        let message = format!("{what}: {}{}", headline(&[plan]), ended_take_over(plan).unwrap_or_default());
+        let message =
+            format!("{what}: {}{}", headline(&[plan]), ended_take_over_line(plan).unwrap_or_default());
         Ok(AcceptedOrder { answer, message })
     }
 
@@ -642,7 +649,7 @@ fn pause_message(node: Option<&str>, lasts_seconds: Option<u32>) -> String {
 }
 
 /// Returns the daemon's protection checks that have failed, and those of nodes that it is not set up to restart.
-fn shortcomings(health: &DaemonHealth) -> impl Iterator<Item = &Check> {
+fn failed_checks(health: &DaemonHealth) -> impl Iterator<Item = &Check> {
     let checks = health.statements.iter().flat_map(|statement| &statement.checks);
     checks.filter(|check| {
         let lacks_restart = check.safeguard == Safeguard::Restart && check.answer == Answer::NotSetUp;
@@ -651,8 +658,8 @@ fn shortcomings(health: &DaemonHealth) -> impl Iterator<Item = &Check> {
 }
 
 /// Says whether automatic repair is on, limited or off while no pause is in force: for one node, or else for all.
-fn unpaused_state(health: &DaemonHealth, node: Option<&str>) -> String {
-    let lacks_restart = shortcomings(health)
+fn describe_unpaused_repair(health: &DaemonHealth, node: Option<&str>) -> String {
+    let lacks_restart = failed_checks(health)
         .filter(|check| check.safeguard == Safeguard::Restart)
         .any(|check| node.is_none_or(|node| node == check.subject));
     let state = if health.watches_only {
@@ -712,7 +719,7 @@ fn print_status(health: &DaemonHealth, verdict: Option<&SourcedVerdict>, plans: 
     print_limitations(health);
 
     if plans.is_empty() {
-        let has_incidents = verdict.is_some_and(|found| !found.verdict.incidents.is_empty());
+        let has_incidents = verdict.is_some_and(|sourced| !sourced.verdict.incidents.is_empty());
         print_line(if has_incidents { "this daemon has nothing to repair" } else { "no fault is open" });
     }
     for incident in by_incident(plans) {
@@ -725,7 +732,7 @@ fn daemon_summary(health: &DaemonHealth, palette: Palette) -> String {
     let repair = match (&health.halted, &health.brake) {
         (Some(why), _) => format!("nothing is repaired: {why}"),
         (None, Some(why)) => format!("automatic repair is paused: {why}"),
-        (None, None) => unpaused_state(health, None),
+        (None, None) => describe_unpaused_repair(health, None),
     };
     let is_off = health.halted.is_some() || health.brake.is_some();
     let repair = palette.paint(if is_off { Tone::Warn } else { Tone::Plain }, &repair);
@@ -743,7 +750,7 @@ fn daemon_summary(health: &DaemonHealth, palette: Palette) -> String {
 
 /// Prints the monitor's verdict on the cluster or, without a monitor, the daemon's own headline.
 fn print_cluster_state(health: &DaemonHealth, verdict: Option<&SourcedVerdict>, palette: Palette) {
-    let Some(found) = verdict else {
+    let Some(sourced) = verdict else {
         if !health.service.headline.is_empty() {
             print_line(&health.service.headline);
             if let Some(step) = &health.next_step {
@@ -753,8 +760,8 @@ fn print_cluster_state(health: &DaemonHealth, verdict: Option<&SourcedVerdict>, 
         return;
     };
 
-    print::out(found.lines(palette).join("\n").trim_end());
-    if let Some(protection) = &found.verdict.protection
+    print::out(sourced.lines(palette).join("\n").trim_end());
+    if let Some(protection) = &sourced.verdict.protection
         && protection.is_at_risk()
         && health.brake.is_none()
     {
@@ -787,7 +794,7 @@ fn print_limitations(health: &DaemonHealth) {
         print_line(&format!("operators can't be alerted through {receiver}: {why}"));
     }
     // The check of an unreached receiver would repeat the line above.
-    for check in shortcomings(health).filter(|check| !health.unreached.contains_key(&check.subject)) {
+    for check in failed_checks(health).filter(|check| !health.unreached.contains_key(&check.subject)) {
         print_line(&format!("{}. {}", check.evidence, check.remedy));
     }
 }
@@ -853,10 +860,10 @@ mod tests {
         let taken = |node| Plan { acknowledged: true, taken_over_by: Some("ada".into()), ..crash_of(node) };
 
         let partly = [taken("a"), crash_of("c")];
-        assert_eq!(partly.each_ref().map(|plan| kept_by(plan, &partly)), [Some("ada"), None]);
+        assert_eq!(partly.each_ref().map(|plan| colleague_who_keeps(plan, &partly)), [Some("ada"), None]);
 
         let all = [taken("a"), taken("c")];
-        assert_eq!(all.each_ref().map(|plan| kept_by(plan, &all)), [None, None]);
+        assert_eq!(all.each_ref().map(|plan| colleague_who_keeps(plan, &all)), [None, None]);
     }
 
     #[test]
@@ -906,7 +913,7 @@ mod tests {
             ),
             (plan("denied", Some("dry_run"), false), "waiting (dry run): so it is"),
         ] {
-            assert_eq!(state(&plan), expected);
+            assert_eq!(describe_state(&plan), expected);
         }
     }
 }

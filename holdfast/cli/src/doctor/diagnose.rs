@@ -3,6 +3,8 @@
 //! - an incident in the verdict, which the detectors in `triage` have diagnosed;
 //! - a *symptom*, which shows that a node is unhealthy although no incident explains why;
 //! - a check of the set-up, such as configs, timeouts and versions, which no detector judges.
+//!
+//! The *verdict* is the summary of the cluster's state and its open incidents, from the monitor or from this command.
 
 use super::collect::NodeObservation;
 use api::cluster::{HealthStatus, Report, Status};
@@ -38,7 +40,9 @@ pub struct Complaint {
     pub severity: Severity,
     /// The nodes concerned. Empty if the complaint is about the cluster.
     pub nodes: Vec<String>,
+    /// What is wrong.
     pub what: String,
+    /// What the operator should do. It may be empty.
     pub advice: String,
     /// The incident's message, if the complaint comes from an incident.
     #[serde(skip)]
@@ -67,7 +71,7 @@ impl Complaint {
 }
 
 /// Creates a complaint that does not come from an incident.
-fn complain(severity: Severity, nodes: &[&str], what: impl Into<String>, advice: &str) -> Complaint {
+fn new_complaint(severity: Severity, nodes: &[&str], what: impl Into<String>, advice: &str) -> Complaint {
     let nodes = nodes.iter().map(|n| (*n).to_owned()).collect();
     Complaint { severity, nodes, what: what.into(), advice: advice.to_owned(), incident: None }
 }
@@ -78,42 +82,43 @@ pub fn diagnose(verdict: &Verdict, round: &Round, nodes: &[NodeObservation]) -> 
 
     if verdict.service.is_out() {
         let next_step = verdict.next_step.as_deref().unwrap_or_default();
-        complaints.push(complain(Severity::Fault, &[], &verdict.service.headline, next_step));
+        complaints.push(new_complaint(Severity::Fault, &[], &verdict.service.headline, next_step));
     }
-    complaints.extend(verdict.incidents.iter().map(|incident| of_incident(incident, &round.view)));
+    complaints.extend(verdict.incidents.iter().map(|incident| incident_complaint(incident, &round.view)));
 
-    let explanations: Vec<&IncidentSummary> = verdict
+    let explaining_incidents: Vec<&IncidentSummary> = verdict
         .incidents
         .iter()
-        .filter(|incident| Cause::parse(&incident.cause).is_none_or(may_explain))
+        .filter(|incident| Cause::parse(&incident.cause).is_none_or(can_explain_symptoms))
         .collect();
-    let is_explained =
-        |name: &str| explanations.iter().any(|incident| incident.nodes.iter().any(|node| node == name));
+    let is_explained = |name: &str| {
+        explaining_incidents.iter().any(|incident| incident.nodes.iter().any(|node| node == name))
+    };
     for symptom in symptoms(round, is_explained) {
-        complaints.push(complain(Severity::Warning, &[symptom.node.name()], symptom.description, ""));
+        complaints.push(new_complaint(Severity::Warning, &[symptom.node.name()], symptom.description, ""));
     }
 
     for node in nodes {
         let Some(report) = &node.report else { continue };
-        complaints.extend(of_membership(report, &node.facts));
-        complaints.extend(of_config(report, &node.facts));
-        complaints.extend(of_storage(report, &node.facts, verdict));
+        complaints.extend(check_membership(report, &node.facts));
+        complaints.extend(check_config(report, &node.facts));
+        complaints.extend(check_storage(report, &node.facts, verdict));
         // During an incident, a slow round trip may be its effect, and says nothing about the timeouts.
-        if explanations.is_empty() {
-            complaints.extend(of_election_timeout(node, report));
+        if explaining_incidents.is_empty() {
+            complaints.extend(check_election_timeout(node, report));
         }
     }
 
     let reports: Vec<&Report> = nodes.iter().filter_map(|node| node.report.as_ref()).collect();
-    complaints.extend(of_versions(&reports));
+    complaints.extend(check_versions(&reports));
 
     // The node that has applied the most of the log has the newest state of the cluster.
     let newest =
         reports.iter().max_by_key(|report| triage::evidence::cluster_view::furthest_applied(&report.status));
     if let Some(newest) = newest {
-        complaints.extend(of_maintenance(&newest.status));
-        complaints.extend(of_waiting_tasks(newest, verdict));
-        complaints.extend(of_voter_count(&newest.status));
+        complaints.extend(check_maintenance(&newest.status));
+        complaints.extend(check_waiting_tasks(newest, verdict));
+        complaints.extend(check_voter_count(&newest.status));
     }
 
     complaints.sort_by_key(|complaint| complaint.severity);
@@ -121,11 +126,12 @@ pub fn diagnose(verdict: &Verdict, round: &Round, nodes: &[NodeObservation]) -> 
 }
 
 /// Returns the complaint about a fault of the monitor itself, such as a damaged history.
-pub fn of_monitor(fault: &str) -> Complaint {
-    complain(Severity::Warning, &[], format!("the monitor: {fault}"), "")
+pub fn monitor_complaint(fault: &str) -> Complaint {
+    new_complaint(Severity::Warning, &[], format!("the monitor: {fault}"), "")
 }
 
-fn of_incident(incident: &IncidentSummary, view: &ClusterView) -> Complaint {
+/// Converts an incident of the verdict into a complaint.
+fn incident_complaint(incident: &IncidentSummary, view: &ClusterView) -> Complaint {
     let cause = Cause::parse(&incident.cause);
 
     // A node that gives no report is a fault, unless it was stopped or is not a member.
@@ -168,7 +174,7 @@ fn of_incident(incident: &IncidentSummary, view: &ClusterView) -> Complaint {
 /// Returns true if an incident with this cause can explain why a node is unhealthy.
 ///
 /// An incident about a condition, a setting or the protection may stay open for weeks, and must not hide symptoms.
-fn may_explain(cause: Cause) -> bool {
+fn can_explain_symptoms(cause: Cause) -> bool {
     !matches!(cause, Cause::Condition | Cause::SettingsDiffer) && !cause.is_about_protection()
 }
 
@@ -176,19 +182,20 @@ fn may_explain(cause: Cause) -> bool {
 /// Nodes that were stopped on purpose don't count.
 pub fn is_unexplained(round: &Round) -> bool {
     let view = &round.view;
-    let explanations = Vec::from_iter(round.findings.iter().filter(|finding| may_explain(finding.cause)));
+    let explaining_findings =
+        Vec::from_iter(round.findings.iter().filter(|finding| can_explain_symptoms(finding.cause)));
 
-    // Any finding counts as the explanation of these kinds of trouble.
+    // These kinds of trouble count as explained if there is any explaining finding, whichever node it names.
     let misses_daemon = view.live_daemons().len() < view.daemons().len();
     let fails_probe = |node: &NodeView| node.probe.as_ref().is_none_or(|probe| probe.failure.is_some());
     let has_failed_probe = view.nodes.iter().any(|node| node.stopped_at.is_none() && fails_probe(node));
     let has_trouble = view.service.is_out() || view.service.work_stalled || misses_daemon || has_failed_probe;
-    if has_trouble && explanations.is_empty() {
+    if has_trouble && explaining_findings.is_empty() {
         return true;
     }
 
     // A node's symptom is explained only by a finding that names this node.
-    let is_explained = |name: &str| explanations.iter().any(|finding| finding.names(name));
+    let is_explained = |name: &str| explaining_findings.iter().any(|finding| finding.names(name));
     symptoms(round, is_explained).iter().any(|symptom| symptom.node.stopped_at.is_none())
 }
 
@@ -258,7 +265,7 @@ fn describe_absence(node: &NodeView, view: &ClusterView) -> String {
 
 /// Warns of each storage check that could not run, unless an incident already reports that check. Notes the progress of
 /// the node's long-running work.
-fn of_storage(report: &Report, facts: &NodeFacts, verdict: &Verdict) -> Vec<Complaint> {
+fn check_storage(report: &Report, facts: &NodeFacts, verdict: &Verdict) -> Vec<Complaint> {
     let node = [report.status.node_id.as_str()];
     let advice = "this says nothing about damage; fix what stopped the check, then run it again with `holdfast node verify`";
     let mut complaints = Vec::new();
@@ -266,21 +273,21 @@ fn of_storage(report: &Report, facts: &NodeFacts, verdict: &Verdict) -> Vec<Comp
     for check in storage::unfinished_checks(report, facts) {
         let is_in_verdict = verdict.incidents.iter().any(|incident| incident.evidence.contains(&check));
         if !is_in_verdict {
-            complaints.push(complain(Severity::Warning, &node, check, advice));
+            complaints.push(new_complaint(Severity::Warning, &node, check, advice));
         }
     }
     for progress in storage::progress(report) {
-        complaints.push(complain(Severity::Note, &node, progress, ""));
+        complaints.push(new_complaint(Severity::Note, &node, progress, ""));
     }
     complaints
 }
 
 /// Reports each difference between the peers in a node's config and the cluster's members.
-fn of_membership(report: &Report, facts: &NodeFacts) -> Vec<Complaint> {
+fn check_membership(report: &Report, facts: &NodeFacts) -> Vec<Complaint> {
     let node = report.status.node_id.as_str();
     let differs = |severity, how: String| {
         let advice = "add or remove members with `holdfast members`, or fix `peers` and send SIGHUP";
-        complain(severity, &[node], format!("its config and the membership differ: {how}"), advice)
+        new_complaint(severity, &[node], format!("its config and the membership differ: {how}"), advice)
     };
 
     let mut complaints = Vec::new();
@@ -295,68 +302,68 @@ fn of_membership(report: &Report, facts: &NodeFacts) -> Vec<Complaint> {
 }
 
 /// Reports a node that would not start again, or whose last reload of its config did not take full effect.
-fn of_config(report: &Report, facts: &NodeFacts) -> Option<Complaint> {
+fn check_config(report: &Report, facts: &NodeFacts) -> Option<Complaint> {
     let node = report.status.node_id.as_str();
     if let Some(why) = &facts.start_fault {
         let what = format!("it would not start again: {why}");
-        return Some(complain(Severity::Warning, &[node], what, "fix this before the node restarts"));
+        return Some(new_complaint(Severity::Warning, &[node], what, "fix this before the node restarts"));
     }
 
     let reload = report.config.last_reload.as_ref()?;
     if !reload.faults.is_empty() {
         let what = format!("its config file has errors and was not loaded: {}", reload.faults.join("; "));
         let advice = "fix the file and send SIGHUP; with these errors the node would not start again";
-        return Some(complain(Severity::Warning, &[node], what, advice));
+        return Some(new_complaint(Severity::Warning, &[node], what, advice));
     }
     if !reload.needs_restart.is_empty() {
         let what = format!("changed keys take effect after a restart: {}", reload.needs_restart.join(", "));
-        return Some(complain(Severity::Note, &[node], what, ""));
+        return Some(new_complaint(Severity::Note, &[node], what, ""));
     }
     None
 }
 
 /// Warns if the round trip to a node's slowest peer takes more than a tenth of the shortest election timeout.
-fn of_election_timeout(node: &NodeObservation, report: &Report) -> Option<Complaint> {
-    let least = node.config_number("election_timeout_min")?;
+fn check_election_timeout(node: &NodeObservation, report: &Report) -> Option<Complaint> {
+    let timeout_min_ms = node.config_number("election_timeout_min")?;
     let round_trips = report.status.peers.iter().filter_map(|peer| Some((peer.rtt_ms?, &peer.node_id)));
-    let (rtt_ms, slowest_peer) = round_trips.max_by(|a, b| a.0.total_cmp(&b.0))?;
-    let is_too_slow = rtt_ms > least / 10.0;
+    let (rtt_ms, slowest_peer) = round_trips.max_by(|(a_ms, _), (b_ms, _)| a_ms.total_cmp(b_ms))?;
+    let is_too_slow = rtt_ms > timeout_min_ms / 10.0;
     if !is_too_slow {
         return None;
     }
 
     let what = format!(
-        "the round trip to {} takes {:.1} ms, more than a tenth of election_timeout_min ({least} ms)",
+        "the round trip to {} takes {:.1} ms, more than a tenth of election_timeout_min ({timeout_min_ms} ms)",
         slowest_peer, rtt_ms
     );
     let advice = "raise election_timeout_min, election_timeout_max and heartbeat_interval on every node; docs/configuration.md has the ranges";
-    Some(complain(Severity::Warning, &[report.status.node_id.as_str()], what, advice))
+    Some(new_complaint(Severity::Warning, &[report.status.node_id.as_str()], what, advice))
 }
 
 /// Notes that the nodes run different versions, if they do.
-fn of_versions(reports: &[&Report]) -> Option<Complaint> {
+fn check_versions(reports: &[&Report]) -> Option<Complaint> {
     let versions: BTreeSet<&str> = reports.iter().map(|report| report.status.version.as_str()).collect();
     if versions.len() < 2 {
         return None;
     }
 
     let what = format!("the nodes run different versions: {}", Vec::from_iter(versions).join(", "));
-    Some(complain(Severity::Note, &[], what, "finish the update"))
+    Some(new_complaint(Severity::Note, &[], what, "finish the update"))
 }
 
 /// Warns while maintenance is on.
-fn of_maintenance(status: &Status) -> Option<Complaint> {
+fn check_maintenance(status: &Status) -> Option<Complaint> {
     if !status.maintenance.enabled {
         return None;
     }
 
     let since = crate::maintenance::since(&status.maintenance);
     let what = format!("maintenance is on{since}: no new tasks are accepted or assigned");
-    Some(complain(Severity::Warning, &[], what, "to end it, run `holdfast maintenance disable`"))
+    Some(new_complaint(Severity::Warning, &[], what, "to end it, run `holdfast maintenance disable`"))
 }
 
 /// Warns of tasks that wait because there are no workers, or because no worker meets their requirements.
-fn of_waiting_tasks(report: &Report, verdict: &Verdict) -> Vec<Complaint> {
+fn check_waiting_tasks(report: &Report, verdict: &Verdict) -> Vec<Complaint> {
     let status = &report.status;
     let pending: u64 = status.tasks.get(&TaskState::Pending).copied().unwrap_or(0);
     let workers: u64 =
@@ -372,7 +379,7 @@ fn of_waiting_tasks(report: &Report, verdict: &Verdict) -> Vec<Complaint> {
         let what = format!("{pending} tasks are waiting, but there are no workers");
         let advice =
             "run `holdfast worker --coordinators …` on a host that has the tasks' programs and folders";
-        return vec![complain(Severity::Warning, &[], what, advice)];
+        return vec![new_complaint(Severity::Warning, &[], what, advice)];
     }
 
     let advice = "start a worker that has it; `holdfast test` moves tests that wait for a lost worker by itself; cancel other tasks and submit them with the right label";
@@ -380,20 +387,20 @@ fn of_waiting_tasks(report: &Report, verdict: &Verdict) -> Vec<Complaint> {
     for group in &report.unplaceable {
         let what =
             format!("{} can't run: {}", crate::print::counted(group.tasks as usize, "task"), group.why);
-        complaints.push(complain(Severity::Warning, &[], what, advice));
+        complaints.push(new_complaint(Severity::Warning, &[], what, advice));
     }
     complaints
 }
 
 /// Notes an even number of voters, which survives no more failures than one voter fewer would.
-fn of_voter_count(status: &Status) -> Option<Complaint> {
+fn check_voter_count(status: &Status) -> Option<Complaint> {
     let voters = status.voters.len();
     if voters < 2 || !voters.is_multiple_of(2) {
         return None;
     }
 
     let what = format!("{} voters survive no more failures than {}", voters, voters - 1);
-    Some(complain(Severity::Note, &[], what, ""))
+    Some(new_complaint(Severity::Note, &[], what, ""))
 }
 
 #[cfg(test)]

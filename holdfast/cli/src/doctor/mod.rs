@@ -4,6 +4,9 @@
 //! [`collect`] asks each node separately, so a missing node or a missing leader does not hide what the other nodes
 //! know. [`diagnose`] is pure, and turns the answers into *complaints*. [`archive`] writes the file. The nodes remove
 //! secrets from their answers, and this command removes them once more.
+//!
+//! The *verdict* is the summary of the cluster's state and its open incidents. *Protection* is the set of answers to five
+//! questions on whether the cluster is prepared for the next failure.
 
 mod archive;
 mod collect;
@@ -63,11 +66,13 @@ pub struct DoctorCommand {
 
 /// Everything that the command has found out about the cluster.
 struct Examination {
+    /// What each node has answered, or why it has not.
     nodes: Vec<NodeObservation>,
+    /// The ids of the clusters to which the answering nodes belong.
     cluster_ids: Vec<String>,
-    /// The monitor's verdict, or else the command's own.
-    judgement: SourcedVerdict,
-    /// The worst complaint comes first.
+    /// The monitor's verdict or, if the monitor gave none, the verdict that this command has reached itself.
+    sourced_verdict: SourcedVerdict,
+    /// The problems that were found, the worst first.
     complaints: Vec<Complaint>,
     /// True if every safeguard is shown to work.
     is_protected: bool,
@@ -85,6 +90,7 @@ struct Output {
 /// How much the text says about protection.
 #[derive(Debug, Clone, Copy)]
 enum ProtectionDetail {
+    /// Only the summary of the answers.
     OneLine,
     /// The answers to all five questions.
     Full,
@@ -149,21 +155,22 @@ impl DoctorCommand {
             Ok(_) => Ok(self.verdict.monitor(self.cluster.ca.clone())),
             Err(why) => Err(why.clone()),
         };
-        let mut judgement = SourcedVerdict::best(monitor_verdict, &round);
+        let mut sourced_verdict = SourcedVerdict::best(monitor_verdict, &round);
 
         // If the verdict has no answers on protection, the command derives them from what it has seen itself.
         let own_answers = || Protection::new(&round.view, &round.incidents);
-        let is_protected = judgement.verdict.protection.get_or_insert_with(own_answers).protected;
+        let is_protected = sourced_verdict.verdict.protection.get_or_insert_with(own_answers).protected;
 
         // The diagnosis uses the monitor's limits if the monitor names them.
-        if let Some(limits) = &judgement.limits {
+        if let Some(limits) = &sourced_verdict.limits {
             round.limits = limits.clone();
         }
-        let mut complaints = diagnose(&judgement.verdict, &round, &nodes);
-        complaints.extend(judgement.monitor_faults.iter().map(|fault| diagnose::of_monitor(fault)));
+        let mut complaints = diagnose(&sourced_verdict.verdict, &round, &nodes);
+        complaints
+            .extend(sourced_verdict.monitor_faults.iter().map(|fault| diagnose::monitor_complaint(fault)));
         complaints.sort_by_key(|complaint| complaint.severity);
 
-        Ok(Examination { nodes, cluster_ids, judgement, complaints, is_protected, monitor })
+        Ok(Examination { nodes, cluster_ids, sourced_verdict, complaints, is_protected, monitor })
     }
 
     /// Opens the place that `--output` names. Returns `None` without that option.
@@ -179,8 +186,8 @@ impl DoctorCommand {
 
         let daemon = DaemonArgs::at(&self.recovery, self.cluster.ca.clone());
         let (monitor_files, daemon_file) = tokio::join!(
-            records::of_monitor(&examination.monitor),
-            records::of_daemon(&daemon, &examination.cluster_ids)
+            records::monitor_files(&examination.monitor),
+            records::daemon_file(&daemon, &examination.cluster_ids)
         );
         files.extend(monitor_files);
         files.push(daemon_file);
@@ -208,32 +215,32 @@ impl Examination {
     fn is_urgent(&self) -> bool {
         let misses_a_node = self.nodes.iter().any(|node| node.report.is_none());
         let has_fault = self.complaints.iter().any(|complaint| complaint.severity == Severity::Fault);
-        self.judgement.is_outage() || (misses_a_node && has_fault)
+        self.sourced_verdict.is_outage() || (misses_a_node && has_fault)
     }
 
     /// Renders the verdict, the complaints and the protection as text.
     fn text(&self, detail: ProtectionDetail, palette: Palette) -> String {
-        let Examination { nodes, judgement, complaints, .. } = self;
+        let Examination { nodes, sourced_verdict, complaints, .. } = self;
 
         // Scripts read the first line.
         let answered = nodes.iter().filter(|node| node.report.is_some()).count();
         let all_clear = if complaints.is_empty() { "; no problems found" } else { "" };
         let mut text = format!("{answered} of {} nodes respond{all_clear}\n", nodes.len());
 
-        text.push_str(&(judgement.headline(palette) + "\n"));
-        let remarks = [judgement.next_step_unless_given(), judgement.origin()];
+        text.push_str(&(sourced_verdict.headline(palette) + "\n"));
+        let remarks = [sourced_verdict.next_step_unless_given(), sourced_verdict.origin()];
         text.extend(remarks.iter().flatten().map(|line| print::visible(line) + "\n"));
 
         for complaint in complaints {
             // The complaint about an outage only repeats the headline.
-            if complaint.what == judgement.verdict.service.headline {
+            if complaint.what == sourced_verdict.verdict.service.headline {
                 continue;
             }
             text.push('\n');
             text.extend(message_lines(&complaint.message(), palette).into_iter().map(|line| line + "\n"));
         }
 
-        let Some(answers) = &judgement.verdict.protection else { return text };
+        let Some(answers) = &sourced_verdict.verdict.protection else { return text };
         let protection_text = match detail {
             ProtectionDetail::OneLine => {
                 format!(
@@ -255,7 +262,7 @@ impl Examination {
             .map(|node| json!({"address": node.address, "node_id": node.node_id(), "error": node.error}))
             .collect();
         json!({
-            "verdict": self.judgement,
+            "verdict": self.sourced_verdict,
             "complaints": self.complaints,
             "nodes": nodes,
             "archive": archive_path,

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use triage::protection::{Protection, in_words};
 
 /// The width of the column of answers.
-const INDENT: usize = 12;
+const ANSWER_WIDTH: usize = 12;
 
 /// Renders the one-line summary of all answers.
 pub fn summary(protection: &Protection, palette: Palette) -> String {
@@ -34,10 +34,11 @@ fn tone(answer: Answer) -> Tone {
 /// every further one whose answer is not yes. Advice that one of `complaints` already gives is left out.
 pub fn text(protection: &Protection, complaints: &[Complaint], now: Timestamp, palette: Palette) -> String {
     let mut text = format!("\n{}\n", summary(protection, palette));
-    let indented = |words: &str| format!("  {:INDENT$}{}\n", "", visible(words));
+    let indented = |words: &str| format!("  {:ANSWER_WIDTH$}{}\n", "", visible(words));
 
     for question in &protection.questions {
-        let answer = palette.paint(tone(question.answer), &format!("{:INDENT$}", in_words(question.answer)));
+        let answer =
+            palette.paint(tone(question.answer), &format!("{:ANSWER_WIDTH$}", in_words(question.answer)));
         text.push_str(&format!("  {answer}{}\n", palette.paint(Tone::Strong, &question.title)));
 
         for (index, line) in question.lines(now).into_iter().enumerate() {

@@ -13,7 +13,7 @@ pub type NamedText = (&'static str, String);
 
 /// Returns the files with the incidents of the last week and the report on the last day. An error in `monitor` says why
 /// there is no monitor to ask.
-pub async fn of_monitor(monitor: &Result<MonitorArgs, String>) -> Vec<NamedText> {
+pub async fn monitor_files(monitor: &Result<MonitorArgs, String>) -> Vec<NamedText> {
     let files = match monitor {
         Ok(monitor) => fetch_monitor_files(monitor).await,
         Err(why) => Err(why.clone()),
@@ -35,7 +35,7 @@ async fn fetch_monitor_files(monitor: &MonitorArgs) -> Result<Vec<NamedText>, St
 }
 
 /// Returns the file with the daemon's latest audit records, if the daemon looks after one of these clusters.
-pub async fn of_daemon(daemon: &DaemonArgs, cluster_ids: &[String]) -> NamedText {
+pub async fn daemon_file(daemon: &DaemonArgs, cluster_ids: &[String]) -> NamedText {
     match fetch_audit(daemon, cluster_ids).await {
         Ok(audit) => ("recovery/audit.json", format!("{audit:#}")),
         Err(why) => ("recovery/no-answer.txt", why + "\n"),

@@ -1,9 +1,10 @@
 //! The drill that crashes or freezes one node of a real cluster, and then watches the repair.
 //!
 //! The drill submits no tasks. It measures how long writes pause by renewing its lease, because each renewal goes
-//! through the Raft log. If no repair comes, the guard from [`super::host`] undoes the fault.
+//! through the Raft log. The *guard* is a separate process that undoes the fault if no repair comes; see
+//! [`super::host`].
 //!
-//! Invariant: the checks are repeated after the operator's confirmation, and the guard runs before the fault is caused.
+//! Invariant: the checks are repeated after the operator's confirmation, and the guard starts before the fault is caused.
 
 use super::host::LocalNode;
 use super::{ANSWER_LIMIT, Cluster, LEASE_TTL, hold_lease, refused};
@@ -24,6 +25,7 @@ use tokio::process::Child;
 use tokio::time::{sleep, sleep_until, timeout};
 use triage::{FaultKind, Severity};
 
+/// The pause between two checks while the drill waits for the node.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The deadline of each write. It is short, because a write that waits for a frozen leader would hide that the cluster
 /// has a new leader.
@@ -39,6 +41,7 @@ const LINGER: Duration = Duration::from_secs(2);
 /// which comes just before the fault.
 #[derive(Serialize)]
 struct Outcome<'a> {
+    /// The drill's id, under which it was announced.
     id: String,
     fault: Fault,
     node: &'a str,
@@ -84,7 +87,8 @@ struct Target<'a> {
     /// A client that calls only this node.
     client: &'a Client,
     /// The node's status before the fault.
-    before: Status,
+    status_before: Status,
+    /// The node's process on this host.
     local: LocalNode,
 }
 
@@ -100,13 +104,13 @@ pub async fn run(
         let known = Vec::from_iter(cluster.nodes.iter().map(|member| member.id.as_str())).join(", ");
         return Err(refused(format!("{node} is not among the members that answer: {known}")));
     };
-    let before: Status = member.client.get("/api/status").await.map_err(refused)?;
-    let local = LocalNode::find(&before).map_err(refused)?;
-    let target = Target { cluster, fault, client: &member.client, before, local };
+    let status_before: Status = member.client.get("/api/status").await.map_err(refused)?;
+    let local = LocalNode::find(&status_before).map_err(refused)?;
+    let target = Target { cluster, fault, client: &member.client, status_before, local };
 
     // The checks come first, so that the operator is not asked to confirm a drill that would be refused.
     if !is_confirmed {
-        target.check().await.map_err(refused)?;
+        target.check_preconditions().await.map_err(refused)?;
         target.confirm(limit)?;
     }
 
@@ -137,22 +141,24 @@ fn rules_out_drill(finding: &triage::Finding) -> bool {
 }
 
 impl Target<'_> {
-    fn node(&self) -> &str {
-        &self.before.node_id
+    fn node_id(&self) -> &str {
+        &self.status_before.node_id
     }
 
     /// Returns a client for each of the other nodes.
-    fn others(&self) -> impl Iterator<Item = &Client> {
-        self.cluster.nodes.iter().filter(|member| member.id != self.node()).map(|member| &member.client)
+    fn other_clients(&self) -> impl Iterator<Item = &Client> {
+        self.cluster.nodes.iter().filter(|member| member.id != self.node_id()).map(|member| &member.client)
     }
 
     /// Checks that the cluster can afford the fault now, and that the node would start again. The error says why not.
-    async fn check(&self) -> Result<(), String> {
-        let node = self.node();
+    async fn check_preconditions(&self) -> Result<(), String> {
+        let node = self.node_id();
         self.local.check_start().await?;
 
         let round = self.cluster.observe(ANSWER_LIMIT).await.map_err(|e| e.to_string())?;
-        if let Some(voter) = self.before.voters.iter().find(|voter| round.view.report_of(voter).is_none()) {
+        if let Some(voter) =
+            self.status_before.voters.iter().find(|voter| round.view.report_of(voter).is_none())
+        {
             return Err(format!("{voter} does not report; see: holdfast status"));
         }
         self.check_can_lose().await?;
@@ -170,8 +176,8 @@ impl Target<'_> {
 
     /// Checks that no operator has stopped repairs, and that the cluster keeps its quorum without the node.
     async fn check_can_lose(&self) -> Result<(), String> {
-        let node = self.node();
-        self.check_holds().await?;
+        let node = self.node_id();
+        self.check_no_operator_hold().await?;
         can_lose(&self.cluster.client, node)
             .await
             .map_err(|why| format!("the cluster can't lose {node}: {why}"))
@@ -179,11 +185,11 @@ impl Target<'_> {
 
     /// Fails if an operator has turned maintenance on, paused repairs, or taken over an incident. The nodes know of these
     /// orders even while no recovery daemon runs.
-    async fn check_holds(&self) -> Result<(), String> {
+    async fn check_no_operator_hold(&self) -> Result<(), String> {
         // A node answers a check-in that has no id, but does not record the caller as a daemon.
         let anonymous = FullCheckIn::default();
         let mut holds = Holds::default();
-        for other in self.others() {
+        for other in self.other_clients() {
             let request =
                 other.post::<_, CheckInAnswer>("/api/admin/check_in", &anonymous, Repeat::Idempotent);
             let answer =
@@ -212,13 +218,13 @@ impl Target<'_> {
 
     /// Says what the drill will do, and fails unless the operator types the node's name.
     fn confirm(&self, limit: Duration) -> Result<(), CliError> {
-        let node = self.node();
-        let pid = self.before.pid;
+        let node = self.node_id();
+        let pid = self.status_before.pid;
         let verb = if self.fault == Fault::Crash { "kills" } else { "freezes" };
         let unit = self.local.unit.as_ref().map(|unit| format!(", {unit}")).unwrap_or_default();
 
         let mut text = format!("This {verb} {node} (pid {pid}{unit}) of cluster {}.", self.cluster.id);
-        if self.before.current_leader.as_deref() == Some(node) {
+        if self.status_before.current_leader.as_deref() == Some(node) {
             text += " It is the leader, so writes pause until another is elected.";
         }
         text +=
@@ -236,10 +242,10 @@ impl Target<'_> {
 
     /// Causes the fault and waits for the repair. If no repair comes, waits until the guard has undone the fault.
     async fn drill(&self, limit: Duration) -> Result<Outcome<'_>, CliError> {
-        self.check().await.map_err(refused)?;
+        self.check_preconditions().await.map_err(refused)?;
 
         let mut stop = Stop::listen()?;
-        let announcement = self.cluster.announce(self.fault.kind(), self.node()).await;
+        let announcement = self.cluster.announce(self.fault.kind(), self.node_id()).await;
         let id = announcement.drill.id.clone();
         let began = Instant::now();
         let mut guard = match self.begin_fault(&id, &mut stop, began, limit).await {
@@ -260,7 +266,7 @@ impl Target<'_> {
         let mut outcome = Outcome {
             id,
             fault: self.fault,
-            node: self.node(),
+            node: self.node_id(),
             detected_seconds: measured.detected_at.map(seconds_until),
             repaired_seconds: None,
             seconds_without_writes: measured.longest_write_gap.as_secs_f64(),
@@ -293,7 +299,7 @@ impl Target<'_> {
 
         // Another voter may have failed during the preparation. This check must end while the guard is still waiting.
         let check_deadline = began + limit + ANSWER_LIMIT / 2;
-        if let Err(why) = self.check_again(stop, check_deadline).await {
+        if let Err(why) = self.recheck_can_lose(stop, check_deadline).await {
             let _ = guard.kill().await;
             return Err(refused(why));
         }
@@ -303,7 +309,7 @@ impl Target<'_> {
     }
 
     /// Repeats [`Target::check_can_lose`], but gives up at a signal or at `deadline`.
-    async fn check_again(&self, stop: &mut Stop, deadline: Instant) -> Result<(), String> {
+    async fn recheck_can_lose(&self, stop: &mut Stop, deadline: Instant) -> Result<(), String> {
         tokio::select! {
             biased;
             why = stop.recv() => Err(format!("it was interrupted by {why}")),
@@ -316,20 +322,20 @@ impl Target<'_> {
 
     /// Kills or freezes the node's process, and says so under the drill's `id`.
     fn cause_fault(&self, id: &str) -> Result<(), CliError> {
-        let node = self.node();
+        let node = self.node_id();
         let signal = if self.fault == Fault::Crash { Signal::KILL } else { Signal::STOP };
         if !self.local.process.signal(signal) {
-            return Err(refused(format!("can't signal {node} (pid {})", self.before.pid)));
+            return Err(refused(format!("can't signal {node} (pid {})", self.status_before.pid)));
         }
 
         let done = if self.fault == Fault::Crash { "killed" } else { "froze" };
-        print::say(&print::visible(&format!("drill {id}: {done} {node} (pid {})", self.before.pid)));
+        print::say(&print::visible(&format!("drill {id}: {done} {node} (pid {})", self.status_before.pid)));
         Ok(())
     }
 
     /// Watches the cluster until the node is repaired, `limit` has passed since `began`, or the drill has to stop.
     async fn watch_repair(&self, stop: &mut Stop, began: Instant, limit: Duration) -> Measurements {
-        let node = self.node();
+        let node = self.node_id();
         let mut detected_at = None;
         let mut longest_write_gap = Duration::ZERO;
 
@@ -351,7 +357,7 @@ impl Target<'_> {
     /// Waits until the guard has brought the node back. Returns a sentence on how that went, to be appended to the
     /// reason for the drill's failure.
     async fn await_undo(&self, stop: &mut Stop, guard: &mut Child) -> String {
-        let node = self.node();
+        let node = self.node_id();
         print::say("undoing the failure");
 
         let is_back = tokio::select! {
@@ -375,7 +381,7 @@ impl Target<'_> {
     /// only if the cluster has stopped accepting writes, with a message that says so.
     async fn keep_writing(&self, longest_gap: &mut Duration) -> String {
         let mut written_at = Instant::now();
-        let others = Vec::from_iter(self.others().map(|other| other.with_deadline(WRITE_DEADLINE)));
+        let others = Vec::from_iter(self.other_clients().map(|other| other.with_deadline(WRITE_DEADLINE)));
 
         for other in others.iter().cycle() {
             sleep(POLL_INTERVAL / 4).await;
@@ -393,15 +399,15 @@ impl Target<'_> {
     /// Prints what the recovery daemons report about the node, and records when the first report came. Returns only if
     /// an operator steps in or another node fails, with a message that says so.
     async fn follow_daemons(&self, detected_at: &mut Option<Instant>) -> String {
-        let mut shown = std::collections::BTreeSet::new();
+        let mut printed_statuses = std::collections::BTreeSet::new();
         loop {
             sleep(POLL_INTERVAL).await;
-            if let Err(why) = self.check_holds().await {
+            if let Err(why) = self.check_no_operator_hold().await {
                 return why;
             }
 
             // A node's report relays the daemons' latest check-ins.
-            let Some(other) = self.others().next() else { continue };
+            let Some(other) = self.other_clients().next() else { continue };
             let Ok(report) = other.get::<FullReport>("/api/report").await else { continue };
             for daemon in report.service.unwrap_or_default().daemons {
                 let is_running = daemon.age_ms < triage::evidence::cluster_view::DAEMON_SILENCE_MS;
@@ -409,12 +415,12 @@ impl Target<'_> {
                     continue;
                 }
 
-                for note in daemon.check_in.notes.iter().filter(|note| note.nodes == [self.node()]) {
+                for note in daemon.check_in.notes.iter().filter(|note| note.nodes == [self.node_id()]) {
                     detected_at.get_or_insert_with(Instant::now);
 
                     // A status that differs from an earlier one only in a count or a time is not printed.
                     let letters = note.status.replace(|c: char| !c.is_alphabetic(), "");
-                    if shown.insert(letters) {
+                    if printed_statuses.insert(letters) {
                         let line = format!("  the daemon on {}: {}", daemon.check_in.host, note.status);
                         print::say(&print::visible(&line));
                     }

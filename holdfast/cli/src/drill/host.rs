@@ -45,27 +45,28 @@ impl LocalNode {
     pub fn find(status: &Status) -> Result<LocalNode, String> {
         let node = &status.node_id;
         let pid = status.pid;
-        let elsewhere =
+        let not_on_this_host =
             format!("{node} does not run on this host, or runs in a container; run the drill on its host");
         let unreadable = |error: io::Error| match error.kind() {
-            ErrorKind::NotFound => elsewhere.clone(),
+            ErrorKind::NotFound => not_on_this_host.clone(),
             _ => format!("can't inspect pid {pid}: {error}; run the drill on the host of {node}, with sudo"),
         };
 
         // The first process of a container ignores signals from inside the container.
         if pid == 1 {
-            return Err(elsewhere);
+            return Err(not_on_this_host);
         }
 
         // If the node runs on another host, its pid may belong to some other process here. Only the node itself has the
         // lock file of its data directory open.
-        let process = ProcessRef::of(node, pid).ok_or(&elsewhere)?;
-        let proc = PathBuf::from(format!("/proc/{pid}"));
-        let mut open_files = proc.join("fd").read_dir().map_err(unreadable)?.flatten();
-        let data_dir = open_files.find_map(|file| locked_data_dir(&file.path(), status)).ok_or(&elsewhere)?;
+        let process = ProcessRef::of(node, pid).ok_or(&not_on_this_host)?;
+        let proc_dir = PathBuf::from(format!("/proc/{pid}"));
+        let mut open_files = proc_dir.join("fd").read_dir().map_err(unreadable)?.flatten();
+        let data_dir =
+            open_files.find_map(|file| locked_data_dir(&file.path(), status)).ok_or(&not_on_this_host)?;
 
-        let proc_status = ProcStatus(std::fs::read_to_string(proc.join("status")).map_err(unreadable)?);
-        let unit = unit_of(&proc, proc_status.first("Pid:"), proc_status.first("PPid:"));
+        let proc_status = ProcStatus(std::fs::read_to_string(proc_dir.join("status")).map_err(unreadable)?);
+        let unit = unit_of(&proc_dir, proc_status.first("Pid:"), proc_status.first("PPid:"));
         if let Some(unit) = &unit
             && !rustix::process::geteuid().is_root()
         {
@@ -73,8 +74,8 @@ impl LocalNode {
         }
 
         let as_node_user = user_prefix(&proc_status);
-        let launch_script = launch_script(&proc, &process.command()).map_err(unreadable)?;
-        let log = match proc.join("fd/2").read_link() {
+        let launch_script = launch_script(&proc_dir, &process.command()).map_err(unreadable)?;
+        let log = match proc_dir.join("fd/2").read_link() {
             Ok(file) if file.is_file() => file,
             _ => PathBuf::from("/dev/null"),
         };
@@ -218,46 +219,46 @@ fn locked_data_dir(open_file: &Path, status: &Status) -> Option<PathBuf> {
 ///
 /// The unit of a supervisor doesn't count either. A supervisor outlives the node, so starting its unit would not bring
 /// the node back.
-fn unit_of(proc: &Path, pid: &str, parent_pid: &str) -> Option<String> {
+fn unit_of(proc_dir: &Path, pid: &str, parent_pid: &str) -> Option<String> {
     let is_wrapped = is_wrapper(parent_pid);
 
     // The innermost service in the path of the control group is the candidate.
-    let cgroups = std::fs::read_to_string(proc.join("cgroup")).ok()?;
+    let cgroups = std::fs::read_to_string(proc_dir.join("cgroup")).ok()?;
     let unit =
         cgroups.split(['/', '\n']).rfind(|part| part.ends_with(".service") && !part.starts_with("user@"))?;
 
-    let shown =
+    let properties =
         process::run(Command::new("systemctl").args(["show", "--property=MainPID,Transient", "--", unit]))
             .ok()?;
-    let is_main_process = shown
+    let is_main_process = properties
         .lines()
         .filter_map(|line| line.strip_prefix("MainPID="))
         .any(|main_pid| main_pid == pid || (is_wrapped && main_pid == parent_pid));
-    let is_permanent = shown.contains("Transient=no");
+    let is_permanent = properties.contains("Transient=no");
 
     if is_main_process && is_permanent { Some(unit.to_owned()) } else { None }
 }
 
-/// Returns true if the process whose pid is `parent` runs one of [`WRAPPERS`].
-fn is_wrapper(parent: &str) -> bool {
-    let program = std::fs::read_link(format!("/proc/{parent}/exe")).unwrap_or_default();
+/// Returns true if the process with this pid runs one of [`WRAPPERS`].
+fn is_wrapper(pid: &str) -> bool {
+    let program = std::fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_default();
     let name = program.file_name().unwrap_or_default().to_string_lossy();
     WRAPPERS.contains(&name.trim_end_matches(" (deleted)"))
 }
 
-/// Returns shell commands that start a process again, with the same directory, variables, program and arguments. `proc`
-/// is the process's folder in `/proc`, and `command` is its command line.
-fn launch_script(proc: &Path, command: &[String]) -> io::Result<String> {
-    let mut script = format!("cd {}", shell_path(&proc.join("cwd").read_link()?));
+/// Returns shell commands that start a process again, with the same directory, variables, program and arguments.
+/// `proc_dir` is the process's folder in `/proc`, and `command` is its command line.
+fn launch_script(proc_dir: &Path, command: &[String]) -> io::Result<String> {
+    let mut script = format!("cd {}", shell_path(&proc_dir.join("cwd").read_link()?));
 
-    let variables = std::fs::read(proc.join("environ"))?;
+    let variables = std::fs::read(proc_dir.join("environ"))?;
     for variable in String::from_utf8_lossy(&variables).split('\0').filter(|text| text.contains('=')) {
         // Without the builtin `command`, the shell would exit if `export` refused a variable's name.
         script += &format!(" && {{ command export {} 2>/dev/null || :; }}", shell_word(variable));
     }
 
     // Linux adds " (deleted)" to this link once an upgrade has replaced the program's file.
-    let program = proc.join("exe").read_link()?;
+    let program = proc_dir.join("exe").read_link()?;
     script += &format!(" && exec {}", shell_word(program.to_string_lossy().trim_end_matches(" (deleted)")));
 
     // `--force-sync` was meant for one start only.

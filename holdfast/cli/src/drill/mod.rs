@@ -61,17 +61,18 @@ pub struct DrillCommand {
 
 impl DrillCommand {
     pub async fn run(mut self) -> Result<u8, CliError> {
+        // The node can be named by a positional argument or by `--node`.
         self.node = self.name.take().or(self.node);
 
         let limit = Duration::from_secs(self.timeout_seconds);
-        let usage = |why: &str| Err(CliError::Usage(why.into()));
+        let usage_error = |why: &str| Err(CliError::Usage(why.into()));
         let fault = match self.fault {
             Kind::Crash => Fault::Crash,
             Kind::Hang => Fault::Hang,
             Kind::Database => Fault::Database,
             Kind::Log => Fault::Log,
             Kind::Page if self.node.is_some() || self.stack.data.is_some() => {
-                return usage(
+                return usage_error(
                     "a page drill takes neither --node nor --data; name the cluster with --coordinators",
                 );
             }
@@ -86,15 +87,20 @@ impl DrillCommand {
         }
 
         if matches!(fault, Fault::Database | Fault::Log) {
-            return usage("this drill damages data, so it runs only in the stack that `holdfast up` started");
+            return usage_error(
+                "this drill damages data, so it runs only in the stack that `holdfast up` started",
+            );
         }
         let Some(node) = &self.node else {
-            return usage("on a real cluster, run the drill on a node's host and name that node with --node");
+            return usage_error(
+                "on a real cluster, run the drill on a node's host and name that node with --node",
+            );
         };
         let cluster = Cluster::find(self.cluster).await?;
         fault::run(&cluster, fault, node, self.yes, limit).await
     }
 
+    /// Causes the fault in the stack that `holdfast up` started, and prints the drill's report.
     async fn run_in_local_stack(self, fault: Fault) -> Result<u8, CliError> {
         let mut stop = Stop::listen()?;
         let data = self.stack.data();

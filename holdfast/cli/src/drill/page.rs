@@ -14,15 +14,19 @@ use stack::up::Stop;
 use std::time::{Duration, Instant};
 use triage::ClusterView;
 
+/// The pause between two collections of the nodes' reports.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How far the alert has got on one path.
 #[derive(Serialize)]
 struct Progress {
+    /// The program that sends the alert.
     from: String,
+    /// The receiver of the alert.
     to: String,
     /// `Yes` if the alert has arrived, `No` if it has failed, and `Unknown` while neither is known.
     answer: Answer,
+    /// The observation on which `answer` rests.
     evidence: String,
 }
 
@@ -69,16 +73,16 @@ fn conclude(id: &str, paths: &[Progress]) -> Result<u8, CliError> {
         return Err(stack::Error::DrillFailed(why.into()).into());
     }
 
-    let all = print::counted(paths.len(), "path");
-    let broken = paths.iter().filter(|path| path.answer == Answer::No).count();
-    if broken > 0 {
-        return Err(stack::Error::DrillFailed(format!("{broken} of {all} did not pass")).into());
+    let all_paths = print::counted(paths.len(), "path");
+    let failed = paths.iter().filter(|path| path.answer == Answer::No).count();
+    if failed > 0 {
+        return Err(stack::Error::DrillFailed(format!("{failed} of {all_paths} did not pass")).into());
     }
 
-    let open = paths.iter().filter(|path| path.answer == Answer::Unknown).count();
-    if open > 0 {
+    let unknown = paths.iter().filter(|path| path.answer == Answer::Unknown).count();
+    if unknown > 0 {
         return Err(CliError::CouldNotTell(format!(
-            "{open} of {all} could not be followed; check whether a person has received the test alert of drill {id}"
+            "{unknown} of {all_paths} could not be followed; check whether a person has received the test alert of drill {id}"
         )));
     }
 
@@ -101,10 +105,10 @@ async fn follow(cluster: &Cluster, drill: &Drill, limit: Duration) -> Result<Vec
         let _ = hold_lease(&cluster.client.with_deadline(ANSWER_LIMIT), LEASE_TTL).await;
 
         let view = cluster.observe(Duration::ZERO).await?.view;
-        let is_late = began.elapsed() >= limit;
-        let mut paths = of_daemons(&view, drill);
-        paths.extend(of_prometheus(&view, drill, is_late));
-        if is_late {
+        let is_time_up = began.elapsed() >= limit;
+        let mut paths = daemon_paths(&view, drill);
+        paths.extend(prometheus_path(&view, drill, is_time_up));
+        if is_time_up {
             return Ok(paths);
         }
 
@@ -120,7 +124,7 @@ async fn follow(cluster: &Cluster, drill: &Drill, limit: Duration) -> Result<Vec
 }
 
 /// Returns the progress on the paths from each running daemon to its own receivers.
-fn of_daemons(view: &ClusterView, drill: &Drill) -> Vec<Progress> {
+fn daemon_paths(view: &ClusterView, drill: &Drill) -> Vec<Progress> {
     // The subject of a check about this drill is this prefix, followed by the name of a path.
     let prefix = drill.subject("");
     let mut paths = Vec::new();
@@ -151,8 +155,8 @@ fn of_daemons(view: &ClusterView, drill: &Drill) -> Vec<Progress> {
 }
 
 /// Returns the progress on the path from Prometheus to Alertmanager, as far as any daemon has seen it. Returns `None` if
-/// nothing shows that there is a Prometheus. `is_late` is true once the drill's time is up.
-fn of_prometheus(view: &ClusterView, drill: &Drill, is_late: bool) -> Option<Progress> {
+/// nothing shows that there is a Prometheus.
+fn prometheus_path(view: &ClusterView, drill: &Drill, is_time_up: bool) -> Option<Progress> {
     let checks: Vec<&Check> = view.statements().into_iter().flat_map(|statement| &statement.checks).collect();
     let progress = |answer: Answer, evidence: String| Progress {
         from: "Prometheus".into(),
@@ -170,10 +174,11 @@ fn of_prometheus(view: &ClusterView, drill: &Drill, is_late: bool) -> Option<Pro
     }
 
     // No daemon has seen the alert. The routine checks of Alertmanager and Prometheus may show why.
-    let overdue_answer = if is_late { Answer::No } else { Answer::Unknown };
-    let broken = find_routine_check(&checks, Safeguard::Alertmanager, Answer::No)
+    // A missing alert is not a failure until the time is up.
+    let overdue_answer = if is_time_up { Answer::No } else { Answer::Unknown };
+    let failed_check = find_routine_check(&checks, Safeguard::Alertmanager, Answer::No)
         .or_else(|| find_routine_check(&checks, Safeguard::Prometheus, Answer::No));
-    if let Some(check) = broken {
+    if let Some(check) = failed_check {
         let evidence = format!("no daemon has seen it arrive: {}. {}", check.evidence, check.remedy);
         return Some(progress(overdue_answer, evidence));
     }

@@ -1,4 +1,6 @@
 //! Finds files that the tests may need, and that exist on this machine but were not sent.
+//!
+//! A [`Snapshot`] here is the list of a run's files, and has nothing to do with Raft.
 
 use super::options::without_dots;
 use crate::print;
@@ -6,6 +8,7 @@ use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use trees::Snapshot;
 
+/// The most hints of one kind that are shown.
 const MAX_HINTS: usize = 3;
 /// The most words that are looked up on the disk.
 const MAX_WORDS: usize = 2000;
@@ -40,16 +43,17 @@ fn unsent_files_mentioned_in<'a>(
 ) -> Vec<PathBuf> {
     // Outside the project, only the user's own files are of interest. The worker has its own system files.
     let home = std::env::var_os("HOME").map(PathBuf::from).filter(|home| home.parent().is_some());
-    let beside_project = project.parent().filter(|parent| parent.components().count() > 2);
+    // The project's parent folder counts too, unless it is `/` or a folder directly below it, such as `/srv`.
+    let project_parent = project.parent().filter(|parent| parent.components().count() > 2);
     let may_be_needed = |path: &Path| {
-        let places = [Some(project), beside_project, home.as_deref()];
+        let places = [Some(project), project_parent, home.as_deref()];
         let is_cache = CACHES.iter().any(|cache| path.to_string_lossy().contains(cache));
         !is_cache && places.into_iter().flatten().any(|place| path.starts_with(place))
     };
 
-    let mut seen = HashSet::new();
+    let mut checked_words = HashSet::new();
     let mut unsent: Vec<PathBuf> = Vec::new();
-    let distinct_words = texts.flat_map(possible_paths_in).filter(|word| seen.insert(*word));
+    let distinct_words = texts.flat_map(possible_paths_in).filter(|word| checked_words.insert(*word));
     for word in distinct_words.take(MAX_WORDS) {
         let mut candidates = [cwd, project].into_iter().map(|base| without_dots(&base.join(word)));
         let Some(path) = candidates.find(|path| path.exists()) else { continue };

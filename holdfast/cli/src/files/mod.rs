@@ -2,7 +2,8 @@
 //!
 //! The files of a run form a *tree*, which consists of one or more folders, its *roots*. The crate `trees` lists them
 //! and divides them into *pieces*. Here, `options` chooses the files, [`supply`] sends the pieces to the nodes, and
-//! [`hints`] points out files that the tests may be missing.
+//! [`hints`] points out files that the tests may be missing. A [`Snapshot`] is the listed and hashed tree, and has
+//! nothing to do with Raft.
 
 pub mod hints;
 mod options;
@@ -30,7 +31,9 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(3);
 pub struct Sources {
     /// The top folder of the project.
     pub project: PathBuf,
+    /// The folders whose files belong to the run.
     pub roots: Vec<Root>,
+    /// The patterns that include or exclude files.
     pub rules: Rules,
 }
 
@@ -76,9 +79,10 @@ impl Sources {
         let Sources { roots, rules, .. } = self.clone();
         let read_bytes = Arc::new(AtomicU64::new(0));
         let progress = Arc::clone(&read_bytes);
-        let take = move || Snapshot::take(roots, &rules, trees::default_cache_folder().as_deref(), &progress);
+        let take_snapshot =
+            move || Snapshot::take(roots, &rules, trees::default_cache_folder().as_deref(), &progress);
 
-        let mut taking = tokio::task::spawn_blocking(take);
+        let mut taking = tokio::task::spawn_blocking(take_snapshot);
         loop {
             if let Ok(taken) = tokio::time::timeout(PROGRESS_EVERY, &mut taking).await {
                 return taken.map(Arc::new).map_err(|error| CliError::CouldNotTell(error.to_string()));

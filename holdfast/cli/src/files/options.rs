@@ -45,6 +45,7 @@ impl Default for FileOptions {
 }
 
 impl FileOptions {
+    /// Returns the most bytes and files that a run may send.
     pub fn limits(&self) -> Limits {
         Limits { bytes: self.max_send_mb.saturating_mul(1 << 20), files: self.max_send_files }
     }

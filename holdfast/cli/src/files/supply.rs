@@ -3,6 +3,9 @@
 //! Nothing is sent until the run asks for it, or a worker asks a node for a piece that is not there. From then on the
 //! client keeps asking which pieces are missing, and sends those. That one rule covers the first transfer, workers that
 //! join late, and pieces that a cache has lost.
+//!
+//! A tree is *offered* once the run has chosen it, *required* once the run asks for it to be sent, and *wanted* while a
+//! node reports that a worker misses one of its pieces.
 
 use super::{PROGRESS_EVERY, describe_root};
 use crate::print;
@@ -22,23 +25,23 @@ use trees::Snapshot;
 use trees::snapshot::{Changed, RootSnapshot};
 
 /// The pause between two questions whether a worker wants the tree, right after the tree was offered.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const MIN_POLL_PAUSE: Duration = Duration::from_millis(20);
 /// The pause between those questions grows to this length.
-const LATER_PAUSE: Duration = Duration::from_secs(1);
+const MAX_POLL_PAUSE: Duration = Duration::from_secs(1);
 /// The time between two checks of all pieces. A check also keeps the pieces from expiring.
-const CHECK_EVERY: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// While the nodes keep losing pieces, the time between checks doubles up to this limit, because sending the pieces again
 /// pushes out those of other runs.
-const CHECK_AT_LEAST_EVERY: Duration = Duration::from_secs(600);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// A node reports a tree as wanted for three seconds after a worker has asked for a missing piece. If the tree is still
 /// wanted after this time, a worker must have asked again.
 const WANT_FORGOTTEN_AFTER: Duration = Duration::from_millis(3500);
 /// The number of pieces that are compressed and sent at the same time.
 const PIECES_AT_ONCE: usize = 4;
 /// The time limit of a request's first try.
-const FIRST_LIMIT: Duration = Duration::from_secs(10);
+const FIRST_TRY_LIMIT: Duration = Duration::from_secs(10);
 /// A request that has been failing for this long is not tried again.
-const GIVE_UP: Duration = Duration::from_secs(120);
+const GIVE_UP_AFTER: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Why the nodes don't have all pieces of the tree.
@@ -71,6 +74,7 @@ enum State {
 pub struct Supply<'a> {
     client: &'a Client,
     screen: &'a Screen,
+    /// The tree that is currently offered.
     offered: RefCell<Option<Arc<Snapshot>>>,
     /// Wakes the loop when another tree is offered.
     replaced: Notify,
@@ -78,7 +82,9 @@ pub struct Supply<'a> {
     required: Notify,
     /// Whether the tree is sent without waiting for a worker to want it.
     is_required: Cell<bool>,
+    /// True while the missing pieces are being looked up or sent.
     is_sending: Cell<bool>,
+    /// What has become of the offered tree. [`Supply::deliver`] and [`Supply::failure`] wait for it to change.
     state: watch::Sender<State>,
 }
 
@@ -153,26 +159,29 @@ impl<'a> Supply<'a> {
         let Some(snapshot) = offered else { return std::future::pending().await };
         let offered_at = Instant::now();
         let mut checked_at: Option<Instant> = None;
-        let mut check_every = CHECK_EVERY;
+        let mut check_interval = CHECK_INTERVAL;
 
         loop {
             let is_due = match checked_at {
-                Some(last_check) => last_check.elapsed() >= check_every,
+                Some(last_check) => last_check.elapsed() >= check_interval,
                 None => self.is_required.get(),
             };
             if is_due || self.is_wanted(&snapshot).await {
-                let was_complete = self.check(&snapshot).await;
+                let was_complete = self.check_and_send(&snapshot).await;
                 let has_lost_pieces = checked_at.is_some() && !was_complete;
-                check_every =
-                    if has_lost_pieces { (check_every * 2).min(CHECK_AT_LEAST_EVERY) } else { CHECK_EVERY };
+                check_interval = if has_lost_pieces {
+                    (check_interval * 2).min(MAX_CHECK_INTERVAL)
+                } else {
+                    CHECK_INTERVAL
+                };
                 checked_at = Some(Instant::now());
             }
 
             // A worker that wants the tree asks for it soon after it gets its task, so the pause can grow with time.
             let pause = if checked_at.is_some() {
-                LATER_PAUSE
+                MAX_POLL_PAUSE
             } else {
-                (offered_at.elapsed() / 20).clamp(FIRST_PAUSE, LATER_PAUSE)
+                (offered_at.elapsed() / 20).clamp(MIN_POLL_PAUSE, MAX_POLL_PAUSE)
             };
             let _ = tokio::time::timeout(pause, self.required.notified()).await;
         }
@@ -187,7 +196,7 @@ impl<'a> Supply<'a> {
     /// Sends the missing pieces and updates the state. Returns true if the nodes already had every piece.
     ///
     /// A failure ends the run only if a worker keeps waiting. In that case this never returns.
-    async fn check(&self, snapshot: &Arc<Snapshot>) -> bool {
+    async fn check_and_send(&self, snapshot: &Arc<Snapshot>) -> bool {
         self.is_sending.set(true);
         let outcome = self.send_missing(snapshot).await;
         self.is_sending.set(false);
@@ -222,15 +231,15 @@ impl<'a> Supply<'a> {
         let total_bytes: u64 = missing.iter().map(|id| snapshot.bytes_of(*id)).sum();
         let mut done_bytes = 0;
         let mut packed_bytes = 0;
-        let mut changed = None;
+        let mut changed_file_error = None;
 
         let sending = missing.iter().map(async |id| (*id, self.send_piece(snapshot, *id).await));
-        let mut sent = futures_util::stream::iter(sending).buffer_unordered(PIECES_AT_ONCE);
-        while let Some((id, outcome)) = sent.next().await {
+        let mut outcomes = futures_util::stream::iter(sending).buffer_unordered(PIECES_AT_ONCE);
+        while let Some((id, outcome)) = outcomes.next().await {
             match outcome {
                 Ok(bytes) => packed_bytes += bytes,
                 // The workers may already have this piece, and need only the others.
-                Err(error @ SupplyError::Changed(_)) => changed = Some(error),
+                Err(error @ SupplyError::Changed(_)) => changed_file_error = Some(error),
                 Err(error) => return Err(error),
             }
             if packed_bytes > cache_bytes {
@@ -246,7 +255,7 @@ impl<'a> Supply<'a> {
             }
         }
 
-        if let Some(error) = changed {
+        if let Some(error) = changed_file_error {
             return Err(error);
         }
         if !missing.is_empty() {
@@ -280,7 +289,7 @@ impl<'a> Supply<'a> {
         let began = Instant::now();
         loop {
             // Each try gets more time than the one before, in case the link is slow.
-            let error = match call(&self.client.with_deadline(FIRST_LIMIT + began.elapsed())).await {
+            let error = match call(&self.client.with_deadline(FIRST_TRY_LIMIT + began.elapsed())).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
@@ -289,7 +298,7 @@ impl<'a> Supply<'a> {
                 error.code(),
                 None | Some(ErrorCode::Overloaded | ErrorCode::Unavailable | ErrorCode::RequestTimeout)
             );
-            if !is_temporary || began.elapsed() > GIVE_UP {
+            if !is_temporary || began.elapsed() > GIVE_UP_AFTER {
                 return Err(SupplyError::NotTaken(print::visible(&error.to_string())));
             }
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -303,13 +312,14 @@ fn what_was_sent(snapshot: &Snapshot, sent: &[PieceId], packed_bytes: u64, took:
     let sent_count = |root: &RootSnapshot| root.piece_ids().filter(|id| sent.contains(id)).count();
     let cost = format!("{} compressed, in {}", trees::size(packed_bytes), print::duration(took));
 
-    // A root counts as new if more than half of its pieces had to be sent.
+    // A root counts as new if more than half of its pieces had to be sent. If one is new, the message lists every root
+    // of which a piece was sent.
     let has_new_root = snapshot.roots.iter().any(|root| 2 * sent_count(root) > root.piece_ids().count());
     if !has_new_root {
         return format!("sent the files that were new to the cluster: {cost}");
     }
 
-    let new_roots: Vec<String> =
+    let sent_roots: Vec<String> =
         snapshot.roots.iter().filter(|root| sent_count(root) > 0).filter_map(describe_root).collect();
-    format!("sent {cost} (--list-files shows each file):\n  {}", new_roots.join("\n  "))
+    format!("sent {cost} (--list-files shows each file):\n  {}", sent_roots.join("\n  "))
 }

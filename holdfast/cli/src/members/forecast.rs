@@ -1,6 +1,7 @@
 //! `holdfast members --dry-run`: what a removal or a replacement would do, judged from what the nodes report.
 //!
 //! The checks here repeat those that the leader makes. The test `dry_runs` compares the two.
+//! A *roll call* asks every node for its status.
 
 use super::of_leader;
 use crate::CliError;
@@ -44,18 +45,18 @@ impl Remaining<'_> {
 /// The result of the checks that apply to every change of the members.
 enum Readiness {
     /// The cluster would consider a change.
-    Ready { members: Vec<Member>, call: RollCall },
+    Ready { members: Vec<Member>, roll_call: RollCall },
     /// Any change would get this forecast.
     Blocked(Forecast),
 }
 
 /// Checks that the user may change the members, that there is a leader, and that no other change is in progress.
 async fn check_readiness(client: &Client) -> Result<Readiness, CliError> {
-    let call = RollCall::take(client, ANSWER_LIMIT).await.answered()?;
-    if let Some(refusal) = Forecast::of_role(client, &[Role::Admin]).await? {
+    let roll_call = RollCall::take(client, ANSWER_LIMIT).await.answered()?;
+    if let Some(refusal) = Forecast::refusal_for_role(client, &[Role::Admin]).await? {
         return Ok(Readiness::Blocked(refusal));
     }
-    if let Some(outage) = Outage::of(&call) {
+    if let Some(outage) = Outage::of(&roll_call) {
         let why = format!("the cluster has no leader: {}", outage.cause());
         return Ok(Readiness::Blocked(Forecast::Refused(why)));
     }
@@ -65,7 +66,7 @@ async fn check_readiness(client: &Client) -> Result<Readiness, CliError> {
         let why = "another change of the members is in progress".to_owned();
         return Ok(Readiness::Blocked(Forecast::Unknown(why)));
     }
-    Ok(Readiness::Ready { members: members.members, call })
+    Ok(Readiness::Ready { members: members.members, roll_call })
 }
 
 fn not_a_member(name: &str, members: &[Member]) -> String {
@@ -78,20 +79,20 @@ fn names<'a>(members: impl Iterator<Item = &'a Member>) -> String {
 
 /// What removing the member `name` would do.
 pub async fn removal(client: &Client, name: &str) -> Result<Forecast, CliError> {
-    let (members, call) = match check_readiness(client).await? {
-        Readiness::Ready { members, call } => (members, call),
+    let (members, roll_call) = match check_readiness(client).await? {
+        Readiness::Ready { members, roll_call } => (members, roll_call),
         Readiness::Blocked(forecast) => return Ok(forecast),
     };
     if members.iter().all(|member| member.node_id != name) {
         return Ok(Forecast::Refused(not_a_member(name, &members)));
     }
 
-    let (leaving, staying): (Vec<_>, Vec<_>) = members.iter().partition(|member| member.node_id == name);
-    let remaining = join_all(staying.into_iter().map(|member| with_report(client, &call, member))).await;
+    let (leaving, others): (Vec<_>, Vec<_>) = members.iter().partition(|member| member.node_id == name);
+    let remaining = join_all(others.into_iter().map(|member| with_report(client, &roll_call, member))).await;
 
     // The remaining voters must be able to form a quorum.
-    let voters = Vec::from_iter(remaining.iter().map(|it| it.member).filter(|member| member.voter));
-    let working = remaining.iter().filter(|it| it.counts_for_quorum()).count();
+    let voters = Vec::from_iter(remaining.iter().map(|staying| staying.member).filter(|member| member.voter));
+    let working = remaining.iter().filter(|staying| staying.counts_for_quorum()).count();
     let quorum = voters.len() / 2 + 1;
     if voters.is_empty() {
         return Ok(Forecast::Refused(format!("{name} is the only voter; a cluster needs one")));
@@ -108,8 +109,9 @@ pub async fn removal(client: &Client, name: &str) -> Result<Forecast, CliError> 
         let why =
             format!("without {name}, no member that responds has the complete history of finished tasks");
         // A member that the leader reaches, but this command does not, may have that history.
-        let is_any_unseen = remaining.iter().any(|it| it.member.reachable && it.report.is_none());
-        return Ok(if is_any_unseen { Forecast::Unknown(why) } else { Forecast::Refused(why) });
+        let is_a_report_missing =
+            remaining.iter().any(|staying| staying.member.reachable && staying.report.is_none());
+        return Ok(if is_a_report_missing { Forecast::Unknown(why) } else { Forecast::Refused(why) });
     }
 
     let mut effects = Vec::new();
@@ -125,8 +127,9 @@ pub async fn removal(client: &Client, name: &str) -> Result<Forecast, CliError> 
 }
 
 /// Fetches the member's report from the address at which it has answered the roll call.
-async fn with_report<'a>(client: &Client, call: &RollCall, member: &'a Member) -> Remaining<'a> {
-    let Some((address, _)) = call.answers.iter().find(|(_, status)| status.node_id == member.node_id) else {
+async fn with_report<'a>(client: &Client, roll_call: &RollCall, member: &'a Member) -> Remaining<'a> {
+    let Some((address, _)) = roll_call.answers.iter().find(|(_, status)| status.node_id == member.node_id)
+    else {
         return Remaining { member, report: None };
     };
     let report = client.at(address).with_deadline(ANSWER_LIMIT).get("/api/report").await.ok();
@@ -135,8 +138,8 @@ async fn with_report<'a>(client: &Client, call: &RollCall, member: &'a Member) -
 
 /// What replacing the member `old` with the node at `address` would do.
 pub async fn replacement(client: &Client, old: &str, address: &str) -> Result<Forecast, CliError> {
-    let (members, call) = match check_readiness(client).await? {
-        Readiness::Ready { members, call } => (members, call),
+    let (members, roll_call) = match check_readiness(client).await? {
+        Readiness::Ready { members, roll_call } => (members, roll_call),
         Readiness::Blocked(forecast) => return Ok(forecast),
     };
     if members.iter().all(|member| member.node_id != old) {
@@ -148,17 +151,18 @@ pub async fn replacement(client: &Client, old: &str, address: &str) -> Result<Fo
 
     // The real command never sends the token to this address, because the leader makes that call. So the dry run sends
     // the token only after it has confirmed that a node is there.
-    let cluster_id = call.answers.values().find_map(|status| status.cluster_id.clone()).unwrap_or_default();
-    let new = match client.with_deadline(ANSWER_LIMIT).confirm_peer(address, &cluster_id).await {
+    let cluster_id =
+        roll_call.answers.values().find_map(|status| status.cluster_id.clone()).unwrap_or_default();
+    let new_status = match client.with_deadline(ANSWER_LIMIT).confirm_peer(address, &cluster_id).await {
         Ok(()) => status_at(client, address, ANSWER_LIMIT).await.ok(),
         Err(_) => None,
     };
-    let Some(new) = new else {
+    let Some(new_status) = new_status else {
         return Ok(Forecast::Unknown(format!("from here, no node that could join responds at {address}")));
     };
 
-    let id = &new.node_id;
-    if let Some(other) = &new.cluster_id
+    let id = &new_status.node_id;
+    if let Some(other) = &new_status.cluster_id
         && *other != cluster_id
     {
         return Ok(Forecast::Refused(format!("{id} at {address} belongs to another cluster, {other}")));

@@ -1,6 +1,7 @@
 //! `holdfast node --dry-run`: what a repair would do, judged from what the nodes report.
 //!
 //! The checks here repeat those that the node's admin routes make. The test `dry_runs` compares the two.
+//! A log has *forked* if it holds writes that the cluster's log does not have. A *roll call* asks every node for its status.
 
 use super::{Repair, STATUS_LIMIT, set_aside_call};
 use crate::dry_run::Forecast;
@@ -25,12 +26,12 @@ impl Request<'_> {
     /// What this repair would do to `node`.
     pub async fn forecast(&self, node: &Client, cluster: &ClusterArgs) -> Result<Forecast, CliError> {
         let allowed = [access::Role::Operator, access::Role::Admin];
-        if let Some(refusal) = Forecast::of_role(node, &allowed).await? {
+        if let Some(refusal) = Forecast::refusal_for_role(node, &allowed).await? {
             return Ok(refusal);
         }
 
         let (report, facts) = long_work::report_and_facts(&node.with_deadline(STATUS_LIMIT)).await?;
-        if let Some(why) = refusal(self.repair, &report, &facts) {
+        if let Some(why) = reason_to_refuse(self.repair, &report, &facts) {
             return Ok(Forecast::Refused(why));
         }
 
@@ -38,8 +39,8 @@ impl Request<'_> {
         let id = &status.node_id;
         let effects = match self.repair {
             Repair::Verify => vec![format!("{id} would check its log, its state and its database.")],
-            Repair::CleanUp => self.clean_up(node, id).await,
-            Repair::Cancel => cancellation(&report),
+            Repair::CleanUp => self.clean_up_effects(node, id).await,
+            Repair::Cancel => cancel_effects(&report),
             Repair::RebuildDb => vec![
                 format!(
                     "{id} would move its database into its quarantine folder, and build a new one from its state."
@@ -53,8 +54,8 @@ impl Request<'_> {
                     self.from.unwrap_or_default()
                 )));
             }
-            Repair::AcceptLoss => vec![accepted_loss(&report)],
-            Repair::ForceSync => return Ok(force_sync(node, status, &facts).await),
+            Repair::AcceptLoss => vec![accept_loss_effect(&report)],
+            Repair::ForceSync => return Ok(forecast_force_sync(node, status, &facts).await),
             Repair::Rejoin if !has_left(status) => {
                 return Ok(Forecast::Unknown(format!(
                     "{id} is {}. If it is already rejoining, nothing would change; otherwise it refuses.",
@@ -67,7 +68,7 @@ impl Request<'_> {
                 ),
                 "It would then join as a new member, and copy the cluster's data.".into(),
             ],
-            Repair::SetAside => return set_aside(status, cluster).await,
+            Repair::SetAside => return forecast_set_aside(status, cluster).await,
             Repair::Unfence => {
                 vec![format!("{id} would accept writes in its own cluster. No data would be replaced.")]
             }
@@ -76,7 +77,7 @@ impl Request<'_> {
     }
 
     /// The effects of a clean-up, which depend on whether the node's clock has jumped ahead.
-    async fn clean_up(&self, node: &Client, id: &str) -> Vec<String> {
+    async fn clean_up_effects(&self, node: &Client, id: &str) -> Vec<String> {
         let mut effects = vec![
             format!("{id} would take a snapshot, shorten its log, and free unused memory."),
             "It would delete for good the history that is past its retention, and the oldest quarantine folders beyond \
@@ -98,7 +99,7 @@ impl Request<'_> {
 }
 
 /// Why the node would refuse, as far as its own report shows.
-fn refusal(repair: Repair, report: &Report, facts: &NodeFacts) -> Option<String> {
+fn reason_to_refuse(repair: Repair, report: &Report, facts: &NodeFacts) -> Option<String> {
     let status = &report.status;
     let id = &status.node_id;
 
@@ -144,7 +145,7 @@ fn tasks_in_memory(status: &Status) -> String {
 }
 
 /// What `set-aside` would do to the node with this status.
-async fn set_aside(status: &Status, cluster: &ClusterArgs) -> Result<Forecast, CliError> {
+async fn forecast_set_aside(status: &Status, cluster: &ClusterArgs) -> Result<Forecast, CliError> {
     let call = match set_aside_call(status, &cluster.client()?).await {
         Ok(call) => call,
         Err(CliError::NotSo(why)) => return Ok(Forecast::Refused(why)),
@@ -159,7 +160,7 @@ async fn set_aside(status: &Status, cluster: &ClusterArgs) -> Result<Forecast, C
 }
 
 /// The effects of `cancel`.
-fn cancellation(report: &Report) -> Vec<String> {
+fn cancel_effects(report: &Report) -> Vec<String> {
     let id = &report.status.node_id;
     let running = Vec::from_iter(report.operations.operations.iter().map(|operation| operation.id.as_str()));
     if running.is_empty() {
@@ -172,7 +173,7 @@ fn cancellation(report: &Report) -> Vec<String> {
 }
 
 /// The effect of `accept-loss`.
-fn accepted_loss(report: &Report) -> String {
+fn accept_loss_effect(report: &Report) -> String {
     let id = &report.status.node_id;
     let history = storage::history(report);
     if history.state == HistoryState::Whole {
@@ -181,17 +182,17 @@ fn accepted_loss(report: &Report) -> String {
     format!("{id} would stop looking for the finished tasks that it lacks: {}", history.detail)
 }
 
-/// What `force-sync` would do to the node whose status is `own`.
+/// What `force-sync` would do to the node whose status is `target`.
 ///
 /// The node accepts the call at once. But it replaces its state only if other nodes agree on a state, and those nodes are
 /// a majority of the voters.
-async fn force_sync(node: &Client, own: &Status, facts: &NodeFacts) -> Forecast {
-    let id = &own.node_id;
-    let call = RollCall::take(node, ANSWER_LIMIT).await;
+async fn forecast_force_sync(node: &Client, target: &Status, facts: &NodeFacts) -> Forecast {
+    let id = &target.node_id;
+    let roll_call = RollCall::take(node, ANSWER_LIMIT).await;
 
-    let mut voters = own.voters.len();
+    let mut voters = target.voters.len();
     let mut checksums = BTreeMap::new();
-    for (address, status) in call.answers.iter().filter(|(_, status)| status.node_id != *id) {
+    for (address, status) in roll_call.answers.iter().filter(|(_, status)| status.node_id != *id) {
         voters = voters.max(status.voters.len());
         let peer = node.at(address).with_deadline(ANSWER_LIMIT);
         if let Ok(sums) = peer.get::<StateChecksum>("/api/health/state_checksum").await {
@@ -202,9 +203,9 @@ async fn force_sync(node: &Client, own: &Status, facts: &NodeFacts) -> Forecast 
     let agreeing = largest_agreement(&checksums);
     if agreeing.len() * 2 <= voters {
         // The node may reach peers that this command can't ask.
-        let is_unseen =
-            own.peers.iter().any(|peer| peer.reachable && !checksums.contains_key(peer.node_id.as_str()));
-        if is_unseen || (has_left(own) && checksums.is_empty()) {
+        let has_unasked_peer =
+            target.peers.iter().any(|peer| peer.reachable && !checksums.contains_key(peer.node_id.as_str()));
+        if has_unasked_peer || (has_left(target) && checksums.is_empty()) {
             return Forecast::Unknown(format!(
                 "{id} needs a majority of the voters to agree on the state, and they can't be asked from here."
             ));
@@ -217,7 +218,7 @@ async fn force_sync(node: &Client, own: &Status, facts: &NodeFacts) -> Forecast 
     }
 
     let mut effects = Vec::new();
-    if own.role == Role::Leader {
+    if target.role == Role::Leader {
         effects.push(format!("{id} would hand its leadership to another node."));
     }
     effects.push(format!(
@@ -238,15 +239,15 @@ async fn force_sync(node: &Client, own: &Status, facts: &NodeFacts) -> Forecast 
 ///
 /// The nodes are rarely at the same index at one moment, so their earlier checkpoints are compared too.
 fn largest_agreement<'a>(checksums: &BTreeMap<&'a str, StateChecksum>) -> Vec<&'a str> {
-    let mut holders: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
+    let mut nodes_by_checkpoint: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
     for (node, sums) in checksums {
         let earlier = sums.checkpoints.iter().map(|point| (point.index, &point.checksum, &point.log_chain));
         for point in earlier.chain([(sums.applied_index, &sums.checksum, &sums.log_chain)]) {
-            holders.entry(point).or_default().insert(*node);
+            nodes_by_checkpoint.entry(point).or_default().insert(*node);
         }
     }
 
-    let largest = holders.into_values().max_by_key(BTreeSet::len).unwrap_or_default();
+    let largest = nodes_by_checkpoint.into_values().max_by_key(BTreeSet::len).unwrap_or_default();
     largest.into_iter().collect()
 }
 
@@ -260,12 +261,12 @@ mod tests {
         let mut report = reports::healthy(1, 1, 1, 7, reports::after(0.0));
         report.status.role = Role::Failed;
         let mut facts = NodeFacts::default();
-        assert_eq!(refusal(Repair::Rejoin, &report, &facts), None);
+        assert_eq!(reason_to_refuse(Repair::Rejoin, &report, &facts), None);
 
         facts.fork = Some("it has forked".into());
         for repair in [Repair::Rejoin, Repair::RebuildDb, Repair::Unfence] {
-            assert_eq!(refusal(repair, &report, &facts), facts.fork);
+            assert_eq!(reason_to_refuse(repair, &report, &facts), facts.fork);
         }
-        assert_eq!(refusal(Repair::ForceSync, &report, &facts), None);
+        assert_eq!(reason_to_refuse(Repair::ForceSync, &report, &facts), None);
     }
 }
