@@ -1,6 +1,7 @@
 //! Runs a command as a process: parses the command line, starts the runtime and decides the exit code.
 //!
-//! The programs `coordinator` and `holdfast` share this code, so they begin and end alike. A *delegated* command is one that
+//! The programs `coordinator` and `holdfast` share this code, so they begin and end alike.
+//! A *delegated* command is one that
 //! `holdfast` passes on to `coordinator`; see [`crate::delegate`].
 
 use crate::delegate::{self, Delegated};

@@ -1,7 +1,8 @@
 //! `holdfast node --dry-run`: what a repair would do, judged from what the nodes report.
 //!
 //! The checks here repeat those that the node's admin routes make. The test `dry_runs` compares the two.
-//! A log has *forked* if it holds writes that the cluster's log does not have. A *roll call* asks every node for its status.
+//! A log has *forked* if it holds writes that the cluster's log does not have.
+//! A *roll call* asks every node for its status.
 
 use super::{Repair, STATUS_LIMIT, set_aside_call};
 use crate::dry_run::Forecast;
