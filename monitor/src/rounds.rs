@@ -3,6 +3,10 @@
 //!
 //! In this file, a *run* of the monitor is the time from one start of its process to the following stop. A *seed* is a
 //! node address from the config, the nodes file or DNS, as opposed to one that was learned from the cluster's members.
+//! The *roster* is the list of all addresses that are scraped. A *reign* is a period in which one node was the leader.
+//!
+//! Three things keep the past: the [`Journal`] writes the files in the output directory, `shared.history` is the
+//! database of measurements and incidents, and [`ClusterHistory`] holds the recent past in memory for the pages.
 
 use crate::change_log;
 use crate::clock_watch::{ClockWatch, days_of_jump};
@@ -15,7 +19,7 @@ use crate::history::{FindingEnd, FindingStart, HistoryError, Record};
 use crate::incidents::{Changes, Inputs, Recorder};
 use crate::journal::Journal;
 use crate::pages::PageModel;
-use crate::self_check::{OwnProcess, OwnState, RoundTiming};
+use crate::self_check::{OwnState, ProcessMeter, RoundTiming};
 use crate::shared::Shared;
 use api::condition::{Program, Stated};
 use jiff::{SignedDuration, Timestamp};
@@ -31,17 +35,18 @@ use triage::observer::{Input, Round};
 use triage::{ClusterView, Observer, Scraper, Severity};
 
 /// How far back the leaders and changes from earlier runs of the monitor are loaded.
-const REMEMBERED_HOURS: i64 = 30 * 24;
+const LOADED_HOURS: i64 = 30 * 24;
 /// The most earlier runs of the monitor whose end is looked up.
-const MAX_RECALLED_RUNS: usize = 50;
+const MAX_LOADED_RUNS: usize = 50;
 
 /// The nodes to scrape, and the sources of their addresses.
 struct Discovery {
     seeds: Seeds,
     roster: Roster,
+    /// Whether the cluster's members are scraped in addition to the seeds.
     follows_members: bool,
     file: Option<NodesFile>,
-    name: Option<NodesName>,
+    dns_name: Option<NodesName>,
 }
 
 impl Discovery {
@@ -55,12 +60,12 @@ impl Discovery {
             roster,
             follows_members: config.follow_members,
             file: config.nodes_file.clone().map(|path| NodesFile::new(path, config.secure)),
-            name: config.dns.clone().map(NodesName::new),
+            dns_name: config.dns.clone().map(NodesName::new),
         }
     }
 
-    /// Reads the sources that are due.
-    async fn read(&mut self) -> Vec<Change> {
+    /// Reads the nodes file and the DNS name if they are due. Returns the addresses that were added or removed.
+    async fn refresh_seeds(&mut self) -> Vec<Change> {
         let mut changes = Vec::new();
         if let Some(file) = &mut self.file
             && let Some(outcome) = file.changed().await
@@ -77,11 +82,11 @@ impl Discovery {
             changes.extend(self.seeds.set("file", &file.path().display().to_string(), outcome));
         }
 
-        if let Some(name) = &mut self.name
-            && let Some(outcome) = name.due().await
+        if let Some(dns_name) = &mut self.dns_name
+            && let Some(outcome) = dns_name.due().await
         {
-            let asked = name.name().to_owned();
-            changes.extend(self.seeds.set("dns", &asked, outcome));
+            let name = dns_name.name().to_owned();
+            changes.extend(self.seeds.set("dns", &name, outcome));
         }
 
         self.roster.set_seeds(self.seeds.addresses());
@@ -89,26 +94,27 @@ impl Discovery {
     }
 
     /// Adds the cluster's members from this round's reports to the addresses that are scraped.
-    async fn learn(&mut self, view: &ClusterView, cluster_id: &str) -> Vec<Change> {
-        let missing: Vec<String> =
-            Roster::missing(view, cluster_id).into_iter().map(|(_, at)| at.clone()).collect();
+    async fn add_members(&mut self, view: &ClusterView, cluster_id: &str) -> Vec<Change> {
+        let unlisted_members: Vec<String> =
+            Roster::missing(view, cluster_id).into_iter().map(|(_, address)| address.clone()).collect();
         let nameless = view.nodes.iter().filter(|node| node.node_id.is_none());
-        let nameless: Vec<String> = nameless.map(|node| node.address.clone()).collect();
+        let silent_seeds: Vec<String> = nameless.map(|node| node.address.clone()).collect();
 
         // A seed that has never answered may be a member's address under another name, such as `localhost`. To avoid
         // listing that node twice, resolve the names of both and compare the results.
-        let (missing, nameless) = if missing.is_empty() || nameless.is_empty() {
+        let (resolved_members, resolved_seeds) = if unlisted_members.is_empty() || silent_seeds.is_empty() {
             Default::default()
         } else {
-            tokio::join!(resolve(&missing), resolve(&nameless))
+            tokio::join!(resolve(&unlisted_members), resolve(&silent_seeds))
         };
         self.roster.learn(view, cluster_id, |address| {
-            missing
-                .get(address)
-                .is_some_and(|places| nameless.values().flatten().any(|place| places.contains(place)))
+            resolved_members.get(address).is_some_and(|of_member| {
+                resolved_seeds.values().flatten().any(|of_seed| of_member.contains(of_seed))
+            })
         })
     }
 
+    /// The state of each source of addresses. The members that are no seeds count as one more source.
     fn sources(&self) -> Vec<SourceState> {
         let seeds = BTreeSet::from_iter(self.seeds.addresses());
         let mut addresses = self.roster.addresses();
@@ -129,37 +135,38 @@ pub(crate) async fn run(
     let new_observer =
         |known| Observer::new(config.limits.clone(), config.interval.as_secs_f64()).knowing(known);
     let mut observer = new_observer(known);
-    let began = Instant::now();
+    let monitor_started = Instant::now();
     let mut clocks = ClockWatch::default();
     let mut sampling = Sampler::default();
     let mut discovery = Discovery::new(config, journal.as_ref());
 
-    let mut has_past = shared.history.has_past();
+    let mut has_loaded_past = shared.history.has_past();
     let abrupt_end = journal.as_ref().and_then(Journal::begin_run);
-    let (mut cluster_history, mut recorder) = remembered(shared, abrupt_end).await;
+    let (mut cluster_history, mut recorder) = load_earlier_runs(shared, abrupt_end).await;
 
-    let mut process = OwnProcess::default();
-    let mut pace = RoundTiming::default();
+    let mut process_meter = ProcessMeter::default();
+    let mut timing = RoundTiming::default();
     let mut ticks = tokio::time::interval(config.interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let late = ticks.tick().await.elapsed();
         // The stored history may become readable only after the first rounds.
-        if !has_past && shared.history.has_past() {
-            (cluster_history, recorder) = remembered(shared, abrupt_end).await;
-            has_past = true;
+        if !has_loaded_past && shared.history.has_past() {
+            (cluster_history, recorder) = load_earlier_runs(shared, abrupt_end).await;
+            has_loaded_past = true;
         }
 
-        let started = Instant::now();
-        let mut changes = discovery.read().await;
+        // Scrape the nodes.
+        let round_started = Instant::now();
+        let mut roster_changes = discovery.refresh_seeds().await;
         scraper.watch(discovery.roster.targets());
         let mut reports = scraper.round().await;
-        changes.extend(discovery.roster.settle(&mut reports));
-        let input = input(shared, config, &scraper, &recorder, reports);
+        roster_changes.extend(discovery.roster.settle(&mut reports));
+        let input = observer_input(shared, config, &scraper, &recorder, reports);
 
         // When the wall clock jumps, the observer starts over, as after a restart. It measures durations by the rounds'
         // timestamps, so a jump forward would look like a long stall, and a jump back would prolong every wait.
-        if let Some(step) = clocks.step(input.at, began.elapsed()) {
+        if let Some(step) = clocks.step(input.at, monitor_started.elapsed()) {
             program::passing!(
                 warn,
                 seconds = step.as_secs(),
@@ -168,15 +175,16 @@ pub(crate) async fn run(
             observer = new_observer(observer.cluster().cloned());
         }
 
+        // Judge the reports.
         triage::evidence::recording::record(|| &input);
         let mut round = observer.observe(&input);
         if config.follow_members
             && let Some(known) = observer.cluster()
         {
-            changes.extend(discovery.learn(&round.view, &known.cluster_id).await);
+            roster_changes.extend(discovery.add_members(&round.view, &known.cluster_id).await);
         }
 
-        round.events.extend(changes.iter().map(|change| of_change(change, round.view.at)));
+        round.events.extend(roster_changes.iter().map(|change| roster_event(change, round.view.at)));
         for event in &round.events {
             tracing::info!(kind = event.kind.title(), severity = event.severity.as_str(), "{}", event.text);
         }
@@ -184,13 +192,17 @@ pub(crate) async fn run(
             journal.record(&round.view, &round.events, observer.cluster(), &discovery.roster);
         }
 
-        let took = started.elapsed();
-        let mut incidents = record_incidents(shared, &mut recorder, &round);
-        incidents.entries.extend(cluster_history.changes.take(&round.view.changes));
-        let cluster_at = time_for_retention(&mut clocks, &round.view, began.elapsed());
-        shared.history.record(Record { cluster_at, ..past(&mut sampling, &round, took, late, incidents) });
+        // Store the round.
+        let took = round_started.elapsed();
+        let mut incident_changes = record_incidents(shared, &mut recorder, &round);
+        incident_changes.entries.extend(cluster_history.changes.take(&round.view.changes));
+        let cluster_at = time_for_retention(&mut clocks, &round.view, monitor_started.elapsed());
+        shared.history.record(Record {
+            cluster_at,
+            ..history_record(&mut sampling, &round, took, late, incident_changes)
+        });
 
-        let (rounds, dropped_rounds) = pace.began(late, config.interval);
+        let (rounds, dropped_rounds) = timing.count_round(late, config.interval);
         let own = OwnState {
             interval_ms: config.interval.as_millis() as u64,
             nodes: round.view.nodes.len(),
@@ -198,13 +210,14 @@ pub(crate) async fn run(
             late_ms: milliseconds(late),
             rounds,
             dropped_rounds,
-            process: process.look(),
+            process: process_meter.measure_if_due(),
             history: shared.history.standing(),
             sources: discovery.sources(),
             troubles: Vec::new(),
         }
-        .judge();
+        .with_troubles();
 
+        // Publish the round to the metrics and the pages.
         let records = recorder.records();
         shared.metrics.take(&input.reports, &round, &own, &records);
         cluster_history.take(&round);
@@ -227,7 +240,7 @@ pub(crate) async fn run(
 }
 
 /// The observer's input: the nodes' reports, with what the daemons and the monitor itself know.
-fn input(
+fn observer_input(
     shared: &Shared,
     config: &MonitorConfig,
     scraper: &Scraper,
@@ -238,6 +251,7 @@ fn input(
     let feed = shared.audit();
     let daemon = feed.as_ref().and_then(|feed| feed.joined.as_ref());
 
+    // The accounts are what the monitor and the daemons already say about the open incidents.
     let mut accounts = recorder.accounts(daemon, at);
     // Take the facts about hosts directly from the daemons only if no node answers. Otherwise the nodes relay them.
     if let Some(daemon) = daemon
@@ -246,10 +260,11 @@ fn input(
         accounts.host_facts = daemon.host_facts();
     }
 
+    // These statements reach the observer without passing through a node: the monitor's own, and the daemons'.
     let mut direct = Stated::default();
     direct.statements.extend(program::condition::statement(Program::Monitor, ""));
-    if let Some(daemon) = daemon.and_then(|daemon| daemon.standing.as_ref().ok()) {
-        direct.statements.extend(daemon.statements.iter().cloned());
+    if let Some(daemon_state) = daemon.and_then(|daemon| daemon.standing.as_ref().ok()) {
+        direct.statements.extend(daemon_state.statements.iter().cloned());
     }
     direct.bound();
 
@@ -266,12 +281,12 @@ fn input(
 }
 
 /// Loads the incidents, leaders and changes that earlier runs of this monitor have stored.
-async fn remembered(
+async fn load_earlier_runs(
     shared: &Shared,
     abrupt_end: Option<crate::incidents::AbruptEnd>,
 ) -> (ClusterHistory, Recorder) {
     let now = Timestamp::now();
-    let from = now.checked_sub(SignedDuration::from_hours(REMEMBERED_HOURS)).unwrap_or(now);
+    let from = now.checked_sub(SignedDuration::from_hours(LOADED_HOURS)).unwrap_or(now);
     let stored = shared
         .history
         .recall_incidents(now)
@@ -287,7 +302,7 @@ async fn remembered(
     }
 
     let mut cluster_history = ClusterHistory::default();
-    if let Err(error) = recall_reigns(shared, from, now, &mut cluster_history).await {
+    if let Err(error) = load_reigns(shared, from, now, &mut cluster_history).await {
         program::passing!(warn, %error, "who led before is not known");
     }
     match shared.history.changes(from, Timestamp::MAX, change_log::MAX_KEPT).await {
@@ -297,8 +312,8 @@ async fn remembered(
     (cluster_history, recorder)
 }
 
-/// Who led in earlier runs of this monitor.
-async fn recall_reigns(
+/// Adds to `cluster_history` which nodes led during earlier runs of this monitor.
+async fn load_reigns(
     shared: &Shared,
     from: Timestamp,
     now: Timestamp,
@@ -310,9 +325,9 @@ async fn recall_reigns(
     // Find when each earlier run of the monitor ended. A run begins with an event in which it first sees a leader, so
     // the last round before that event ended the previous run. The key `None` stands for the latest stored round.
     let mut last_rounds = BTreeMap::from([(None, shared.history.last_round(None).await?)]);
-    let begun =
+    let run_starts =
         events.iter().skip(1).filter(|event| event.leader_change.is_some_and(|change| change.is_first_sight));
-    for at in begun.rev().take(MAX_RECALLED_RUNS).map(|event| event.at) {
+    for at in run_starts.rev().take(MAX_LOADED_RUNS).map(|event| event.at) {
         last_rounds.insert(Some(at), shared.history.last_round(Some(at)).await?);
     }
 
@@ -325,7 +340,7 @@ fn milliseconds(time: Duration) -> f64 {
 }
 
 /// The event for an address that was added to the scraped ones, or removed from them.
-fn of_change(change: &Change, at: Timestamp) -> Event {
+fn roster_event(change: &Change, at: Timestamp) -> Event {
     let kind = if change.added { EventKind::NodeWatched } else { EventKind::NodeUnwatched };
     let nodes = vec![change.address.clone()];
     let text = change.to_string();
@@ -337,10 +352,10 @@ fn of_change(change: &Change, at: Timestamp) -> Event {
 /// While such a jump keeps old measurements from being deleted, this function raises a condition.
 fn time_for_retention(clocks: &mut ClockWatch, view: &ClusterView, uptime: Duration) -> Option<Timestamp> {
     let nodes_time = view.time_of_most_nodes()?;
-    let believed = clocks.believed(nodes_time, uptime)?;
+    let plausible_time = clocks.believed(nodes_time, uptime)?;
 
     let suspended = Reason::RetentionSuspended.about("measurements");
-    if let Some(days) = days_of_jump(nodes_time, believed) {
+    if let Some(days) = days_of_jump(nodes_time, plausible_time) {
         suspended.raise(
             format!(
                 "measurements are kept beyond their retention, because the nodes' clocks have jumped {days} d ahead, or \
@@ -352,11 +367,17 @@ fn time_for_retention(clocks: &mut ClockWatch, view: &ClusterView, uptime: Durat
     } else {
         suspended.clear();
     }
-    Some(believed)
+    Some(plausible_time)
 }
 
 /// The record that history stores for a round.
-fn past(sampling: &mut Sampler, round: &Round, took: Duration, late: Duration, incidents: Changes) -> Record {
+fn history_record(
+    sampling: &mut Sampler,
+    round: &Round,
+    took: Duration,
+    late: Duration,
+    incidents: Changes,
+) -> Record {
     let at = round.view.at;
     let own = OwnFigures { round_ms: milliseconds(took), late_ms: milliseconds(late) };
     let ended = |f: &triage::Finding| FindingEnd { kind: f.kind, nodes: f.nodes.clone(), at };
@@ -371,6 +392,7 @@ fn past(sampling: &mut Sampler, round: &Round, took: Duration, late: Duration, i
     }
 }
 
+/// Updates the incident records with this round, and returns the changes that must be stored.
 fn record_incidents(shared: &Shared, recorder: &mut Recorder, round: &Round) -> Changes {
     let daemon = shared.audit().and_then(|feed| feed.joined);
     let runs = shared.newest_runs.read().clone();

@@ -11,6 +11,7 @@ use program::checks::{self, backup_timer, reboot};
 use program::condition::Reason;
 use std::time::Instant;
 
+/// How the checks' messages name this program.
 const WHO: &str = "the monitor";
 
 /// Starts the periodic checks of a monitor that runs with these flags and this config.
@@ -24,6 +25,7 @@ pub(crate) fn start(flags: Flags, config: MonitorConfig) {
     let fingerprints = move || read_once.each_ref().map(|file| fingerprint_of_file(file.as_deref()?));
     let [config_at_start, token_at_start] = fingerprints();
 
+    // Once Prometheus is known to scrape this monitor, the units that send alerts are checked too.
     let mut has_prometheus = false;
     checks::repeat(move || {
         let scrapes =
@@ -35,7 +37,7 @@ pub(crate) fn start(flags: Flags, config: MonitorConfig) {
         checks::publish(scrapes, Reason::MonitoringBroken);
         reboot::publish(WHO);
 
-        // Find out what a restart would do with the files as they are now. A file that is needed but unusable is
+        // The drift is what a restart would do differently with the present files. A needed file that is unusable is
         // reported ahead of a changed token or a pending config change.
         let [config_now, token_now] = fingerprints();
         let drift = if config_now == config_at_start {
@@ -51,6 +53,7 @@ pub(crate) fn start(flags: Flags, config: MonitorConfig) {
         };
         files::publish(WHO, drift);
 
+        // Check when the certificate authority expires.
         config.ca.as_deref().and_then(Authority::last_in).iter().for_each(Authority::publish);
         backup_timer::publish();
     });

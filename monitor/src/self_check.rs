@@ -17,13 +17,13 @@ const LATE_INTERVALS: f64 = 1.0;
 /// The monitor's own state after a round.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct OwnState {
-    /// Between two rounds, milliseconds.
+    /// The time between two rounds.
     pub interval_ms: u64,
-    /// Nodes that are asked.
+    /// How many nodes the monitor scrapes.
     pub nodes: usize,
-    /// Time the round took, milliseconds.
+    /// How long the round took.
     pub round_ms: f64,
-    /// How much later than planned it began, milliseconds.
+    /// How much later than planned the round began.
     pub late_ms: f64,
     /// Rounds since the monitor started.
     pub rounds: u64,
@@ -31,8 +31,9 @@ pub struct OwnState {
     pub dropped_rounds: u64,
     /// What the process uses.
     pub process: ProcessFigures,
+    /// Whether the monitor can write its history.
     pub history: HistoryStatus,
-    /// Where the addresses come from.
+    /// The sources of the nodes' addresses.
     pub sources: Vec<SourceState>,
     /// What is wrong with the monitor itself, in sentences; empty if nothing is.
     pub troubles: Vec<String>,
@@ -40,7 +41,7 @@ pub struct OwnState {
 
 impl OwnState {
     /// Fills in `troubles` from the other fields.
-    pub fn judge(mut self) -> Self {
+    pub fn with_troubles(mut self) -> Self {
         let interval_ms = self.interval_ms as f64;
         let mut troubles = Vec::new();
         if self.late_ms > interval_ms * LATE_INTERVALS {
@@ -57,12 +58,12 @@ impl OwnState {
 
     /// The lasting problems, with the history and with the sources of addresses. Lateness is not among them.
     pub fn faults(&self) -> Vec<String> {
-        let mut troubles = Vec::new();
+        let mut faults = Vec::new();
         if let Some(why) = &self.history.error {
-            troubles.push(format!("history is not being written: {why}"));
+            faults.push(format!("history is not being written: {why}"));
         }
         if let (Some(aside), Some(salvage)) = (&self.history.put_aside, &self.history.salvage) {
-            troubles.push(format!(
+            faults.push(format!(
                 "history was damaged, and a new file was started: {salvage}; check the disk, \
                  then delete or move the old file, {}, to end this notice",
                 aside.display()
@@ -70,11 +71,11 @@ impl OwnState {
         }
         for source in &self.sources {
             if let Some(why) = &source.error {
-                troubles
+                faults
                     .push(format!("nodes can't be read from {}: {why}; the last ones are kept", source.kind));
             }
         }
-        troubles
+        faults
     }
 }
 
@@ -93,14 +94,15 @@ pub struct ProcessFigures {
 
 /// Measures this process, at most once a second.
 #[derive(Debug, Default)]
-pub struct OwnProcess {
+pub struct ProcessMeter {
     measured_at: Option<Instant>,
     figures: ProcessFigures,
 }
 
-impl OwnProcess {
-    /// The process's resource usage, from a measurement that is at most a second old, unless measuring fails.
-    pub fn look(&mut self) -> ProcessFigures {
+impl ProcessMeter {
+    /// Returns the process's resource usage, and first measures it again if the last measurement is a second old.
+    /// If measuring fails, it returns the previous figures.
+    pub fn measure_if_due(&mut self) -> ProcessFigures {
         if self.measured_at.is_some_and(|at| at.elapsed() < Duration::from_secs(1)) {
             return self.figures;
         }
@@ -125,14 +127,15 @@ impl OwnProcess {
     }
 }
 
+/// Reads the figures from `/proc`. The caller fills in `cpu_percent`, which takes two measurements.
 fn measure() -> procfs::ProcResult<ProcessFigures> {
-    let own = procfs::process::Process::myself()?;
-    let stat = own.stat()?;
+    let process = procfs::process::Process::myself()?;
+    let stat = process.stat()?;
     Ok(ProcessFigures {
         cpu_seconds: (stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64,
         cpu_percent: 0.0,
         memory_bytes: stat.rss_bytes().get(),
-        open_fds: own.fd_count()? as u64,
+        open_fds: process.fd_count()? as u64,
         threads: stat.num_threads.max(0) as u64,
     })
 }
@@ -146,7 +149,7 @@ pub struct RoundTiming {
 
 impl RoundTiming {
     /// Counts a round that began `late` after its planned time. Returns the totals of started and of skipped rounds.
-    pub fn began(&mut self, late: Duration, interval: Duration) -> (u64, u64) {
+    pub fn count_round(&mut self, late: Duration, interval: Duration) -> (u64, u64) {
         self.rounds += 1;
         self.dropped += (late.as_secs_f64() / interval.as_secs_f64().max(0.001)) as u64;
         (self.rounds, self.dropped)
@@ -161,14 +164,14 @@ mod tests {
     fn rounds_that_had_no_time_are_counted() {
         let mut pace = RoundTiming::default();
         let interval = Duration::from_secs(1);
-        assert_eq!(pace.began(Duration::from_millis(900), interval), (1, 0));
-        assert_eq!(pace.began(Duration::from_millis(3_100), interval), (2, 3));
+        assert_eq!(pace.count_round(Duration::from_millis(900), interval), (1, 0));
+        assert_eq!(pace.count_round(Duration::from_millis(3_100), interval), (2, 3));
     }
 
     #[test]
     fn it_says_when_it_is_itself_late_or_can_not_write() {
         let well = OwnState { interval_ms: 1_000, late_ms: 900.0, ..OwnState::default() };
-        assert!(well.judge().troubles.is_empty());
+        assert!(well.with_troubles().troubles.is_empty());
         let history = HistoryStatus { error: Some("disk full".into()), ..HistoryStatus::default() };
         let error = Some("no such name".to_owned());
         let source = SourceState { kind: "dns", name: Some("a:1".into()), addresses: vec![], error };
@@ -180,14 +183,14 @@ mod tests {
             sources: vec![source],
             ..OwnState::default()
         };
-        let troubles = ill.judge().troubles;
+        let troubles = ill.with_troubles().troubles;
         assert!(troubles[0].contains("its last round began 2.5 s after its time, 4 rounds"), "{troubles:?}");
         assert!(troubles[1].contains("disk full") && troubles[2].contains("no such name"), "{troubles:?}");
     }
 
     #[test]
     fn the_process_is_measured() {
-        let figures = OwnProcess::default().look();
+        let figures = ProcessMeter::default().measure_if_due();
         assert!(figures.memory_bytes > 1_000_000 && figures.threads >= 1 && figures.open_fds >= 3);
     }
 }

@@ -32,7 +32,7 @@ const MAX_CONNECTIONS: usize = 512;
 #[derive(Debug, thiserror::Error)]
 pub enum ServiceError {
     /// The address can't be listened on.
-    #[error("can't listen on {address}: {why}{}", hint(.why))]
+    #[error("can't listen on {address}: {why}{}", listen_hint(.why))]
     Listen {
         address: SocketAddr,
         /// The system's error. It is part of the message, so it is not also the `source`.
@@ -44,12 +44,12 @@ pub enum ServiceError {
     /// The output directory can't be used.
     #[error(transparent)]
     Journal(#[from] JournalError),
-    /// Access can't be set up.
+    /// The access control can't be set up.
     #[error(transparent)]
     Gate(#[from] GateError),
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// History can't be kept.
+    /// The history's database can't be opened.
     #[error(transparent)]
     History(#[from] HistoryError),
     /// The HTTP client can't be set up.
@@ -60,7 +60,8 @@ pub enum ServiceError {
     Metrics(#[from] MetricsError),
 }
 
-fn hint(error: &std::io::Error) -> &'static str {
+/// Advice for an error from binding the port, as the end of a sentence. It is empty for other errors.
+fn listen_hint(error: &std::io::Error) -> &'static str {
     match error.kind() {
         std::io::ErrorKind::AddrInUse => "; another process has the port: stop it, or give another --listen",
         std::io::ErrorKind::PermissionDenied => "; take a port above 1023, or give the right to bind it",
@@ -73,10 +74,14 @@ fn hint(error: &std::io::Error) -> &'static str {
 pub struct Service {
     config: MonitorConfig,
     listener: TcpListener,
+    /// Fetches the nodes' reports in each round.
     scraper: Scraper,
+    /// Fetches the data for a page from the nodes.
     asker: CoordinatorReader,
+    /// Writes the files in the output directory. `None` if there is no such directory.
     journal: Option<Journal>,
     history: History,
+    /// Decides which requests may see the pages.
     gate: Gate,
     tls: Option<Arc<Tls>>,
 }
@@ -96,13 +101,13 @@ impl Service {
         let scraper = Scraper::with_access(config.nodes.clone(), config.timeout, access, config.secure)?;
 
         let journal = config.output_dir.as_deref().map(Journal::open).transpose()?;
-        let file = config.output_dir.as_deref().map(|folder| folder.join(crate::history::FILE));
-        let mut history = History::open(file.as_deref(), &config.history)?;
+        let history_file = config.output_dir.as_deref().map(|folder| folder.join(crate::history::FILE));
+        let mut history = History::open(history_file.as_deref(), &config.history)?;
         if let Some(server) = &config.prometheus {
             let ca = server.ca_path.as_deref().or(config.ca.as_deref());
-            let access = client::http::Access::load(server.token_file.as_deref(), None, ca)
+            let prometheus_access = client::http::Access::load(server.token_file.as_deref(), None, ca)
                 .map_err(ScraperError::from)?;
-            history = history.with_server(Server::new(&server.url, &server.selector, access)?);
+            history = history.with_server(Server::new(&server.url, &server.selector, prometheus_access)?);
         }
 
         let tls = match (&config.access.cert_path, &config.access.key_path) {
@@ -153,28 +158,29 @@ impl Service {
         tokio::spawn(crate::incidents::divergences::follow(shared.clone()));
         tokio::spawn(view::runs::follow_newest(shared.clone()));
 
-        let served = tokio::select! {
+        // The result is `Some` only if the web server ended before the shutdown was noticed.
+        let server_result = tokio::select! {
             _ = rounds::run(&shared, &config, scraper, &mut journal) => None,
             () = end.cancelled() => None,
-            served = &mut server => Some(served.map_err(std::io::Error::other)),
+            server_result = &mut server => Some(server_result.map_err(std::io::Error::other)),
         };
         end.cancel();
 
         // The report comes first, because whoever stops the monitor may not wait for open connections to close.
-        let written = match journal {
+        let report_result = match journal {
             Some(journal) => write_report(journal, &shared, began).await,
             None => Ok(()),
         };
 
-        if served.is_none() && tokio::time::timeout(SHUTDOWN_LIMIT, &mut server).await.is_err() {
+        if server_result.is_none() && tokio::time::timeout(SHUTDOWN_LIMIT, &mut server).await.is_err() {
             program::passing!(warn, "connections are still open; they are cut");
             server.abort();
         }
         tokio::task::spawn_blocking(move || history.close())
             .await
             .map_err(|e| ServiceError::Serve(std::io::Error::other(e)))?;
-        served.unwrap_or(Ok(())).map_err(ServiceError::Serve)?;
-        written
+        server_result.unwrap_or(Ok(())).map_err(ServiceError::Serve)?;
+        report_result
     }
 }
 

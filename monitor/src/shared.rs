@@ -1,4 +1,4 @@
-//! What the rounds write and the handlers read.
+//! The state that the monitor's rounds write and its request handlers read.
 
 use crate::access::Gate;
 use crate::config::{Links, MonitorConfig};
@@ -20,32 +20,38 @@ use tokio_util::sync::CancellationToken;
 /// The state that the rounds share with the request handlers.
 #[derive(Debug)]
 pub struct Shared {
-    /// Between two rounds.
+    /// The time between two rounds.
     pub interval: Duration,
+    /// The addresses of Grafana and the other tools that the pages link to.
     pub links: Links,
     pub manual: web::manual::Manual,
+    /// Sends the changed parts of pages to the connected browsers.
     pub hub: Arc<Hub>,
     /// The stored measurements, events and incidents.
     pub history: History,
+    /// Decides which requests may see the pages. It is unrelated to the recovery daemon's gates.
     pub gate: Gate,
     /// The monitor's own metrics.
     pub metrics: MonitorMetrics,
-    /// Cancelled when everything is to end.
+    /// Cancelled when the monitor shuts down.
     pub end: CancellationToken,
-    /// Asks the coordinators what a page wants to know.
+    /// Fetches the data for a page from the nodes.
     pub asker: CoordinatorReader,
     /// The last list of the newest runs that a node returned. The overview keeps showing it when no node answers.
     pub newest_runs: RwLock<Option<Arc<RunPage>>>,
-    /// What nodes wrote into their logs last.
+    /// The newest lines of the nodes' logs.
     pub last_lines: LastLines,
     /// Carries out what operators ask for.
     pub actions: crate::actions::Actions,
     /// Comparisons of diverged nodes' data, which the next round adds to the incident records.
     pub divergences: parking_lot::Mutex<Vec<api::divergence::Divergence>>,
-    /// Where the daemons and the metrics are; none until the daemons were first asked.
+    /// The addresses of the daemons and of the metrics endpoints. `None` until the daemons were first asked.
     pub directory: RwLock<Option<crate::directory::Directory>>,
-    seen: RwLock<Option<Arc<PageModel>>>,
-    last_round: RwLock<Instant>,
+    /// The result of the latest round.
+    latest_model: RwLock<Option<Arc<PageModel>>>,
+    /// When the latest round ended, or when the monitor started if none has.
+    last_round_at: RwLock<Instant>,
+    /// The recovery daemons' latest answers.
     audit: RwLock<Option<AuditFeed>>,
 }
 
@@ -58,12 +64,12 @@ impl Shared {
         actions: crate::actions::Actions,
         end: CancellationToken,
     ) -> Result<Arc<Self>, MetricsError> {
-        let boot = format!("{:x}", Timestamp::now().as_nanosecond());
+        let boot_id = format!("{:x}", Timestamp::now().as_nanosecond());
         Ok(Arc::new(Shared {
             interval: config.interval,
             links: config.links.clone(),
             manual: config.manual,
-            hub: Hub::new(boot, config.access.public_url.clone()),
+            hub: Hub::new(boot_id, config.access.public_url.clone()),
             history,
             gate,
             metrics: MonitorMetrics::new()?,
@@ -74,15 +80,15 @@ impl Shared {
             actions,
             divergences: Default::default(),
             directory: RwLock::default(),
-            seen: RwLock::default(),
-            last_round: RwLock::new(Instant::now()),
+            latest_model: RwLock::default(),
+            last_round_at: RwLock::new(Instant::now()),
             audit: RwLock::default(),
         }))
     }
 
     /// The result of the latest round. `None` until the first round has ended.
     pub fn seen(&self) -> Option<Arc<PageModel>> {
-        self.seen.read().clone()
+        self.latest_model.read().clone()
     }
 
     /// The newest `limit` incidents that were open between these times, including those that are not stored yet.
@@ -100,15 +106,15 @@ impl Shared {
 
     /// The time since the last round ended, or since the start if none has.
     pub fn silence(&self) -> Duration {
-        self.last_round.read().elapsed()
+        self.last_round_at.read().elapsed()
     }
 
-    /// What the recovery daemons said last.
+    /// The recovery daemons' latest answers. `None` until the daemons were first asked.
     pub fn audit(&self) -> Option<AuditFeed> {
         self.audit.read().clone()
     }
 
-    /// Takes in what the recovery daemons said.
+    /// Stores the recovery daemons' latest answers.
     pub fn note_audit(&self, feed: AuditFeed) {
         *self.audit.write() = Some(feed);
     }
@@ -117,7 +123,7 @@ impl Shared {
     pub fn show(&self, model: PageModel) {
         self.metrics.show_verdict(&model);
         self.hub.publish(pages::draw(&model, &self.hub.watched_nodes()));
-        *self.seen.write() = Some(Arc::new(model));
-        *self.last_round.write() = Instant::now();
+        *self.latest_model.write() = Some(Arc::new(model));
+        *self.last_round_at.write() = Instant::now();
     }
 }

@@ -43,7 +43,7 @@ pub enum WatchedPage {
 
 impl WatchedPage {
     /// The ids of the cluster-wide fragments that this page shows.
-    const fn parts(&self) -> &'static [&'static str] {
+    const fn fragment_ids(&self) -> &'static [&'static str] {
         match self {
             WatchedPage::Cluster => {
                 &["verdict", "findings", "topology", "nodes", "repair", "protection", "day"]
@@ -54,54 +54,66 @@ impl WatchedPage {
     }
 }
 
+/// The newest version of a fragment.
 #[derive(Debug)]
 struct CachedFragment {
     html: Arc<str>,
+    /// The sequence number at which the HTML last changed.
     changed_seq: u64,
 }
 
+/// Everything that the hub can send.
 #[derive(Debug, Default)]
 struct State {
+    /// The sequence number, which grows whenever fragments are stored.
     seq: u64,
+    /// The cluster-wide fragments, by their id.
     cluster: BTreeMap<&'static str, CachedFragment>,
+    /// The fragment of each watched node's page, by the node's name.
     nodes: BTreeMap<String, CachedFragment>,
+    /// The fields of the `round` event, which ends every batch.
     round: serde_json::Map<String, serde_json::Value>,
+    /// When the latest round was published.
     drawn_at: Option<std::time::Instant>,
 }
 
 /// Stores the rendered fragments and notifies subscribers.
 #[derive(Debug)]
 pub struct Hub {
+    /// Identifies this start of the monitor.
     boot: String,
+    /// The monitor's address behind a reverse proxy, to which the links in fragments are adapted.
     public_url: Option<PublicUrl>,
     state: Mutex<State>,
+    /// Wakes the watchers with the newest sequence number.
     changed: watch::Sender<u64>,
+    /// How many streams are open.
     streams: AtomicUsize,
     /// Nodes whose pages are watched, and by how many.
-    watched: Mutex<BTreeMap<String, usize>>,
+    watchers_by_node: Mutex<BTreeMap<String, usize>>,
 }
 
-/// A watch of a node's page; ends when dropped.
+/// Counts as one watcher of a node's page until it is dropped.
 struct NodeWatch {
     hub: Arc<Hub>,
     name: String,
 }
 
 impl NodeWatch {
-    fn begin(hub: &Arc<Hub>, watched: &WatchedPage) -> Option<NodeWatch> {
-        let WatchedPage::Node(name) = watched else { return None };
-        *hub.watched.lock().entry(name.clone()).or_default() += 1;
+    fn begin(hub: &Arc<Hub>, page: &WatchedPage) -> Option<NodeWatch> {
+        let WatchedPage::Node(name) = page else { return None };
+        *hub.watchers_by_node.lock().entry(name.clone()).or_default() += 1;
         Some(NodeWatch { hub: hub.clone(), name: name.clone() })
     }
 }
 
 impl Drop for NodeWatch {
     fn drop(&mut self) {
-        let mut watched = self.hub.watched.lock();
-        if let Some(count) = watched.get_mut(&self.name) {
+        let mut watchers = self.hub.watchers_by_node.lock();
+        if let Some(count) = watchers.get_mut(&self.name) {
             *count -= 1;
             if *count == 0 {
-                watched.remove(&self.name);
+                watchers.remove(&self.name);
             }
         }
     }
@@ -109,9 +121,9 @@ impl Drop for NodeWatch {
 
 /// One of the [`MAX_STREAMS`] slots for a stream. Dropping it frees the slot.
 #[derive(Debug)]
-pub struct Place(Arc<Hub>);
+pub struct StreamSlot(Arc<Hub>);
 
-impl Drop for Place {
+impl Drop for StreamSlot {
     fn drop(&mut self) {
         self.0.streams.fetch_sub(1, Ordering::Relaxed);
     }
@@ -120,11 +132,11 @@ impl Drop for Place {
 /// A watcher's position, from the id of its last event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Position {
-    /// It has nothing yet.
+    /// The watcher has received nothing yet.
     Fresh,
-    /// It has everything up to this number.
+    /// The watcher has received everything up to this sequence number.
     At(u64),
-    /// Its last event id is invalid, or dates from before a restart of the monitor.
+    /// The watcher's last event id is invalid, or dates from before a restart of the monitor.
     Lost,
 }
 
@@ -138,7 +150,7 @@ impl Hub {
             state: Mutex::default(),
             changed,
             streams: AtomicUsize::new(0),
-            watched: Mutex::default(),
+            watchers_by_node: Mutex::default(),
         })
     }
 
@@ -149,12 +161,12 @@ impl Hub {
             state.seq += 1;
             let seq = state.seq;
             for (id, html) in drawn.cluster {
-                keep(&mut state.cluster, id, html, seq);
+                store_if_changed(&mut state.cluster, id, html, seq);
             }
             let named: Vec<&String> = drawn.nodes.iter().map(|(name, _)| name).collect();
             state.nodes.retain(|name, _| named.contains(&name));
             for (name, html) in drawn.nodes {
-                keep(&mut state.nodes, name, html, seq);
+                store_if_changed(&mut state.nodes, name, html, seq);
             }
             state.round = drawn.round;
             state.drawn_at = Some(std::time::Instant::now());
@@ -165,7 +177,7 @@ impl Hub {
 
     /// The nodes whose pages are being watched: only these are drawn each round.
     pub fn watched_nodes(&self) -> BTreeSet<String> {
-        self.watched.lock().keys().cloned().collect()
+        self.watchers_by_node.lock().keys().cloned().collect()
     }
 
     /// Draws a node's page that was unwatched until now, so that a new watcher need not wait for the next
@@ -178,21 +190,22 @@ impl Hub {
         let mut state = self.state.lock();
         state.seq += 1;
         let seq = state.seq;
-        keep(&mut state.nodes, name.to_owned(), html, seq);
+        store_if_changed(&mut state.nodes, name.to_owned(), html, seq);
     }
 
     /// Takes a slot for one more stream, if one is free.
-    pub fn enter(self: &Arc<Self>) -> Option<Place> {
+    pub fn enter(self: &Arc<Self>) -> Option<StreamSlot> {
         let taken = self.streams.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |open| {
             (open < MAX_STREAMS).then_some(open + 1)
         });
-        taken.ok().map(|_| Place(self.clone()))
+        taken.ok().map(|_| StreamSlot(self.clone()))
     }
 
+    /// Parses the id of a watcher's last event, which has the form `BOOT-SEQ`.
     fn position(&self, last_id: Option<&str>) -> Position {
         let Some(id) = last_id.filter(|id| !id.is_empty()) else { return Position::Fresh };
-        let ours = id.rsplit_once('-').filter(|(boot, _)| *boot == self.boot);
-        match ours.and_then(|(_, seq)| seq.parse::<u64>().ok()) {
+        let of_this_boot = id.rsplit_once('-').filter(|(boot, _)| *boot == self.boot);
+        match of_this_boot.and_then(|(_, seq)| seq.parse::<u64>().ok()) {
             Some(seq) if seq <= self.state.lock().seq => Position::At(seq),
             _ => Position::Lost,
         }
@@ -201,28 +214,28 @@ impl Hub {
     /// Returns the watcher's new sequence number, and the events for the fragments that changed after `since`.
     ///
     /// Only the last event carries an id, so a watcher that is disconnected mid-batch gets the whole batch again.
-    fn batch(&self, watched: &WatchedPage, since: u64) -> (u64, Vec<Event>) {
+    fn batch(&self, page: &WatchedPage, since: u64) -> (u64, Vec<Event>) {
         let state = self.state.lock();
         if state.seq == 0 || state.seq == since {
             return (since, Vec::new());
         }
 
         let mut events = Vec::new();
-        let mut add = |id: &str, kept: &CachedFragment| {
-            if kept.changed_seq > since {
-                let html = self.public_url.as_ref().map(|url| url.localize(&kept.html));
-                events.push(Event::default().event(id).data(html.as_deref().unwrap_or(&kept.html)));
+        let mut add = |id: &str, fragment: &CachedFragment| {
+            if fragment.changed_seq > since {
+                let html = self.public_url.as_ref().map(|url| url.localize(&fragment.html));
+                events.push(Event::default().event(id).data(html.as_deref().unwrap_or(&fragment.html)));
             }
         };
-        for part in watched.parts() {
-            if let Some(kept) = state.cluster.get(part) {
-                add(part, kept);
+        for part in page.fragment_ids() {
+            if let Some(fragment) = state.cluster.get(part) {
+                add(part, fragment);
             }
         }
-        if let WatchedPage::Node(name) = watched
-            && let Some(kept) = state.nodes.get(name)
+        if let WatchedPage::Node(name) = page
+            && let Some(fragment) = state.nodes.get(name)
         {
-            add("node", kept);
+            add("node", fragment);
         }
 
         let mut round = state.round.clone();
@@ -237,8 +250,8 @@ impl Hub {
     /// Starts the stream of one watcher. It ends when `end` completes or the watcher disconnects.
     pub fn watch(
         self: &Arc<Self>,
-        place: Place,
-        watched: WatchedPage,
+        slot: StreamSlot,
+        page: WatchedPage,
         last_id: Option<&str>,
         end: impl Future<Output = ()> + Send + 'static,
     ) -> ReceiverStream<Result<Event, Infallible>> {
@@ -247,15 +260,15 @@ impl Hub {
         let hub = self.clone();
 
         // Register the watch before the task starts, so that the next round already renders the node's page.
-        let node_watch = NodeWatch::begin(self, &watched);
+        let node_watch = NodeWatch::begin(self, &page);
         tokio::spawn(async move {
             // The task owns both guards, so they are released when the stream ends.
-            let _place = place;
+            let _slot = slot;
             let _node_watch = node_watch;
             tokio::select! {
                 () = end => {}
                 () = sender.closed() => {}
-                _ = hub.feed(&watched, position, &sender) => {}
+                _ = hub.feed(&page, position, &sender) => {}
             }
         });
         ReceiverStream::new(receiver)
@@ -264,7 +277,7 @@ impl Hub {
     /// Sends batch after batch until the watcher is gone.
     async fn feed(
         &self,
-        watched: &WatchedPage,
+        page: &WatchedPage,
         position: Position,
         sender: &mpsc::Sender<Result<Event, Infallible>>,
     ) -> Option<()> {
@@ -278,7 +291,7 @@ impl Hub {
         }
 
         loop {
-            let (seq, events) = self.batch(watched, since);
+            let (seq, events) = self.batch(page, since);
             let sent_any = !events.is_empty();
             for event in events {
                 sender.send(Ok(event)).await.ok()?;
@@ -293,10 +306,10 @@ impl Hub {
 }
 
 /// Stores `html` under `id` as changed at `seq`, unless the same HTML is already stored.
-fn keep<K: Ord>(kept: &mut BTreeMap<K, CachedFragment>, id: K, html: String, seq: u64) {
+fn store_if_changed<K: Ord>(fragments: &mut BTreeMap<K, CachedFragment>, id: K, html: String, seq: u64) {
     // A carriage return would end a line of the event stream. Replace it with a space, which HTML treats alike.
     let html = if html.contains('\r') { html.replace('\r', " ") } else { html };
-    if kept.get(&id).is_none_or(|known| *known.html != html) {
-        kept.insert(id, CachedFragment { html: html.into(), changed_seq: seq });
+    if fragments.get(&id).is_none_or(|known| *known.html != html) {
+        fragments.insert(id, CachedFragment { html: html.into(), changed_seq: seq });
     }
 }

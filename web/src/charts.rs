@@ -44,7 +44,9 @@ pub struct Column {
 #[derive(Debug, Clone, Default)]
 pub struct Series {
     pub name: String,
+    /// The line's colour and shape.
     pub swatch: Swatch,
+    /// `None` is a gap in the data.
     pub values: Vec<Option<f64>>,
 }
 
@@ -79,6 +81,7 @@ pub struct Line {
     pub places: String,
     /// The line's last value, with its time if the value is not current.
     pub last: String,
+    /// The line's greatest value, as text.
     pub greatest: String,
 }
 
@@ -97,6 +100,7 @@ pub struct Chart {
     pub id: &'static str,
     pub title: &'static str,
     pub lines: Vec<Line>,
+    /// The ticks of the vertical axis.
     pub levels: Vec<Level>,
     /// The rows of the chart's table, the latest first.
     pub rows: Vec<Row>,
@@ -131,6 +135,7 @@ pub struct Charts {
     /// The ends of the time axis, in Unix seconds.
     pub seconds: (i64, i64),
     pub columns: Vec<Column>,
+    /// The ticks of the time axis.
     pub ticks: Vec<Tick>,
     /// The periods in which no task was accepted.
     pub outages: Vec<Shade>,
@@ -152,6 +157,7 @@ impl Charts {
     }
 }
 
+/// Joins items into one list for an attribute that the script reads.
 fn joined(items: impl Iterator<Item = String>) -> String {
     Vec::from_iter(items).join(SEPARATOR)
 }
@@ -191,7 +197,7 @@ impl Series {
 
 impl Plot {
     /// Formats a value in the plot's unit, or a gap as a dash.
-    fn text(&self, value: Option<f64>) -> String {
+    fn format_value(&self, value: Option<f64>) -> String {
         value.map_or(NO_VALUE.to_owned(), |value| self.unit.format(value))
     }
 
@@ -204,7 +210,7 @@ impl Plot {
         let vertices: Vec<Option<Vertex>> = series.values.iter().zip(columns).map(vertex).collect();
 
         let last_column = series.values.iter().rposition(Option::is_some)?;
-        let mut last = self.text(series.values[last_column]);
+        let mut last = self.format_value(series.values[last_column]);
         if columns[last_column].at < PRESENT_PERCENT {
             last = format!("{last} at {}", columns[last_column].time);
         }
@@ -215,7 +221,7 @@ impl Plot {
         let has_no_failures = series.swatch == Swatch::FAILED && series.greatest() == Some(0.0);
         let shows_shape = !is_filled && !has_no_failures;
 
-        let place =
+        let y_as_text =
             |vertex: &Option<Vertex>| vertex.map_or(String::new(), |vertex| format!("{:.1}", vertex.y));
         Some(Line {
             name: series.name.clone(),
@@ -224,10 +230,10 @@ impl Plot {
             dots: path::dots(&vertices),
             area: if is_filled { path::area(&vertices) } else { String::new() },
             shapes: if shows_shape { shapes(&vertices, nth, self.series.len()) } else { Vec::new() },
-            values: joined(series.values.iter().map(|value| self.text(*value))),
-            places: joined(vertices.iter().map(place)),
+            values: joined(series.values.iter().map(|value| self.format_value(*value))),
+            places: joined(vertices.iter().map(y_as_text)),
             last,
-            greatest: self.text(series.greatest()),
+            greatest: self.format_value(series.greatest()),
         })
     }
 
@@ -238,22 +244,22 @@ impl Plot {
 
         let row = |nth: &usize| Row {
             at: columns[*nth].time.clone(),
-            values: self.series.iter().map(|series| self.text(series.values[*nth])).collect(),
+            values: self.series.iter().map(|series| self.format_value(series.values[*nth])).collect(),
         };
         let step = measured.len().div_ceil(TABLE_ROWS).max(1);
         measured.iter().rev().step_by(step).map(row).collect()
     }
 }
 
-/// Returns the points at which the `nth` of `lines` lines is marked with its shape.
+/// Returns the points at which the `nth` of `line_count` lines is marked with its shape.
 ///
 /// The vertices are divided into equal stretches, called turns. The lines take turns, and each puts its shape in the
 /// middle of its own. So lines that lie on top of each other can all be seen.
-fn shapes(vertices: &[Option<Vertex>], nth: usize, lines: usize) -> Vec<Vertex> {
+fn shapes(vertices: &[Option<Vertex>], nth: usize, line_count: usize) -> Vec<Vertex> {
     let drawn: Vec<Vertex> = vertices.iter().flatten().copied().collect();
-    let turns = SHAPES_PER_LINE * lines;
+    let turns = SHAPES_PER_LINE * line_count;
     let middle_of_turn = |turn: usize| drawn.get((2 * turn + 1) * drawn.len() / (2 * turns)).copied();
-    (nth..turns).step_by(lines).filter_map(middle_of_turn).collect()
+    (nth..turns).step_by(line_count).filter_map(middle_of_turn).collect()
 }
 
 #[cfg(test)]

@@ -127,10 +127,11 @@ pub struct NodeFigures {
     pub role: Mark,
     /// Whether the node's checksum equals those of the other nodes.
     pub agreement: Mark,
-    /// How far the node is behind; empty if that is little.
+    /// How many log entries the node is behind; empty if they are few.
     pub behind: String,
     /// The node's term, marked if another node's is higher.
     pub term: Mark,
+    /// The last log index that the node has applied.
     pub applied: String,
     /// The beginning of the node's checksum, and the log index at which it was taken.
     pub checksum: String,
@@ -188,10 +189,11 @@ pub struct FindingRow {
     /// The names of the affected nodes, each with the address of its page.
     pub nodes: Vec<(String, String)>,
     pub since: Moment,
+    /// The incident's message: its impact, its evidence and what to do.
     pub account: AccountRows,
-    /// Whether this is why the cluster accepts no tasks.
+    /// Whether this incident is why the cluster accepts no tasks.
     pub is_outage: bool,
-    /// Whether only its title shows until the reader opens it.
+    /// Whether only the title shows until the reader opens the card.
     pub is_folded: bool,
 }
 

@@ -39,7 +39,7 @@ pub struct DaySlot {
 #[derive(Debug, Clone, Template)]
 #[template(path = "day.html")]
 pub struct Day {
-    /// The share of the observed time in which tasks were accepted, and that time.
+    /// The share of the observed time in which tasks were accepted, and the length of the observed time.
     pub available: Option<(String, String)>,
     /// What happened in the rest of the time, and how many incidents there were.
     pub facts: Vec<String>,
@@ -192,7 +192,7 @@ pub struct ActionPage {
     pub back: String,
     /// False if the action can be taken only with the shell command.
     pub can_confirm: bool,
-    /// The reason, if the action takes one.
+    /// The operator's reason for the action. `None` if the action takes no reason.
     pub note: Option<String>,
     /// How long a pause of repairs lasts, where 0 means until they are resumed. `None` for other actions.
     pub minutes: Option<u16>,

@@ -31,6 +31,7 @@ pub enum NavSection {
 /// An entry of the navigation.
 #[derive(Debug, Clone, Copy)]
 pub struct Place {
+    /// The section that the entry leads to.
     pub here: NavSection,
     pub href: &'static str,
     pub name: &'static str,

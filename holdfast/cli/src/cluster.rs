@@ -26,7 +26,7 @@ const DIAGNOSIS_LIMIT: Duration = Duration::from_secs(4);
 /// The pause between two updates of `status --watch`.
 const WATCH_PAUSE: Duration = Duration::from_secs(2);
 /// Clears a terminal and moves the cursor to its first line.
-const CLEAR: &str = "\x1b[H\x1b[2J";
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 /// How long `transfer` waits for the new leader.
 const TRANSFER_LIMIT: Duration = Duration::from_secs(10);
 
@@ -136,8 +136,8 @@ impl StatusCommand {
             statuses(&nodes).filter_map(|status| status.cluster_id.clone()).collect();
         let addresses: Vec<String> = nodes.iter().map(|node| node.address.clone()).collect();
 
-        let found = match self.verdict.ask(&cluster_ids, &addresses, self.cluster.ca.as_deref()).await {
-            Ok(found) if !found.is_blind => found,
+        let sourced = match self.verdict.ask(&cluster_ids, &addresses, self.cluster.ca.as_deref()).await {
+            Ok(sourced) if !sourced.is_blind => sourced,
             // The monitor gave no verdict, or it gets no reports from the nodes. So this command examines them itself.
             of_monitor => {
                 let round =
@@ -145,19 +145,19 @@ impl StatusCommand {
                 SourcedVerdict::best(of_monitor, &round)
             }
         };
-        Ok((nodes, found))
+        Ok((nodes, sourced))
     }
 
     /// Shows the status repeatedly, even during an outage, until standard output is closed.
     async fn watch(&self, mut client: Client) -> Result<u8, CliError> {
         let can_clear = std::io::stdout().is_terminal() && std::env::var("TERM").as_deref() != Ok("dumb");
-        let clear = if can_clear { CLEAR } else { "\n" };
+        let clear = if can_clear { CLEAR_SCREEN } else { "\n" };
         loop {
-            let (mut nodes, found) = self.collect(&client).await?;
+            let (mut nodes, sourced) = self.collect(&client).await?;
 
             let at = jiff::Timestamp::now();
             let first_line = if self.cluster.json {
-                json!({ "at": at, "nodes": nodes, "verdict": found }).to_string()
+                json!({ "at": at, "nodes": nodes, "verdict": sourced }).to_string()
             } else {
                 format!("{clear}{}", at.strftime("%Y-%m-%d %H:%M:%S UTC"))
             };
@@ -170,7 +170,7 @@ impl StatusCommand {
                 }
             }
             if !self.cluster.json {
-                show(&found, &nodes);
+                show(&sourced, &nodes);
             }
 
             // The node that the user named may fail later, so later rounds also ask the peers that have answered.
@@ -190,15 +190,15 @@ impl StatusCommand {
             return self.watch(client).await;
         }
 
-        let (nodes, found) = self.collect(&client).await?;
+        let (nodes, sourced) = self.collect(&client).await?;
         if self.cluster.json {
-            print::json(&json!({ "nodes": nodes, "verdict": found }));
+            print::json(&json!({ "nodes": nodes, "verdict": sourced }));
         } else {
-            show(&found, &nodes);
+            show(&sourced, &nodes);
         }
 
         if self.check {
-            return Ok(if found.verdict.needs_operator() { EXIT_NOT_SO } else { 0 });
+            return Ok(if sourced.verdict.needs_operator() { EXIT_NOT_SO } else { 0 });
         }
         if nodes.iter().all(|node| node.status.is_none()) {
             let answers =
@@ -220,14 +220,14 @@ async fn ask_all_nodes(client: &Client) -> Vec<NodeAnswer> {
     let mut nodes = join_all(given.iter().map(|address| ask_node(client, address))).await;
 
     // From this host, a peer's address may lead elsewhere. `peers::visit` decides whether it may be sent the token.
-    let answered = statuses(&nodes).collect();
+    let known_statuses = statuses(&nodes).collect();
     let ask_peer = |address: String, confirmed: Result<(), String>| async move {
         match confirmed {
             Ok(()) => ask_node(client, &address).await,
             Err(why) => NodeAnswer { address, error: Some(why), ..NodeAnswer::default() },
         }
     };
-    let others = crate::peers::visit(&client.with_deadline(STATUS_LIMIT), answered, ask_peer).await;
+    let others = crate::peers::visit(&client.with_deadline(STATUS_LIMIT), known_statuses, ask_peer).await;
     nodes.extend(others);
 
     // A node that sent no status gets the name that its peers have for its address.
@@ -281,11 +281,12 @@ pub(super) fn reason(error: &ClientError) -> String {
 }
 
 /// Prints the status for people: the verdict, the table of the nodes, and the remarks below it.
-fn show(found: &SourcedVerdict, nodes: &[NodeAnswer]) {
-    show_verdict(found);
+fn show(sourced: &SourcedVerdict, nodes: &[NodeAnswer]) {
+    show_verdict(sourced);
 
     let header = ["NODE", "ADDRESS", "ROLE", "TERM", "COMMIT", "APPLIED", "LEADER", "UP", "VERSION"];
-    print::table_of_states(header, 2, nodes.iter().map(|node| (node.tone(), node.cells())));
+    let role_column = 2;
+    print::table_of_states(header, role_column, nodes.iter().map(|node| (node.tone(), node.cells())));
     show_reasons(nodes);
 
     // The leader's counts are the newest; any other node's are a moment old.
@@ -302,15 +303,15 @@ fn show(found: &SourcedVerdict, nodes: &[NodeAnswer]) {
 }
 
 /// Prints the headline, the incidents, any pause of the repairs, and how well the cluster is protected.
-fn show_verdict(found: &SourcedVerdict) {
+fn show_verdict(sourced: &SourcedVerdict) {
     let palette = Palette::of_stdout();
-    for line in found.lines(palette) {
+    for line in sourced.lines(palette) {
         print::out(&line);
     }
-    if let Some(paused) = &found.verdict.paused {
+    if let Some(paused) = &sourced.verdict.paused {
         print::out(&palette.paint(Tone::Warn, paused));
     }
-    if let Some(protection) = &found.verdict.protection {
+    if let Some(protection) = &sourced.verdict.protection {
         print::out(&crate::doctor::protection::summary(protection, palette));
     }
     print::out("");
@@ -346,8 +347,8 @@ fn show_cluster_summary(newest: &Status, nodes: &[NodeAnswer]) {
     let tasks = newest.tasks.iter().map(|(state, count)| (state.as_str(), *count));
     let workers = newest.workers.iter().map(|(state, count)| (state.as_str(), *count));
     print::out("");
-    print::out(&format!("tasks    {}", counts(tasks)));
-    print::out(&format!("workers  {}", counts(workers)));
+    print::out(&format!("tasks    {}", join_counts(tasks)));
+    print::out(&format!("workers  {}", join_counts(workers)));
     for (worker_id, why) in &newest.held_workers {
         print::out(&format!("warning: {}", print::visible(&held_text(worker_id, why))));
     }
@@ -374,7 +375,7 @@ fn show_cluster_summary(newest: &Status, nodes: &[NodeAnswer]) {
 }
 
 /// Joins counts into a list such as `3 running, 1 failed`.
-fn counts<'a>(counts: impl Iterator<Item = (&'a str, u64)>) -> String {
+fn join_counts<'a>(counts: impl Iterator<Item = (&'a str, u64)>) -> String {
     counts.map(|(name, n)| format!("{n} {name}")).collect::<Vec<_>>().join(", ")
 }
 
@@ -384,7 +385,7 @@ fn counts<'a>(counts: impl Iterator<Item = (&'a str, u64)>) -> String {
 pub async fn leader_status(client: &Client) -> Result<Status, CliError> {
     let mut answered = Vec::new();
     let mut silent = Vec::new();
-    let mut failure = None;
+    let mut last_error = None;
     // While the command waits for a frozen leader, the other nodes elect a new one. So if any node stays silent, the
     // others are asked a second time.
     for _ in 0..2 {
@@ -396,7 +397,7 @@ pub async fn leader_status(client: &Client) -> Result<Status, CliError> {
                 Ok(status) => answered.push(status),
                 Err(error) => {
                     silent.push(address);
-                    failure = Some(error);
+                    last_error = Some(error);
                 }
             }
         }
@@ -426,7 +427,8 @@ pub async fn leader_status(client: &Client) -> Result<Status, CliError> {
         return Ok(leader);
     }
 
-    match (answered.into_iter().max_by_key(|status| status.term), failure) {
+    // No leader was found, so fall back on the node with the highest term.
+    match (answered.into_iter().max_by_key(|status| status.term), last_error) {
         (Some(status), _) => Ok(status),
         (None, Some(error)) => Err(CliError::CouldNotTell(format!(
             "no coordinator responds (tried {}): {}",
@@ -505,12 +507,12 @@ impl TransferCommand {
     async fn wait_for_new_leader(&self, client: &Client, from: &str, term: u64) -> Result<String, CliError> {
         let started = Instant::now();
         loop {
-            if let Ok(now) = leader_status(client).await
-                && now.role == Role::Leader
+            if let Ok(status) = leader_status(client).await
+                && status.role == Role::Leader
             {
-                let was_elected = now.term > term || now.node_id != from;
+                let was_elected = status.term > term || status.node_id != from;
                 if was_elected || self.to.as_deref() == Some(from) {
-                    return Ok(now.node_id);
+                    return Ok(status.node_id);
                 }
             }
 

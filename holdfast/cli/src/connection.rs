@@ -3,6 +3,8 @@
 //! The sources, from the strongest to the weakest, are a flag, an environment variable, the profile that `holdfast login`
 //! wrote, the stack that `holdfast up` started, and the built-in default.
 //!
+//! Each function named `to_...` returns the [`Access`], which is the token and the authorities, for one kind of program.
+//!
 //! Invariant: the profile's tokens and authorities are looked up by the address that is about to be called, so no flag
 //! or variable can send them elsewhere.
 
@@ -106,17 +108,20 @@ pub fn with_addresses(mut command: clap::Command, fallback: fn() -> Option<Addre
         ("HOLDFAST_RECOVERY", addresses.recovery),
         ("HOLDFAST_MONITOR", addresses.monitor),
     ];
-    for (variable, value) in defaults {
+    for (variable_name, value) in defaults {
         if let Some(value) = value {
             // clap takes a default as a `&'static str`.
             let value: &'static str = value.leak();
-            command = with_default(command, variable, value);
+            command = with_default(command, variable_name, value);
         }
     }
     command
 }
 
-/// The addresses that [`with_addresses`] sets as defaults, if there are any.
+/// The addresses that [`with_addresses`] sets as defaults.
+///
+/// The profile's apply if the user names no nodes, or nodes of the profile. Those of `fallback` apply if there is neither
+/// a profile nor a named node.
 fn default_addresses(fallback: fn() -> Option<Addresses>) -> Option<Addresses> {
     let named = named_cluster().map(|named| Vec::from_iter(list(&named).map(with_scheme)));
     match profile::current() {
@@ -130,10 +135,12 @@ fn default_addresses(fallback: fn() -> Option<Addresses>) -> Option<Addresses> {
     }
 }
 
-/// Sets the default of every option that reads `variable`. The help hides a default that contains a proxy's password.
-fn with_default(command: clap::Command, variable: &str, value: &'static str) -> clap::Command {
-    command.mut_subcommands(|below| with_default(below, variable, value)).mut_args(|arg| {
-        if arg.get_env().is_some_and(|name| name == variable) {
+/// Sets the default of every option that reads the variable `variable_name`.
+///
+/// The help hides a default that contains a proxy's password.
+fn with_default(command: clap::Command, variable_name: &str, value: &'static str) -> clap::Command {
+    command.mut_subcommands(|below| with_default(below, variable_name, value)).mut_args(|arg| {
+        if arg.get_env().is_some_and(|name| name == variable_name) {
             arg.default_value(value).hide_default_value(value.contains('@'))
         } else {
             arg
@@ -182,15 +189,15 @@ pub fn note_profile_before_stack() {
 /// this machine.
 fn profile_if(has_address: impl Fn(&Profile) -> bool) -> Result<Profile, CliError> {
     // A command may connect several times, but it warns about the profile only once.
-    static NOTES: Once = Once::new();
+    static WARN_ONCE: Once = Once::new();
 
     match profile::current() {
         Ok(Some(profile)) if has_address(profile) => {
-            NOTES.call_once(|| warn_about_profile(profile));
+            WARN_ONCE.call_once(|| warn_about_profile(profile));
             return Ok(profile.clone());
         }
         Err(error) if uses_profile() => return Err(error),
-        Err(error) => NOTES.call_once(|| print::say(&format!("warning: {error}"))),
+        Err(error) => WARN_ONCE.call_once(|| print::say(&format!("warning: {error}"))),
         Ok(_) => {}
     }
     Ok(Profile::default())
@@ -209,7 +216,11 @@ fn warn_about_profile(profile: &Profile) {
 }
 
 /// Calls [`Access::load`], in which `token_file` wins over `token`, and converts its error.
-fn load(token_file: Option<&Path>, token: Option<String>, ca: Option<&Path>) -> Result<Access, CliError> {
+fn load_access(
+    token_file: Option<&Path>,
+    token: Option<String>,
+    ca: Option<&Path>,
+) -> Result<Access, CliError> {
     Ok(Access::load(token_file, token, ca).map_err(ClientError::from)?)
 }
 
@@ -225,7 +236,7 @@ pub fn to_nodes(
     // A token file wins over a token, so the profile's file must be left out for the variable to override the profile.
     let profile_file = if token.is_none() { profile.token_file.as_deref() } else { None };
     let access =
-        load(token_file.or(profile_file), token.or(profile.token), ca.or(profile.ca_path.as_deref()))?;
+        load_access(token_file.or(profile_file), token.or(profile.token), ca.or(profile.ca_path.as_deref()))?;
     Ok(access.with_logins_of(addresses))
 }
 
@@ -239,6 +250,7 @@ pub fn to_daemon(
     is_order: bool,
 ) -> Result<Access, CliError> {
     let profile = profile_if(|profile| profile.all_daemons().any(|daemon| is_same(daemon, url)))?;
+    // For a daemon that is not in the profile, `profile_if` returns an empty profile.
     let is_in_profile = !profile.coordinators.is_empty();
     if is_order && uses_profile() && !is_in_profile {
         let daemon = without_credentials(url);
@@ -258,7 +270,7 @@ pub fn to_daemon(
     let profile_token = if is_order { profile.token } else { None };
 
     let ca = if url.starts_with("https") { ca.or(profile.ca_path.as_deref()) } else { None };
-    load(token_file.or(default_file.as_deref()), token.or(profile_token), ca)
+    load_access(token_file.or(default_file.as_deref()), token.or(profile_token), ca)
 }
 
 /// The token and the authorities for the monitor at `url`.
@@ -284,28 +296,28 @@ pub fn to_monitor_of(
     cluster_ca: Option<&Path>,
 ) -> Result<Access, CliError> {
     if !url.starts_with("https") {
-        return load(token_file, profile.monitor_token, None);
+        return load_access(token_file, profile.monitor_token, None);
     }
     if let Some(ca) = ca.or(profile.monitor_ca_path.as_deref()) {
-        return load(token_file, profile.monitor_token, Some(ca));
+        return load_access(token_file, profile.monitor_token, Some(ca));
     }
 
     let default_ca = file_variable("HOLDFAST_CA").or(profile.ca_path);
-    let access = load(token_file, profile.monitor_token, cluster_ca.or(default_ca.as_deref()))?;
+    let access = load_access(token_file, profile.monitor_token, cluster_ca.or(default_ca.as_deref()))?;
     Ok(access.with_system_authorities().map_err(ClientError::from)?)
 }
 
 /// The authorities for a health check of the program at `url`, which is sent no token.
 pub fn to_any(url: &str, ca: Option<&Path>) -> Result<Access, CliError> {
-    let Some(profile) = readable_profile() else { return load(None, None, ca) };
-    let is_meant = |address: &String| is_same(address, url);
-    if profile.monitor.iter().any(is_meant) {
+    let Some(profile) = readable_profile() else { return load_access(None, None, ca) };
+    let is_url = |address: &String| is_same(address, url);
+    if profile.monitor.iter().any(is_url) {
         return to_monitor(url, None, ca, None);
     }
 
-    let is_in_profile = profile.nodes().chain(profile.all_daemons()).any(is_meant);
+    let is_in_profile = profile.nodes().chain(profile.all_daemons()).any(is_url);
     let profile_ca = if is_in_profile { profile.ca_path.as_deref() } else { None };
-    load(None, None, ca.or(profile_ca))
+    load_access(None, None, ca.or(profile_ca))
 }
 
 /// The profile's daemons in the order in which to try them. The list is empty if the user named a daemon, or if `url` is
@@ -324,6 +336,7 @@ pub fn daemons_to_choose_from(url: &str) -> Vec<&'static String> {
     let mut daemons = Vec::from_iter(profile.all_daemons());
     daemons.sort_by_cached_key(|daemon| {
         let was_given = profile.recovery.as_ref() == Some(*daemon);
+        // `false` sorts first.
         (!was_given, !is_on_this_host(daemon))
     });
     daemons

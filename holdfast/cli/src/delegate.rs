@@ -16,7 +16,8 @@ use std::process::{Command, Stdio};
 const PROGRAM: &str = "coordinator";
 /// The flag that makes `coordinator` ask before it replaces data. By default it does not ask, because scripts call it.
 const ASK: &str = "--ask";
-const FOR_A_SITE: &str = "To restore a site, run: holdfast site restore FOLDER --backup FILE";
+/// A hint that ends the error messages of `restore`.
+const SITE_RESTORE_HINT: &str = "To restore a site, run: holdfast site restore FOLDER --backup FILE";
 
 /// The commands that `coordinator` runs for `holdfast`.
 #[derive(Debug, clap::Subcommand)]
@@ -42,12 +43,12 @@ pub struct Words {
 
 impl Words {
     /// Whether the arguments contain `flag`, alone or as `flag=VALUE`.
-    fn has(&self, flag: &str) -> bool {
+    fn has_flag(&self, flag: &str) -> bool {
         self.words.iter().any(|word| word.to_string_lossy().split('=').next() == Some(flag))
     }
 
     /// The path in `--backup FILE` or `--backup=FILE`.
-    fn backup(&self) -> Option<&Path> {
+    fn backup_path(&self) -> Option<&Path> {
         let apart = self.words.iter().skip_while(|word| *word != "--backup").nth(1).map(Path::new);
         let joined = self.words.iter().find_map(|word| word.to_str()?.strip_prefix("--backup="));
         apart.or(joined.map(Path::new))
@@ -82,7 +83,7 @@ impl Delegated {
         command.arg0(print::program()).arg(name);
 
         let replaces_data = matches!(self, Delegated::Restore(_) | Delegated::RecoverQuorum(_));
-        if replaces_data && !given.has(ASK) {
+        if replaces_data && !given.has_flag(ASK) {
             check_ask_is_supported(&program, name)?;
             command.arg(ASK);
         }
@@ -95,26 +96,32 @@ impl Delegated {
                     command.env(connection::COORDINATORS, stack.coordinators);
                 }
             }
-            Delegated::Restore(_) if !["--config", "--help", "-h"].iter().any(|flag| given.has(flag)) => {
-                command.arg("--config").args(configs_of_local_stack(given.backup())?);
+            // A restore that names no config is meant for the local stack.
+            Delegated::Restore(_)
+                if !["--config", "--help", "-h"].iter().any(|flag| given.has_flag(flag)) =>
+            {
+                command.arg("--config").args(configs_of_local_stack(given.backup_path())?);
             }
             _ => {}
         }
 
+        // `exec` returns only on failure.
         Err(CliError::Io { what: format!("starting {}", program.display()), source: command.exec() })
     }
 
     /// The error for when `coordinator` can't be found. It says where to run the command instead.
     fn not_installed(&self, name: &str) -> CliError {
-        let elsewhere = match self {
+        let advice = match self {
             Delegated::Backup(_) => {
                 "Run this command on a node's host, or install the Holdfast package here.".into()
             }
-            Delegated::Restore(_) => format!("Run this command on the host of each node.\n{FOR_A_SITE}"),
+            Delegated::Restore(_) => {
+                format!("Run this command on the host of each node.\n{SITE_RESTORE_HINT}")
+            }
             _ => "Run this command on the host that has the node's data.".into(),
         };
         CliError::Usage(format!(
-            "`holdfast {name}` needs the program `{PROGRAM}`, which is neither beside `holdfast` nor in PATH. {elsewhere}"
+            "`holdfast {name}` needs the program `{PROGRAM}`, which is neither beside `holdfast` nor in PATH. {advice}"
         ))
     }
 }
@@ -197,7 +204,9 @@ fn check_ask_is_supported(program: &Path, name: &str) -> Result<(), CliError> {
 /// Fails if the user's commands go to another cluster, or if the stack is still running.
 fn configs_of_local_stack(backup: Option<&Path>) -> Result<Vec<PathBuf>, CliError> {
     let no_nodes = || {
-        CliError::Usage(format!("name the configs of this host's nodes with --config FILE.\n{FOR_A_SITE}"))
+        CliError::Usage(format!(
+            "name the configs of this host's nodes with --config FILE.\n{SITE_RESTORE_HINT}"
+        ))
     };
     if !connection::names_no_cluster() {
         return Err(no_nodes());

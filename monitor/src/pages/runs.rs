@@ -1,4 +1,6 @@
-//! PURE. Runs: the list, and the state of each.
+//! PURE. The page that lists runs, and the overview's section with the newest runs.
+//!
+//! A run consists of tests or, if `spec.tests` is 0, of plain tasks. Its progress is counted in whichever it has.
 
 use super::PageModel;
 use super::cluster_lookup::{ClusterLookup, NO_LIST};
@@ -30,7 +32,7 @@ const SHOWN_RUNNING: usize = 10;
 /// How much of a commit's hash is shown.
 const SHOWN_COMMIT_CHARS: usize = 12;
 /// The minimum length of a bar's segment, out of 1000: one failed test among thousands stays visible.
-const LEAST_STRETCH: u32 = 6;
+const MIN_SEGMENT_WIDTH: u32 = 6;
 /// Runs are shown as paused once there has been no leader for this long. Tests keep running during a short election.
 const LEADERLESS_SECONDS: f64 = 2.0;
 
@@ -48,11 +50,12 @@ pub struct RunQuery {
 }
 
 impl RunQuery {
-    /// The state of that name.
+    /// Parses a state's name, such as `running`.
     pub fn state_named(name: &str) -> Option<RunState> {
         STATES.into_iter().find(|state| state.as_str() == name)
     }
 
+    /// The query's parameters, which the page and the API name alike.
     fn fields(&self) -> [(&'static str, String); 4] {
         [
             ("state", self.state.map_or("", RunState::as_str).to_owned()),
@@ -62,6 +65,7 @@ impl RunQuery {
         ]
     }
 
+    /// The address of the monitor's page that lists these runs.
     pub(super) fn href(&self) -> String {
         format!("/runs{}", query(&self.fields().each_ref().map(|(name, value)| (*name, value.as_str()))))
     }
@@ -120,29 +124,31 @@ fn bar(run: &RunRecord, all: u64) -> Vec<Stretch> {
         ],
     };
 
-    let place = |n: u64| (n * 1_000 / all.max(1)) as u32;
-    let mut before = 0;
-    let stretch = |(n, class): (u32, &'static str)| {
-        let x = place(before);
-        before += u64::from(n);
-        let width = (place(before) - x).max(LEAST_STRETCH);
-        Stretch { x: x.min(1_000 - width), width, class }
-    };
-    parts.into_iter().filter(|(n, _)| *n > 0).map(stretch).collect()
+    let thousandths = |count: u64| (count * 1_000 / all.max(1)) as u32;
+    let mut counted = 0;
+    let mut segments = Vec::new();
+    for (count, class) in parts.into_iter().filter(|(count, _)| *count > 0) {
+        let x = thousandths(counted);
+        counted += u64::from(count);
+        let width = (thousandths(counted) - x).max(MIN_SEGMENT_WIDTH);
+        // A segment that was widened must still end inside the bar.
+        segments.push(Stretch { x: x.min(1_000 - width), width, class });
+    }
+    segments
 }
 
 /// The run's problems, such as failed or flaky tests, each with its count.
 fn troubles(run: &RunRecord) -> Vec<Mark> {
     let (done, all) = progress(run);
     let has_ended = run.state != RunState::Running;
-    let unheard = if has_ended && run.spec.tests > 0 { all - done } else { 0 };
+    let without_result = if has_ended && run.spec.tests > 0 { all - done } else { 0 };
     let counts = [
         (Tone::Bad, u64::from(run.outcomes.failed), "failed"),
         (Tone::Bad, u64::from(run.outcomes.errors), "with errors"),
         (Tone::Bad, if run.spec.tests == 0 { u64::from(run.tasks.failed) } else { 0 }, "failed"),
         (Tone::Bad, run.spec.not_collected.len() as u64, "not collected"),
         (Tone::Warn, u64::from(run.outcomes.flaky), "flaky"),
-        (Tone::Warn, unheard, "without a result"),
+        (Tone::Warn, without_result, "without a result"),
     ];
     let counted = counts.into_iter().filter(|(_, n, _)| *n > 0);
     counted.map(|(tone, n, what)| Mark::new(tone, format!("{} {what}", grouped(n)))).collect()
@@ -161,7 +167,7 @@ pub(super) fn row(model: &PageModel, run: &RunRecord, others: &[RunRecord]) -> R
 
     let spec = &run.spec;
     let project = spec.project.as_ref().map(|project| (shorten(project, 80), project_href(project, "")));
-    let left =
+    let remaining_seconds =
         if is_dispatching(&model.view) { seconds_left(run, before(run, others), known_at) } else { None };
     RunRow {
         href: run_href(run.run),
@@ -180,7 +186,7 @@ pub(super) fn row(model: &PageModel, run: &RunRecord, others: &[RunRecord]) -> R
             None => Span(seconds_between(run.started_at, model.view.at).round()).to_string(),
         },
         is_running: run.finished_at.is_none(),
-        left: left.map(|left| format!("{} left", about(left))).unwrap_or_default(),
+        left: remaining_seconds.map(|seconds| format!("{} left", about(seconds))).unwrap_or_default(),
     }
 }
 
@@ -198,15 +204,17 @@ pub(super) fn before<'a>(run: &RunRecord, others: &'a [RunRecord]) -> Option<&'a
     former(run, others).max_by_key(|other| other.run)
 }
 
+/// How many tests or tasks of a running run have not ended. It is 0 for a run that has ended.
+fn unfinished_count(run: &RunRecord) -> u64 {
+    let (done, all) = progress(run);
+    if run.state == RunState::Running { all - done } else { 0 }
+}
+
 /// How many tests or tasks wait for a worker. Only a leader knows which are running, so without one all unfinished
 /// tests count.
-fn waiting(run: &RunRecord, has_leader: bool) -> u64 {
-    let (done, all) = progress(run);
-    match run.state {
-        RunState::Running if has_leader => (all - done).saturating_sub(u64::from(run.tasks.running)),
-        RunState::Running => all - done,
-        _ => 0,
-    }
+fn waiting_count(run: &RunRecord, view: &ClusterView) -> u64 {
+    let running = if view.leader.is_some() { u64::from(run.tasks.running) } else { 0 };
+    unfinished_count(run).saturating_sub(running)
 }
 
 /// Whether waiting tests are given to workers.
@@ -216,29 +224,29 @@ fn is_dispatching(view: &ClusterView) -> bool {
 
 /// A notice that says why the tests of `runs` are paused, and that no test is lost. Empty if they are not paused.
 pub(super) fn paused(view: &ClusterView, runs: &[&RunRecord]) -> String {
-    let open: u64 = runs.iter().map(|run| waiting(run, false)).sum();
+    let unfinished: u64 = runs.iter().map(|run| unfinished_count(run)).sum();
     let is_leaderless = view.leaderless_seconds.is_some_and(|seconds| seconds >= LEADERLESS_SECONDS);
-    // `work` is set only if there is a leader and maintenance is on.
-    let work =
+    // The leader's report on tasks and workers, but only if maintenance is on.
+    let in_maintenance =
         if view.leader.is_some() { view.work.as_ref().filter(|work| work.maintenance.enabled) } else { None };
-    let is_paused = is_leaderless || work.is_some();
+    let is_paused = is_leaderless || in_maintenance.is_some();
 
     // If the cluster itself was lost, the notice must not promise that no test is lost.
-    if open == 0 || !is_paused || view.lost_cluster.is_some() {
+    if unfinished == 0 || !is_paused || view.lost_cluster.is_some() {
         return String::new();
     }
 
-    let why = if work.is_some() {
+    let why = if in_maintenance.is_some() {
         "maintenance is on"
     } else if view.has_majority() {
         "no leader"
     } else {
         "no quorum"
     };
-    let since = work.and_then(|work| work.maintenance.since).unwrap_or(view.known_at);
+    let since = in_maintenance.and_then(|work| work.maintenance.since).unwrap_or(view.known_at);
     let since = moment(since, view.at).text;
-    let noun = if open == 1 { "test waits, it is not lost" } else { "tests wait, none is lost" };
-    format!("Paused since {since}: {why}. {} {noun}.", grouped(open))
+    let reassurance = if unfinished == 1 { "test waits, it is not lost" } else { "tests wait, none is lost" };
+    format!("Paused since {since}: {why}. {} {reassurance}.", grouped(unfinished))
 }
 
 /// A page of runs.
@@ -287,10 +295,12 @@ pub(super) fn newest(model: &PageModel, page: Option<&RunPage>) -> NewestRuns {
     let runs: &[RunRecord] = page.map_or(&[], |page| &page.runs);
     let is_shown = |(nth, run): &(usize, &RunRecord)| *nth < SHOWN_NEWEST || run.state == RunState::Running;
     let shown = runs.iter().enumerate().filter(is_shown).map(|(_, run)| run).take(SHOWN_RUNNING);
-    let work = if model.view.leader.is_none() { model.view.work.as_ref() } else { None };
+
+    // Without a leader the data may be outdated, so the section names the node that it came from.
+    let last_known_work = if model.view.leader.is_none() { model.view.work.as_ref() } else { None };
     NewestRuns {
         figures: figures(model, runs),
-        source: work.map(|work| last_known(&model.view, &work.from)).unwrap_or_default(),
+        source: last_known_work.map(|work| last_known(&model.view, &work.from)).unwrap_or_default(),
         paused: paused(&model.view, &runs.iter().collect::<Vec<_>>()),
         rows: shown.map(|run| row(model, run, runs)).collect(),
         empty: page.map_or("No node has listed its runs yet", |_| NO_RUNS),
@@ -306,19 +316,19 @@ fn figures(model: &PageModel, runs: &[RunRecord]) -> Vec<Figure> {
     if let Some(work) = &view.work
         && view.leader.is_some()
     {
-        let there = [WorkerState::Active, WorkerState::Busy, WorkerState::Draining, WorkerState::Held];
-        let workers: u64 = there.iter().filter_map(|state| work.workers.get(state)).sum();
-        let on =
+        let connected = [WorkerState::Active, WorkerState::Busy, WorkerState::Draining, WorkerState::Held];
+        let workers: u64 = connected.iter().filter_map(|state| work.workers.get(state)).sum();
+        let on_workers =
             if workers == 1 { "on 1 worker".to_owned() } else { format!("on {} workers", grouped(workers)) };
         let Slots { busy, total } = work.slots;
-        figures.push(figure(format!("{} of {}", grouped(busy), grouped(total)), "slots busy", on));
+        figures.push(figure(format!("{} of {}", grouped(busy), grouped(total)), "slots busy", on_workers));
     }
 
-    let waits: u64 = runs.iter().map(|run| waiting(run, view.leader.is_some())).sum();
+    let waiting: u64 = runs.iter().map(|run| waiting_count(run, view)).sum();
     if runs.iter().any(|run| run.state == RunState::Running) {
-        let left = runs.iter().filter_map(|run| seconds_left(run, before(run, runs), view.known_at));
-        let left = if is_dispatching(view) { left.max_by(f64::total_cmp) } else { None };
-        figures.push(figure(grouped(waits), "tests waiting", left.map(about).unwrap_or_default()));
+        let estimates = runs.iter().filter_map(|run| seconds_left(run, before(run, runs), view.known_at));
+        let longest = if is_dispatching(view) { estimates.max_by(f64::total_cmp) } else { None };
+        figures.push(figure(grouped(waiting), "tests waiting", longest.map(about).unwrap_or_default()));
     }
     figures
 }

@@ -14,7 +14,7 @@ use triage::evidence::report::shorten;
 use web::pages::NavSection;
 use web::runs::FindPage;
 
-/// Tests and runs that a page shows.
+/// The most tests, and the most runs, that a page shows.
 const SHOWN_TESTS: &str = "50";
 const SHOWN_RUNS: &str = "10";
 /// The most nodes, and the most projects, that a page names.
@@ -42,16 +42,17 @@ pub fn path_of_run(text: &str) -> Option<String> {
     Some(format!("/api/runs/{number}{}", query(&[LOCAL])))
 }
 
+/// What the nodes and the monitor's history returned for one search text.
 #[derive(Debug)]
 pub struct SearchResults {
     pub tests: ClusterLookup<RunTestPage>,
-    /// Runs by name.
+    /// The runs whose names contain the text.
     pub runs: ClusterLookup<RunPage>,
     /// The newest runs, among which projects are found.
     pub newest: Vec<RunRecord>,
-    /// The run of that number.
+    /// The run whose number is the text.
     pub run: Option<RunRecord>,
-    /// The task of that id.
+    /// The task whose id is the text.
     pub task: Option<TaskRecord>,
     pub incidents: Vec<crate::incidents::IncidentRecord>,
 }
@@ -77,10 +78,10 @@ pub fn find_page(model: &PageModel, text: &str, found: Option<&SearchResults>) -
         return page;
     };
 
-    page.things = nodes(model, text);
+    page.things = matching_nodes(model, text);
     // If the text is a run's number, leave out the projects that happen to have those digits in their names.
     if found.run.is_none() {
-        page.things.extend(projects(&found.newest, text));
+        page.things.extend(matching_projects(&found.newest, text));
     }
     if let Some(task) = &found.task {
         page.things.push(("Task", task.task_id.clone(), task_href(&task.task_id)));
@@ -92,9 +93,11 @@ pub fn find_page(model: &PageModel, text: &str, found: Option<&SearchResults>) -
             found.incidents.iter().map(|record| super::incidents::row(record, model.view.at)).collect();
     }
 
-    let named = found.runs.value().map_or(&[][..], |page| &page.runs);
-    let numbered = found.run.iter().filter(|run| named.iter().all(|other| other.run != run.run));
-    page.runs = numbered.chain(named).map(|run| row(model, run, named)).collect();
+    // The run that was found by its number comes first, unless it was also found by its name.
+    let by_name = found.runs.value().map_or(&[][..], |page| &page.runs);
+    let by_number = found.run.iter().filter(|run| by_name.iter().all(|other| other.run != run.run));
+    page.runs = by_number.chain(by_name).map(|run| row(model, run, by_name)).collect();
+
     if let Some(tests) = found.tests.value() {
         page.more_tests = tests.total.saturating_sub(tests.tests.len() as u64);
         page.tests = test_rows(&Context { model, of_many: true }, &tests.tests);
@@ -116,7 +119,7 @@ pub fn only_hit(page: &FindPage) -> Option<&str> {
     if !page.source.missing.is_empty() || page.more_tests > 0 {
         return None;
     }
-    let things = page.things.iter().map(|thing| thing.2.as_str());
+    let things = page.things.iter().map(|(_kind, _name, href)| href.as_str());
     let runs = page.runs.iter().map(|run| run.href.as_str());
     let mut all = things
         .chain(page.incidents.iter().map(|incident| incident.href.as_str()))
@@ -126,14 +129,16 @@ pub fn only_hit(page: &FindPage) -> Option<&str> {
     all.next().is_none().then_some(first)
 }
 
-fn nodes(model: &PageModel, text: &str) -> Vec<(&'static str, String, String)> {
+/// The nodes whose names contain `text`, each as its kind, its name and the address of its page.
+fn matching_nodes(model: &PageModel, text: &str) -> Vec<(&'static str, String, String)> {
     let wanted = text.to_lowercase();
     let names = model.view.nodes.iter().map(|node| node.name());
     let fits = names.filter(|name| name.to_lowercase().contains(&wanted));
     fits.take(SHOWN_NAMES).map(|name| ("Node", name.to_owned(), node_href(name))).collect()
 }
 
-fn projects(runs: &[RunRecord], text: &str) -> Vec<(&'static str, String, String)> {
+/// The projects of `runs` whose names contain `text`, each as its kind, its name and the address of its page.
+fn matching_projects(runs: &[RunRecord], text: &str) -> Vec<(&'static str, String, String)> {
     let wanted = text.to_lowercase();
     let names = by_project(runs).into_iter().map(|(name, _)| name);
     let fits = names.filter(|name| name.to_lowercase().contains(&wanted));

@@ -1,4 +1,7 @@
 //! PURE. The table of nodes.
+//!
+//! A node's *standing* is its health in one word, judged from the round's reports. A *checkpoint* is the checksum of a
+//! node's state at one log index. Nodes agree if their checksums at the same index are equal.
 
 use super::format::{grouped, percent};
 use super::{PageModel, node_colours, stale};
@@ -16,6 +19,8 @@ const SHARE_BAD_PERCENT: f64 = 95.0;
 const LAG_SHOWN_ENTRIES: u64 = 1_000;
 /// How many of each node's newest checkpoints are searched for a log index that the nodes have in common.
 const COMPARED_CHECKPOINTS: usize = 8;
+/// The most nodes whose checkpoints are searched for that index.
+const COMPARED_NODES: usize = 7;
 
 pub(super) fn nodes(model: &PageModel) -> Nodes {
     Nodes { rows: model.view.nodes.iter().map(|node| row(model, node)).collect() }
@@ -40,24 +45,25 @@ pub(super) fn row(model: &PageModel, node: &NodeView) -> NodeRow {
     }
 }
 
-/// What a node was when it reported last.
+/// Describes a node's state at the time of its last report.
 fn last_known(node: &NodeView) -> String {
     let Some(Report { status, resources, .. }) = &node.report else { return String::new() };
     let behind = status.commit_index.saturating_sub(status.applied_index);
-    let step = if behind > LAG_SHOWN_ENTRIES {
+    let lag = if behind > LAG_SHOWN_ENTRIES {
         format!("{} entries behind", grouped(behind))
     } else {
         "caught up".to_owned()
     };
     let uptime = Span(status.uptime_seconds.round());
     format!(
-        "Last known: {}, {step}, term {}, disk {}, up for {uptime}",
+        "Last known: {}, {lag}, term {}, disk {}, up for {uptime}",
         status.role.as_str(),
         grouped(status.term),
         percent(resources.disk_usage)
     )
 }
 
+/// The node's health, in a few words.
 fn state(model: &PageModel, node: &NodeView) -> Mark {
     let standing = model.view.standing(node);
 
@@ -82,10 +88,13 @@ fn state(model: &PageModel, node: &NodeView) -> Mark {
     Mark::new(tone, word)
 }
 
+/// The cells that only a reporting node has.
 fn figures(view: &ClusterView, node: &NodeView, report: &Report) -> NodeFigures {
     let status = &report.status;
     let behind = view.commit_index_for(report).saturating_sub(status.applied_index);
-    let is_outdated = view.reporting().any(|(_, other)| {
+    let disk = share(report.resources.disk_usage);
+    let has_plenty_of_disk = report.resources.disk_free_bytes >= DISK_PLENTY_BYTES;
+    let has_outdated_term = view.reporting().any(|(_, other)| {
         let is_peer = status.cluster_id.is_none() || other.status.cluster_id == status.cluster_id;
         is_peer && other.status.term > status.term
     });
@@ -95,15 +104,15 @@ fn figures(view: &ClusterView, node: &NodeView, report: &Report) -> NodeFigures 
         seconds => (seconds / 60.0).floor() * 60.0,
     };
     NodeFigures {
-        role: role(view, node, status.role),
+        role: role_mark(view, node, status.role),
         agreement: agreement(view, node.name()),
         behind: if behind > LAG_SHOWN_ENTRIES {
             format!("{} entries behind", grouped(behind))
         } else {
             String::new()
         },
-        disk: share(report.resources.disk_usage, report.resources.disk_free_bytes >= DISK_PLENTY_BYTES),
-        term: Mark::new(if is_outdated { Tone::Warn } else { Tone::Idle }, grouped(status.term)),
+        disk: if has_plenty_of_disk { Share { tone: Tone::Idle, ..disk } } else { disk },
+        term: Mark::new(if has_outdated_term { Tone::Warn } else { Tone::Idle }, grouped(status.term)),
         applied: grouped(status.applied_index),
         checksum: checksum(view, report),
         memory: memory(node, &report.resources),
@@ -111,7 +120,8 @@ fn figures(view: &ClusterView, node: &NodeView, report: &Report) -> NodeFigures 
     }
 }
 
-fn role(view: &ClusterView, node: &NodeView, role: Role) -> Mark {
+/// The role that the node claims. A claim to lead is marked as bad if the cluster's leader is another node, or none.
+fn role_mark(view: &ClusterView, node: &NodeView, role: Role) -> Mark {
     let is_leader = view.leader.as_deref() == Some(node.name());
     let tone = match role {
         Role::Leader if is_leader => Tone::Good,
@@ -122,9 +132,9 @@ fn role(view: &ClusterView, node: &NodeView, role: Role) -> Mark {
     Mark::new(tone, role.as_str())
 }
 
-fn share(value: f64, has_plenty: bool) -> Share {
+/// A usage in percent, with the tone that its size calls for.
+fn share(value: f64) -> Share {
     let tone = match value {
-        _ if has_plenty => Tone::Idle,
         v if v >= SHARE_BAD_PERCENT => Tone::Bad,
         v if v >= SHARE_WARN_PERCENT => Tone::Warn,
         _ => Tone::Idle,
@@ -135,27 +145,17 @@ fn share(value: f64, has_plenty: bool) -> Share {
 
 /// Says whether a node's checksum agrees with those of the other nodes.
 fn agreement(view: &ClusterView, name: &str) -> Mark {
-    let mine = || view.checksums.iter().filter(|pair| pair.a == name || pair.b == name);
-    let unequal = mine().find_map(|pair| match pair.agreement {
+    let comparisons = || view.checksums.iter().filter(|pair| pair.a == name || pair.b == name);
+    let unequal = comparisons().find_map(|pair| match pair.agreement {
         Agreement::StateUnequal { index } => Some((DissentIn::State, index)),
         Agreement::LogUnequal { index } => Some((DissentIn::Log, index)),
         _ => None,
     });
-    if let Some((kind, met_at)) = unequal {
-        // This node differs from at least one other. It counts as wrong only if it is in the minority, or if no
-        // checksum has a majority.
-        let is_in = |nodes: &[String]| nodes.iter().any(|n| n == name);
-        let judged = dissents(view, kind);
-        let against = judged.iter().find(|d| d.minority.as_deref().is_none_or(is_in));
-        let Some(against) = against else { return Mark::new(Tone::Good, "agrees with the majority") };
-        // Name the index of that comparison if this node took part in it. Otherwise name the index at which this node
-        // differed from another node.
-        let stood_there = against.camps.iter().any(|(_, nodes)| is_in(nodes));
-        let at = grouped(if stood_there { against.index } else { met_at });
-        return Mark::new(Tone::Bad, format!("≠ unequal at {at}"));
+    if let Some((kind, index)) = unequal {
+        return disagreement(view, name, kind, index);
     }
 
-    let has_equal = mine().any(|pair| matches!(pair.agreement, Agreement::Equal { .. }));
+    let has_equal = comparisons().any(|pair| matches!(pair.agreement, Agreement::Equal { .. }));
     if !has_equal || view.node(name).and_then(NodeView::role) == Some(Role::Failed) {
         Mark::new(Tone::Idle, "not compared")
     } else if !view.node(name).is_some_and(NodeView::persists) {
@@ -167,22 +167,42 @@ fn agreement(view: &ClusterView, name: &str) -> Mark {
     }
 }
 
+/// Judges a node whose checksum differs from another node's at the log index `differs_at`.
+///
+/// The node counts as wrong only if it is in the minority, or if no checksum has a majority.
+fn disagreement(view: &ClusterView, name: &str, kind: DissentIn, differs_at: u64) -> Mark {
+    let includes_node = |nodes: &[String]| nodes.iter().any(|other| other == name);
+
+    // A dissent compares the nodes at one index, and groups them into camps that have the same checksum.
+    let all_dissents = dissents(view, kind);
+    let against_node =
+        all_dissents.iter().find(|dissent| dissent.minority.as_deref().is_none_or(includes_node));
+    let Some(dissent) = against_node else { return Mark::new(Tone::Good, "agrees with the majority") };
+
+    let was_compared = dissent.camps.iter().any(|(_, nodes)| includes_node(nodes));
+    let at = grouped(if was_compared { dissent.index } else { differs_at });
+    Mark::new(Tone::Bad, format!("≠ unequal at {at}"))
+}
+
+/// A node's newest checksums, each after its log index.
+fn recent_checksums(report: &Report) -> impl Iterator<Item = (u64, &str)> {
+    let sums = &report.state_checksum;
+    sums.checkpoints
+        .iter()
+        .rev()
+        .take(COMPARED_CHECKPOINTS)
+        .map(|checkpoint| (checkpoint.index, checkpoint.checksum.as_str()))
+        .chain([(sums.applied_index, sums.checksum.as_str())])
+}
+
 /// A node's checksum at the newest index that most nodes remember, so that the column can be compared by eye.
 fn checksum(view: &ClusterView, report: &Report) -> String {
-    fn marks(report: &Report) -> impl Iterator<Item = (u64, &str)> {
-        let sums = &report.state_checksum;
-        sums.checkpoints
-            .iter()
-            .rev()
-            .take(COMPARED_CHECKPOINTS)
-            .map(|at| (at.index, at.checksum.as_str()))
-            .chain([(sums.applied_index, sums.checksum.as_str())])
-    }
-    let holders = |index| {
-        view.reporting().take(7).filter(|(_, other)| marks(other).any(|mark| mark.0 == index)).count()
+    let nodes_with_checksum_at = |wanted: u64| {
+        let nodes = view.reporting().take(COMPARED_NODES);
+        nodes.filter(|(_, other)| recent_checksums(other).any(|(index, _)| index == wanted)).count()
     };
-    marks(report)
-        .max_by_key(|(index, _)| (holders(*index), *index))
+    recent_checksums(report)
+        .max_by_key(|(index, _)| (nodes_with_checksum_at(*index), *index))
         .map(|(index, sum)| format!("{sum:.6} at {}", grouped(index)))
         .unwrap_or_default()
 }
@@ -193,5 +213,5 @@ fn memory(node: &NodeView, resources: &Resources) -> Share {
     let value = limit
         .map_or(0.0, |limit| resources.memory_bytes as f64 * 100.0 / limit as f64)
         .max(resources.memory_usage);
-    share(value, false)
+    share(value)
 }

@@ -43,6 +43,7 @@ impl Part {
         }
     }
 
+    /// Parses the value of `from`. An unknown value means the first part.
     pub fn named(name: &str) -> Part {
         [Part::Pending, Part::Finished].into_iter().find(|part| part.as_str() == name).unwrap_or_default()
     }
@@ -101,10 +102,12 @@ impl TaskQuery {
             Some(_) => vec![Part::Memory],
             None => vec![Part::Running, Part::Pending, Part::Finished],
         };
+        // Skip the parts that earlier pages have shown.
         if parts.len() > 1 {
             parts.retain(|part| *part >= self.start.part);
         }
 
+        // `take` gives the cursor to the first part, and leaves an empty one for the later parts.
         let mut after = self.start.after.clone();
         parts.into_iter().map(|part| Cursor { part, after: std::mem::take(&mut after) }).collect()
     }
@@ -135,7 +138,7 @@ impl TaskQuery {
         !self.kind.is_empty() || !self.worker.is_empty()
     }
 
-    /// The address of these tasks in the pages.
+    /// The address of the monitor's page that lists these tasks.
     fn href(&self) -> String {
         let limit = if self.limit == DEFAULT_LIMIT { String::new() } else { self.limit.to_string() };
         let fields = [
@@ -149,12 +152,13 @@ impl TaskQuery {
         format!("/tasks{}", query(&fields))
     }
 
+    /// The query for the first page of the tasks in `state`, with the other filters unchanged.
     fn with_state(&self, state: Option<TaskState>) -> TaskQuery {
         TaskQuery { state, start: Cursor::default(), ..self.clone() }
     }
 }
 
-/// A page of tasks. `stored` is none if no node counted its history.
+/// A page of tasks. `stored` has the numbers of finished tasks, and is `None` if no node counted them.
 pub fn tasks_page(
     model: &PageModel,
     wanted: &TaskQuery,
@@ -182,7 +186,7 @@ pub fn tasks_page(
         |n: usize| Entry { value: n.to_string(), name: n.to_string(), chosen: n == wanted.limit };
     let tasks = Tasks {
         order,
-        states: states(model, wanted, stored),
+        states: state_filters(model, wanted, stored),
         state: wanted.state.map_or("", TaskState::as_str).to_owned(),
         kind: wanted.kind.clone(),
         worker: wanted.worker.clone(),
@@ -203,24 +207,27 @@ pub fn tasks_page(
     TasksPage { frame, tasks }
 }
 
-fn states(model: &PageModel, wanted: &TaskQuery, stored: Option<&ResultCounts>) -> Vec<Choice> {
-    let count_of = |state: TaskState| {
+/// The links that filter the list by state, each with its number of tasks if that is known.
+fn state_filters(model: &PageModel, wanted: &TaskQuery, stored: Option<&ResultCounts>) -> Vec<Choice> {
+    let count_in_state = |state: TaskState| {
         let counts = if state.is_final() { &stored?.tasks } else { &model.view.work.as_ref()?.tasks };
         Some(counts.get(&state).copied().unwrap_or(0))
     };
-    let count = |state: Option<TaskState>| -> Option<u64> {
+    let list_length = |state: Option<TaskState>| -> Option<u64> {
         match state {
             _ if wanted.is_narrowed() => None,
-            None => TaskState::ALL.into_iter().map(count_of).sum(),
+            None => TaskState::ALL.into_iter().map(count_in_state).sum(),
             // A node lists assigned tasks among the running ones.
-            Some(TaskState::Running) => Some(count_of(TaskState::Running)? + count_of(TaskState::Assigned)?),
-            Some(state) => count_of(state),
+            Some(TaskState::Running) => {
+                Some(count_in_state(TaskState::Running)? + count_in_state(TaskState::Assigned)?)
+            }
+            Some(state) => count_in_state(state),
         }
     };
 
     let choice = |state: Option<TaskState>| Choice {
         name: program::capital(state.map_or("all", TaskState::as_str)),
-        count: count(state).map(grouped).unwrap_or_default(),
+        count: list_length(state).map(grouped).unwrap_or_default(),
         href: wanted.with_state(state).href(),
         chosen: wanted.state == state,
     };

@@ -1,6 +1,6 @@
 //! PURE. A task as a row of a list, and the task's own page with its attempts, config and output.
 //!
-//! The parameter `all` is the link to the page with the full output. If it is `None`, outputs are not shortened.
+//! The parameter `full_href` is the link to the page with the full output. If it is `None`, outputs are not shortened.
 
 use super::cluster_lookup::{ClusterLookup, LookupFailure};
 use super::format::{counted, grouped, moment, query, without_middle};
@@ -26,6 +26,7 @@ pub(super) fn task_href(id: &str) -> String {
     format!("/tasks/{}", percent_encode(id))
 }
 
+/// The address of the list of a worker's tasks.
 fn worker_href(worker: &str) -> String {
     format!("/tasks{}", query(&[("worker", worker)]))
 }
@@ -42,14 +43,13 @@ pub(super) fn state_mark(state: TaskState) -> Mark {
 
 /// Tasks as a list shows them.
 pub(super) fn task_rows(model: &PageModel, tasks: &[TaskRecord]) -> Vec<TaskRow> {
-    let now = model.view.at;
     let known_at = model.view.known_at;
     let row = |task: &TaskRecord| TaskRow {
         id: shorten(&task.task_id, 120),
         href: task_href(&task.task_id),
         state: state_mark(task.state),
         kind: shorten(&task.kind, 60),
-        what: what(task),
+        what: description(task),
         // Attempts that fail through no fault of the task don't count against its limit, so the number may exceed the
         // limit. The limit is then left out, to avoid "3 of 1".
         attempts: match u64::from(task.max_retries) + 1 {
@@ -57,7 +57,7 @@ pub(super) fn task_rows(model: &PageModel, tasks: &[TaskRecord]) -> Vec<TaskRow>
             most => format!("{} of {most}", task.attempt),
         },
         worker: task.worker_id.as_ref().map(|worker| (shorten(worker, 60), worker_href(worker))),
-        created: moment(task.created_at, now),
+        created: moment(task.created_at, model.view.at),
         waited: lasted(task.created_at, task.assigned_at.or(task.finished_at), known_at),
         took: match task.assigned_at {
             // A task that waits for its next attempt runs no more.
@@ -79,7 +79,7 @@ fn lasted(from: Timestamp, until: Option<Timestamp>, now: Timestamp) -> String {
 }
 
 /// What a task does, in a line: the command if it is one.
-fn what(task: &TaskRecord) -> String {
+fn description(task: &TaskRecord) -> String {
     if let Some(batch) = batch(task) {
         return match &batch.tests[..] {
             [] => "collects the tests".to_owned(),
@@ -101,7 +101,10 @@ fn what(task: &TaskRecord) -> String {
 
 /// The batch of tests that a task is, if it is one.
 fn batch(task: &TaskRecord) -> Option<TestBatch> {
-    (task.kind == TESTS).then(|| serde_json::from_str(task.config.get()).ok())?
+    if task.kind != TESTS {
+        return None;
+    }
+    serde_json::from_str(task.config.get()).ok()
 }
 
 fn command_line(config: &CommandConfig) -> String {
@@ -111,12 +114,13 @@ fn command_line(config: &CommandConfig) -> String {
     }
 }
 
-/// The page of one task, or a message that says why it can't be shown. With `whole`, long outputs are not shortened.
+/// The page of one task, or a message that says why it can't be shown. Long outputs are shortened, unless
+/// `shows_full_output` is set.
 pub fn task_page(
     model: &PageModel,
     id: &str,
     asked: &ClusterLookup<TaskRecord>,
-    whole: bool,
+    shows_full_output: bool,
 ) -> Result<web::pages::TaskPage, String> {
     let record = match &asked.outcome {
         Ok(answered) => &answered.value,
@@ -132,15 +136,15 @@ pub fn task_page(
         }
     };
 
-    let all = format!("{}?output=all", task_href(id));
-    let all = (!whole).then_some(all.as_str());
-    let (outputs, outputs_empty) = outputs(record, all);
-    let mut elsewhere = vec![
+    let full_href = format!("{}?output=all", task_href(id));
+    let full_href = if shows_full_output { None } else { Some(full_href.as_str()) };
+    let (outputs, outputs_empty) = outputs(record, full_href);
+    let mut related_links = vec![
         ("Tasks of this type".to_owned(), format!("/tasks{}", query(&[("type", &record.kind)]))),
         ("Log lines that name it".to_owned(), format!("/logs{}", query(&[("q", &record.task_id)]))),
     ];
     if let Some(run) = record.run {
-        elsewhere.insert(0, (format!("Run {run}"), run_href(run)));
+        related_links.insert(0, (format!("Run {run}"), run_href(run)));
     }
 
     let task = Task {
@@ -150,16 +154,16 @@ pub fn task_page(
         source: asked.troubles(model),
         facts: facts(record),
         spans: spans(record, model.view.known_at),
-        life: life(record, model.view.at),
+        life: timeline(record, model.view.at),
         error: record.error.clone().unwrap_or_default().chars().take(4_000).collect(),
-        config: config(record, all),
+        config: config(record, full_href),
         outputs,
         outputs_empty,
-        elsewhere,
+        elsewhere: related_links,
     };
 
     let mut frame = super::polled(model, &format!("Task {}", task.id), NavSection::Tasks);
-    if record.state.is_final() || whole {
+    if record.state.is_final() || shows_full_output {
         // A finished task no longer changes, and uncut output is not fetched repeatedly.
         frame.poll_seconds = 0;
         frame.refresh_seconds = None;
@@ -167,25 +171,27 @@ pub fn task_page(
     Ok(web::pages::TaskPage { frame, task })
 }
 
+/// Where the task stands, in a sentence or two.
 fn summary(model: &PageModel, task: &TaskRecord) -> String {
     let now = model.view.known_at;
-    let waited = |until| Span(seconds_between(task.created_at, until)).to_string();
+    let age_at = |until| Span(seconds_between(task.created_at, until)).to_string();
     match (task.state, &task.worker_id, task.finished_at) {
         (state, _, Some(at)) if state.is_final() => {
-            format!("It ended after {} and {}.", waited(at), counted(u64::from(task.attempt), "attempt"))
+            format!("It ended after {} and {}.", age_at(at), counted(u64::from(task.attempt), "attempt"))
         }
         (TaskState::Pending, _, _) if task.attempt > 0 => {
             let attempts = counted(u64::from(task.attempt), "attempt");
-            format!("It was submitted {} ago, and waits for a retry after {attempts}.", waited(now))
+            format!("It was submitted {} ago, and waits for a retry after {attempts}.", age_at(now))
         }
-        (TaskState::Pending, ..) => format!("It has been waiting for a worker for {}.", waited(now)),
+        (TaskState::Pending, ..) => format!("It has been waiting for a worker for {}.", age_at(now)),
         (_, Some(worker), _) => {
-            format!("Attempt {} is on {worker}. The task was submitted {} ago.", task.attempt, waited(now))
+            format!("Attempt {} is on {worker}. The task was submitted {} ago.", task.attempt, age_at(now))
         }
-        _ => format!("It was submitted {} ago.", waited(now)),
+        _ => format!("It was submitted {} ago.", age_at(now)),
     }
 }
 
+/// The task's settings and requirements, each as a name and a value.
 fn facts(task: &TaskRecord) -> Vec<Fact> {
     let fact = |name: &str, value: String| Fact { name: name.into(), value };
     let mut facts = vec![
@@ -238,15 +244,15 @@ fn outcome_mark(attempt: &Attempt) -> Mark {
 }
 
 /// The task's timeline: its submission, the steps of each attempt, and its end.
-fn life(task: &TaskRecord, now: Timestamp) -> Vec<LifeRow> {
+fn timeline(task: &TaskRecord, now: Timestamp) -> Vec<LifeRow> {
     let mut rows: Vec<(Timestamp, Mark, String)> =
         vec![(task.created_at, Mark::new(Tone::Idle, "submitted"), String::new())];
 
     let left_out = task.attempts.len().saturating_sub(SHOWN_ATTEMPTS);
-    let mut free_since = start_of_first_wait(task, left_out);
+    let mut waiting_since = start_of_first_wait(task, left_out);
 
     for attempt in &task.attempts[left_out..] {
-        let waited = Span(seconds_between(free_since, attempt.assigned_at));
+        let waited = Span(seconds_between(waiting_since, attempt.assigned_at));
         let text = format!("to {} after {waited} of waiting, token {}", attempt.worker_id, attempt.token);
         rows.push((
             attempt.assigned_at,
@@ -265,14 +271,14 @@ fn life(task: &TaskRecord, now: Timestamp) -> Vec<LifeRow> {
             let error =
                 attempt.error.as_deref().map(|e| format!(": {}", shorten(e, 400))).unwrap_or_default();
             rows.push((at, outcome_mark(attempt), format!("after {took}{error}")));
-            free_since = at;
+            waiting_since = at;
         }
     }
 
     if let Some(at) = task.finished_at {
-        let left_out =
+        let note =
             if left_out > 0 { format!("{left_out} earlier attempts are not shown") } else { String::new() };
-        rows.push((at, state_mark(task.state), left_out));
+        rows.push((at, state_mark(task.state), note));
     }
 
     let row = |(at, mark, text)| {
@@ -299,14 +305,16 @@ fn start_of_first_wait(task: &TaskRecord, left_out: usize) -> Timestamp {
 /// The segments of the bar that shows waiting and running, from submission to the end or now, in thousandths.
 fn spans(task: &TaskRecord, now: Timestamp) -> Vec<LifeSpan> {
     let end = task.finished_at.unwrap_or(now).max(task.created_at);
-    let whole = seconds_between(task.created_at, end).max(0.001);
-    let place =
-        |at: Timestamp| (seconds_between(task.created_at, at) / whole * 1_000.0).clamp(0.0, 1_000.0) as u32;
+    let total_seconds = seconds_between(task.created_at, end).max(0.001);
+    let thousandths = |at: Timestamp| {
+        (seconds_between(task.created_at, at) / total_seconds * 1_000.0).clamp(0.0, 1_000.0) as u32
+    };
 
     let mut spans = Vec::new();
     let mut add = |from: Timestamp, until: Timestamp, class, title: String| {
-        let x = place(from).min(998);
-        let width = place(until).saturating_sub(x).max(2);
+        // Every segment is at least two thousandths wide, so that it stays visible.
+        let x = thousandths(from).min(998);
+        let width = thousandths(until).saturating_sub(x).max(2);
         spans.push(LifeSpan {
             x,
             width,
@@ -316,9 +324,9 @@ fn spans(task: &TaskRecord, now: Timestamp) -> Vec<LifeSpan> {
     };
 
     let left_out = task.attempts.len().saturating_sub(SHOWN_ATTEMPTS);
-    let mut free_since = start_of_first_wait(task, left_out);
+    let mut waiting_since = start_of_first_wait(task, left_out);
     for attempt in &task.attempts[left_out..] {
-        add(free_since, attempt.assigned_at, "wait", "waited".into());
+        add(waiting_since, attempt.assigned_at, "wait", "waited".into());
         let until = attempt.finished_at.unwrap_or(end);
         let class = match attempt.outcome {
             Some(AttemptOutcome::Completed) => "good",
@@ -331,20 +339,22 @@ fn spans(task: &TaskRecord, now: Timestamp) -> Vec<LifeSpan> {
             class,
             format!("attempt {} with {}", attempt.attempt, shorten(&attempt.worker_id, 60)),
         );
-        free_since = until;
+        waiting_since = until;
     }
 
-    if task.attempts.is_empty() || !task.state.is_final() && task.state == TaskState::Pending {
-        add(free_since, end, "wait", "waited".into());
+    // The bar ends with a wait if the task never had an attempt, or waits for its next one.
+    if task.attempts.is_empty() || task.state == TaskState::Pending {
+        add(waiting_since, end, "wait", "waited".into());
     }
     spans
 }
 
-fn config(task: &TaskRecord, all: Option<&str>) -> Output {
+/// What the task was asked to do: its tests, its command, or else its config.
+fn config(task: &TaskRecord, full_href: Option<&str>) -> Output {
     if let Some(TestBatch { program, arguments, cwd, tests, .. }) = batch(task) {
         let command = std::iter::once(program).chain(arguments).collect::<Vec<_>>().join(" ");
         let text = format!("{command}\n\nin {cwd}\n\n{}", tests.join("\n"));
-        return output("Tests", "config-title", &text, all);
+        return output("Tests", "config-title", &text, full_href);
     }
     let (name, text) = match serde_json::from_str::<CommandConfig>(task.config.get()) {
         Ok(config) if task.kind == "command" => {
@@ -359,7 +369,7 @@ fn config(task: &TaskRecord, all: Option<&str>) -> Output {
         }
         _ => ("Config", config_text(task)),
     };
-    output(name, "config-title", &text, all)
+    output(name, "config-title", &text, full_href)
 }
 
 /// A task's config without the values of its `env`. They are often passwords, and the pages may need no login.
@@ -376,9 +386,9 @@ fn config_text(task: &TaskRecord) -> String {
 }
 
 /// The result of a task whose worker has its own format: each log in it as text, and then its other fields.
-fn custom_result(json: &str, all: Option<&str>) -> Vec<Output> {
+fn custom_result(json: &str, full_href: Option<&str>) -> Vec<Output> {
     let Ok(mut result) = serde_json::from_str::<Value>(json) else {
-        return vec![output("Result", "result-title", json, all)];
+        return vec![output("Result", "result-title", json, full_href)];
     };
 
     let mut outputs = Vec::new();
@@ -388,18 +398,18 @@ fn custom_result(json: &str, all: Option<&str>) -> Vec<Output> {
             "stderr" => "Standard error".to_owned(),
             other => format!("Result: {}", shorten(other, 60)),
         };
-        outputs.push(output(&name, &format!("log-{nth}-title"), log, all));
+        outputs.push(output(&name, &format!("log-{nth}-title"), log, full_href));
     }
 
-    let is_used_up = !outputs.is_empty() && result.as_object().is_some_and(|fields| fields.is_empty());
-    if !is_used_up {
-        outputs.push(output("Result", "result-title", &outline(&result), all));
+    let had_only_logs = !outputs.is_empty() && result.as_object().is_some_and(|fields| fields.is_empty());
+    if !had_only_logs {
+        outputs.push(output("Result", "result-title", &outline(&result), full_href));
     }
     outputs
 }
 
 /// The outputs of a batch: one line per test, failures first, and then the runner's error and what it printed, if any.
-fn verdicts(mut result: BatchResult, all: Option<&str>) -> Vec<Output> {
+fn batch_outputs(mut result: BatchResult, full_href: Option<&str>) -> Vec<Output> {
     result.tests.sort_by_key(|test| !test.outcome.is_bad());
     let line = |test: &TestResult| {
         let message = test.message.as_deref().map(|message| format!("  {}", shorten(message, 200)));
@@ -414,12 +424,12 @@ fn verdicts(mut result: BatchResult, all: Option<&str>) -> Vec<Output> {
     ]
     .into_iter()
     .filter(|(_, _, text)| !text.trim().is_empty())
-    .map(|(name, id, text)| output(name, id, &text, all))
+    .map(|(name, id, text)| output(name, id, &text, full_href))
     .collect()
 }
 
 /// The outputs of a task's result, and the text to show if there are none.
-fn outputs(task: &TaskRecord, all: Option<&str>) -> (Vec<Output>, String) {
+fn outputs(task: &TaskRecord, full_href: Option<&str>) -> (Vec<Output>, String) {
     let Some(result) = &task.result else {
         let empty = match task.state {
             TaskState::Failed => "The task failed without output",
@@ -431,27 +441,34 @@ fn outputs(task: &TaskRecord, all: Option<&str>) -> (Vec<Output>, String) {
     };
 
     if let Some(result) = batch(task).and_then(|_| serde_json::from_str::<BatchResult>(result.get()).ok()) {
-        return (verdicts(result, all), "The runner reported no test".into());
+        return (batch_outputs(result, full_href), "The runner reported no test".into());
     }
 
     let command =
         if task.kind == "command" { serde_json::from_str::<CommandOutput>(result.get()).ok() } else { None };
     let Some(command) = command else {
-        return (custom_result(result.get(), all), String::new());
+        return (custom_result(result.get(), full_href), String::new());
     };
 
-    let mut stdout = output("Standard output", "stdout-title", &command.stdout, all);
-    let mut how = match (command.exit_code, command.signal, command.timed_out) {
-        (_, _, true) => "The time limit ended it".to_owned(),
-        (Some(code), ..) => format!("Exit code {code}"),
-        (None, Some(signal), _) => format!("Signal {signal} ended it"),
-        (None, None, _) => "How it ended is not known".to_owned(),
-    };
-    how.push_str(&format!(" after {}. ", Span(command.duration_seconds)));
+    let mut stdout = output("Standard output", "stdout-title", &command.stdout, full_href);
+    let mut note = format!("{} after {}. ", how_it_ended(&command), Span(command.duration_seconds));
     if command.dropped_bytes > 0 {
         let dropped = triage::evidence::report::bytes(command.dropped_bytes);
-        how.push_str(&format!("The worker dropped {dropped} between head and tail. "));
+        note.push_str(&format!("The worker dropped {dropped} between head and tail. "));
     }
-    stdout.note.insert_str(0, &how);
-    (vec![stdout, output("Standard error", "stderr-title", &command.stderr, all)], String::new())
+    stdout.note.insert_str(0, &note);
+    (vec![stdout, output("Standard error", "stderr-title", &command.stderr, full_href)], String::new())
+}
+
+/// Says how a command ended. A timeout takes precedence over the exit code or the signal that it caused.
+fn how_it_ended(command: &CommandOutput) -> String {
+    if command.timed_out {
+        "The time limit ended it".to_owned()
+    } else if let Some(code) = command.exit_code {
+        format!("Exit code {code}")
+    } else if let Some(signal) = command.signal {
+        format!("Signal {signal} ended it")
+    } else {
+        "How it ended is not known".to_owned()
+    }
 }

@@ -17,7 +17,7 @@ use web::fragments::{Command, Mark, Tone};
 use web::pages::NavSection;
 use web::runs::{Failure, TestPage, TestRow};
 
-/// Characters of a name that a list shows.
+/// The most characters of a test's name that a list shows.
 pub(super) const SHOWN_NAME_CHARS: usize = 240;
 /// The most bytes of a test's name that go into a URL. For a longer name, the URL also has a hash of the full name.
 const ADDRESS_BYTES: usize = 300;
@@ -26,17 +26,17 @@ const SHOWN_OUTPUTS: usize = 25;
 /// Only the end of such an output is shown: at most this many lines, and at most [`OUTPUT_BYTES`].
 const OUTPUT_LINES: usize = 60;
 const OUTPUT_BYTES: usize = 6 * 1024;
-/// Other tests with the same error that are named.
+/// How many more tests of a group are named after its first.
 const SHOWN_OTHERS: usize = 50;
 /// The longest path or test name, in bytes, that may appear in a suggested command.
 const COMMAND_BYTES: usize = 2_000;
 /// How many tests are requested when one is searched for by the beginning of its name.
 const CANDIDATES: &str = "200";
 
-/// Where tests are listed.
+/// What the rows of a list of tests need besides the tests.
 pub(super) struct Context<'a> {
     pub model: &'a PageModel,
-    /// Whether the tests are of many runs.
+    /// Whether the list covers several runs, so that each row must name its run.
     pub of_many: bool,
 }
 
@@ -44,14 +44,15 @@ pub(super) struct Context<'a> {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct TestQuery {
-    /// Its name, or the beginning of it.
+    /// The test's name, or the beginning of a long name.
     pub name: String,
     /// The fingerprint of the whole name, if `name` is only its beginning.
     pub key: String,
 }
 
 impl TestQuery {
-    fn of(name: &str) -> TestQuery {
+    /// The query for the test with this full name, which is cut if it is too long for a URL.
+    fn for_test(name: &str) -> TestQuery {
         let mut end = ADDRESS_BYTES.min(name.len());
         while !name.is_char_boundary(end) {
             end -= 1;
@@ -60,7 +61,8 @@ impl TestQuery {
         TestQuery { name: name[..end].to_owned(), key }
     }
 
-    fn means(&self, name: &str) -> bool {
+    /// Whether the test with this full name is the wanted one.
+    fn matches_name(&self, name: &str) -> bool {
         if self.key.is_empty() { self.name == name } else { self.key == fingerprint(name) }
     }
 
@@ -103,15 +105,15 @@ impl TestQuery {
         format!("/api/tests/history{}", query(&fields))
     }
 
-    /// The test that is meant.
+    /// Finds the wanted test in `page`.
     pub fn pick<'a>(&self, page: &'a RunTestPage) -> Option<&'a RunTest> {
-        page.tests.iter().find(|test| self.means(&test.result.test))
+        page.tests.iter().find(|test| self.matches_name(&test.result.test))
     }
 }
 
 /// The page of a test in a run.
 pub(super) fn test_href(name: &str, run: u64) -> String {
-    TestQuery::of(name).href(run)
+    TestQuery::for_test(name).href(run)
 }
 
 fn outcome(test: &RunTest) -> Mark {
@@ -124,6 +126,7 @@ fn outcome(test: &RunTest) -> Mark {
     }
 }
 
+/// A test's row. Its bar shows its duration as a share of `longest_seconds`.
 fn test_row(context: &Context<'_>, test: &RunTest, longest_seconds: f64) -> TestRow {
     let result = &test.result;
     let key = fingerprint(&result.test);
@@ -141,7 +144,7 @@ fn test_row(context: &Context<'_>, test: &RunTest, longest_seconds: f64) -> Test
     }
 }
 
-/// Tests in the order in which they come.
+/// A row for each test, in the given order.
 pub(super) fn test_rows(context: &Context<'_>, tests: &[RunTest]) -> Vec<TestRow> {
     let longest = tests.iter().map(|test| test.result.seconds).fold(0.0, f64::max);
     tests.iter().map(|test| test_row(context, test, longest)).collect()
@@ -167,14 +170,14 @@ fn without_addresses(error: &str) -> String {
 
 /// Groups failed tests by their error. The first test of each group represents it.
 pub(super) fn failures(context: &Context<'_>, tests: &[RunTest]) -> Vec<Failure> {
-    let mut places: HashMap<String, usize> = HashMap::new();
+    let mut group_by_error: HashMap<String, usize> = HashMap::new();
     let mut groups: Vec<Vec<&RunTest>> = Vec::new();
     for test in tests {
         let error = error_of(test);
         // A test without an error text forms its own group, because two such tests need not have the same cause.
         let error = if error.is_empty() { test.result.test.clone() } else { without_addresses(error) };
-        let place = *places.entry(error).or_insert(groups.len());
-        match groups.get_mut(place) {
+        let index = *group_by_error.entry(error).or_insert(groups.len());
+        match groups.get_mut(index) {
             Some(group) => group.push(test),
             None => groups.push(vec![test]),
         }
@@ -182,6 +185,7 @@ pub(super) fn failures(context: &Context<'_>, tests: &[RunTest]) -> Vec<Failure>
     groups.iter().enumerate().map(|(nth, group)| failure(context, group, nth < SHOWN_OUTPUTS)).collect()
 }
 
+/// Describes a group of tests with the same error. `group` must not be empty.
 fn failure(context: &Context<'_>, group: &[&RunTest], with_output: bool) -> Failure {
     let first = group[0];
     let others = &group[1..];
@@ -212,7 +216,7 @@ pub struct TestBackground {
     pub history: ClusterLookup<TestHistoryPage>,
     /// All failed tests of the run, if this test is one of them.
     pub failed: Option<RunTestPage>,
-    /// The batch that it ran in.
+    /// The task that ran the test.
     pub task: Option<TaskRecord>,
 }
 
@@ -223,18 +227,24 @@ pub fn path_of_failures(run: u64) -> String {
 }
 
 /// A test's own page.
-pub fn test_page(model: &PageModel, run: &RunRecord, test: &RunTest, around: &TestBackground) -> TestPage {
+pub fn test_page(
+    model: &PageModel,
+    run: &RunRecord,
+    test: &RunTest,
+    background: &TestBackground,
+) -> TestPage {
     let name = &test.result.test;
     let context = Context { model, of_many: true };
-    let known = around.history.value().and_then(|page| page.tests.iter().find(|known| known.test == *name));
+    let totals =
+        background.history.value().and_then(|page| page.tests.iter().find(|other| other.test == *name));
     let text = test.result.output.as_deref().filter(|text| !text.trim().is_empty());
 
     let mut frame = super::frame(model, &shorten(name, 120), NavSection::Runs, super::PLAIN_STREAM.into());
     frame.refresh_seconds = None;
 
-    let failed = around.failed.as_ref().map_or(&[][..], |page| &page.tests);
-    let place = failed.iter().position(|other| other.result.test == *name);
-    let href = |nth: usize| failed.get(nth).map(|other| test_href(&other.result.test, run.run));
+    let failed = background.failed.as_ref().map_or(&[][..], |page| &page.tests);
+    let position = failed.iter().position(|other| other.result.test == *name);
+    let failure_href = |nth: usize| failed.get(nth).map(|other| test_href(&other.result.test, run.run));
 
     TestPage {
         frame,
@@ -243,40 +253,43 @@ pub fn test_page(model: &PageModel, run: &RunRecord, test: &RunTest, around: &Te
         project: run.spec.project.as_ref().map(|project| (shorten(project, 80), project_href(project, ""))),
         task_href: task_href(&test.task_id),
         output: text.map(|text| output("Output", "output-title", text, None)),
-        history: match known {
-            Some(known) => describe_history(known),
+        history: match totals {
+            Some(totals) => describe_history(totals),
             None if run.spec.project.is_none() => {
                 "This run belongs to no project, so there is no history.".into()
             }
-            None if around.history.value().is_some() => {
+            None if background.history.value().is_some() => {
                 "The project's last runs don't have this test.".into()
             }
             None => "No node answered, so its history is unknown.".into(),
         },
-        past: test_rows(&context, &around.past),
-        place: match (place, &around.failed) {
+        past: test_rows(&context, &background.past),
+        place: match (position, &background.failed) {
             (Some(nth), Some(page)) => format!("Failure {} of {}", nth + 1, grouped(page.total)),
             _ => String::new(),
         },
-        previous: place.and_then(|nth| href(nth.checked_sub(1)?)),
-        next: place.and_then(|nth| href(nth + 1)),
-        commands: around.task.as_ref().and_then(|task| repeat(task, name)).into_iter().collect(),
+        previous: position.and_then(|nth| failure_href(nth.checked_sub(1)?)),
+        next: position.and_then(|nth| failure_href(nth + 1)),
+        commands: background.task.as_ref().and_then(|task| rerun_command(task, name)).into_iter().collect(),
     }
 }
 
 /// A shell command that runs this test alone, built from the config of its batch. Only pytest is supported.
-fn repeat(task: &TaskRecord, test: &str) -> Option<Command> {
+fn rerun_command(task: &TaskRecord, test: &str) -> Option<Command> {
     let batch: TestBatch = serde_json::from_str(task.config.get()).ok()?;
     if batch.runner != "pytest" {
         return None;
     }
 
     let nth = batch.tests.iter().position(|other| other == test)?;
-    let (_, within) = test.split_once("::")?;
+    // For pytest, a batch's `places` has the file of each test. It replaces the part of the name before `::`.
+    let (_, name_in_file) = test.split_once("::")?;
     let file = batch.places.get(nth).filter(|place| !place.is_empty())?;
-    let words = [batch.cwd.as_str(), &batch.program, &format!("{file}::{within}")].map(shell_word);
-    let [cwd, program, test] = words;
-    let text = format!("cd {} && {} {}", cwd?, program?, test?);
+
+    let cwd = shell_word(&batch.cwd)?;
+    let program = shell_word(&batch.program)?;
+    let selector = shell_word(&format!("{file}::{name_in_file}"))?;
+    let text = format!("cd {cwd} && {program} {selector}");
     Some(Command { name: "Run this test alone".to_owned(), text })
 }
 
@@ -288,16 +301,16 @@ fn shell_word(text: &str) -> Option<String> {
 }
 
 /// Describes how often a test failed or was flaky in the project's last runs, and how long it usually takes.
-fn describe_history(known: &TestHistory) -> String {
-    if known.runs == 1 {
+fn describe_history(totals: &TestHistory) -> String {
+    if totals.runs == 1 {
         return "No other of the last runs has this test.".to_owned();
     }
-    let runs = format!("{} runs", grouped(u64::from(known.runs)));
-    let bad = match (known.failed, known.flaky) {
+    let runs = format!("{} runs", grouped(u64::from(totals.runs)));
+    let bad = match (totals.failed, totals.flaky) {
         (0, 0) => "never failed".to_owned(),
         (failed, 0) => format!("failed in {failed}"),
         (0, flaky) => format!("was flaky in {flaky}"),
         (failed, flaky) => format!("failed in {failed} and was flaky in {flaky}"),
     };
-    format!("Of the last {runs} that have it, it {bad}. It usually takes {}.", Span(known.seconds))
+    format!("Of the last {runs} that have it, it {bad}. It usually takes {}.", Span(totals.seconds))
 }

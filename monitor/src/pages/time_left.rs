@@ -28,39 +28,46 @@ pub(super) fn progress(run: &RunRecord) -> (u64, u64) {
             // ended. While the run is running, assume that each remaining entry expands to as many tests as the ended
             // entries did on average.
             let ended = u64::from(outcomes.ended());
-            let listed = ended.saturating_sub(u64::from(run.more_tests));
-            let left = u64::from(tests).saturating_sub(listed);
-            let is_guess = run.state == RunState::Running && listed > 0;
-            (ended, ended + if is_guess { left * ended / listed } else { left })
+            let ended_entries = ended.saturating_sub(u64::from(run.more_tests));
+            let remaining_entries = u64::from(tests).saturating_sub(ended_entries);
+            let can_extrapolate = run.state == RunState::Running && ended_entries > 0;
+            let remaining =
+                if can_extrapolate { remaining_entries * ended / ended_entries } else { remaining_entries };
+            (ended, ended + remaining)
         }
     };
     // A runner may report tests that were not requested.
     (done, all.max(done))
 }
 
-/// Estimates how many seconds a run still needs. `before` is the previous run of the same name.
-pub(super) fn seconds_left(run: &RunRecord, before: Option<&RunRecord>, now: Timestamp) -> Option<f64> {
+/// Estimates how many seconds a run still needs. `previous` is the previous run of the same name.
+pub(super) fn seconds_left(run: &RunRecord, previous: Option<&RunRecord>, now: Timestamp) -> Option<f64> {
     let (done, all) = progress(run);
     if run.state != RunState::Running || done == all {
         return None;
     }
-    let lasts = seconds_between(run.started_at, now);
+
+    let elapsed_seconds = seconds_between(run.started_at, now);
     let share = done as f64 / all as f64;
-    let has_speed = share >= LEAST_SHARE && lasts >= LEAST_SECONDS;
-    let by_speed = has_speed.then(|| lasts * (1.0 - share) / share);
-    let by_history = before.and_then(|before| expected_seconds(before, all)).map(|whole| whole - lasts);
+    let has_speed = share >= LEAST_SHARE && elapsed_seconds >= LEAST_SECONDS;
+    let by_speed = has_speed.then(|| elapsed_seconds * (1.0 - share) / share);
+
+    let expected_total = previous.and_then(|previous| expected_seconds(previous, all));
+    let by_history = expected_total.map(|total| total - elapsed_seconds);
     match (by_speed, by_history.filter(|left| *left > 0.0)) {
         (Some(speed), Some(history)) => Some(share * speed + (1.0 - share) * history),
         (speed, history) => speed.or(history),
     }
 }
 
-/// How long a run of `all` tests takes if it goes like `before`.
-fn expected_seconds(before: &RunRecord, all: u64) -> Option<f64> {
-    let took = seconds_between(before.started_at, before.finished_at?);
-    let times_as_large = all as f64 / progress(before).1.max(1) as f64;
+/// How long a run of `all` tests takes at the speed of `previous`. `None` if that run did not finish, or if its size is
+/// too different.
+fn expected_seconds(previous: &RunRecord, all: u64) -> Option<f64> {
+    let took = seconds_between(previous.started_at, previous.finished_at?);
+    let (_, all_of_previous) = progress(previous);
+    let times_as_large = all as f64 / all_of_previous.max(1) as f64;
     let is_alike = (MOST_TIMES_AS_LARGE.recip()..=MOST_TIMES_AS_LARGE).contains(&times_as_large);
-    (before.state == RunState::Finished && is_alike).then_some(took * times_as_large)
+    (previous.state == RunState::Finished && is_alike).then_some(took * times_as_large)
 }
 
 /// Formats an estimate, such as `about 1m 20s`. Longer times are rounded up in larger steps, which keeps the text

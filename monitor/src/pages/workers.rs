@@ -11,13 +11,14 @@ use web::fragments::{Button, Mark, Tone};
 use web::listings::{Choice, WorkerRow, Workers};
 use web::pages::{NavSection, WorkersPage};
 
-/// Workers that a page shows.
+/// The most workers that a page shows.
 const SHOWN_WORKERS: usize = 500;
-/// Labels of one worker.
+/// The most labels, and the most resources, that are shown for one worker.
 const SHOWN_LABELS: usize = 24;
 /// Labels that begin with this are for Holdfast's programs, not for people.
-const OWN_LABEL_PREFIX: &str = "holdfast/";
+const INTERNAL_LABEL_PREFIX: &str = "holdfast/";
 
+/// The address of the list of the workers in `state`, or of all workers.
 fn href(state: Option<WorkerState>) -> String {
     format!("/workers{}", query(&[("state", state.map_or("", WorkerState::as_str))]))
 }
@@ -41,7 +42,7 @@ pub fn workers_page(
     asked: &ClusterLookup<WorkerList>,
 ) -> WorkersPage {
     let all: &[WorkerRecord] = asked.value().map_or(&[], |list| &list.workers);
-    let fitting: Vec<&WorkerRecord> = all.iter().filter(|w| state.is_none_or(|s| w.state == s)).collect();
+    let matching: Vec<&WorkerRecord> = all.iter().filter(|w| state.is_none_or(|s| w.state == s)).collect();
     let choice = |wanted: Option<WorkerState>| Choice {
         name: program::capital(wanted.map_or("all", WorkerState::as_str)),
         count: match asked.value() {
@@ -65,11 +66,11 @@ pub fn workers_page(
     let workers = Workers {
         states: std::iter::once(None).chain(WorkerState::ALL.map(Some)).map(choice).collect(),
         source: asked.troubles(model),
-        rows: fitting.iter().take(SHOWN_WORKERS).map(|worker| row(model, worker)).collect(),
+        rows: matching.iter().take(SHOWN_WORKERS).map(|worker| row(model, worker)).collect(),
         empty,
         empty_hint,
         automatic_hold: automatic_hold(model),
-        more: fitting.len().saturating_sub(SHOWN_WORKERS),
+        more: matching.len().saturating_sub(SHOWN_WORKERS),
     };
     WorkersPage { frame: super::polled(model, "Workers", NavSection::Workers), workers }
 }
@@ -80,6 +81,7 @@ fn can_hold(model: &PageModel) -> bool {
     model.view.acting_leader().is_some_and(|(leader, _)| leader.stated.is_some())
 }
 
+/// A sentence that says whether the cluster holds workers by itself, and the button that changes the setting.
 fn automatic_hold(model: &PageModel) -> Option<(&'static str, Button)> {
     if !can_hold(model) {
         return None;
@@ -108,12 +110,12 @@ fn buttons(model: &PageModel, worker: &WorkerRecord) -> Vec<Button> {
     let Some(work) = model.view.work_health() else { return Vec::new() };
 
     let is_in_service = matches!(worker.state, WorkerState::Active | WorkerState::Busy);
-    let is_by_operator = !is_in_service && work.held_by_operator.contains(&worker.worker_id);
+    let is_held_by_operator = !is_in_service && work.held_by_operator.contains(&worker.worker_id);
 
-    let of = |label, action| button(label, action, &worker.worker_id, "/workers");
-    let hold = (!is_by_operator).then(|| of("Hold", "hold-worker"));
-    let release =
-        (is_by_operator || worker.state == WorkerState::Held).then(|| of("Release", "release-worker"));
+    let worker_button = |label, action| button(label, action, &worker.worker_id, "/workers");
+    let hold = (!is_held_by_operator).then(|| worker_button("Hold", "hold-worker"));
+    let release = (is_held_by_operator || worker.state == WorkerState::Held)
+        .then(|| worker_button("Release", "release-worker"));
     hold.into_iter().chain(release).collect()
 }
 
@@ -125,7 +127,7 @@ fn limit(worker: &WorkerRecord) -> Option<String> {
 }
 
 fn row(model: &PageModel, worker: &WorkerRecord) -> WorkerRow {
-    let labels = worker.labels.iter().filter(|(key, _)| !key.starts_with(OWN_LABEL_PREFIX));
+    let labels = worker.labels.iter().filter(|(key, _)| !key.starts_with(INTERNAL_LABEL_PREFIX));
     let labels = labels.take(SHOWN_LABELS).map(|(k, v)| shorten(&format!("{k}={v}"), 80));
     let resources: Vec<String> =
         worker.resources.iter().take(SHOWN_LABELS).map(|(k, n)| format!("{} {k}", grouped(*n))).collect();

@@ -16,24 +16,24 @@ fn runs(vertices: &[Option<Vertex>]) -> impl Iterator<Item = Vec<Vertex>> {
 }
 
 /// Returns the path that connects the vertices of one run.
-fn through(run: &[Vertex]) -> String {
+fn path_through(run: &[Vertex]) -> String {
     let points: Vec<String> = run.iter().map(|vertex| format!("{:.1} {:.1}", vertex.x, vertex.y)).collect();
     format!("M{}", points.join("L"))
 }
 
 /// Returns the path of a line that breaks at every gap.
 pub fn line(vertices: &[Option<Vertex>]) -> String {
-    runs(vertices).filter(|run| run.len() > 1).map(|run| through(&run)).collect()
+    runs(vertices).filter(|run| run.len() > 1).map(|run| path_through(&run)).collect()
 }
 
 /// Returns a very short line for each vertex that has no neighbour. Round line caps turn each into a dot.
 pub fn dots(vertices: &[Option<Vertex>]) -> String {
-    runs(vertices).filter(|run| run.len() == 1).map(|run| through(&run) + "h.01").collect()
+    runs(vertices).filter(|run| run.len() == 1).map(|run| path_through(&run) + "h.01").collect()
 }
 
 /// Returns the path of the area between the line and the bottom.
 pub fn area(vertices: &[Option<Vertex>]) -> String {
-    let closed = |run: Vec<Vertex>| format!("{}V100H{:.1}Z", through(&run), run[0].x);
+    let closed = |run: Vec<Vertex>| format!("{}V100H{:.1}Z", path_through(&run), run[0].x);
     runs(vertices).filter(|run| run.len() > 1).map(closed).collect()
 }
 

@@ -28,6 +28,7 @@ pub enum Unit {
 /// The multiple of a unit in which a value is written, such as MiB.
 #[derive(Debug, Clone)]
 struct Multiple {
+    /// How many base units make one of this multiple, such as 1,024 for KiB.
     size: f64,
     /// What follows the number, with its space if it takes one.
     suffix: String,
@@ -49,7 +50,7 @@ impl Unit {
             }
             Unit::Bytes => {
                 let names = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-                let power = power(value, 1_024.0);
+                let power = prefix_index(value, 1_024.0);
                 Multiple { size: 1_024_f64.powi(power as i32), suffix: format!(" {}", names[power]) }
             }
         }
@@ -58,30 +59,30 @@ impl Unit {
     /// Formats the number and the unit of a value separately, as in `("1.5", "GiB")`.
     pub fn parts(self, value: f64) -> (String, String) {
         let multiple = self.multiple(value);
-        (number(value / multiple.size), multiple.suffix.trim_start().to_owned())
+        (format_number(value / multiple.size), multiple.suffix.trim_start().to_owned())
     }
 
     /// Formats a value as people read it: `0.42/s`, `18 ms`, `1.5 GiB`, `12.3k`.
     pub fn format(self, value: f64) -> String {
         let multiple = self.multiple(value);
-        number(value / multiple.size) + &multiple.suffix
+        format_number(value / multiple.size) + &multiple.suffix
     }
 }
 
 /// Returns how often `value` has to be divided by `base` to get below 1,000; six times at most.
-fn power(value: f64, base: f64) -> usize {
+fn prefix_index(value: f64, base: f64) -> usize {
     (0..6).find(|power| value < 1e3 * base.powi(*power as i32)).unwrap_or(6)
 }
 
 /// Returns the multiple of `unit` with the SI prefix that suits `value`.
 fn prefixed(value: f64, unit: &str) -> Multiple {
     let prefixes = ["", "k", "M", "G", "T", "P", "E"];
-    let power = power(value, 1e3);
+    let power = prefix_index(value, 1e3);
     Multiple { size: 1e3_f64.powi(power as i32), suffix: format!("{}{unit}", prefixes[power]) }
 }
 
 /// Formats a number with up to three digits. A number that is not zero is never shown as zero.
-fn number(value: f64) -> String {
+fn format_number(value: f64) -> String {
     if value > 0.0 && value < 0.005 {
         return "<0.01".to_owned();
     }
@@ -110,6 +111,7 @@ pub struct Scale {
     multiple: Multiple,
     /// The distance between two ticks, in that multiple.
     step: f64,
+    /// How many steps lie between zero and the top of the scale.
     intervals: u32,
 }
 
@@ -141,7 +143,7 @@ impl Scale {
         let level = |nth: u32| {
             let suffix = if nth == 0 { "" } else { self.multiple.suffix.as_str() };
             let at = 100.0 * f64::from(self.intervals - nth) / f64::from(self.intervals);
-            Level { at: format!("{at:.1}"), text: number(self.step * f64::from(nth)) + suffix }
+            Level { at: format!("{at:.1}"), text: format_number(self.step * f64::from(nth)) + suffix }
         };
         (0..=self.intervals).map(level).collect()
     }

@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 pub(super) fn render(name: &str, text: &str) -> Article {
     let mut title = None;
     let mut sections = Vec::new();
-    let mut ids = BTreeSet::new();
-    let mut depth = 0;
+    let mut used_ids = BTreeSet::new();
+    let mut heading_depth = 0;
     let mut output = Vec::new();
 
     let mut events = Parser::new_ext(text, Options::ENABLE_TABLES | Options::ENABLE_STRIKETHROUGH);
@@ -22,10 +22,13 @@ pub(super) fn render(name: &str, text: &str) -> Article {
         match event {
             Event::Start(Tag::Heading { level, .. }) => {
                 let heading = text_until(&mut events, TagEnd::Heading(level));
-                let id = unused_id(&heading, &mut ids);
+                let id = reserve_id(&heading, &mut used_ids);
                 // Screen readers expect no level to be skipped.
-                depth = (level as usize).min(depth + 1);
-                output.push(html(format!("<h{depth} id=\"{id}\">{}</h{depth}>\n", escaped(&heading))));
+                heading_depth = (level as usize).min(heading_depth + 1);
+                output.push(raw_html(format!(
+                    "<h{heading_depth} id=\"{id}\">{}</h{heading_depth}>\n",
+                    escaped(&heading)
+                )));
 
                 if level == HeadingLevel::H1 {
                     title.get_or_insert(heading);
@@ -35,19 +38,19 @@ pub(super) fn render(name: &str, text: &str) -> Article {
             }
             Event::Start(Tag::CodeBlock(kind)) => {
                 let code = text_until(&mut events, TagEnd::CodeBlock);
-                output.push(html(code_block(&kind, &code)));
+                output.push(raw_html(code_block(&kind, &code)));
             }
             // pulldown-cmark does not escape quotation marks. Behind a reverse proxy, the monitor would then take an
             // `href="/…"` in a code sample for a link, and insert the proxy's path into it.
-            Event::Code(code) => output.push(html(format!("<code>{}</code>", escaped(&code)))),
+            Event::Code(code) => output.push(raw_html(format!("<code>{}</code>", escaped(&code)))),
             Event::Start(Tag::Table(columns)) => {
-                output.push(html(
+                output.push(raw_html(
                     r#"<div class="scroll" role="group" aria-label="Table" tabindex="0">"#.into(),
                 ));
                 // The alignment is dropped, because pulldown-cmark would write it as `style=`.
                 output.push(Event::Start(Tag::Table(vec![Alignment::None; columns.len()])));
             }
-            Event::End(TagEnd::Table) => output.extend([event, html("</div>".into())]),
+            Event::End(TagEnd::Table) => output.extend([event, raw_html("</div>".into())]),
             Event::Start(Tag::Link { link_type, dest_url, title, id }) if link_type != LinkType::Email => {
                 let dest_url = address(&dest_url).into();
                 output.push(Event::Start(Tag::Link { link_type, dest_url, title, id }));
@@ -100,7 +103,7 @@ fn text_until<'a>(events: &mut impl Iterator<Item = Event<'a>>, end: TagEnd) -> 
 /// Returns an id for a heading that is not yet in `used`, and adds it there.
 ///
 /// The ids are those that GitHub and mdBook make, because the manual's links are written for them.
-fn unused_id(heading: &str, used: &mut BTreeSet<String>) -> String {
+fn reserve_id(heading: &str, used: &mut BTreeSet<String>) -> String {
     let kept: String = heading.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).collect();
     let plain = kept.to_lowercase().replace(' ', "-");
 
@@ -123,7 +126,8 @@ fn code_block(kind: &CodeBlockKind<'_>, code: &str) -> String {
     )
 }
 
-fn html(markup: String) -> Event<'static> {
+/// An event that puts `markup` into the output without escaping it.
+fn raw_html(markup: String) -> Event<'static> {
     Event::InlineHtml(markup.into())
 }
 

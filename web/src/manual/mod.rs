@@ -97,14 +97,15 @@ impl Manual {
 
     /// Renders the page with this name, which is its file name without `.md`.
     pub fn article(&self, name: &str) -> Option<Article> {
-        let (name, text) = self.pages.iter().find(|(own, _)| *own == name)?;
+        let (name, text) = self.pages.iter().find(|(file, _)| *file == name)?;
         Some(markdown::render(name, text))
     }
 
     /// Returns the image with this file name, unless its format is unknown.
     pub fn image(&self, name: &str) -> Option<Image> {
-        let (_, bytes) = self.images.iter().find(|(own, _)| *own == name)?;
-        let content_type = match name.rsplit_once('.')?.1 {
+        let (_, bytes) = self.images.iter().find(|(file, _)| *file == name)?;
+        let (_, extension) = name.rsplit_once('.')?;
+        let content_type = match extension {
             "png" => "image/png",
             "svg" => "image/svg+xml",
             "webp" => "image/webp",

@@ -26,7 +26,7 @@ pub fn create(path: &Path, nodes: &[NodeObservation], files: &[NamedText]) -> io
 pub fn write(out: &mut dyn Write, nodes: &[NodeObservation], files: &[NamedText]) -> io::Result<()> {
     let mut tar = tar::Builder::new(GzEncoder::new(out, Compression::default()));
     for (name, text) in files {
-        add(&mut tar, name, text.as_bytes())?;
+        add_file(&mut tar, name, text.as_bytes())?;
     }
     for node in nodes {
         add_node(&mut tar, node)?;
@@ -35,14 +35,14 @@ pub fn write(out: &mut dyn Write, nodes: &[NodeObservation], files: &[NamedText]
 }
 
 fn add_node<W: Write>(tar: &mut tar::Builder<W>, node: &NodeObservation) -> io::Result<()> {
-    let folder = folder(&node.name());
+    let folder = node_folder(&node.name());
 
     match &node.report {
         Some(report) => add_json(tar, &format!("{folder}/report.json"), report)?,
         None => {
             let why = node.error.as_deref().unwrap_or("no response");
             let text = format!("{}: {why}\n", node.address);
-            add(tar, &format!("{folder}/no-answer.txt"), text.as_bytes())?;
+            add_file(tar, &format!("{folder}/no-answer.txt"), text.as_bytes())?;
         }
     }
 
@@ -50,7 +50,7 @@ fn add_node<W: Write>(tar: &mut tar::Builder<W>, node: &NodeObservation) -> io::
         add_json(tar, &format!("{folder}/{file}"), document)?;
     }
     if let Some(text) = &node.metrics {
-        add(tar, &format!("{folder}/metrics.txt"), text.as_bytes())?;
+        add_file(tar, &format!("{folder}/metrics.txt"), text.as_bytes())?;
     }
     if !node.missing.is_empty() {
         add_json(tar, &format!("{folder}/missing.json"), &node.missing)?;
@@ -60,7 +60,7 @@ fn add_node<W: Write>(tar: &mut tar::Builder<W>, node: &NodeObservation) -> io::
 
 /// Returns the folder for a node's id or address. A valid id stays as it is, so that no two nodes share a folder. In
 /// any other name, unsafe characters are replaced.
-fn folder(name: &str) -> String {
+fn node_folder(name: &str) -> String {
     let is_valid_id = api::name::fault_of_node_id(name).is_none();
     let is_address = api::name::fault_of_address(name).is_none();
     if is_valid_id && !is_address {
@@ -77,10 +77,10 @@ fn add_json<W: Write, T: Serialize + ?Sized>(
     name: &str,
     document: &T,
 ) -> io::Result<()> {
-    add(tar, name, &serde_json::to_vec_pretty(document)?)
+    add_file(tar, name, &serde_json::to_vec_pretty(document)?)
 }
 
-fn add<W: Write>(tar: &mut tar::Builder<W>, name: &str, bytes: &[u8]) -> io::Result<()> {
+fn add_file<W: Write>(tar: &mut tar::Builder<W>, name: &str, bytes: &[u8]) -> io::Result<()> {
     let mut header = tar::Header::new_gnu();
     header.set_size(bytes.len() as u64);
     header.set_mode(0o600);
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn nodes_with_similar_ids_get_folders_of_their_own() {
-        let folders = ["节点", "结点", "127.0.0.1:8080", "../x"].map(folder);
+        let folders = ["节点", "结点", "127.0.0.1:8080", "../x"].map(node_folder);
         assert_eq!(folders, ["nodes/节点", "nodes/结点", "nodes/127.0.0.1_8080", "nodes/_x"]);
     }
 }

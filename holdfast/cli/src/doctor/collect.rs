@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long one request to one node may take.
-const LIMIT: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// A node's metrics are left out if they are larger than this.
 const MAX_METRICS_BYTES: usize = 8 * 1024 * 1024;
 
@@ -73,7 +73,7 @@ pub async fn collect(client: &Client) -> Vec<NodeObservation> {
             Err(why) => NodeObservation { address, error: Some(why), ..NodeObservation::default() },
         }
     };
-    let peers = crate::peers::visit(&client.with_deadline(LIMIT), statuses, observe_peer).await;
+    let peers = crate::peers::visit(&client.with_deadline(REQUEST_TIMEOUT), statuses, observe_peer).await;
 
     nodes.extend(peers);
     nodes
@@ -82,7 +82,7 @@ pub async fn collect(client: &Client) -> Vec<NodeObservation> {
 /// Collects from one node. If the node gives no report, it is not asked for anything else.
 async fn observe(client: &Client, address: &str) -> NodeObservation {
     let mut node = NodeObservation { address: address.to_owned(), ..NodeObservation::default() };
-    let client = client.at(address).with_deadline(LIMIT);
+    let client = client.at(address).with_deadline(REQUEST_TIMEOUT);
 
     match crate::long_work::report_and_facts(&client).await {
         Ok((report, facts)) => {
@@ -145,8 +145,8 @@ async fn fetch_metrics(client: &Client, node: &NodeObservation) -> Option<String
     let port = config["prometheus_port"].as_u64()?;
 
     // The API's client works here too, because the metrics endpoint uses the same token and the same certificate.
-    let answer = client.at(&format!("{host}:{port}")).download("/metrics", LIMIT).await.ok()?;
-    let text = tokio::time::timeout(LIMIT, answer.text()).await.ok()?.ok()?;
+    let answer = client.at(&format!("{host}:{port}")).download("/metrics", REQUEST_TIMEOUT).await.ok()?;
+    let text = tokio::time::timeout(REQUEST_TIMEOUT, answer.text()).await.ok()?.ok()?;
     (text.len() <= MAX_METRICS_BYTES).then_some(text)
 }
 
