@@ -1,4 +1,7 @@
 //! Writes and reads Parquet files row by row, with memory that does not depend on their size.
+//!
+//! Parquet stores rows in *row groups*, and each group column by column. A column holds only the values that are not
+//! null. Beside them it has a *definition level* for each row, which is 1 for a value and 0 for null.
 
 use super::StoreError;
 use super::row::{Cell, Row, STEP_BYTES, bytes_of};
@@ -22,12 +25,15 @@ const GROUP_BYTES: u64 = 2 * STEP_BYTES;
 /// size.
 const MAX_GROUP_BYTES: u64 = 1 << 30;
 
+/// Collects rows in memory, and writes them to a file one row group at a time.
 pub(super) struct ParquetWriter {
     path: PathBuf,
     file: SerializedFileWriter<File>,
     /// The cells of the next row group, by column.
     columns: Vec<Vec<Cell<'static>>>,
-    bytes: u64,
+    /// The approximate size of the cells in `columns`.
+    buffered_bytes: u64,
+    /// How many rows were pushed since the file was created.
     rows: u64,
 }
 
@@ -62,36 +68,40 @@ impl ParquetWriter {
             .and_then(|schema| {
                 SerializedFileWriter::new(file, Arc::new(schema), Arc::new(properties.build()))
             })
-            .map_err(|error| failure("write", path, error))?;
+            .map_err(|error| store_error("write", path, error))?;
         Ok(ParquetWriter {
             path: path.to_owned(),
             file,
             columns: vec![Vec::new(); columns.len()],
-            bytes: 0,
+            buffered_bytes: 0,
             rows: 0,
         })
     }
 
+    /// Adds one row, and writes the row group if it is full.
     pub(super) fn push(&mut self, cells: Vec<Cell<'static>>) -> Result<(), StoreError> {
-        self.bytes += bytes_of(&cells);
+        self.buffered_bytes += bytes_of(&cells);
         self.rows += 1;
         self.columns.iter_mut().zip(cells).for_each(|(column, cell)| column.push(cell));
-        if self.bytes < GROUP_BYTES {
+        if self.buffered_bytes < GROUP_BYTES {
             return Ok(());
         }
-        self.write_group().map_err(|error| failure("write", &self.path, error))
+        self.write_group().map_err(|error| store_error("write", &self.path, error))
     }
 
     /// Completes the file, and returns the number of its rows.
     pub(super) fn finish(mut self) -> Result<u64, StoreError> {
         let finished = self.write_group().and_then(|()| self.file.finish());
-        finished.map(|_| self.rows).map_err(|error| failure("write", &self.path, error))
+        finished.map(|_| self.rows).map_err(|error| store_error("write", &self.path, error))
     }
 
+    /// Writes the buffered rows as one row group, if there are any.
     fn write_group(&mut self) -> Result<(), ParquetError> {
-        if std::mem::take(&mut self.bytes) == 0 {
+        if self.buffered_bytes == 0 {
             return Ok(());
         }
+        self.buffered_bytes = 0;
+
         let mut group = self.file.next_row_group()?;
         for cells in &mut self.columns {
             let Some(mut column) = group.next_column()? else { break };
@@ -104,12 +114,12 @@ impl ParquetWriter {
 
 /// Writes the cells, and leaves the vector empty.
 fn write_column(writer: &mut ColumnWriter, cells: &mut Vec<Cell>) -> Result<usize, ParquetError> {
-    let present: Vec<i16> = cells.iter().map(|cell| i16::from(!matches!(cell, Cell::Null))).collect();
+    let levels: Vec<i16> = cells.iter().map(|cell| i16::from(!matches!(cell, Cell::Null))).collect();
     // A cell of another type is left out, and the writer then refuses the column.
     macro_rules! write {
         ($writer:ident, $($cell:pat => $value:expr),+) => {{
             let values = cells.drain(..).filter_map(|cell| match cell { $($cell => Some($value),)+ _ => None });
-            $writer.write_batch(&values.collect::<Vec<_>>(), Some(&present), None)
+            $writer.write_batch(&values.collect::<Vec<_>>(), Some(&levels), None)
         }};
     }
     match writer {
@@ -132,7 +142,7 @@ pub(super) fn read(
     table: &'static Table,
     mut take: impl FnMut(Vec<Row<'static>>) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
-    let failed = |error| failure("read", path, error);
+    let failed = |error| store_error("read", path, error);
     let file = File::open(path).map_err(|error| StoreError::io("open", path, error))?;
     let file = SerializedFileReader::new(file).map_err(failed)?;
 
@@ -155,17 +165,22 @@ pub(super) fn read(
 
         // A text that was read ahead keeps its whole Parquet page in memory. A large group may have large pages, so
         // read only a few cells ahead there.
-        let ahead = if group_bytes > 2 * GROUP_BYTES { 4 } else { 1024 };
+        let read_ahead = if group_bytes > 2 * GROUP_BYTES { 4 } else { 1024 };
         let columns = expected
             .iter()
             .enumerate()
-            .map(|(at, (_, kind))| cells(group.get_column_reader(at)?, *kind, ahead));
-        let mut columns: Vec<Cells> = columns.collect::<Result<_, _>>().map_err(failed)?;
+            .map(|(at, (_, kind))| cell_reader(group.get_column_reader(at)?, *kind, read_ahead));
+        let mut columns: Vec<CellReader> = columns.collect::<Result<_, _>>().map_err(failed)?;
 
         for _ in 0..group.metadata().num_rows() {
             let mut cells = Vec::with_capacity(table.columns.len());
-            columns.iter_mut().try_for_each(|next| next().map(|cell| cells.push(cell))).map_err(failed)?;
-            cells.extend(lacks_run.then_some(Cell::Number(0)));
+            for next_cell in &mut columns {
+                cells.push(next_cell().map_err(failed)?);
+            }
+            if lacks_run {
+                cells.push(Cell::Number(0));
+            }
+
             bytes += bytes_of(&cells);
             rows.push(Row::new(table, cells));
             if bytes >= STEP_BYTES {
@@ -178,47 +193,50 @@ pub(super) fn read(
 }
 
 /// Gives the next cell of a column.
-type Cells = Box<dyn FnMut() -> Result<Cell<'static>, ParquetError>>;
+type CellReader = Box<dyn FnMut() -> Result<Cell<'static>, ParquetError>>;
 
-fn cells(reader: ColumnReader, kind: Type, ahead: usize) -> Result<Cells, ParquetError> {
+/// Creates the reader of a column's cells. Fails if the column's type in the file does not match `kind`.
+fn cell_reader(reader: ColumnReader, kind: Type, read_ahead: usize) -> Result<CellReader, ParquetError> {
     use ColumnReader::*;
     Ok(match (reader, kind) {
-        (BoolColumnReader(reader), Type::Bool) => buffered(reader, ahead, |value| Ok(Cell::Bool(value))),
+        (BoolColumnReader(reader), Type::Bool) => buffered(reader, read_ahead, |value| Ok(Cell::Bool(value))),
         (Int32ColumnReader(reader), Type::U8 | Type::U32) => {
-            buffered(reader, ahead, |number| Ok(Cell::Number((number as u32).into())))
+            buffered(reader, read_ahead, |number| Ok(Cell::Number((number as u32).into())))
         }
         (Int64ColumnReader(reader), Type::U64) => {
-            buffered(reader, ahead, |number| Ok(Cell::Number(number as u64)))
+            buffered(reader, read_ahead, |number| Ok(Cell::Number(number as u64)))
         }
-        (Int64ColumnReader(reader), Type::Time) => buffered(reader, ahead, |micros| Ok(Cell::Time(micros))),
+        (Int64ColumnReader(reader), Type::Time) => {
+            buffered(reader, read_ahead, |micros| Ok(Cell::Time(micros)))
+        }
         (DoubleColumnReader(reader), Type::Double) => {
-            buffered(reader, ahead, |value| Ok(Cell::Double(value)))
+            buffered(reader, read_ahead, |value| Ok(Cell::Double(value)))
         }
         (ByteArrayColumnReader(reader), Type::Name | Type::Text) => {
-            buffered(reader, ahead, |text| Ok(Cell::Text(text.as_utf8()?.to_owned().into())))
+            buffered(reader, read_ahead, |text| Ok(Cell::Text(text.as_utf8()?.to_owned().into())))
         }
         _ => return Err(ParquetError::General("a column has an unexpected type".into())),
     })
 }
 
-/// Returns the column's cells one at a time, while reading `ahead` of them at once from the file.
+/// Returns the column's cells one at a time, while reading `read_ahead` of them at once from the file.
 fn buffered<T: DataType>(
     mut reader: ColumnReaderImpl<T>,
-    ahead: usize,
+    read_ahead: usize,
     convert: fn(T::T) -> Result<Cell<'static>, ParquetError>,
-) -> Cells {
+) -> CellReader {
     // Both buffers are kept in reverse, so that `pop` gives the next cell. A null has no entry in `values`.
-    let mut present = Vec::new();
+    let mut levels = Vec::new();
     let mut values = Vec::new();
     Box::new(move || {
-        if present.is_empty() {
-            let (records, ..) = reader.read_records(ahead, Some(&mut present), None, &mut values)?;
+        if levels.is_empty() {
+            let (records, ..) = reader.read_records(read_ahead, Some(&mut levels), None, &mut values)?;
             // A required column has no definition levels.
-            present.resize(records, 1);
-            present.reverse();
+            levels.resize(records, 1);
+            levels.reverse();
             values.reverse();
         }
-        if present.pop() == Some(0) {
+        if levels.pop() == Some(0) {
             return Ok(Cell::Null);
         }
         convert(values.pop().ok_or_else(|| ParquetError::EOF("a column ends early".into()))?)
@@ -227,7 +245,7 @@ fn buffered<T: DataType>(
 
 /// Converts a Parquet error. An error of the operating system, and any error while writing, becomes an I/O error. Any
 /// other error means that the file's content is bad.
-fn failure(tried: &'static str, path: &Path, error: ParquetError) -> StoreError {
+fn store_error(tried: &'static str, path: &Path, error: ParquetError) -> StoreError {
     if let ParquetError::External(cause) = &error
         && let Some(code) = cause.downcast_ref::<std::io::Error>().and_then(std::io::Error::raw_os_error)
     {

@@ -21,18 +21,21 @@ use std::io::{ErrorKind, Read};
 use std::path::{Component, Path, PathBuf};
 use xxhash_rust::xxh3::Xxh3;
 
-/// The quarantine folder beside files that are on a different file system from the rest.
-const BESIDE: &str = "quarantine";
+/// The name of the quarantine that is created beside a file on another file system than the data directory's.
+const BESIDE_FOLDER: &str = "quarantine";
 pub(crate) const MANIFEST: &str = "manifest.json";
+/// The name of the undo record, which holds a [`PendingMove`].
 const UNFINISHED: &str = "unfinished.json";
 
 /// A file in quarantine, as its manifest describes it.
 #[derive(Debug, Serialize)]
 pub struct ManifestFile {
+    /// The file's path within the quarantine folder.
     name: String,
+    /// The path that the file had before the move.
     from: String,
     bytes: u64,
-    /// None if the file can't be read.
+    /// The hash of the file's content, or `None` if the file can't be read.
     xxh3_128: Option<String>,
 }
 
@@ -67,12 +70,14 @@ pub fn quarantine(
     label: &str,
     why: &str,
 ) -> std::io::Result<Option<PathBuf>> {
-    quarantine_by(&|from, to| std::fs::rename(from, to), paths, root, label, why)
+    quarantine_using(&|from, to| std::fs::rename(from, to), paths, root, label, why)
 }
 
+/// A function that renames a path. Tests pass their own, to simulate several file systems.
 type Rename<'a> = &'a dyn Fn(&Path, &Path) -> std::io::Result<()>;
 
-fn quarantine_by(
+/// Does what [`quarantine`] does, but moves each path with `rename`.
+fn quarantine_using(
     rename: Rename<'_>,
     paths: &[PathBuf],
     root: &Path,
@@ -82,7 +87,7 @@ fn quarantine_by(
     if !paths.iter().any(|path| path.symlink_metadata().is_ok()) {
         return Ok(None);
     }
-    QuarantinedFiles::take(rename, paths, root, label, why)?.keep()
+    QuarantinedFiles::move_in(rename, paths, root, label, why)?.keep()
 }
 
 /// Files that were moved into quarantine provisionally. Dropping this value without calling [`Self::keep`] moves them
@@ -103,11 +108,12 @@ impl QuarantinedFiles {
         label: &str,
         why: &str,
     ) -> std::io::Result<QuarantinedFiles> {
-        let aside = QuarantinedFiles::take(&|from, to| std::fs::rename(from, to), paths, root, label, why)?;
+        let moved =
+            QuarantinedFiles::move_in(&|from, to| std::fs::rename(from, to), paths, root, label, why)?;
 
         // Record the new paths only after the move. Before it, some of these paths held old files, which an undo would
         // have deleted.
-        let mut record = read_record(&aside.folders[0])?.unwrap_or_default();
+        let mut record = read_record(&moved.folders[0])?.unwrap_or_default();
         for path in new {
             match path.read_dir() {
                 Ok(entries) => {
@@ -121,34 +127,37 @@ impl QuarantinedFiles {
                 Err(_) => record.new.push(relative(path, root)),
             }
         }
-        write_record(&aside.folders[0], &record)?;
-        Ok(aside)
+        write_record(&moved.folders[0], &record)?;
+        Ok(moved)
     }
 
     /// Moves `paths` into quarantine, with one new folder per file system.
-    fn take(
+    fn move_in(
         rename: Rename<'_>,
         paths: &[PathBuf],
         root: &Path,
         label: &str,
         why: &str,
     ) -> std::io::Result<QuarantinedFiles> {
-        let mut aside = QuarantinedFiles { folders: vec![new_folder(root, label)?] };
-        let elsewhere = aside.fill(rename, paths, root, why)?;
-        for (other, paths) in elsewhere {
-            let folder = new_folder(&other, label)?;
-            let mut record = read_record(&aside.folders[0])?.unwrap_or_default();
+        let mut moved = QuarantinedFiles { folders: vec![new_folder(root, label)?] };
+        let on_other_file_systems = moved.fill_last_folder(rename, paths, root, why)?;
+
+        // The first folder's undo record lists each further folder, so that an undo finds all of them.
+        for (other_root, other_paths) in on_other_file_systems {
+            let folder = new_folder(&other_root, label)?;
+            let mut record = read_record(&moved.folders[0])?.unwrap_or_default();
             record.others.push(relative(&folder, root));
-            write_record(&aside.folders[0], &record)?;
-            aside.folders.push(folder);
-            aside.fill(rename, &paths, &other, why)?;
+            write_record(&moved.folders[0], &record)?;
+
+            moved.folders.push(folder);
+            moved.fill_last_folder(rename, &other_paths, &other_root, why)?;
         }
-        Ok(aside)
+        Ok(moved)
     }
 
     /// Moves into the last of `self.folders` the paths that are on that folder's file system. Returns the other paths,
     /// grouped by the quarantine root that can take them.
-    fn fill(
+    fn fill_last_folder(
         &self,
         rename: Rename<'_>,
         paths: &[PathBuf],
@@ -172,8 +181,8 @@ impl QuarantinedFiles {
         write_record(folder, &PendingMove { old, ..PendingMove::default() })?;
 
         let mut files = Vec::new();
-        let mut moved = false;
-        let mut elsewhere = BTreeMap::<PathBuf, Vec<PathBuf>>::new();
+        let mut has_moved_any = false;
+        let mut on_other_file_systems = BTreeMap::<PathBuf, Vec<PathBuf>>::new();
         for (name, from) in named {
             let to = folder.join(&name);
             let parent = folder_of(from);
@@ -181,26 +190,26 @@ impl QuarantinedFiles {
             match rename(from, &to) {
                 // Leave the file for the quarantine beside it, unless that is the one being filled.
                 Err(e) if e.kind() == ErrorKind::CrossesDevices && root != beside(from) => {
-                    elsewhere.entry(beside(from)).or_default().push(from.clone());
+                    on_other_file_systems.entry(beside(from)).or_default().push(from.clone());
                     remove_empty_parents(folder, &name);
                     continue;
                 }
                 Err(e) => {
                     return Err(std::io::Error::new(e.kind(), format!("can't move {}: {e}", from.display())));
                 }
-                Ok(()) => moved = true,
+                Ok(()) => has_moved_any = true,
             }
 
-            describe(&to, &name, &from.display().to_string(), &mut files)?;
+            add_to_manifest(&to, &name, &from.display().to_string(), &mut files)?;
             File::open(folder_of(&to))?.sync_all()?;
             File::open(parent)?.sync_all()?;
         }
 
         failpoint!("quarantine_before_manifest");
-        if moved {
+        if has_moved_any {
             write_manifest(folder, why, &files)?;
         }
-        Ok(elsewhere)
+        Ok(on_other_file_systems)
     }
 
     /// Makes the move final, and enforces the quarantine's limits. Returns the first folder that holds files.
@@ -214,10 +223,10 @@ impl QuarantinedFiles {
         }
 
         // `remove_dir` deletes the empty folders, and fails on those that hold files.
-        let filled: Vec<_> =
+        let with_files: Vec<_> =
             folders.into_iter().filter(|folder| std::fs::remove_dir(folder).is_err()).collect();
-        filled.iter().for_each(|folder| prune_and_log(folder_of(folder)));
-        Ok(filled.into_iter().next())
+        with_files.iter().for_each(|folder| prune_and_log(folder_of(folder)));
+        Ok(with_files.into_iter().next())
     }
 }
 
@@ -233,9 +242,9 @@ impl Drop for QuarantinedFiles {
 
 /// Undoes the moves that a crash interrupted, and returns their number.
 pub fn put_back(root: &Path) -> std::io::Result<usize> {
-    let broken_off = unfinished(root);
-    broken_off.iter().try_for_each(|folder| undo(folder))?;
-    Ok(broken_off.len())
+    let interrupted = unfinished(root);
+    interrupted.iter().try_for_each(|folder| undo(folder))?;
+    Ok(interrupted.len())
 }
 
 /// The folders of moves that are under way or were interrupted.
@@ -247,52 +256,66 @@ pub fn unfinished(root: &Path) -> Vec<PathBuf> {
 /// Puts a folder's files back where they were. After a crash at any step, another call finishes the work.
 fn undo(folder: &Path) -> std::io::Result<()> {
     let Some(mut record) = read_record(folder)? else { return Ok(()) };
-    let home = folder_of(folder_of(folder));
-    // A deletion also counts as successful if the path was already gone.
-    let gone = |outcome: std::io::Result<()>| match outcome {
-        Err(e) if e.kind() != ErrorKind::NotFound => Err(e),
-        _ => Ok(()),
-    };
+    // The paths in the record are relative to the quarantine's parent folder.
+    let base = folder_of(folder_of(folder));
 
     // Delete the replacements first, so that the old files can return to their places.
     if !record.new.is_empty() || !record.filled.is_empty() {
-        let mut new: Vec<PathBuf> =
-            std::mem::take(&mut record.new).iter().map(|path| home.join(path)).collect();
-        for (folder, before) in std::mem::take(&mut record.filled) {
-            let entries = home.join(folder).read_dir().into_iter().flatten().flatten();
-            new.extend(
-                entries.filter(|entry| !before.contains(&entry.file_name())).map(|entry| entry.path()),
-            );
-        }
-        for path in new {
-            gone(if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) })?;
-        }
+        delete_replacements(&record, base)?;
+        record.new.clear();
+        record.filled.clear();
         // Save the record without the replacements, so that a repeated undo does not delete old files that are back.
         write_record(folder, &record)?;
     }
 
-    record.others.iter().try_for_each(|other| undo(&home.join(other)))?;
+    record.others.iter().try_for_each(|other| undo(&base.join(other)))?;
     // Move each file back if it is in quarantine and its original path is free.
     for (name, from) in &record.old {
-        let aside = folder.join(name);
-        let place = home.join(from);
-        if aside.symlink_metadata().is_ok() && place.symlink_metadata().is_err() {
-            std::fs::create_dir_all(folder_of(&place))?;
-            std::fs::rename(aside, &place)?;
-            File::open(folder_of(&place))?.sync_all()?;
+        let quarantined = folder.join(name);
+        let original = base.join(from);
+        if quarantined.symlink_metadata().is_ok() && original.symlink_metadata().is_err() {
+            std::fs::create_dir_all(folder_of(&original))?;
+            std::fs::rename(quarantined, &original)?;
+            File::open(folder_of(&original))?.sync_all()?;
         }
         remove_empty_parents(folder, name);
     }
 
     // The record is deleted last, because a repeated undo needs it.
-    File::open(home)?.sync_all()?;
-    gone(std::fs::remove_file(folder.join(MANIFEST)))?;
-    gone(std::fs::remove_file(folder.join(UNFINISHED)))?;
+    File::open(base)?.sync_all()?;
+    ignore_not_found(std::fs::remove_file(folder.join(MANIFEST)))?;
+    ignore_not_found(std::fs::remove_file(folder.join(UNFINISHED)))?;
     // This fails if a file could not return because its original path is occupied. That file stays in the folder.
     let _ = std::fs::remove_dir(folder);
     Ok(())
 }
 
+/// Deletes what was written to replace the files of this move. The record's paths are relative to `base`.
+fn delete_replacements(record: &PendingMove, base: &Path) -> std::io::Result<()> {
+    let mut replacements: Vec<PathBuf> = record.new.iter().map(|path| base.join(path)).collect();
+    for (folder, names_before) in &record.filled {
+        let entries = base.join(folder).read_dir().into_iter().flatten().flatten();
+        let added = entries.filter(|entry| !names_before.contains(&entry.file_name()));
+        replacements.extend(added.map(|entry| entry.path()));
+    }
+
+    for path in replacements {
+        let deletion =
+            if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
+        ignore_not_found(deletion)?;
+    }
+    Ok(())
+}
+
+/// Counts a deletion as successful if the path was already gone.
+fn ignore_not_found(deletion: std::io::Result<()>) -> std::io::Result<()> {
+    match deletion {
+        Err(e) if e.kind() != ErrorKind::NotFound => Err(e),
+        _ => Ok(()),
+    }
+}
+
+/// Reads the folder's undo record, if it has one.
 fn read_record(folder: &Path) -> std::io::Result<Option<PendingMove>> {
     match std::fs::read(folder.join(UNFINISHED)) {
         Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
@@ -327,6 +350,7 @@ fn entry_name(path: &Path, root: &Path) -> String {
     if is_inside { inside.to_string_lossy().into_owned() } else { name_of(path) }
 }
 
+/// Deletes the subfolders of `folder` that lead to `name`, as far as they are empty.
 fn remove_empty_parents(folder: &Path, name: &str) {
     for parent in Path::new(name).ancestors().skip(1).filter(|parent| !parent.as_os_str().is_empty()) {
         let _ = std::fs::remove_dir(folder.join(parent));
@@ -335,7 +359,7 @@ fn remove_empty_parents(folder: &Path, name: &str) {
 
 /// The quarantine that takes `file` if it is on a different file system from the data directory.
 pub fn beside(file: &Path) -> PathBuf {
-    folder_of(file).join(BESIDE)
+    folder_of(file).join(BESIDE_FOLDER)
 }
 
 /// Saves `bytes`, which the caller is about to remove from the file `from`, as the file `name` in a new quarantine
@@ -351,7 +375,7 @@ pub fn keep_copy(
     let folder = new_folder(root, label)?;
     let mut files = Vec::new();
     let written = program::durable::replace(&folder.join(name), bytes)
-        .and_then(|()| describe(&folder.join(name), name, &from.display().to_string(), &mut files))
+        .and_then(|()| add_to_manifest(&folder.join(name), name, &from.display().to_string(), &mut files))
         .and_then(|()| write_manifest(&folder, why, &files));
     written.inspect_err(|_| drop(std::fs::remove_dir_all(&folder)))?;
     prune_and_log(root);
@@ -365,12 +389,17 @@ fn write_manifest(folder: &Path, why: &str, files: &[ManifestFile]) -> std::io::
 }
 
 /// Adds the file at `path`, or every file below it, to the manifest's list `files`.
-fn describe(path: &Path, name: &str, from: &str, files: &mut Vec<ManifestFile>) -> std::io::Result<()> {
+fn add_to_manifest(
+    path: &Path,
+    name: &str,
+    from: &str,
+    files: &mut Vec<ManifestFile>,
+) -> std::io::Result<()> {
     if path.is_dir() {
         for entry in std::fs::read_dir(path)? {
             let entry = entry?;
             let below = entry.file_name().to_string_lossy().into_owned();
-            describe(&entry.path(), &format!("{name}/{below}"), &format!("{from}/{below}"), files)?;
+            add_to_manifest(&entry.path(), &format!("{name}/{below}"), &format!("{from}/{below}"), files)?;
         }
         return Ok(());
     }
@@ -446,7 +475,7 @@ mod tests {
                 false => Err(std::io::ErrorKind::CrossesDevices.into()),
             };
         let root = data.path().join("quarantine");
-        let moved = |paths: &[PathBuf]| quarantine_by(&rename, paths, &root, "test", "why").unwrap();
+        let moved = |paths: &[PathBuf]| quarantine_using(&rename, paths, &root, "test", "why").unwrap();
         let folder = moved(&[outside.clone(), inside]).unwrap();
         assert_eq!(std::fs::read(folder.join("a.snapshot")).unwrap(), b"inside");
         let beside = |number: usize| {
@@ -483,7 +512,7 @@ mod tests {
         };
         let root = data.path().join("quarantine");
         for paths in [&paths[..], &[paths[1].clone(), paths[0].clone(), paths[2].clone()]] {
-            let error = quarantine_by(&rename, paths, &root, "test", "why").unwrap_err().to_string();
+            let error = quarantine_using(&rename, paths, &root, "test", "why").unwrap_err().to_string();
             assert!(error.contains(&paths[2].display().to_string()), "{error}");
             assert!(paths.iter().all(|path| std::fs::read(path).unwrap() == b"old"));
             assert_eq!(root.read_dir().unwrap().count(), 0);
@@ -540,7 +569,7 @@ mod tests {
             true => std::fs::rename(from, to),
             false => Err(ErrorKind::CrossesDevices.into()),
         };
-        std::mem::forget(QuarantinedFiles::take(&rename, &paths, &root, "test", "why").unwrap());
+        std::mem::forget(QuarantinedFiles::move_in(&rename, &paths, &root, "test", "why").unwrap());
         assert!(paths.iter().all(|path| !path.exists()));
         assert_eq!(put_back(&root).unwrap(), 1);
         assert!(paths.iter().all(|path| path.exists()));

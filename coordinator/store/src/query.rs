@@ -16,21 +16,21 @@ use std::collections::BTreeMap;
 /// Which finished tasks are asked for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResultFilter {
-    /// Only those whose id begins with this.
+    /// Only the tasks whose id begins with this.
     pub id_prefix: Option<String>,
-    /// Only those of this type.
+    /// Only the tasks of this type.
     pub kind: Option<String>,
-    /// Only those that ended in this state.
+    /// Only the tasks that ended in this state.
     pub status: Option<TaskState>,
-    /// Only those that ended at this time or later.
+    /// Only the tasks that ended at this time or later.
     pub from: Option<Timestamp>,
-    /// Only those that ended before this time.
+    /// Only the tasks that ended before this time.
     pub to: Option<Timestamp>,
     /// The page size, between 1 and [`PAGE_MAX`].
     pub limit: usize,
     /// Only the tasks that follow this task number. Pass the `next` of the previous page.
     pub after: Option<u64>,
-    /// The last submitted one first.
+    /// Whether the task that was submitted last comes first.
     pub newest_first: bool,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Finished {
 impl Store {
     /// Finished tasks in order of submission or the other way round, with their results and without their attempts.
     pub fn results(&self, filter: &ResultFilter) -> Result<TaskPage, StoreError> {
-        self.ask(|connection| results(connection, filter))
+        self.ask(|connection| read_page(connection, filter))
     }
 
     /// How many finished tasks [`Store::results`] lists in each state.
@@ -66,7 +66,7 @@ impl Store {
     /// A finished task with attempts and result; the newest if several share the id. Unfinished tasks come
     /// from the state machine.
     pub fn task(&self, id: &str) -> Result<Option<TaskRecord>, StoreError> {
-        self.ask(|connection| task(connection, id))
+        self.ask(|connection| read_task(connection, id))
     }
 }
 
@@ -78,8 +78,9 @@ pub(super) fn sizes(
     bounds: &str,
     limit: usize,
 ) -> Result<Vec<(u64, u64)>, StoreError> {
+    // Each condition applies only if the filter has a value for it.
     let time = |at: Timestamp| Cell::millis(at.as_millisecond());
-    let conditions = [
+    let optional_conditions = [
         (
             if filter.newest_first { " AND r.seq < ?" } else { " AND r.seq > ?" },
             filter.after.map(Cell::Number),
@@ -94,16 +95,16 @@ pub(super) fn sizes(
         (" AND r.finished_at < ?", filter.to.map(time)),
     ];
     let (conditions, values): (String, Vec<Cell>) =
-        conditions.into_iter().filter_map(|(sql, value)| Some((sql, value?))).unzip();
+        optional_conditions.into_iter().filter_map(|(sql, value)| Some((sql, value?))).unzip();
 
-    let size = format!("SELECT seq, {ROW_BYTES} + coalesce(text_bytes, 0)");
+    let select_size = format!("SELECT seq, {ROW_BYTES} + coalesce(text_bytes, 0)");
     let order = if filter.newest_first { "ORDER BY r.seq DESC" } else { "ORDER BY r.seq" };
     // DuckDB reads the whole table if a join precedes the limit. So fetch spare candidates, drop the invalid results
     // afterwards, and try again with more candidates if too few results remain.
     let mut candidates = 2 * limit;
     let found = loop {
         let sql = format!(
-            "{size}, {VALID} FROM (SELECT seq, text_bytes, log_index, place FROM results r
+            "{select_size}, {VALID} FROM (SELECT seq, text_bytes, log_index, place FROM results r
                  WHERE true{conditions} {bounds} {order} LIMIT {candidates}) r {order}"
         );
         let mut statement = connection.prepare(&sql).tried("prepare the query of results")?;
@@ -111,7 +112,8 @@ pub(super) fn sizes(
         let rows: Vec<(u64, u64, bool)> = rows.and_then(Iterator::collect).tried("query results")?;
         let valid = rows.iter().filter_map(|&(seq, bytes, is_valid)| is_valid.then_some((seq, bytes)));
         let found: Vec<(u64, u64)> = valid.take(limit).collect();
-        if found.len() == limit || rows.len() < candidates {
+        let has_read_all_results = rows.len() < candidates;
+        if found.len() == limit || has_read_all_results {
             break found;
         }
         candidates *= 4;
@@ -119,9 +121,9 @@ pub(super) fn sizes(
 
     // So far the sizes cover only the results. Add those of the tasks' own rows.
     let seqs: Vec<u64> = found.iter().map(|(seq, _)| *seq).collect();
-    let sql = format!("{size} FROM tasks WHERE {}", one_of("seq", &seqs));
-    let tasks: BTreeMap<u64, u64> = all(connection, &sql, |row| row.try_into())?.into_iter().collect();
-    Ok(found.into_iter().map(|(seq, bytes)| (seq, bytes + tasks.get(&seq).unwrap_or(&0))).collect())
+    let sql = format!("{select_size} FROM tasks WHERE {}", one_of("seq", &seqs));
+    let task_bytes: BTreeMap<u64, u64> = all(connection, &sql, |row| row.try_into())?.into_iter().collect();
+    Ok(found.into_iter().map(|(seq, bytes)| (seq, bytes + task_bytes.get(&seq).unwrap_or(&0))).collect())
 }
 
 /// Reads the tasks with these numbers, in the order of `seqs`. Unfinished tasks are left out.
@@ -139,8 +141,9 @@ pub(super) fn finished(connection: &Connection, seqs: &[u64]) -> Result<Vec<Fini
 }
 
 /// Reads one page of finished tasks. The page ends early if its rows would exceed [`super::row::STEP_BYTES`].
-fn results(connection: &Connection, filter: &ResultFilter) -> Result<TaskPage, StoreError> {
+fn read_page(connection: &Connection, filter: &ResultFilter) -> Result<TaskPage, StoreError> {
     let limit = filter.limit.clamp(1, PAGE_MAX);
+    // One task more than the limit shows whether another page follows.
     let found = sizes(connection, filter, "", limit + 1)?;
     let page = steps(&found, |(_, bytes)| *bytes).next().unwrap_or_default();
     let seqs: Vec<u64> = page.iter().take(limit).map(|(seq, _)| *seq).collect();
@@ -149,10 +152,11 @@ fn results(connection: &Connection, filter: &ResultFilter) -> Result<TaskPage, S
         "SELECT seq, epoch_ms(max(assigned_at)) FROM attempts WHERE {} GROUP BY seq",
         one_of("seq", &seqs)
     );
-    let mut assigned: BTreeMap<u64, i64> = all(connection, &sql, |row| row.try_into())?.into_iter().collect();
+    let mut last_assigned_ms: BTreeMap<u64, i64> =
+        all(connection, &sql, |row| row.try_into())?.into_iter().collect();
     let tasks = finished(connection, &seqs)?.into_iter().map(|rows| {
-        let assigned_at = assigned.remove(&rows.task.number("seq")).map(wall);
-        TaskRecord { assigned_at, ..record(rows) }
+        let assigned_at = last_assigned_ms.remove(&rows.task.number("seq")).map(wall);
+        TaskRecord { assigned_at, ..task_record(rows) }
     });
 
     let has_more = found.len() > seqs.len();
@@ -160,20 +164,21 @@ fn results(connection: &Connection, filter: &ResultFilter) -> Result<TaskPage, S
     Ok(TaskPage { tasks: tasks.collect(), next })
 }
 
-fn task(connection: &Connection, id: &str) -> Result<Option<TaskRecord>, StoreError> {
+/// Reads the newest task with this id, with its attempts. Returns `None` if that task has not finished.
+fn read_task(connection: &Connection, id: &str) -> Result<Option<TaskRecord>, StoreError> {
     let sql = "SELECT max(seq) FROM tasks WHERE task_id = ?";
     let seq: Option<u64> = connection.query_row(sql, [id], |row| row.get(0)).tried("find a task")?;
     let Some(seq) = seq else { return Ok(None) };
     let Some(rows) = finished(connection, &[seq])?.pop() else { return Ok(None) };
     let mut attempts = Vec::new();
     each_packed(connection, ATTEMPTS, &format!("seq = {seq} ORDER BY token"), |row| {
-        row.unpacked().map(|row| attempts.push(attempt(row)))
+        row.unpacked().map(|row| attempts.push(attempt_from_row(row)))
     })?;
     let assigned_at = attempts.last().map(|attempt| attempt.assigned_at);
-    Ok(Some(TaskRecord { attempts, assigned_at, ..record(rows) }))
+    Ok(Some(TaskRecord { attempts, assigned_at, ..task_record(rows) }))
 }
 
-fn attempt(mut row: Row) -> Attempt {
+fn attempt_from_row(mut row: Row) -> Attempt {
     Attempt {
         attempt: row.number("attempt") as u32,
         worker_id: row.text("worker_id").to_owned(),
@@ -181,12 +186,12 @@ fn attempt(mut row: Row) -> Attempt {
         assigned_at: row.time("assigned_at").unwrap_or_default(),
         started_at: row.time("started_at"),
         finished_at: row.time("finished_at"),
-        outcome: outcome_of(row.text("outcome")),
+        outcome: parse_outcome(row.text("outcome")),
         error: row.take_text("error"),
     }
 }
 
-fn outcome_of(name: &str) -> Option<AttemptOutcome> {
+fn parse_outcome(name: &str) -> Option<AttemptOutcome> {
     use AttemptOutcome::*;
     [Completed, Failed, TimedOut, LeaseExpired, Cancelled, HandedBack, NotRun]
         .into_iter()
@@ -195,7 +200,7 @@ fn outcome_of(name: &str) -> Option<AttemptOutcome> {
 
 /// Parses a task's stored requirements. `labels` is either a JSON object with the required labels, or a JSON list that
 /// begins with that object and continues with the label sets of `any_of`.
-fn requirements(labels: &str, resources: &str) -> Requirements {
+fn parse_requirements(labels: &str, resources: &str) -> Requirements {
     let mut sets: Vec<_> = if labels.starts_with('[') {
         serde_json::from_str(labels).unwrap_or_default()
     } else {
@@ -209,7 +214,8 @@ fn requirements(labels: &str, resources: &str) -> Requirements {
     }
 }
 
-fn record(Finished { mut task, mut result }: Finished) -> TaskRecord {
+/// Converts a task's rows to the API's type, without `attempts` and `assigned_at`. A stored run of 0 means no run.
+fn task_record(Finished { mut task, mut result }: Finished) -> TaskRecord {
     let json = |text: String| RawValue::from_string(text).unwrap_or_else(|_| RawValue::NULL.to_owned());
     let seconds = |ms: u64| ms as f64 / 1000.0;
     TaskRecord {
@@ -219,7 +225,7 @@ fn record(Finished { mut task, mut result }: Finished) -> TaskRecord {
         priority: task.number("priority") as u8,
         state: TaskState::parse(result.text("state")).unwrap_or(TaskState::Failed),
         config: json(task.take_text("config").unwrap_or_default()),
-        requirements: requirements(task.text("labels"), task.text("resources")),
+        requirements: parse_requirements(task.text("labels"), task.text("resources")),
         timeout_seconds: seconds(task.number("timeout_ms")),
         max_retries: task.number("max_retries") as u32,
         retry_backoff_seconds: seconds(task.number("retry_backoff_ms")),

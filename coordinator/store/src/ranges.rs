@@ -11,10 +11,12 @@ impl From<Vec<(u64, u64)>> for Ranges {
     fn from(mut ranges: Vec<(u64, u64)>) -> Ranges {
         ranges.retain(|(first, last)| first <= last);
         ranges.sort();
-        ranges.dedup_by(|next, kept| {
-            let touches = next.0 <= kept.1.saturating_add(1);
+
+        // Merge each range into the one before it if the two overlap or touch.
+        ranges.dedup_by(|(next_first, next_last), (_, kept_last)| {
+            let touches = *next_first <= kept_last.saturating_add(1);
             if touches {
-                kept.1 = kept.1.max(next.1);
+                *kept_last = (*kept_last).max(*next_last);
             }
             touches
         });
@@ -56,20 +58,30 @@ impl Ranges {
         self.without(&self.without(other))
     }
 
+    /// The numbers of `self` that are not in `other`. Each range of `other` cuts a *hole* into the ranges of `self`.
     pub fn without(&self, other: &Ranges) -> Ranges {
-        let mut left = Vec::new();
+        let mut remaining = Vec::new();
         for (first, last) in self.iter() {
-            // `next` is the first number that no hole has covered yet, or `None` once a hole ends at `u64::MAX`. Ranges
-            // that come out empty are dropped by the conversion at the end.
+            let earlier_holes = other.0.partition_point(|(_, hole_last)| *hole_last < first);
+            let holes = other.0[earlier_holes..].iter().take_while(|(hole_first, _)| *hole_first <= last);
+
+            // `next` is the first number that no hole has covered yet, or `None` once a hole ends at `u64::MAX`.
             let mut next = Some(first);
-            let holes = &other.0[other.0.partition_point(|hole| hole.1 < first)..];
-            for hole in holes.iter().take_while(|hole| hole.0 <= last) {
-                left.extend(next.zip(hole.0.checked_sub(1)));
-                next = hole.1.checked_add(1);
+            for (hole_first, hole_last) in holes {
+                if let Some(start) = next
+                    && let Some(before_hole) = hole_first.checked_sub(1)
+                {
+                    remaining.push((start, before_hole));
+                }
+                next = hole_last.checked_add(1);
             }
-            left.extend(next.map(|next| (next, last)));
+            if let Some(start) = next {
+                remaining.push((start, last));
+            }
         }
-        left.into()
+
+        // The conversion drops the ranges that came out empty.
+        remaining.into()
     }
 }
 

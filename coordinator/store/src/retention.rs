@@ -3,6 +3,9 @@
 //! A row's time comes from the clock of the node that was leader, and that clock may have been wrong. The row's log
 //! index is always reliable. A *milestone* records which index the log had reached at a time that a majority agreed on.
 //!
+//! The milestones are in the [`Coverage`], a file beside the database that also records how far deletion has come.
+//! A *verdict* is one row of the table `tests`, and a *piece* is one part of a row's long texts.
+//!
 //! Invariant: a row is deleted for its age only if no recent row or milestone precedes it in the log. Otherwise, the
 //! rows that a leader records while its clock is behind would be deleted at once.
 
@@ -22,12 +25,12 @@ const PRUNE_ROWS: u64 = 200_000;
 /// A row that is further in the future than this was recorded by a wrong clock.
 const FUTURE_SLACK_MS: i64 = 3_600_000;
 /// The tables that show when the cluster was at work, each with its column of times.
-const TIMED: [(&str, &str); 2] = [("results", "finished_at"), ("events", "happened_at")];
+const TIMED_TABLES: [(&str, &str); 2] = [("results", "finished_at"), ("events", "happened_at")];
 
 /// How much history stays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// None if nothing is to be deleted for its age.
+    /// The limit on age, or `None` if nothing is to be deleted for its age.
     pub age: Option<AgeLimit>,
     /// The most tasks to keep, the newest ones.
     pub keep_tasks: u64,
@@ -59,7 +62,7 @@ impl Store {
     pub fn tasks_ended_before(&self, before_ms: i64) -> Result<u64, StoreError> {
         let sql = format!(
             "SELECT count(*) FROM results r WHERE finished_at < {} AND {VALID}",
-            timestamp(before_ms)
+            sql_timestamp(before_ms)
         );
         self.on_own_connection(|connection| number(connection, &sql))
     }
@@ -74,6 +77,8 @@ struct Expiry {
 }
 
 impl Expiry {
+    /// Finds the boundary. The first recent index is the lower of two: the index after the first recent milestone, and
+    /// the index of the first recent row.
     fn find(connection: &Connection, limit: AgeLimit, coverage: &Coverage) -> Result<Expiry, StoreError> {
         let newest_ms = newest_before(connection, i64::MAX)?.unwrap_or(limit.now_ms);
         let recent_from_ms = limit.now_ms.min(newest_ms).saturating_sub(limit.keep_ms);
@@ -84,16 +89,17 @@ impl Expiry {
         let mut first_recent_index =
             milestones.map(|milestone| milestone.index + 1).min().unwrap_or(u64::MAX);
 
-        // Find the first recent row, but ignore rows from a clock that was ahead: such a row would keep every later row
-        // from expiring. While its time is in the future, `future_from` excludes the row. Once its time has come,
-        // `aged_through` excludes it, because rows after it in the log have already expired.
-        let recent_from = timestamp(recent_from_ms);
-        let future_from = timestamp(future_from_ms);
+        // Find the first recent row. A row from a clock that was ahead must not count, because it would keep every
+        // later row from expiring. Two bounds exclude such a row:
+        // - `future_from`, while the row's time is still in the future;
+        // - `aged_through`, once that time has come. It is the highest log index of a task that has already expired.
+        let recent_from = sql_timestamp(recent_from_ms);
+        let future_from = sql_timestamp(future_from_ms);
         let aged_through = coverage.aged_through;
-        for (table, time) in TIMED {
+        for (table, time_column) in TIMED_TABLES {
             let sql = format!(
                 "SELECT coalesce(min(log_index), {first_recent_index}) FROM {table}
-                 WHERE {time} BETWEEN {recent_from} AND {future_from} AND log_index > {aged_through}"
+                 WHERE {time_column} BETWEEN {recent_from} AND {future_from} AND log_index > {aged_through}"
             );
             first_recent_index = first_recent_index.min(number(connection, &sql)?);
         }
@@ -101,22 +107,24 @@ impl Expiry {
         Ok(Expiry { recent_from, first_recent_index })
     }
 
-    /// An SQL condition that is true for an expired row. `time` names the column with the row's time.
-    fn condition(&self, time: &str) -> String {
-        format!("({time} < {} AND log_index < {})", self.recent_from, self.first_recent_index)
+    /// An SQL condition that is true for an expired row. `time_column` names the column with the row's time.
+    fn condition(&self, time_column: &str) -> String {
+        format!("({time_column} < {} AND log_index < {})", self.recent_from, self.first_recent_index)
     }
 }
 
 /// Unix milliseconds as SQL.
-fn timestamp(wall_ms: i64) -> String {
+fn sql_timestamp(wall_ms: i64) -> String {
     format!("make_timestamp({})", coordinator_core::machine::wall(wall_ms).as_microsecond())
 }
 
 fn newest_before(connection: &Connection, before_ms: i64) -> Result<Option<i64>, StoreError> {
     let mut newest_ms = None;
-    for (table, time) in TIMED {
-        let sql =
-            format!("SELECT epoch_ms(max({time})) FROM {table} WHERE {time} < {}", timestamp(before_ms));
+    for (table, time_column) in TIMED_TABLES {
+        let sql = format!(
+            "SELECT epoch_ms(max({time_column})) FROM {table} WHERE {time_column} < {}",
+            sql_timestamp(before_ms)
+        );
         let found: Option<i64> =
             connection.query_row(&sql, [], |row| row.get(0)).tried("find the newest history")?;
         newest_ms = newest_ms.max(found);
@@ -142,17 +150,17 @@ pub(super) fn prune(
     }
 
     // Every reopening voids one result.
-    let finished = count(connection, "results")?.saturating_sub(count(connection, "reopened")?);
+    let finished = count_rows(connection, "results")?.saturating_sub(count_rows(connection, "reopened")?);
     let surplus_tasks = finished.saturating_sub(retention.keep_tasks);
     if surplus_tasks > 0 {
-        let leaving = oldest_tasks(connection, "true", surplus_tasks)?;
-        let deleted = delete_tasks(transaction, coverage, &leaving)?;
+        let seqs = oldest_tasks(connection, "true", surplus_tasks)?;
+        let deleted = delete_tasks(transaction, coverage, &seqs)?;
         if deleted > 0 {
             return Ok(deleted);
         }
     }
 
-    let surplus_verdicts = count(connection, "tests")?.saturating_sub(retention.keep_verdicts);
+    let surplus_verdicts = count_rows(connection, "tests")?.saturating_sub(retention.keep_verdicts);
     if surplus_verdicts == 0 {
         return Ok(0);
     }
@@ -160,7 +168,7 @@ pub(super) fn prune(
     transaction.delete(TESTS, &one_of("seq", &batches))
 }
 
-fn count(connection: &Connection, table: &str) -> Result<u64, StoreError> {
+fn count_rows(connection: &Connection, table: &str) -> Result<u64, StoreError> {
     number(connection, &format!("SELECT count(*) FROM {table}"))
 }
 
@@ -172,11 +180,11 @@ fn delete_expired(
 ) -> Result<u64, StoreError> {
     let connection = transaction.connection;
 
-    let leaving = oldest_tasks(connection, &expiry.condition("finished_at"), PRUNE_TASKS)?;
-    let sql = format!("SELECT max(log_index) FROM results WHERE {}", one_of("seq", &leaving));
+    let seqs = oldest_tasks(connection, &expiry.condition("finished_at"), PRUNE_TASKS)?;
+    let sql = format!("SELECT max(log_index) FROM results WHERE {}", one_of("seq", &seqs));
     let last_index = number(connection, &sql)?;
     coverage.change(|coverage| coverage.aged_through = coverage.aged_through.max(last_index))?;
-    let mut deleted = delete_tasks(transaction, coverage, &leaving)?;
+    let mut deleted = delete_tasks(transaction, coverage, &seqs)?;
 
     // The rows of a run are deleted only when all of them have expired and its tasks are gone. Otherwise an ended run
     // could look as if it were still running. The newest row of each worker is never deleted.
@@ -253,7 +261,9 @@ fn oldest_batches(connection: &Connection, verdicts: u64) -> Result<Vec<u64>, St
     let mut chosen_rows = 0;
     for (seq, batch_verdicts, batch_rows) in batches {
         chosen_rows += batch_rows;
-        if chosen_verdicts >= verdicts || (chosen_rows > PRUNE_ROWS && !seqs.is_empty()) {
+        // The first batch is taken however large it is, so that deletion always makes progress.
+        let is_transaction_full = chosen_rows > PRUNE_ROWS && !seqs.is_empty();
+        if chosen_verdicts >= verdicts || is_transaction_full {
             break;
         }
         chosen_verdicts += batch_verdicts;

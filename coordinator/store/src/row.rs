@@ -31,6 +31,7 @@ thread_local! {
     static DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
 }
 
+/// The value of one column in one row.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) enum Cell<'a> {
     #[default]
@@ -49,6 +50,7 @@ impl Cell<'_> {
         Cell::Time(wall(ms).as_millisecond() * 1000)
     }
 
+    /// Reads the column at position `at` of a query's row.
     pub(super) fn read(row: &duckdb::Row, at: usize) -> duckdb::Result<Cell<'static>> {
         Ok(match row.get_ref(at)? {
             ValueRef::Null => Cell::Null,
@@ -102,10 +104,13 @@ impl Frame {
     }
 }
 
+/// One row of `table`, packed or not.
 #[derive(Debug, Clone)]
 pub(super) struct Row<'a> {
     pub(super) table: &'static Table,
+    /// One cell for each of the table's columns, in their order.
     pub(super) cells: Vec<Cell<'a>>,
+    /// The long texts of a packed row. `None` if all texts are in their cells.
     pub(super) frame: Option<Frame>,
 }
 
@@ -120,22 +125,22 @@ impl<'a> Row<'a> {
             return Ok(());
         }
 
-        let mut long = Vec::new();
+        let mut long_texts = Vec::new();
         for (at, (cell, (name, kind))) in self.cells.iter_mut().zip(self.table.columns).enumerate() {
-            if let (Cell::Text(text), Type::Text) = (cell, kind)
-                && text.len() > INLINE_BYTES
-                && (*name != "test" || text.len() > INLINE_TEST_BYTES)
-            {
-                let short = stand_in(name, text);
-                long.push((at, std::mem::replace(text, short.into())));
+            let (Cell::Text(text), Type::Text) = (cell, kind) else { continue };
+            let inline_bytes = if *name == "test" { INLINE_TEST_BYTES } else { INLINE_BYTES };
+            if text.len() > inline_bytes {
+                let short_text = stand_in(name, text);
+                let long_text = std::mem::replace(text, short_text.into());
+                long_texts.push((at, long_text));
             }
         }
-        if long.is_empty() {
+        if long_texts.is_empty() {
             return Ok(());
         }
 
         let failed = |why: &str| StoreError::Absent { why: format!("a text can't be compressed: {why}") };
-        let plain = postcard::to_stdvec(&long).map_err(|error| failed(&error.to_string()))?;
+        let plain = postcard::to_stdvec(&long_texts).map_err(|error| failed(&error.to_string()))?;
         if plain.len() > MAX_ROW_BYTES {
             return Err(StoreError::TooLarge { table: self.table.name, bytes: plain.len() as u64 });
         }
@@ -155,9 +160,9 @@ impl<'a> Row<'a> {
     pub(super) fn unpacked(mut self) -> Result<Self, StoreError> {
         let Some(frame) = self.frame.take() else { return Ok(self) };
         let bad = |why: String| StoreError::BadText { why };
-        let long: Vec<(usize, String)> =
+        let long_texts: Vec<(usize, String)> =
             postcard::from_bytes(&frame.unpack()?).map_err(|error| bad(error.to_string()))?;
-        for (at, text) in long {
+        for (at, text) in long_texts {
             let cell = self.cells.get_mut(at).ok_or_else(|| bad(format!("there is no column {at}")))?;
             *cell = Cell::Text(text.into());
         }
@@ -207,8 +212,10 @@ fn stand_in(column: &str, text: &str) -> String {
     struct Record {
         spec: Named,
     }
+
     match column {
         "test" => stored_test_name(text),
+        // Parsing into `Record` drops every field but the run's name.
         "record" => serde_json::from_str::<Record>(text)
             .and_then(|run| serde_json::to_string(&run))
             .unwrap_or_default(),
@@ -222,9 +229,10 @@ pub(super) fn stored_test_name(name: &str) -> String {
     if name.len() <= INLINE_TEST_BYTES {
         return name.to_owned();
     }
-    // The hash is written in control characters, so that no search by name matches it.
+
+    // The hash's 32 hex digits become the control characters 0x10 to 0x1f, so that no search by name matches them.
     let hash = xxhash_rust::xxh3::xxh3_128(name.as_bytes());
-    let digits = (0..32).map(|at| char::from(0x10 | (hash >> (4 * at)) as u8 & 0xf));
+    let digits = (0..32).map(|at| char::from(0x10 | ((hash >> (4 * at)) as u8 & 0xf)));
     name[..name.ceil_char_boundary(INLINE_TEST_BYTES)].chars().chain(digits).collect()
 }
 

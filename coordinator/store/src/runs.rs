@@ -28,14 +28,15 @@ const HISTORY_PAGE_BYTES: usize = 32 << 20;
 /// Which tests of a run are asked for, by how they ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OutcomeFilter {
-    /// Those whose last verdict is this one; a flaky test has not passed.
+    /// The tests whose last verdict is this one; a flaky test has not passed.
     Outcome(TestOutcome),
-    /// Those that failed first and passed when they ran again.
+    /// The tests that failed first and passed when they ran again.
     Flaky,
-    /// Those whose last verdict is a failure or an error.
+    /// The tests whose last verdict is a failure or an error.
     Bad,
 }
 
+/// In which order the tests of a run are given.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum TestOrder {
     /// As their batches were submitted, and within a batch as they ran.
@@ -53,11 +54,11 @@ pub struct TestFilter {
     pub run: u64,
     /// Only the tests with this outcome.
     pub wanted: Option<OutcomeFilter>,
-    /// Only those with this in their name, in upper or lower case.
+    /// Only the tests with this text in their name, in upper or lower case.
     pub find: Option<String>,
     /// Only the one with exactly this name.
     pub name: Option<String>,
-    /// Only those that this worker ran.
+    /// Only the tests that this worker ran.
     pub worker: Option<String>,
     pub order: TestOrder,
     /// The page size.
@@ -72,7 +73,7 @@ pub enum HistoryOrder {
     /// The longest first.
     #[default]
     Slow,
-    /// Those that were flaky most often first, then those that both failed and passed at one commit.
+    /// The tests that were flaky most often first, then those that both failed and passed at one commit.
     Flaky,
     /// By name.
     Name,
@@ -85,7 +86,7 @@ pub struct HistoryFilter {
     pub project: Option<String>,
     /// How many of the latest runs to read.
     pub last: u32,
-    /// Only tests with this in their name, in upper or lower case.
+    /// Only tests with this text in their name, in upper or lower case.
     pub find: Option<String>,
     /// Only tests that passed in a rerun, or that both failed and passed at one commit.
     pub only_flaky: bool,
@@ -104,6 +105,7 @@ pub(super) struct Condition {
 }
 
 impl Condition {
+    /// Appends the condition `sql` with `value` as its parameter. Does nothing if there is no value.
     fn and(&mut self, sql: &str, value: Option<impl ToSql + 'static>) {
         if let Some(value) = value {
             self.sql.push_str(" AND ");
@@ -131,7 +133,9 @@ const LAST_VERDICTS: &str = "FROM tests t
          QUALIFY row_number() OVER (PARTITION BY e.test ORDER BY e.outcome NOT IN ('failed', 'error'), e.seq) <= a.reruns
      ) s ON s.superseded = t.rowid
      WHERE t.run = ? AND s.superseded IS NULL";
-const FINDS: &str = "contains(lower(t.test), lower(?))";
+/// An SQL condition: the name of the test `t` contains the parameter, in upper or lower case.
+const NAME_CONTAINS: &str = "contains(lower(t.test), lower(?))";
+/// An SQL condition: the verdict `t` is from a run of the project in the parameter.
 const OF_PROJECT: &str = "t.run IN (SELECT run FROM runs WHERE project = ?)";
 
 impl Store {
@@ -145,7 +149,8 @@ impl Store {
 
     /// Runs as they were recorded last, the newest first, without their origins.
     pub fn runs(&self, filter: &RunFilter) -> Result<Vec<RunRecord>, StoreError> {
-        let in_json = |text: &String| {
+        // The name is searched inside the run's JSON record, so it must be escaped as it is there.
+        let json_escaped = |text: &String| {
             let quoted = serde_json::Value::from(text.as_str()).to_string();
             quoted[1..quoted.len() - 1].to_owned()
         };
@@ -155,8 +160,10 @@ impl Store {
         condition.and("project = ?", filter.project.clone());
         condition.and(
             r#"contains(lower(regexp_extract(record, '"name":"((?:[^"\\]|\\.)*)"', 1)), lower(?))"#,
-            filter.name.as_ref().map(in_json),
+            filter.name.as_ref().map(json_escaped),
         );
+
+        // A run has one row for each change. Its state and its record come from the newest of them.
         condition.sql.push_str(" GROUP BY run HAVING true");
         condition.and("arg_max(state, (log_index, place)) = ?", filter.state.map(|state| state.as_str()));
         let sql = format!(
@@ -195,7 +202,7 @@ impl Store {
         for _ in 0..3 {
             condition.values.push(Box::new(filter.run));
         }
-        condition.and(FINDS, filter.find.clone());
+        condition.and(NAME_CONTAINS, filter.find.clone());
         condition.and("t.test = ?", filter.name.as_deref().map(stored_test_name));
         condition.and("t.worker_id = ?", filter.worker.clone());
         condition.sql.push_str(match filter.wanted {
@@ -214,13 +221,15 @@ impl Store {
             TestOrder::Newest => "t.finished_at DESC, t.seq DESC, t.number DESC",
         };
         let from = format!("{LAST_VERDICTS}{}", condition.sql);
-        let count = format!("SELECT count(*) {from}");
-        let found = format!(
+        let count_sql = format!("SELECT count(*) {from}");
+        let page_sql = format!(
             "SELECT t.rowid, {TEXT_BYTES} {from} ORDER BY {order} LIMIT {} OFFSET {}",
             filter.limit,
             offset(filter.after)
         );
-        self.on_own_connection(|connection| page(connection, &count, &found, &condition, filter.after))
+        self.on_own_connection(|connection| {
+            read_test_page(connection, &count_sql, &page_sql, &condition, filter.after)
+        })
     }
 
     /// How many verdicts of a run are stored, not counting reruns. This equals the run's own count, unless verdicts
@@ -261,19 +270,21 @@ impl Store {
         limit: usize,
     ) -> Result<RunTestPage, StoreError> {
         let mut condition = Condition::default();
-        condition.and(FINDS, find.map(str::to_owned));
+        condition.and(NAME_CONTAINS, find.map(str::to_owned));
         condition.and(OF_PROJECT, project.map(str::to_owned));
-        let _alone = self.shared.wide_query.lock();
+        let _only_wide_query = self.shared.wide_query.lock();
         let recent = format!("FROM tests t WHERE t.seq >= {}", self.on_own_connection(first_recent_batch)?);
         let from = format!("{recent}{}", condition.sql);
-        let count = format!("SELECT count(DISTINCT t.test) {from}");
-        let found = format!(
+        let count_sql = format!("SELECT count(DISTINCT t.test) {from}");
+        let page_sql = format!(
             "SELECT t.rowid, {TEXT_BYTES} {recent} AND t.rowid IN (
                  SELECT arg_max(t.rowid, t.seq) {from} GROUP BY t.test
                  ORDER BY max(t.seq) DESC, t.test LIMIT {limit})
              ORDER BY t.seq DESC, t.test"
         );
-        let page = self.on_own_connection(|connection| page(connection, &count, &found, &condition, 0))?;
+        let page = self.on_own_connection(|connection| {
+            read_test_page(connection, &count_sql, &page_sql, &condition, 0)
+        })?;
         Ok(RunTestPage { next: None, ..page })
     }
 
@@ -281,7 +292,8 @@ impl Store {
     pub fn test_history(&self, filter: &HistoryFilter) -> Result<TestHistoryPage, StoreError> {
         let mut condition = Condition::default();
         condition.and(OF_PROJECT, filter.project.clone());
-        let runs = format!(
+        // `newer` is the number of verdicts in the runs that are newer than this one.
+        let runs_sql = format!(
             "SELECT run FROM (
                  SELECT t.run, sum(count(*)) OVER (ORDER BY t.run DESC) - count(*) AS newer FROM tests t
                  WHERE true{} GROUP BY t.run ORDER BY t.run DESC LIMIT {})
@@ -289,18 +301,18 @@ impl Store {
             condition.sql, filter.last
         );
 
-        let _alone = self.shared.wide_query.lock();
+        let _only_wide_query = self.shared.wide_query.lock();
         let mut same_code = Vec::new();
         if filter.only_flaky || filter.order == HistoryOrder::Flaky {
             same_code =
-                self.on_own_connection(|connection| runs_of_same_code(connection, &runs, &condition))?;
+                self.on_own_connection(|connection| runs_of_same_code(connection, &runs_sql, &condition))?;
         }
         let verdicts_differ = verdicts_differ_within(&same_code);
 
-        // Only the SQL is cleared. The value for the project stays bound, because `runs` is embedded below.
+        // Only the SQL is cleared. The value for the project stays bound, because `runs_sql` is embedded below.
         condition.sql.clear();
-        condition.and(FINDS, filter.find.clone());
-        let mut from = format!("FROM tests t WHERE t.run IN ({runs}){} GROUP BY t.test", condition.sql);
+        condition.and(NAME_CONTAINS, filter.find.clone());
+        let mut from = format!("FROM tests t WHERE t.run IN ({runs_sql}){} GROUP BY t.test", condition.sql);
         if filter.only_flaky {
             from += &format!(" HAVING bool_or(t.again AND t.outcome = 'passed') OR {verdicts_differ}");
         }
@@ -322,32 +334,13 @@ impl Store {
             offset(filter.after)
         );
         self.on_own_connection(|connection| {
-            let mut statement = connection.prepare(&sql).tried("prepare the query of test history")?;
             let values = condition.values();
-            let rows = statement.query_map(values.as_slice(), history);
-
-            let mut page = TestHistoryPage { tests: Vec::new(), total: 0 };
-            let mut bytes = 0;
-            for row in rows.tried("query test history")? {
-                let (mut test, total, id) = row.tried("read test history")?;
-                // The column holds only the beginning of a long name, so read the full name.
-                if test.test.len() > INLINE_TEST_BYTES
-                    && let Some(whole) = whole_rows(connection, TESTS, &format!("rowid = {id}"))?.first()
-                {
-                    whole.text("test").clone_into(&mut test.test);
-                }
-                page.total = total;
-                bytes += test.test.len();
-                if bytes > HISTORY_PAGE_BYTES && !page.tests.is_empty() {
-                    break;
-                }
-                page.tests.push(test);
-            }
+            let mut page = read_history_page(connection, &sql, &values)?;
 
             // The total comes with each row, so a page past the end needs a query of its own.
             if page.tests.is_empty() && filter.after > 0 {
-                let sql = format!("SELECT count(*) FROM (SELECT t.test {from})");
-                let total = connection.query_row(&sql, values.as_slice(), |row| row.get(0));
+                let count_sql = format!("SELECT count(*) FROM (SELECT t.test {from})");
+                let total = connection.query_row(&count_sql, values.as_slice(), |row| row.get(0));
                 page.total = total.tried("count tests")?;
             }
             Ok(page)
@@ -355,16 +348,46 @@ impl Store {
     }
 }
 
-/// Groups the runs that the query `runs` selects by the commit that they tested, and returns the groups of two or more.
+/// Runs the query of [`Store::test_history`]. The page ends early if its names would exceed [`HISTORY_PAGE_BYTES`].
+fn read_history_page(
+    connection: &Connection,
+    sql: &str,
+    values: &[&dyn ToSql],
+) -> Result<TestHistoryPage, StoreError> {
+    let mut statement = connection.prepare(sql).tried("prepare the query of test history")?;
+    let rows = statement.query_map(values, parse_history_row);
+
+    let mut page = TestHistoryPage { tests: Vec::new(), total: 0 };
+    let mut name_bytes = 0;
+    for row in rows.tried("query test history")? {
+        let (mut history, total, id) = row.tried("read test history")?;
+        // The column holds only the beginning of a long name, so read the full name.
+        if history.test.len() > INLINE_TEST_BYTES
+            && let Some(unpacked) = whole_rows(connection, TESTS, &format!("rowid = {id}"))?.first()
+        {
+            unpacked.text("test").clone_into(&mut history.test);
+        }
+
+        page.total = total;
+        name_bytes += history.test.len();
+        if name_bytes > HISTORY_PAGE_BYTES && !page.tests.is_empty() {
+            break;
+        }
+        page.tests.push(history);
+    }
+    Ok(page)
+}
+
+/// Groups the runs that `runs_sql` selects by the commit that they tested, and returns the groups of two or more.
 ///
 /// A run with uncommitted changes, or without a commit, is in no group: nothing shows that another run had its code.
 pub(super) fn runs_of_same_code(
     connection: &Connection,
-    runs: &str,
+    runs_sql: &str,
     condition: &Condition,
 ) -> Result<Vec<Vec<u64>>, StoreError> {
     // Every row of a run has its commit and its labels.
-    let sql = format!("SELECT max(rowid) FROM runs WHERE run IN ({runs}) GROUP BY run");
+    let sql = format!("SELECT max(rowid) FROM runs WHERE run IN ({runs_sql}) GROUP BY run");
     let mut statement = connection.prepare(&sql).tried("prepare the search for the last runs")?;
     let rows = statement.query_map(condition.values().as_slice(), |row| row.get(0));
     let ids: Vec<u64> = rows.and_then(Iterator::collect).tried("search for the last runs")?;
@@ -419,39 +442,39 @@ fn offset(after: u64) -> u64 {
     after.min(i64::MAX as u64)
 }
 
-/// Bytes of the texts of a test.
+/// An SQL expression for the size of the texts of the verdict `t`.
 const TEXT_BYTES: &str = "strlen(t.test) + coalesce(t.text_bytes, 0)";
 
-/// Reads one page of tests. The query `found` selects their row ids and sizes in the page's order, and the query
-/// `count` gives the total over all pages. The page ends early if its texts would exceed [`row::STEP_BYTES`].
-fn page(
+/// Reads one page of tests. `page_sql` selects their row ids and sizes in the page's order, and `count_sql` gives the
+/// total over all pages. The page ends early if its texts would exceed [`row::STEP_BYTES`].
+fn read_test_page(
     connection: &Connection,
-    count: &str,
-    found: &str,
+    count_sql: &str,
+    page_sql: &str,
     condition: &Condition,
     after: u64,
 ) -> Result<RunTestPage, StoreError> {
     let values = condition.values();
-    let total = connection.query_row(count, values.as_slice(), |row| row.get(0));
+    let total = connection.query_row(count_sql, values.as_slice(), |row| row.get(0));
     let total: u64 = total.tried("count tests")?;
 
-    let mut statement = connection.prepare(found).tried("prepare the query of tests")?;
+    let mut statement = connection.prepare(page_sql).tried("prepare the query of tests")?;
     let sizes = statement.query_map(values.as_slice(), |row| Ok((row.get(0)?, row.get(1)?)));
     let sizes: Vec<(u64, u64)> = sizes.and_then(Iterator::collect).tried("find tests")?;
     let Some(fitting) = steps(&sizes, |(_, bytes)| *bytes).next() else {
         return Ok(RunTestPage { tests: Vec::new(), total, next: None });
     };
 
-    // The rows are read in the order of their ids, and then put back into the order of `found`.
+    // The rows are read in the order of their ids, and then put back into the order of `page_sql`.
     let ids: Vec<u64> = fitting.iter().map(|(id, _)| *id).collect();
     let rows = whole_rows(connection, TESTS, &format!("{} ORDER BY rowid", one_of("rowid", &ids)))?;
-    let mut rows: BTreeMap<_, _> = BTreeSet::from_iter(&ids).into_iter().zip(rows).collect();
-    let tests: Vec<RunTest> = ids.iter().filter_map(|id| rows.remove(id)).map(test).collect();
-    let read = after + tests.len() as u64;
-    Ok(RunTestPage { tests, total, next: (read < total).then_some(read) })
+    let mut rows_by_id: BTreeMap<_, _> = BTreeSet::from_iter(&ids).into_iter().zip(rows).collect();
+    let tests: Vec<RunTest> = ids.iter().filter_map(|id| rows_by_id.remove(id)).map(parse_test_row).collect();
+    let next_offset = after + tests.len() as u64;
+    Ok(RunTestPage { tests, total, next: (next_offset < total).then_some(next_offset) })
 }
 
-fn test(mut row: row::Row) -> RunTest {
+fn parse_test_row(mut row: row::Row) -> RunTest {
     let outcome = TestOutcome::ALL.into_iter().find(|known| known.as_str() == row.text("outcome"));
     let outcome = outcome.unwrap_or(TestOutcome::Error);
     RunTest {
@@ -473,7 +496,7 @@ fn test(mut row: row::Row) -> RunTest {
 
 /// Parses a row of the query in [`Store::test_history`]. Returns the test's history, the number of tests on all pages,
 /// and the id of one of the test's rows.
-fn history(row: &Row) -> duckdb::Result<(TestHistory, u64, u64)> {
+fn parse_history_row(row: &Row) -> duckdb::Result<(TestHistory, u64, u64)> {
     let bad: u32 = row.get(2)?;
     let flaky: u32 = row.get(3)?;
     let test = TestHistory {

@@ -1,4 +1,7 @@
 //! Adds the rows of another database, or of an unpacked backup, while the store is in use.
+//!
+//! A database is copied table by table, one *window* of row ids at a time. A [`Bookmark`] records how many windows are
+//! done, so that an interrupted copy can resume.
 
 use super::effects::test_rows;
 use super::row::Row;
@@ -13,8 +16,8 @@ use std::time::Duration;
 
 /// The number of row ids in a window. The bookmark advances after each window.
 const WINDOW_ROWS: u64 = 8192;
-/// How long one step may wait for the writer.
-const STEP_LIMIT: Duration = Duration::from_secs(120);
+/// How long adding one group of rows may wait for the writer.
+const WRITER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How far the copy of a database has come.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,56 +39,58 @@ pub struct Bookmark {
 pub type Progress<'a> = &'a mut dyn FnMut(Bookmark, u64) -> Result<(), StoreError>;
 
 impl Store {
-    /// Adds the readable rows of another database of this cluster, beginning at `mark`.
+    /// Adds the readable rows of another database of this cluster, beginning at `bookmark`.
     pub fn copy_from(
         &self,
         file: &Path,
-        mut mark: Bookmark,
+        mut bookmark: Bookmark,
         progress: Progress,
     ) -> Result<Bookmark, StoreError> {
         let mut source = match Source::open(file, &self.shared.options) {
             Err(error) if error.is_damage() => {
                 program::passing!(warn, %error, "nothing can be read from this database");
-                return Ok(Bookmark { unreadable_rows: mark.unreadable_rows.max(1), ..mark });
+                return Ok(Bookmark { unreadable_rows: bookmark.unreadable_rows.max(1), ..bookmark });
             }
             opened => opened?,
         };
-        source.unreadable_rows += mark.unreadable_rows;
+        source.unreadable_rows += bookmark.unreadable_rows;
 
-        // `mark.done` counts row ids through all tables. `before` is the part of it that earlier tables account for.
+        // `bookmark.done` counts row ids through all tables. `table_start` is its value where a table begins.
         let ends = TABLES.iter().map(|table| source.end_of(table)).collect::<Result<Vec<_>, _>>()?;
-        mark.total = ends.iter().sum();
-        let mut before = 0;
+        bookmark.total = ends.iter().sum();
+        let mut table_start = 0;
         for (table, end) in TABLES.into_iter().zip(ends) {
-            while mark.done < before + end {
+            while bookmark.done < table_start + end {
                 // Until a window is complete, an interrupted copy resumes at its start.
-                let resume = mark;
-                let mut read = mark.done;
-                let from = mark.done - before;
+                let window_start = bookmark;
+                let mut rows_read = bookmark.done;
+                let from = bookmark.done - table_start;
                 let to = end.min(from + WINDOW_ROWS);
                 source.read(table, from..to, &mut |rows| {
-                    read += rows.len() as u64;
+                    rows_read += rows.len() as u64;
                     if table == TASKS {
-                        mark.last_seq =
-                            rows.iter().map(|row| row.number("seq")).fold(mark.last_seq, u64::max);
+                        bookmark.last_seq =
+                            rows.iter().map(|row| row.number("seq")).fold(bookmark.last_seq, u64::max);
                     }
-                    mark.added_results += self.add_applied(rows)?;
-                    progress(resume, read)
+                    bookmark.added_results += self.add_after_writer(rows)?;
+                    progress(window_start, rows_read)
                 })?;
 
-                mark.done = before + to;
-                mark.unreadable_rows = source.unreadable_rows;
-                progress(mark, mark.done)?;
+                bookmark.done = table_start + to;
+                bookmark.unreadable_rows = source.unreadable_rows;
+                progress(bookmark, bookmark.done)?;
             }
-            before += end;
+            table_start += end;
         }
 
-        mark.unreadable_rows = source.unreadable_rows;
+        bookmark.unreadable_rows = source.unreadable_rows;
         drop(source);
-        if mark.unreadable_rows > 0 {
-            self.restore_verdicts(|rows| progress(mark, mark.done + rows))?;
+
+        // Some of the unreadable rows may be verdicts of tests, which can be derived from their batches' results.
+        if bookmark.unreadable_rows > 0 {
+            self.restore_verdicts(|rows| progress(bookmark, bookmark.done + rows))?;
         }
-        Ok(mark)
+        Ok(bookmark)
     }
 
     /// Adds the history from the database or the unpacked backup in `folder`, unless it belongs to another cluster.
@@ -95,25 +100,27 @@ impl Store {
     pub fn import_folder(
         &self,
         folder: &Path,
-        mut is_ours: bool,
+        is_ours: bool,
         progress: Progress,
     ) -> Result<Bookmark, StoreError> {
-        let mut read = 0;
-        let mut count = |rows: &[Row]| {
-            read += rows.len() as u64;
-            progress(Bookmark::default(), read)
+        let mut rows_read = 0;
+        let mut report_progress = |rows: &[Row]| {
+            rows_read += rows.len() as u64;
+            progress(Bookmark::default(), rows_read)
         };
 
         if let Some(file) = super::quarantine::database_in(folder) {
             let mut source = Source::open(&file, &self.shared.options)?;
+            let mut is_from_this_cluster = is_ours;
             for from in (0..source.end_of(TASKS)?).step_by(WINDOW_ROWS as usize) {
                 source.read(TASKS, from..from + WINDOW_ROWS, &mut |rows| {
-                    is_ours |= self.shares_tasks(folder, &rows)?;
-                    count(&rows)
+                    is_from_this_cluster |= self.shares_tasks(folder, &rows)?;
+                    report_progress(&rows)
                 })?;
             }
             drop(source);
-            if !is_ours {
+
+            if !is_from_this_cluster {
                 let why =
                     "it shares no task with this node's database, so it may be from another cluster".into();
                 return Err(StoreError::NotImported { path: folder.to_owned(), why });
@@ -121,28 +128,28 @@ impl Store {
             return self.copy_from(&file, Bookmark::default(), progress);
         }
 
-        if !is_ours || slices(folder, TASKS).is_empty() {
+        if !is_ours || parquet_files(folder, TASKS).is_empty() {
             let why = "it holds neither a database nor an unpacked backup".into();
             return Err(StoreError::NotImported { path: folder.to_owned(), why });
         }
-        let mut mark = Bookmark::default();
+        let mut bookmark = Bookmark::default();
         for table in TABLES {
-            for file in slices(folder, table) {
+            for file in parquet_files(folder, table) {
                 parquet_file::read(&file, table, |rows| {
-                    count(&rows)?;
-                    self.add_applied(rows).map(|added| mark.added_results += added)
+                    report_progress(&rows)?;
+                    self.add_after_writer(rows).map(|added| bookmark.added_results += added)
                 })?;
             }
         }
-        Ok(mark)
+        Ok(bookmark)
     }
 
     /// Waits until the writer has written the log entries that these rows come from, and then adds the missing rows.
     /// Without the wait, the writer would add the same rows again. Returns the number of results that were added.
-    fn add_applied(&self, rows: Vec<Row<'static>>) -> Result<u64, StoreError> {
-        self.wait_for(rows.iter().map(|row| row.number("log_index")).max().unwrap_or(0), STEP_LIMIT)?;
+    fn add_after_writer(&self, rows: Vec<Row<'static>>) -> Result<u64, StoreError> {
+        self.wait_for(rows.iter().map(|row| row.number("log_index")).max().unwrap_or(0), WRITER_TIMEOUT)?;
         let are_results = rows.first().is_some_and(|row| row.table == RESULTS);
-        self.add(rows, STEP_LIMIT).map(|added| if are_results { added } else { 0 })
+        self.add(rows, WRITER_TIMEOUT).map(|added| if are_results { added } else { 0 })
     }
 
     /// Whether this store has any of `tasks`, which were read from `folder`.
@@ -154,20 +161,22 @@ impl Store {
     fn shares_tasks(&self, folder: &Path, tasks: &[Row]) -> Result<bool, StoreError> {
         let seqs: Vec<u64> = tasks.iter().map(|task| task.number("seq")).collect();
         let sql = format!("SELECT task_id, created_at, seq FROM tasks WHERE {}", one_of("seq", &seqs));
-        let own = self.on_own_connection(|connection| {
+        // The id and the creation time of each stored task, by the task's number.
+        let stored = self.on_own_connection(|connection| {
             all(connection, &sql, |row| Ok((row.get::<_, u64>(2)?, cells(row, 2)?)))
         })?;
-        let own = BTreeMap::from_iter(own);
+        let stored = BTreeMap::from_iter(stored);
 
         let appended_index = self.health_in_memory().appended_index;
-        let is_other = |task: &&Row| match own.get(&task.number("seq")) {
-            Some(own) => !own.iter().eq([task.cell("task_id"), task.cell("created_at")]),
+        let is_foreign = |task: &&Row| match stored.get(&task.number("seq")) {
+            Some(id_and_time) => !id_and_time.iter().eq([task.cell("task_id"), task.cell("created_at")]),
             None => task.number("log_index") > appended_index,
         };
-        let Some(other) = tasks.iter().find(is_other) else { return Ok(!own.is_empty()) };
+        let Some(foreign) = tasks.iter().find(is_foreign) else { return Ok(!stored.is_empty()) };
+
         let why = format!(
             "its task number {} is not this cluster's, so it is from another one",
-            other.number("seq")
+            foreign.number("seq")
         );
         Err(StoreError::NotImported { path: folder.to_owned(), why })
     }
@@ -182,7 +191,9 @@ impl Store {
         let mut derived = 0;
         let batches = ResultFilter { kind: Some(api::run::TESTS.into()), ..ResultFilter::default() };
         self.each_finished(&batches, |batch| {
-            if let run @ 1.. = batch.task.number("run") {
+            let run = batch.task.number("run");
+            let belongs_to_run = run != 0;
+            if belongs_to_run {
                 let verdicts = test_rows(batch.task.text("config"), run, &batch.result);
                 bytes += verdicts.iter().map(|row| super::row::bytes_of(&row.cells)).sum::<u64>();
                 rows.extend(verdicts);
@@ -190,17 +201,17 @@ impl Store {
             if bytes >= super::row::STEP_BYTES {
                 derived += rows.len() as u64;
                 bytes = 0;
-                self.add(std::mem::take(&mut rows), STEP_LIMIT)?;
+                self.add(std::mem::take(&mut rows), WRITER_TIMEOUT)?;
                 progress(derived)?;
             }
             Ok(())
         })?;
-        self.add(rows, STEP_LIMIT).map(drop)
+        self.add(rows, WRITER_TIMEOUT).map(drop)
     }
 }
 
 /// The files of one table in an unpacked backup.
-fn slices(folder: &Path, table: &Table) -> Vec<PathBuf> {
+fn parquet_files(folder: &Path, table: &Table) -> Vec<PathBuf> {
     let named = |number: u32| folder.join(format!("history/{}-{number:06}.parquet", table.name));
     (0..).map(named).take_while(|file| file.exists()).collect()
 }

@@ -38,13 +38,16 @@ pub(super) enum Access {
     Index,
 }
 
+/// The store's database while it is open for writing, with what the writer needs to know of it.
 pub(super) struct OpenDatabase {
     pub(super) connection: Connection,
+    /// The index of the last log entry that the file holds.
     pub(super) applied_index: u64,
     /// Entries up to this index may have some of their rows in the file already; see [`super::rebuild`].
     pub(super) merged_index: u64,
     /// The number of the next piece in `texts`.
     pub(super) next_piece: u64,
+    /// The number of rows in each table, by the table's name.
     pub(super) rows: BTreeMap<String, u64>,
     /// A handle to the database's file, which stays valid if the file is moved or deleted. Closing the handle also
     /// releases DuckDB's lock on the file, so it must be dropped after `connection`.
@@ -88,13 +91,15 @@ pub(super) fn open_or_quarantine(
 ) -> Result<(OpenDatabase, Option<PathBuf>), StoreError> {
     migration::finish_move(path)?;
     super::unlinked::set_copy_aside(path, options, coverage)?;
-    if !path.exists() && contents_of(path).iter().any(|file| file.exists()) && owned_and_free(path).is_ok() {
+
+    let has_only_leftovers = !path.exists() && contents_of(path).iter().any(|file| file.exists());
+    if has_only_leftovers && owned_and_free(path).is_ok() {
         // The database is gone, but files that belong to it remain, such as its write-ahead log. Move them into
         // quarantine, because DuckDB would delete them or replay them into the new file.
         set_aside(path, options, coverage, "the database that these files belong to was deleted")?;
     }
     match open(path, options, coverage) {
-        Ok(open) => Ok((open, None)),
+        Ok(database) => Ok((database, None)),
         Err(StoreError::Corrupt { why, .. }) => {
             let folder = set_aside(path, options, coverage, &why)?;
             program::passing!(error, path = %path.display(), folder = %folder.display(), why, "database quarantined");
@@ -124,6 +129,7 @@ pub(super) fn open(
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => 0,
         Err(e) => return Err(StoreError::io("inspect", path, e)),
     };
+    // Fail early if the file can't be written.
     if bytes > 0 {
         let file = File::options().read(true).write(true).open(path);
         file.map_err(|e| StoreError::io("open for writing", path, e))?;
@@ -131,46 +137,51 @@ pub(super) fn open(
 
     // Only a file that is ours can count as damaged and go into quarantine. Any other is left alone.
     let mark_path = mark_path(path);
-    let marked = std::fs::read_to_string(&mark_path).is_ok_and(|text| text.starts_with(APPLICATION));
-    let ours = marked || bytes == 0;
+    let was_marked = std::fs::read_to_string(&mark_path).is_ok_and(|text| text.starts_with(APPLICATION));
+    let is_ours = was_marked || bytes == 0;
     let mark = take_mark(path, &mark_path)?;
 
-    let attempt = || {
+    let connect_and_load = || {
         migration::finish_move(path)?;
         let moved_at = migration::begin(path, options, coverage)?;
         if !path.try_exists().map_err(|e| StoreError::io("inspect", path, e))? {
             create(&link_target(path), options)?;
         }
-        let connection = connect(path, options, Access::Write, ours)?;
+        let connection = connect(path, options, Access::Write, is_ours)?;
         let tables = "SELECT count(*) FROM duckdb_tables() WHERE NOT temporary AND NOT internal";
         if number(&connection, tables)? == 0 {
             create_tables(&connection, migration::first_index(path, options, coverage, moved_at)?)?;
         }
         load(connection, path, mark)
     };
-    // After a failure, remove the mark unless it was there before. Report damage as corruption if the file is ours, and
-    // as a foreign file otherwise.
-    let mut open = attempt().map_err(|error| {
-        if !marked {
+    let mut database = connect_and_load().map_err(|error| {
+        // Remove the mark, unless it was there before.
+        if !was_marked {
             let _ = std::fs::remove_file(&mark_path);
         }
-        let path = path.to_owned();
+
         let is_damage = error.is_damage();
         let why = match error {
             StoreError::DuckDb { source, .. } if is_damage => source.to_string(),
             StoreError::Corrupt { why, .. } => why,
             other => return other,
         };
-        if ours { StoreError::Corrupt { path, why } } else { StoreError::Foreign { path, why } }
+        damage_error(path, why, is_ours)
     })?;
 
     super::compaction::discard_copy(&link_target(path));
-    if !marked {
+    if !was_marked {
         let text = format!("{APPLICATION} owns {}\n", path.display());
-        let written = open.mark.write_all(text.as_bytes()).and_then(|()| open.mark.sync_all());
+        let written = database.mark.write_all(text.as_bytes()).and_then(|()| database.mark.sync_all());
         written.map_err(|e| StoreError::io("write", &mark_path, e))?;
     }
-    Ok(open)
+    Ok(database)
+}
+
+/// The error for a file that is not a valid database: it is corrupt if it is ours, and foreign otherwise.
+fn damage_error(path: &Path, why: String, is_ours: bool) -> StoreError {
+    let path = path.to_owned();
+    if is_ours { StoreError::Corrupt { path, why } } else { StoreError::Foreign { path, why } }
 }
 
 /// Makes an empty database under another name, and renames it. DuckDB writes a new file's headers in several steps, so
@@ -178,13 +189,13 @@ pub(super) fn open(
 fn create(file: &Path, options: &StoreOptions) -> Result<(), StoreError> {
     let draft = with_suffix(file, ".creating");
     // DuckDB would replay the write-ahead logs of a deleted database into the new one.
-    for left in
-        WALS.map(|suffix| with_suffix(file, suffix)).iter().chain([&draft]).filter(|left| left.exists())
-    {
-        std::fs::remove_file(left).map_err(|e| StoreError::io("delete", left, e))?;
+    let wals = WALS.map(|suffix| with_suffix(file, suffix));
+    for leftover in wals.iter().chain([&draft]).filter(|leftover| leftover.exists()) {
+        std::fs::remove_file(leftover).map_err(|e| StoreError::io("delete", leftover, e))?;
     }
 
-    let created = connect(&draft, options, Access::Write, true).map(drop).and_then(|()| {
+    let is_ours = true;
+    let created = connect(&draft, options, Access::Write, is_ours).map(drop).and_then(|()| {
         File::open(&draft)
             .and_then(|written| written.sync_all())
             .and_then(|()| std::fs::rename(&draft, file))
@@ -198,13 +209,14 @@ pub(super) fn connect(
     path: &Path,
     options: &StoreOptions,
     access: Access,
-    ours: bool,
+    is_ours: bool,
 ) -> Result<Connection, StoreError> {
-    let open = |why: String| StoreError::Open { path: path.to_owned(), why };
+    let open_error = |why: String| StoreError::Open { path: path.to_owned(), why };
     let file = std::path::absolute(link_target(path)).map_err(|e| StoreError::io("resolve", path, e))?;
-    let config = config(&file, options, access).map_err(|e| open(e.to_string()))?;
+    let config = duckdb_config(&file, options, access).map_err(|e| open_error(e.to_string()))?;
     let opened = program::descriptors::with_one_free(|| Connection::open_in_memory_with_flags(config));
-    let connection = opened.map_err(|e| StoreError::io("open", path, e))?.map_err(|e| open(e.to_string()))?;
+    let connection =
+        opened.map_err(|e| StoreError::io("open", path, e))?.map_err(|e| open_error(e.to_string()))?;
 
     let layout = match access {
         Access::Write => LAYOUT,
@@ -223,15 +235,15 @@ pub(super) fn connect(
         }
 
         if !proves_damage(&why) {
-            return open(why);
+            return open_error(why);
         }
 
-        let path = path.to_owned();
-        if ours { StoreError::Corrupt { path, why } } else { StoreError::Foreign { path, why } }
+        damage_error(path, why, is_ours)
     })
 }
 
-fn config(file: &Path, options: &StoreOptions, access: Access) -> duckdb::Result<Config> {
+/// DuckDB's settings for this access. The operator's own settings apply only to writing.
+fn duckdb_config(file: &Path, options: &StoreOptions, access: Access) -> duckdb::Result<Config> {
     let memory_mb = match access {
         // DuckDB gets 3/8 of the store's memory. The rest is for the backlog, rows being copied, and a second database.
         Access::Write => (options.memory_limit_mb * 3 / 8).max(MIN_MEMORY_MB),
@@ -294,7 +306,7 @@ pub(super) fn read_meta(connection: &Connection) -> Result<Option<(String, u32, 
 
 /// Checks that the tables are ours, and reads what the writer needs to know of them.
 fn load(connection: Connection, path: &Path, mark: File) -> Result<OpenDatabase, StoreError> {
-    let Some((application, found, applied_index)) = read_meta(&connection)? else {
+    let Some((application, version, applied_index)) = read_meta(&connection)? else {
         let why = "it has no table `meta` of this program".to_owned();
         return Err(StoreError::Corrupt { path: path.to_owned(), why });
     };
@@ -304,8 +316,12 @@ fn load(connection: Connection, path: &Path, mark: File) -> Result<OpenDatabase,
             why: format!("its `meta` names `{application}`"),
         });
     }
-    if found != SCHEMA_VERSION {
-        return Err(StoreError::SchemaVersion { path: path.to_owned(), found, known: SCHEMA_VERSION });
+    if version != SCHEMA_VERSION {
+        return Err(StoreError::SchemaVersion {
+            path: path.to_owned(),
+            found: version,
+            known: SCHEMA_VERSION,
+        });
     }
     for table in TABLES.iter().map(|table| table.name).chain(["texts"]) {
         if !has_table(&connection, table)? {

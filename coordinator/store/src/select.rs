@@ -16,7 +16,7 @@ impl Store {
         work: impl FnOnce(&Connection) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let reader = self.shared.reader.lock();
-        in_one_view(reader.as_ref().ok_or_else(|| self.absent())?, work)
+        in_read_transaction(reader.as_ref().ok_or_else(|| self.absent())?, work)
             .inspect_err(|error| self.note_damage(error))
     }
 
@@ -25,12 +25,13 @@ impl Store {
         &self,
         work: impl FnOnce(&Connection) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        let _open = self.shared.exports.read();
-        let own =
+        let _keeps_file_open = self.shared.exports.read();
+        let connection =
             schema::another_connection(self.shared.reader.lock().as_ref().ok_or_else(|| self.absent())?)?;
-        in_one_view(&own, work).inspect_err(|error| self.note_damage(error))
+        in_read_transaction(&connection, work).inspect_err(|error| self.note_damage(error))
     }
 
+    /// If `error` looks like damage, records that for [`Store::take_doubt`].
     fn note_damage(&self, error: &StoreError) {
         self.shared.status.lock().doubted |= error.is_damage();
     }
@@ -72,7 +73,7 @@ impl Store {
 
 /// Runs `work` in one transaction, so that all of its queries see the same state. A row and its long texts are read by
 /// separate queries, and the texts must still be visible if the writer deletes the row in between.
-fn in_one_view<T>(
+fn in_read_transaction<T>(
     connection: &Connection,
     work: impl FnOnce(&Connection) -> Result<T, StoreError>,
 ) -> Result<T, StoreError> {
@@ -96,17 +97,18 @@ pub(super) fn last_that_fits(
     let sql = format!("SELECT {column} FROM {name} WHERE {condition} ORDER BY {column} LIMIT 1");
     let Some(first) = numbers(connection, &sql)?.pop() else { return Ok(None) };
 
-    let span = if column == "log_index" { 1 << 20 } else { bytes / ROW_BYTES };
-    let mut reach = 64;
+    let enough_values = if column == "log_index" { 1 << 20 } else { bytes / ROW_BYTES };
+    let mut range_width = 64;
     let mut last = first;
     // One value of `column` may have thousands of rows, or thousands of values may have only one row between them. So
-    // measure a small range of values first, and widen it until its rows exceed `bytes` or it has covered `span`.
-    while reach < span * 16 {
+    // measure a small range of values first, and widen it 16-fold until its rows exceed `bytes`, or until the measured
+    // range has at least `enough_values` values.
+    while range_width < enough_values * 16 {
         let sql = format!(
             "SELECT max({column}) FILTER (bytes <= {bytes}), max(bytes) > {bytes} FROM (
                  SELECT {column}, sum(sum({ROW_BYTES} + coalesce(text_bytes, 0))) OVER (ORDER BY {column}) AS bytes
                  FROM {name} WHERE {condition} AND {column} < {} GROUP BY {column})",
-            first.saturating_add(reach)
+            first.saturating_add(range_width)
         );
         let (fitting, is_full): (Option<u64>, bool) =
             connection.query_row(&sql, [], |row| row.try_into()).tried("measure rows")?;
@@ -114,7 +116,7 @@ pub(super) fn last_that_fits(
         if is_full {
             break;
         }
-        reach *= 16;
+        range_width *= 16;
     }
     Ok(Some(last))
 }
@@ -123,7 +125,9 @@ pub(super) fn last_that_fits(
 /// groups by a column's values but not by row ids, so without these bounds each step would scan the whole table.
 #[derive(Default)]
 pub(super) struct KeyBounds {
+    /// The name of the table that the bounds were computed for.
     table: &'static str,
+    /// The row ids that the bounds cover.
     ids: Range<u64>,
     /// SQL that is true of all rows with these ids.
     sql: String,
@@ -131,7 +135,7 @@ pub(super) struct KeyBounds {
 
 impl KeyBounds {
     /// How many row ids beyond the requested ones the bounds cover.
-    const ROWS: u64 = 1 << 19;
+    const EXTRA_ROWS: u64 = 1 << 19;
 
     /// Computes the bounds for `ids` and the ids that follow, unless the current bounds cover `ids`. After an error,
     /// these rows are read without bounds.
@@ -146,9 +150,10 @@ impl KeyBounds {
             return Ok(());
         }
 
-        *self = KeyBounds { table: name, ids: ids.start..ids.end + Self::ROWS, sql: String::new() };
+        *self = KeyBounds { table: name, ids: ids.start..ids.end + Self::EXTRA_ROWS, sql: String::new() };
         let sql = format!("SELECT min({key}), max({key}) FROM {name} WHERE {}", self.within(&self.ids));
-        if let [(Some::<u64>(low), Some::<u64>(high))] = all(connection, &sql, |row| row.try_into())?[..] {
+        let key_range: Vec<(Option<u64>, Option<u64>)> = all(connection, &sql, |row| row.try_into())?;
+        if let [(Some(low), Some(high))] = key_range[..] {
             self.sql = format!(" AND {key} BETWEEN {low} AND {high}");
         }
         Ok(())
@@ -204,6 +209,9 @@ pub(super) fn each_packed(
 
     let (rows, places): (Vec<_>, Vec<_>) = found.into_iter().unzip();
     let mut rows = rows.into_iter();
+
+    // A row's place says where its frame is, and is `None` for a row without long texts. Read one step of frames at a
+    // time, and give each row that has a place the next frame.
     for step in steps(&places, |place| place.map_or(0, |place| place.unpacked_bytes.into())) {
         let wanted: Vec<TextPlace> = step.iter().flatten().copied().collect();
         let mut frames = texts::frames(connection, &wanted)?.into_iter();

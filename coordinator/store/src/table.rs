@@ -24,6 +24,7 @@ pub(super) enum Type {
 /// A column's name and type.
 pub(super) type Column = (&'static str, Type);
 
+/// The definition of one table.
 #[derive(Debug)]
 pub(super) struct Table {
     pub(super) name: &'static str,
@@ -37,6 +38,7 @@ pub(super) struct Table {
     pub(super) identity: &'static [&'static str],
 }
 
+/// One row for each submitted task.
 #[rustfmt::skip]
 pub(super) const TASKS: &Table = &Table {
     name: "tasks",
@@ -50,6 +52,7 @@ pub(super) const TASKS: &Table = &Table {
     identity: &["seq"],
 };
 
+/// The attempts of tasks. `token` is the attempt's fencing token.
 #[rustfmt::skip]
 pub(super) const ATTEMPTS: &Table = &Table {
     name: "attempts",
@@ -63,6 +66,7 @@ pub(super) const ATTEMPTS: &Table = &Table {
     identity: &["seq", "token"],
 };
 
+/// One row for each time that a task has finished.
 #[rustfmt::skip]
 pub(super) const RESULTS: &Table = &Table {
     name: "results",
@@ -75,6 +79,7 @@ pub(super) const RESULTS: &Table = &Table {
     identity: &["seq", "state", "attempt", "finished_at"],
 };
 
+/// One row for each time that a finished task was put back into the queue, which voids its earlier result.
 pub(super) const REOPENED: &Table = &Table {
     name: "reopened",
     columns: &[("log_index", U64), ("place", U32), ("seq", U64), ("task_id", Name), ("reopened_at", Time)],
@@ -83,6 +88,7 @@ pub(super) const REOPENED: &Table = &Table {
     identity: &["seq", "reopened_at"],
 };
 
+/// One row for each execution of a test. `seq` is the number of the batch's task, and `again` marks a rerun.
 #[rustfmt::skip]
 pub(super) const TESTS: &Table = &Table {
     name: "tests",
@@ -96,6 +102,7 @@ pub(super) const TESTS: &Table = &Table {
     identity: &["seq", "number", "finished_at"],
 };
 
+/// The recorded changes of runs. `record` is the whole run as JSON.
 #[rustfmt::skip]
 pub(super) const RUNS: &Table = &Table {
     name: "runs",
@@ -108,6 +115,7 @@ pub(super) const RUNS: &Table = &Table {
     identity: &["run", "state", "changed_at"],
 };
 
+/// The recorded changes of workers.
 #[rustfmt::skip]
 pub(super) const WORKERS: &Table = &Table {
     name: "workers",
@@ -120,6 +128,7 @@ pub(super) const WORKERS: &Table = &Table {
     identity: &["changed_at", "worker_id", "state"],
 };
 
+/// The events of the cluster.
 #[rustfmt::skip]
 pub(super) const EVENTS: &Table = &Table {
     name: "events",

@@ -19,7 +19,9 @@ const VECTOR_ROWS: u64 = 2048;
 /// Where a row's frame is.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TextPlace {
+    /// The number of the frame's first piece.
     pub(super) first: u64,
+    /// How many pieces the frame has.
     pub(super) pieces: u32,
     pub(super) unpacked_bytes: u32,
 }
@@ -31,7 +33,7 @@ impl TextPlace {
         Ok(Some(TextPlace { first, pieces: row.get(at + 1)?, unpacked_bytes: row.get(at + 2)? }))
     }
 
-    fn numbers(&self) -> std::ops::Range<u64> {
+    fn piece_numbers(&self) -> std::ops::Range<u64> {
         self.first..self.first + u64::from(self.pieces)
     }
 }
@@ -46,13 +48,14 @@ pub(super) fn append(out: &mut Appender, first: u64, frame: &Frame) -> duckdb::R
 
 /// The frames at these places, in the same order.
 pub(super) fn frames(connection: &Connection, places: &[TextPlace]) -> Result<Vec<Frame>, StoreError> {
-    let mut wanted: Vec<u64> = places.iter().flat_map(TextPlace::numbers).collect();
+    let mut wanted: Vec<u64> = places.iter().flat_map(TextPlace::piece_numbers).collect();
     wanted.sort_unstable();
 
+    // `pieces[i]` gets the bytes of the piece with the number `wanted[i]`. A query may also return pieces in between.
     let mut pieces: Vec<Vec<u8>> = vec![Vec::new(); wanted.len()];
-    for near in wanted.chunk_by(|a, b| b - a <= VECTOR_ROWS) {
+    for nearby_numbers in wanted.chunk_by(|a, b| b - a <= VECTOR_ROWS) {
         let mut read = || {
-            let sql = format!("SELECT piece, bytes FROM texts WHERE {}", among("piece", near));
+            let sql = format!("SELECT piece, bytes FROM texts WHERE {}", among("piece", nearby_numbers));
             let mut statement = connection.prepare(&sql)?;
             let mut rows = statement.query([])?;
             while let Some(row) = rows.next()? {
@@ -70,7 +73,7 @@ pub(super) fn frames(connection: &Connection, places: &[TextPlace]) -> Result<Ve
     let join = |place: &TextPlace| {
         let at = wanted.partition_point(|piece| *piece < place.first);
         let bytes = match &mut pieces[at..at + place.pieces as usize] {
-            own if own.iter().any(Vec::is_empty) => {
+            of_frame if of_frame.iter().any(Vec::is_empty) => {
                 return Err(StoreError::BadText {
                     why: format!("a piece from {} on is missing", place.first),
                 });

@@ -16,7 +16,7 @@ use std::io::{self, ErrorKind, Read, Seek};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// After the copy, the disk must have as many bytes free as the copy takes, or this many if that is less.
+/// How much disk space must still be free after the copy. A smaller database needs only its own size as a reserve.
 const RESERVE_BYTES: u64 = 1 << 30;
 /// The copy is synced in steps of this size, because one large sync would delay the syncs of the Raft log.
 const STEP_BYTES: u64 = 8 << 20;
@@ -62,7 +62,8 @@ impl Writer {
                 return Err(ErrorKind::StorageFull.into());
             }
             {
-                let _alone = (self.shared.exports.write(), self.shared.reader.lock());
+                // These locks keep all queries out during the checkpoint.
+                let _no_queries = (self.shared.exports.write(), self.shared.reader.lock());
                 // If this fails, the file still has all rows but the newest.
                 let _ = open.checkpoint();
             }

@@ -3,6 +3,15 @@
 //!
 //! A transaction that fails is tried again on a reopened file, with a growing pause. Meanwhile the backlog fills up to
 //! its limit. No caller is blocked, unless it has asked to wait for the writer.
+//!
+//! Terms:
+//! - The *backlog* is the queue of applied log entries that wait to be written.
+//! - The *applied index* is the last entry that the writer has handled, and the *durable index* is the last one that
+//!   the file records. They differ after entries without effects, which need no transaction.
+//! - A *flush* writes the whole backlog and the applied index without delay.
+//! - A *chore* is maintenance of the database that must run on this thread.
+//! - A *rebuild* fills the database from the state machine. The store is *stale* if it has dropped effects, and so needs
+//!   a rebuild.
 
 use super::background_io::BackgroundIo;
 use super::effects::{self, Entry, placed};
@@ -18,15 +27,17 @@ use std::time::{Duration, Instant};
 
 /// How often the applied index is written to the file while only entries without effects advance it.
 const IDLE_INDEX_INTERVAL: Duration = Duration::from_secs(1);
-const RETRY_FIRST: Duration = Duration::from_millis(200);
-const RETRY_LAST: Duration = Duration::from_secs(30);
+/// The pause before the first retry of a failed transaction. It doubles with each retry, up to [`MAX_PAUSE`].
+const FIRST_PAUSE: Duration = Duration::from_millis(200);
+const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// The longest pause on a full disk, where space may be freed at any moment.
-const RETRY_BLOCKED: Duration = Duration::from_secs(3);
+const MAX_PAUSE_IF_BLOCKED: Duration = Duration::from_secs(3);
 
 /// What the writer does next.
 enum WriterStep {
     Write {
         entries: Vec<Entry>,
+        /// Whether the applied index must be written at once, even if the entries have no effects.
         flush: bool,
         /// Whether the batch may be written with low I/O priority, because nothing waits for it.
         background_io: bool,
@@ -36,8 +47,10 @@ enum WriterStep {
     Close,
 }
 
+/// The state of the writer thread.
 pub(super) struct Writer {
     pub(super) shared: Arc<Shared>,
+    /// The database, or `None` while its file is not open.
     pub(super) open: Option<OpenDatabase>,
     last_commit: Instant,
 }
@@ -57,10 +70,11 @@ impl Writer {
         let shared = Arc::clone(&self.shared);
         let low_priority_thread = BackgroundIo::start();
         loop {
-            match self.next_work() {
+            match self.next_step() {
                 WriterStep::Write { entries, flush, background_io } => match &low_priority_thread {
                     Some(thread) if background_io => match thread.write(self, entries) {
-                        Some(back) => self = back,
+                        // The other thread owns the writer while it writes, and loses the writer if it dies.
+                        Some(writer) => self = writer,
                         None => return shared.end(),
                     },
                     _ => self.write(entries, flush),
@@ -86,7 +100,7 @@ impl Writer {
 
     /// Waits for the next step. A rebuild comes first, then chores, then entries. While no caller is waiting, a small
     /// batch is left to grow until `linger` has passed since the last commit.
-    fn next_work(&self) -> WriterStep {
+    fn next_step(&self) -> WriterStep {
         let shared = &self.shared;
         let mut backlog = shared.backlog.lock();
         loop {
@@ -103,16 +117,20 @@ impl Writer {
                 continue;
             }
 
-            let flush = backlog.flush_wanted;
-            if !backlog.entries.is_empty() || flush {
+            let is_flush_wanted = backlog.flush_wanted;
+            if !backlog.entries.is_empty() || is_flush_wanted {
                 let due = self.last_commit + shared.options.linger;
-                let hurry = backlog.urgent > 0 || backlog.closing || flush || backlog.has_full_batch();
+                let is_caller_waiting = backlog.urgent > 0;
+                let hurry =
+                    is_caller_waiting || backlog.closing || is_flush_wanted || backlog.has_full_batch();
                 if hurry || Instant::now() >= due {
                     let entries = backlog.take_batch();
                     // A flush is complete only with the batch that empties the backlog.
-                    let flush = flush && backlog.entries.is_empty();
-                    backlog.flush_wanted &= !flush;
-                    return WriterStep::Write { entries, flush, background_io: !hurry };
+                    let completes_flush = is_flush_wanted && backlog.entries.is_empty();
+                    if completes_flush {
+                        backlog.flush_wanted = false;
+                    }
+                    return WriterStep::Write { entries, flush: completes_flush, background_io: !hurry };
                 }
                 shared.work.wait_until(&mut backlog, due);
                 continue;
@@ -123,8 +141,9 @@ impl Writer {
             }
 
             // Entries without effects advance the index in memory only. It is written once the store is idle.
-            let behind = shared.durable.load(Ordering::Acquire) < shared.applied.load(Ordering::Acquire);
-            if behind {
+            let is_file_behind =
+                shared.durable.load(Ordering::Acquire) < shared.applied.load(Ordering::Acquire);
+            if is_file_behind {
                 if shared.work.wait_for(&mut backlog, IDLE_INDEX_INTERVAL).timed_out() {
                     return WriterStep::Write { entries: Vec::new(), flush: true, background_io: false };
                 }
@@ -138,39 +157,41 @@ impl Writer {
     /// then, the entries go back into the backlog.
     pub(super) fn write(&mut self, entries: Vec<Entry>, flush: bool) {
         let applied = self.shared.applied.load(Ordering::Acquire);
-        let last = entries.last().map_or(applied, |(index, _)| (*index).max(applied));
-        let effects: usize = entries.iter().map(|(_, effects)| effects.len()).sum();
+        let last_index = entries.last().map_or(applied, |(index, _)| (*index).max(applied));
+        let effect_count: usize = entries.iter().map(|(_, effects)| effects.len()).sum();
 
-        if effects == 0 {
-            self.shared.applied.store(last, Ordering::Release);
+        if effect_count == 0 {
+            self.shared.applied.store(last_index, Ordering::Release);
             if flush || self.last_commit.elapsed() >= IDLE_INDEX_INTERVAL {
                 self.write_index();
             }
             return;
         }
 
-        let mut pause = RETRY_FIRST;
+        let mut pause = FIRST_PAUSE;
         loop {
             let begun = Instant::now();
-            match self.try_write(&entries, last) {
+            match self.try_write(&entries, last_index) {
                 Ok(()) => {
-                    self.committed(last, effects, begun.elapsed());
+                    self.record_commit(last_index, effect_count, begun.elapsed());
                     return;
                 }
                 Err(error) => self.failed(&error),
             }
 
-            if !self.pause(pause) {
+            if !self.wait_before_retry(pause) {
                 self.shared.backlog.lock().give_back(entries);
                 return;
             }
-            let longest_pause = if self.shared.status.lock().blocked { RETRY_BLOCKED } else { RETRY_LAST };
+            let longest_pause =
+                if self.shared.status.lock().blocked { MAX_PAUSE_IF_BLOCKED } else { MAX_PAUSE };
             pause = (pause * 2).min(longest_pause);
             let _ = self.reopen(|| ());
         }
     }
 
-    fn try_write(&mut self, entries: &[Entry], last: u64) -> Result<(), StoreError> {
+    /// Writes the entries' rows and the new applied index, `last_index`, in one transaction.
+    fn try_write(&mut self, entries: &[Entry], last_index: u64) -> Result<(), StoreError> {
         let Some(open) = &mut self.open else {
             return Err(StoreError::Absent { why: "the file is not open".into() });
         };
@@ -189,14 +210,15 @@ impl Writer {
             for table in TABLES {
                 transaction.append(table, effects::rows(table, new))?;
             }
-            set_meta(transaction.connection, "applied_index", last)
+            set_meta(transaction.connection, "applied_index", last_index)
         })?;
-        open.applied_index = last;
+        open.applied_index = last_index;
         self.shared.status.lock().rows.clone_from(&open.rows);
         Ok(())
     }
 
-    fn committed(&mut self, index: u64, effects: usize, took: Duration) {
+    /// Publishes `index` as applied and durable, clears any fault, and calls the store's callbacks.
+    fn record_commit(&mut self, index: u64, effect_count: usize, took: Duration) {
         self.last_commit = Instant::now();
         self.shared.applied.store(index, Ordering::Release);
         self.shared.durable.store(index, Ordering::Release);
@@ -210,11 +232,11 @@ impl Writer {
         status.unusable = false;
         drop(status);
 
-        if let Some(tell) = &self.shared.options.on_batch {
-            tell(effects, took);
+        if let Some(on_batch) = &self.shared.options.on_batch {
+            on_batch(effect_count, took);
         }
-        if let Some(tell) = &self.shared.options.on_written {
-            tell(index);
+        if let Some(on_written) = &self.shared.options.on_written {
+            on_written(index);
         }
     }
 
@@ -249,6 +271,7 @@ impl Writer {
         }
     }
 
+    /// Logs a failed write, and records it as the store's fault.
     pub(super) fn failed(&self, error: &StoreError) {
         program::diagnosed!("database_unavailable", error, path = %self.shared.path.display(), %error, "database write failed");
         let mut status = self.shared.status.lock();
@@ -265,7 +288,7 @@ impl Writer {
     }
 
     /// Waits before a retry. Returns false at once if the store is closing or a rebuild is waiting.
-    fn pause(&self, pause: Duration) -> bool {
+    fn wait_before_retry(&self, pause: Duration) -> bool {
         let deadline = Instant::now() + pause;
         let mut backlog = self.shared.backlog.lock();
         loop {
@@ -282,7 +305,7 @@ impl Writer {
     pub(super) fn reopen(&mut self, while_closed: impl FnOnce()) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
         self.save_before_close();
-        let _alone = shared.exports.write();
+        let _no_extra_connections = shared.exports.write();
         let mut reader = shared.reader.lock();
         *reader = None;
         self.open = None;
@@ -314,11 +337,12 @@ impl Writer {
         backlog.dropped_through = backlog.dropped_through.max(backlog.appended_index).max(1);
     }
 
+    /// Runs a rebuild, and records its success or failure.
     fn rebuild(&mut self, job: RebuildJob) {
         let begun = Instant::now();
         match self.try_rebuild(&job) {
             Ok(()) => {
-                self.committed(job.index, job.effects.len(), begun.elapsed());
+                self.record_commit(job.index, job.effects.len(), begun.elapsed());
                 tracing::info!(index = job.index, effects = job.effects.len(), "database rebuilt");
             }
             Err(error) => {
@@ -329,6 +353,7 @@ impl Writer {
         }
     }
 
+    /// Adds the job's rows to the database. For [`Rebuild::Fresh`], first moves the present file into quarantine.
     fn try_rebuild(&mut self, job: &RebuildJob) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
         let Shared { path, options, coverage, .. } = &*shared;
@@ -338,8 +363,11 @@ impl Writer {
         // unusable.
         if job.mode != Rebuild::Merge || shared.status.lock().fault.is_some() {
             self.save_before_close();
-            let _alone = shared.exports.write();
-            (*shared.reader.lock(), self.open) = (None, None);
+            let _no_extra_connections = shared.exports.write();
+            // The reader's lock is held until both connections are closed.
+            let mut reader = shared.reader.lock();
+            *reader = None;
+            self.open = None;
         }
 
         super::unlinked::set_copy_aside(path, options, coverage)?;

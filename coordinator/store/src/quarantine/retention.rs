@@ -15,32 +15,36 @@ use std::path::{Path, PathBuf};
 const KEEP_ENTRIES: usize = 10;
 /// The most bytes to keep, not counting the newest entry.
 const KEEP_BYTES: u64 = 4 << 30;
-/// The older entries may also take at most 1/`KEEP_ONE_IN` of the file system, which matters on a small disk.
-const KEEP_ONE_IN: u64 = 4;
-const STAMP: &str = "%Y%m%dT%H%M%S";
+/// The older entries may take at most the file system's size divided by this number. That matters on a small disk.
+const DISK_SHARE_DIVISOR: u64 = 4;
+/// The format of the time in an entry's name.
+const TIME_FORMAT: &str = "%Y%m%dT%H%M%S";
 /// The file that marks an entry whose database holds nothing that the node lacks.
 const SUPERSEDED: &str = "superseded";
 
-/// Finds the database in an entry, by its name or its first bytes. Subfolders are searched last, so the original of a
-/// migration is returned only if there is no other database.
+/// Finds the database in an entry. Subfolders are searched last, so the original that a migration left in a subfolder
+/// is returned only if there is no other database.
 pub fn database_in(folder: &Path) -> Option<PathBuf> {
-    let is_database = |path: &PathBuf| {
-        let mut header = [0; 12];
-        let read = std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut header));
-        path.is_file() && (name_of(path).ends_with(".duckdb") || read.is_ok() && header.ends_with(b"DUCK"))
-    };
-
     let entries = std::fs::read_dir(folder).ok()?.flatten();
     let mut paths: Vec<PathBuf> =
         entries.map(|entry| entry.path()).filter(|path| !path.is_symlink()).collect();
     paths.sort();
-    paths
-        .iter()
-        .find(|path| is_database(path))
-        .cloned()
-        .or_else(|| paths.iter().find_map(|path| database_in(path)))
+
+    if let Some(database) = paths.iter().find(|path| is_database(path)) {
+        return Some(database.clone());
+    }
+    paths.iter().find_map(|path| database_in(path))
 }
 
+/// Whether `path` is a file with the name or the first bytes of a DuckDB database.
+fn is_database(path: &Path) -> bool {
+    let mut header = [0; 12];
+    let read = std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut header));
+    let has_duckdb_header = read.is_ok() && header.ends_with(b"DUCK");
+    path.is_file() && (name_of(path).ends_with(".duckdb") || has_duckdb_header)
+}
+
+/// Whether the entry holds a database and is not marked as superseded.
 fn may_be_last_copy(entry: &Path) -> bool {
     !entry.join(SUPERSEDED).exists() && database_in(entry).is_some()
 }
@@ -72,16 +76,16 @@ pub fn mark_superseded(entry: &Path) -> std::io::Result<()> {
 /// Creates the folder for the next entry.
 pub(super) fn new_folder(root: &Path, label: &str) -> std::io::Result<PathBuf> {
     std::fs::create_dir_all(root)?;
-    let after =
+    let one_second_after =
         |time: Timestamp| time.checked_add(SignedDuration::from_secs(1)).map_err(std::io::Error::other);
     let mut time = Timestamp::now();
     if let Some((newest, _)) = newest_first(root)?.first() {
-        time = time.max(after(*newest)?);
+        time = time.max(one_second_after(*newest)?);
     }
     loop {
-        let folder = root.join(format!("{}-{label}", time.strftime(STAMP)));
+        let folder = root.join(format!("{}-{label}", time.strftime(TIME_FORMAT)));
         match std::fs::create_dir(&folder) {
-            Err(e) if e.kind() == ErrorKind::AlreadyExists => time = after(time)?,
+            Err(e) if e.kind() == ErrorKind::AlreadyExists => time = one_second_after(time)?,
             created => return created.map(|()| folder),
         }
     }
@@ -93,9 +97,10 @@ pub fn prune(root: &Path) -> std::io::Result<usize> {
         return Ok(0);
     }
     let disk = rustix::fs::statvfs(root)?;
+    let share_bytes = disk.f_blocks.saturating_mul(disk.f_frsize) / DISK_SHARE_DIVISOR;
     // Some file systems report no size.
-    let share = Some(disk.f_blocks.saturating_mul(disk.f_frsize) / KEEP_ONE_IN).filter(|bytes| *bytes > 0);
-    prune_to(root, share.unwrap_or(KEEP_BYTES).min(KEEP_BYTES))
+    let keep_bytes = if share_bytes == 0 { KEEP_BYTES } else { share_bytes.min(KEEP_BYTES) };
+    prune_to(root, keep_bytes)
 }
 
 /// Calls [`prune`] and only logs a failure, for callers whose own work has succeeded either way.
@@ -111,6 +116,8 @@ pub fn prune_and_log(root: &Path) {
     }
 }
 
+/// Deletes the entries beyond the newest [`KEEP_ENTRIES`] or beyond `keep_bytes`, and returns their number. After a
+/// failed deletion it continues, and returns the last error.
 fn prune_to(root: &Path, keep_bytes: u64) -> std::io::Result<usize> {
     let mut entries = newest_first(root)?;
     // An unfinished move may still have to be undone.
@@ -120,9 +127,11 @@ fn prune_to(root: &Path, keep_bytes: u64) -> std::io::Result<usize> {
     let mut older_bytes = 0;
     let mut deleted = 0;
     let mut failure = None;
-    for (position, (_, path)) in
-        entries.iter().enumerate().skip(1).filter(|(_, (_, path))| !may_be_last_copy(path))
-    {
+    for (position, (_, path)) in entries.iter().enumerate().skip(1) {
+        if may_be_last_copy(path) {
+            continue;
+        }
+
         let is_folder = path.is_dir();
         older_bytes +=
             if is_folder { bytes_in(path) } else { path.metadata().map_or(0, |found| found.len()) };
@@ -154,7 +163,7 @@ fn time_of(path: &Path) -> Option<Timestamp> {
     let name = name_of(path);
     let (stamp, _) = name.split_once('-')?;
     if path.is_dir() {
-        return TimeZone::UTC.to_timestamp(DateTime::strptime(STAMP, stamp).ok()?).ok();
+        return TimeZone::UTC.to_timestamp(DateTime::strptime(TIME_FORMAT, stamp).ok()?).ok();
     }
     // Earlier releases kept the torn end of a log as a single file.
     if !name.ends_with(".torn") {

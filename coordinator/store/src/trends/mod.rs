@@ -1,7 +1,8 @@
 //! Finds the flaky, the slowest and the slower tests of a given set of runs.
 //!
 //! The caller names the runs, so the cost does not grow with the history. One scan reads a few numbers for each
-//! verdict, [`ranking`] judges them, and only the tests that are listed have their names read.
+//! verdict, [`ranking`] judges them, and only the tests that are listed have their names read. A *verdict* is the
+//! outcome of running one test once.
 
 mod ranking;
 
@@ -20,7 +21,7 @@ use std::collections::HashMap;
 impl Store {
     /// The trends of the tests in `runs`, with at most `limit` tests in each list.
     pub fn test_trends(&self, runs: &[u64], limit: usize) -> Result<TestTrends, StoreError> {
-        let _alone = self.shared.wide_query.lock();
+        let _only_wide_query = self.shared.wide_query.lock();
         self.on_own_connection(|connection| {
             let mut trends = TestTrends::default();
             trends.runs = runs_to_read(connection, runs)?;
@@ -28,8 +29,8 @@ impl Store {
                 return Ok(trends);
             }
 
-            let listed: Vec<String> = trends.runs.iter().map(u64::to_string).collect();
-            let same_code = runs_of_same_code(connection, &listed.join(", "), &Condition::default())?;
+            let run_numbers: Vec<String> = trends.runs.iter().map(u64::to_string).collect();
+            let same_code = runs_of_same_code(connection, &run_numbers.join(", "), &Condition::default())?;
             let tests = read_series(connection, &trends.runs, &same_code)?;
 
             let flaky = ranking::flaky(&tests);
@@ -70,25 +71,29 @@ fn read_series(
     );
     let mut statement = connection.prepare(&sql).tried("prepare the query of verdicts")?;
 
-    let mut by_name: HashMap<u64, Series> = HashMap::new();
+    let mut by_name_hash: HashMap<u64, Series> = HashMap::new();
     let rows = statement.query_map([], |row| {
-        let name = row.get_ref(3)?.as_str()?;
-        let outcome = TestOutcome::ALL.into_iter().find(|known| known.as_str() == name);
-        let verdict = TrendVerdict::new(row.get(2)?, outcome.unwrap_or(TestOutcome::Error), row.get(4)?);
+        let outcome_text = row.get_ref(3)?.as_str()?;
+        let outcome = TestOutcome::ALL.into_iter().find(|known| known.as_str() == outcome_text);
+        let run = row.get(2)?;
+        let seconds = row.get(4)?;
+        let verdict = TrendVerdict::new(run, outcome.unwrap_or(TestOutcome::Error), seconds);
 
-        let series = by_name.entry(row.get(0)?).or_default();
+        let name_hash = row.get(0)?;
+        let series = by_name_hash.entry(name_hash).or_default();
         if series.verdicts.is_empty() {
             series.row_id = row.get(1)?;
         }
-        series.add(verdict, row.get(5)?);
+        let is_rerun = row.get(5)?;
+        series.add(verdict, is_rerun);
         Ok(())
     });
     rows.and_then(Iterator::collect::<duckdb::Result<()>>).tried("read verdicts")?;
 
-    let mut tests: Vec<Series> = by_name.into_values().collect();
+    let mut tests: Vec<Series> = by_name_hash.into_values().collect();
     // Tests that rank equally keep this order, so the same question gets the same answer.
     tests.sort_unstable_by_key(|test| test.row_id);
-    tests.iter_mut().for_each(|test| test.settle(same_code));
+    tests.iter_mut().for_each(|test| test.sort_and_mark_flaky(same_code));
     Ok(tests)
 }
 

@@ -11,13 +11,15 @@ use std::cmp::Reverse;
 pub(super) struct Series {
     /// The id of one of the test's rows in the table `tests`, by which its name is read later.
     pub(super) row_id: u64,
-    /// The test's verdicts, not counting reruns. After [`Series::settle`], there is one per run, the oldest first.
+    /// The test's verdicts, not counting reruns. After [`Series::sort_and_mark_flaky`], there is one per run, the
+    /// oldest first.
     pub(super) verdicts: Vec<TrendVerdict>,
-    /// The runs in which it passed a rerun.
+    /// The runs in which the test passed a rerun.
     passed_again: Vec<u64>,
 }
 
 impl Series {
+    /// Adds a verdict. Of a rerun, only the fact that it passed is kept.
     pub(super) fn add(&mut self, verdict: TrendVerdict, is_rerun: bool) {
         if !is_rerun {
             self.verdicts.push(verdict);
@@ -27,7 +29,7 @@ impl Series {
     }
 
     /// Orders the verdicts and marks the flaky ones. `same_code` has the groups of runs that tested one commit.
-    pub(super) fn settle(&mut self, same_code: &[Vec<u64>]) {
+    pub(super) fn sort_and_mark_flaky(&mut self, same_code: &[Vec<u64>]) {
         // If two batches of a run report one name, the failure counts.
         self.verdicts.sort_by_key(|verdict| (verdict.run, !verdict.outcome.is_bad()));
         self.verdicts.dedup_by_key(|verdict| verdict.run);
@@ -41,7 +43,7 @@ impl Series {
         }
     }
 
-    /// Whether it passed often enough to tell a change from noise.
+    /// Whether the test passed often enough to tell a change from noise.
     pub(super) fn can_be_compared(&self) -> bool {
         self.passes().count() >= MIN_PASSES
     }
@@ -50,12 +52,12 @@ impl Series {
         self.verdicts.iter().filter(|verdict| verdict.outcome == TestOutcome::Passed)
     }
 
-    /// The durations of its last passes, the shortest first.
+    /// The durations of the test's last passes, the shortest first.
     fn recent_seconds(&self) -> Vec<f64> {
         sorted_seconds(self.passes().rev().take(RECENT_PASSES))
     }
 
-    /// The durations of the older half of its passes, the shortest first.
+    /// The durations of the older half of the test's passes, the shortest first.
     fn earlier_seconds(&self) -> Vec<f64> {
         sorted_seconds(self.passes().take(self.passes().count() / 2))
     }
@@ -75,7 +77,9 @@ fn median(sorted: &[f64]) -> Option<f64> {
 #[derive(Debug)]
 pub(super) struct Ranked<'a> {
     pub(super) series: &'a Series,
+    /// The median duration of the recent passes. `None` in the list of flaky tests.
     pub(super) seconds: Option<f64>,
+    /// The median duration of the earlier passes. Only the list of slower tests has it.
     pub(super) earlier_seconds: Option<f64>,
 }
 
@@ -107,22 +111,28 @@ pub(super) fn slower(tests: &[Series]) -> Vec<Ranked<'_>> {
     for series in tests.iter().filter(|test| test.can_be_compared()) {
         let recent = series.recent_seconds();
         let earlier = series.earlier_seconds();
-        let Some((now, before)) = median(&recent).zip(median(&earlier)) else { continue };
+        let Some(recent_median) = median(&recent) else { continue };
+        let Some(earlier_median) = median(&earlier) else { continue };
 
         // Durations are noisy: a worker is busy, or a test pays for a shared fixture whenever it is the first of its
         // batch. So even the fastest recent pass must be far above the earlier median, and above nine in ten of the
         // earlier passes.
         let usual_maximum = earlier[earlier.len() - 1 - earlier.len() / 10];
-        let threshold = usual_maximum.max(before * SLOWER_FACTOR).max(before + SLOWER_SECONDS);
-        if recent[0] > threshold {
-            found.push((now - before, Ranked { series, seconds: Some(now), earlier_seconds: Some(before) }));
+        let threshold =
+            usual_maximum.max(earlier_median * SLOWER_FACTOR).max(earlier_median + SLOWER_SECONDS);
+        let fastest_recent = recent[0];
+        if fastest_recent > threshold {
+            let ranked =
+                Ranked { series, seconds: Some(recent_median), earlier_seconds: Some(earlier_median) };
+            found.push((recent_median - earlier_median, ranked));
         }
     }
     greatest_first(found)
 }
 
+/// Sorts tests by their scores in descending order, and drops the scores.
 fn greatest_first(mut scored: Vec<(f64, Ranked<'_>)>) -> Vec<Ranked<'_>> {
-    scored.sort_by(|a, b| b.0.total_cmp(&a.0));
+    scored.sort_by(|(score, _), (other_score, _)| other_score.total_cmp(score));
     scored.into_iter().map(|(_, ranked)| ranked).collect()
 }
 
