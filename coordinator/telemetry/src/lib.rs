@@ -73,8 +73,11 @@ pub enum Direction {
 /// Counters that are incremented as events happen, and read on each scrape.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
+    /// Whether requests arrive by https. This is no counter, but the value of a label.
     serves_tls: std::sync::atomic::AtomicBool,
+    /// Proposed commands, indexed by [`ProposalOutcome`].
     pub(crate) proposals: [AtomicU64; 3],
+    /// Linearizable reads, indexed by [`ReadOutcome`].
     pub(crate) reads: [AtomicU64; 2],
     pub(crate) elections: AtomicU64,
     pub(crate) forced_handovers: AtomicU64,
@@ -84,22 +87,26 @@ pub(crate) struct Counters {
     pub(crate) failed: [AtomicU64; 4],
     pub(crate) cancelled: AtomicU64,
     pub(crate) retried: AtomicU64,
+    /// Attempts that timed out, or whose lease expired.
     pub(crate) expired: AtomicU64,
-    /// Finished, cancelled.
+    /// Ended runs, in the order finished, cancelled.
     pub(crate) runs_ended: [AtomicU64; 2],
-    /// Passed, failed, could not be run, skipped, flaky.
+    /// Tests by outcome, in the order passed, failed, could not be run, skipped, flaky.
     pub(crate) tests: [AtomicU64; 5],
-    /// Sent, failed.
+    /// Backups, in the order sent, failed.
     pub(crate) backups: [AtomicU64; 2],
     pub(crate) last_backup_unix_ms: AtomicU64,
     pub(crate) snapshot_bytes: AtomicU64,
     pub(crate) snapshot_failures: AtomicU64,
+    /// Attempts to fetch a snapshot from a peer, in the order succeeded, failed.
     pub(crate) snapshot_fetches: [AtomicU64; 2],
     /// One element per part, in the order of [`INTEGRITY_PARTS`].
     pub(crate) integrity: [PartCheck; 3],
-    pub(crate) work: performance::ReportCounters,
+    /// The counts that only `/api/report` shows.
+    pub(crate) report: performance::ReportCounters,
     /// The successful and the failed repairs of each part, in the order of [`REPAIRED_PARTS`].
     pub(crate) repairs: [[AtomicU64; 2]; 2],
+    /// The traffic with each peer, by the peer's name.
     peers: RwLock<BTreeMap<String, Arc<Traffic>>>,
     pub(crate) workers: Mutex<WorkerResults>,
 }
@@ -119,7 +126,9 @@ pub const INTEGRITY_PARTS: [&str; 3] = ["log", "machine", "db"];
 pub(crate) struct PartCheck {
     pub(crate) sound: AtomicU64,
     pub(crate) damaged: AtomicU64,
+    /// 1 if the last check found damage that has not been repaired since, and otherwise 0.
     pub(crate) is_damaged: AtomicU64,
+    /// When the last check was made.
     pub(crate) last_unix_seconds: AtomicU64,
 }
 
@@ -136,7 +145,8 @@ impl Counters {
         self.peers.read().iter().map(|(peer, traffic)| (peer.clone(), Arc::clone(traffic))).collect()
     }
 
-    fn traffic(&self, peer: &str) -> Option<Arc<Traffic>> {
+    /// The counters of this peer, which are created on first use. `None` if [`MAX_PEERS`] other peers have counters.
+    fn traffic_or_insert(&self, peer: &str) -> Option<Arc<Traffic>> {
         if let Some(traffic) = self.peers.read().get(peer) {
             return Some(Arc::clone(traffic));
         }
@@ -172,7 +182,8 @@ impl std::fmt::Debug for Telemetry {
 impl Telemetry {
     /// Telemetry with its own registry, exporting nothing.
     pub fn new(node_id: &str) -> Result<Self, String> {
-        Telemetry::exporting(node_id, Export::off(), true)
+        let served = true;
+        Telemetry::exporting(node_id, Export::off(), served)
     }
 
     /// Telemetry with its own registry, exporting what `export` takes. If metrics are neither `served` to
@@ -225,7 +236,7 @@ impl Telemetry {
         self.export.cluster_is(cluster_id);
     }
 
-    /// Whether requests arrive by https.
+    /// Records whether requests arrive by https.
     pub fn serves_tls(&self, tls: bool) {
         self.counters.serves_tls.store(tls, Ordering::Relaxed);
     }
@@ -235,14 +246,14 @@ impl Telemetry {
         &self.meter
     }
 
-    /// One synced write of the log.
+    /// Records one synced write of the log.
     pub fn log_sync(&self, took: Duration, entries: u64) {
         self.histograms.log_sync.record(took.as_secs_f64(), &[]);
-        self.counters.work.log_sync.record(took);
+        self.counters.report.log_sync.record(took);
         self.histograms.log_sync_entries.record(entries, &[]);
     }
 
-    /// One batch of entries was applied.
+    /// Records how long one batch of entries took to apply.
     pub fn applied(&self, took: Duration) {
         self.histograms.apply.record(took.as_secs_f64(), &[]);
     }
@@ -261,7 +272,7 @@ impl Telemetry {
     /// An entry was committed, `took` after its first command was proposed.
     pub fn committed(&self, took: Duration) {
         self.histograms.commit.record(took.as_secs_f64(), &[]);
-        self.counters.work.commit.record(took);
+        self.counters.report.commit.record(took);
     }
 
     /// A backup archive was sent completely.
@@ -279,7 +290,7 @@ impl Telemetry {
         self.counters.last_backup_unix_ms.fetch_max(unix_ms, Ordering::Relaxed);
     }
 
-    /// A linearizable read ended.
+    /// Counts a linearizable read that has ended.
     pub fn read(&self, outcome: ReadOutcome) {
         self.counters.reads[outcome as usize].fetch_add(1, Ordering::Relaxed);
     }
@@ -289,12 +300,12 @@ impl Telemetry {
         self.histograms.entry_commands.record(commands, &[]);
     }
 
-    /// This node started an election.
+    /// Counts an election that this node has started.
     pub fn election(&self) {
         self.counters.elections.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Elections this node started.
+    /// How many elections this node has started.
     pub fn elections(&self) -> u64 {
         self.counters.elections.load(Ordering::Relaxed)
     }
@@ -311,13 +322,13 @@ impl Telemetry {
 
     /// Messages went to a peer or came from it.
     pub fn peer_message(&self, peer: &str, direction: Direction, messages: u64, bytes: u64) {
-        if let Some(traffic) = self.counters.traffic(peer) {
+        if let Some(traffic) = self.counters.traffic_or_insert(peer) {
             traffic.messages[direction as usize].fetch_add(messages, Ordering::Relaxed);
             traffic.bytes[direction as usize].fetch_add(bytes, Ordering::Relaxed);
         }
     }
 
-    /// One transaction of the store.
+    /// Records one transaction of the store.
     pub fn store_write(&self, took: Duration, effects: u64) {
         self.histograms.store_write.record(took.as_secs_f64(), &[]);
         self.histograms.store_batch.record(effects, &[]);
@@ -364,30 +375,19 @@ impl Telemetry {
 
     /// Records what the applied commands did to tasks, runs and tests. The applier calls this once per batch.
     pub fn effects(&self, effects: &[Effect]) {
-        self.time_workers(effects);
-        let count = |counter: &AtomicU64| {
-            counter.fetch_add(1, Ordering::Relaxed);
-        };
+        self.record_worker_times(effects);
 
         for effect in effects {
             match effect {
-                Effect::TaskSubmitted { .. } => count(&self.counters.submitted),
+                Effect::TaskSubmitted { .. } => increment(&self.counters.submitted),
                 Effect::Assigned { spec, waited_ms, .. } => {
                     self.histograms.queue_wait.record(*waited_ms as f64 / 1000.0, &[type_label(spec)]);
                 }
                 Effect::AttemptEnded { spec, attempt, retried, run_ms, .. } => {
-                    // The position of the reason in `FAILURES`.
-                    let failure = match attempt.outcome {
-                        Some(AttemptOutcome::Failed) => Some(0),
-                        Some(AttemptOutcome::TimedOut) => Some(1),
-                        Some(AttemptOutcome::LeaseExpired) => Some(2),
-                        Some(AttemptOutcome::NotRun) => Some(3),
-                        _ => None,
-                    };
                     if *retried {
-                        count(&self.counters.retried);
-                    } else if let Some(reason) = failure {
-                        count(&self.counters.failed[reason]);
+                        increment(&self.counters.retried);
+                    } else if let Some(reason) = attempt.outcome.and_then(position_in_failures) {
+                        increment(&self.counters.failed[reason]);
                     }
 
                     match attempt.outcome {
@@ -395,15 +395,21 @@ impl Telemetry {
                             self.histograms.run_time.record(*run_ms as f64 / 1000.0, &[type_label(spec)]);
                         }
                         Some(AttemptOutcome::TimedOut | AttemptOutcome::LeaseExpired) => {
-                            count(&self.counters.expired);
+                            increment(&self.counters.expired);
                         }
                         Some(AttemptOutcome::Cancelled | AttemptOutcome::HandedBack) | None => {}
                     }
                 }
-                Effect::TaskFinished { state: TaskState::Completed, .. } => count(&self.counters.completed),
-                Effect::TaskFinished { state: TaskState::Cancelled, .. } => count(&self.counters.cancelled),
-                Effect::Event { kind: EventKind::RunFinished, .. } => count(&self.counters.runs_ended[0]),
-                Effect::Event { kind: EventKind::RunCancelled, .. } => count(&self.counters.runs_ended[1]),
+                Effect::TaskFinished { state: TaskState::Completed, .. } => {
+                    increment(&self.counters.completed)
+                }
+                Effect::TaskFinished { state: TaskState::Cancelled, .. } => {
+                    increment(&self.counters.cancelled)
+                }
+                Effect::Event { kind: EventKind::RunFinished, .. } => increment(&self.counters.runs_ended[0]),
+                Effect::Event { kind: EventKind::RunCancelled, .. } => {
+                    increment(&self.counters.runs_ended[1])
+                }
                 Effect::TestsCounted { tally, .. } => {
                     let counts = [tally.passed, tally.failed, tally.errors, tally.skipped, tally.flaky];
                     for (counter, count) in self.counters.tests.iter().zip(counts) {
@@ -417,19 +423,19 @@ impl Telemetry {
     }
 
     /// Records how long each completed attempt took on its worker.
-    fn time_workers(&self, effects: &[Effect]) {
+    fn record_worker_times(&self, effects: &[Effect]) {
         let mut workers = self.counters.workers.lock();
         for effect in effects {
             match effect {
                 Effect::AttemptEnded { attempt, run_ms, .. }
                     if attempt.outcome == Some(AttemptOutcome::Completed) =>
                 {
-                    workers.took(&attempt.worker_id, *run_ms as f64 / 1000.0);
+                    workers.record(&attempt.worker_id, *run_ms as f64 / 1000.0);
                 }
                 Effect::WorkerChanged { worker, .. }
                     if matches!(worker.standing(), WorkerStatus::Lost | WorkerStatus::Stopped) =>
                 {
-                    workers.left(worker.id());
+                    workers.forget(worker.id());
                 }
                 _ => {}
             }
@@ -438,7 +444,7 @@ impl Telemetry {
 
     /// One HTTP request was answered; `route` is the template, never the path.
     pub fn http_request(&self, route: &'static str, method: &'static str, status: u16, took: Duration) {
-        self.counters.work.request(status);
+        self.counters.report.count_request(status);
         // All refused requests share one route and method. A refused client can try any combination of the two, and
         // each would become a permanent series.
         let (route, method) = match status {
@@ -478,27 +484,27 @@ impl Telemetry {
 
     /// Renders the node's metrics, and then those of the log engine, in Prometheus's text format.
     ///
-    /// The engine registers its metrics with an older version of the Prometheus library, which has a separate default
-    /// registry. No metric name occurs in both registries.
+    /// The log engine is the library that stores the Raft log. It registers its metrics with an older version of the
+    /// Prometheus library, which has a separate default registry. No metric name occurs in both registries.
     pub fn render(&self) -> Result<String, String> {
         let mut text = String::with_capacity(32 * 1024);
 
         // Remove the label `url_scheme`. OpenTelemetry requires it, but in Prometheus the extra label would turn every
         // existing series into a new one.
-        let mut own = self.registry.gather();
-        for series in own.iter_mut().flat_map(|family| family.mut_metric().iter_mut()) {
+        let mut node_metrics = self.registry.gather();
+        for series in node_metrics.iter_mut().flat_map(|family| family.mut_metric().iter_mut()) {
             let mut labels = series.take_label();
             labels.retain(|label| label.name() != "url_scheme");
             series.set_label(labels);
         }
-        metrics::empty_histograms(&self.node_id).fill(&mut own);
+        metrics::empty_histograms(&self.node_id).fill(&mut node_metrics);
         prometheus::TextEncoder::new()
-            .encode_utf8(&own, &mut text)
+            .encode_utf8(&node_metrics, &mut text)
             .map_err(|e| format!("can't write the node's metrics: {e}"))?;
 
         // The engine's registry does not add the node's label, so it is added here.
-        let mut of_engine = prometheus_engine::default_registry().gather();
-        for series in of_engine.iter_mut().flat_map(|family| family.mut_metric().iter_mut()) {
+        let mut engine_metrics = prometheus_engine::default_registry().gather();
+        for series in engine_metrics.iter_mut().flat_map(|family| family.mut_metric().iter_mut()) {
             let mut node = prometheus_engine::proto::LabelPair::default();
             node.set_name("node".to_owned());
             node.set_value(self.node_id.to_string());
@@ -507,12 +513,28 @@ impl Telemetry {
             series.set_label(labels);
         }
         prometheus_engine::TextEncoder::new()
-            .encode_utf8(&of_engine, &mut text)
+            .encode_utf8(&engine_metrics, &mut text)
             .map_err(|e| format!("can't write the log engine's metrics: {e}"))?;
         Ok(text)
     }
 }
 
+fn increment(counter: &AtomicU64) {
+    counter.fetch_add(1, Ordering::Relaxed);
+}
+
+/// The position of this outcome's label in [`FAILURES`], or `None` if the outcome is no failure.
+fn position_in_failures(outcome: AttemptOutcome) -> Option<usize> {
+    match outcome {
+        AttemptOutcome::Failed => Some(0),
+        AttemptOutcome::TimedOut => Some(1),
+        AttemptOutcome::LeaseExpired => Some(2),
+        AttemptOutcome::NotRun => Some(3),
+        _ => None,
+    }
+}
+
+/// The label `type` for a task, with one of the values in [`TYPE_LABELS`].
 fn type_label(spec: &Spec) -> KeyValue {
     let known = TYPE_LABELS.into_iter().find(|known| *spec.demand.kind == **known);
     KeyValue::new("type", known.unwrap_or("other"))

@@ -25,7 +25,7 @@ pub fn abort(error: &str) -> ! {
 pub enum LogError {
     #[error("can't start the thread that writes log lines")]
     Thread(#[from] io::Error),
-    /// Another subscriber is there.
+    /// The process already has a `tracing` subscriber.
     #[error("logging is set up already")]
     Twice,
 }
@@ -34,14 +34,14 @@ pub enum LogError {
 #[derive(Debug, Clone)]
 pub struct LogControl {
     filter: reload::Handle<EnvFilter, Registry>,
-    file: Arc<FileLimits>,
+    file_limits: Arc<FileLimits>,
 }
 
 impl LogControl {
     /// Applies the config's log level, `log_raft_events` and limits for the log file.
     pub fn take_config(&self, config: &Config) {
-        self.file.set(config.log_max_size, config.log_backup_count);
-        if let Err(error) = self.filter.reload(filter(config)) {
+        self.file_limits.set(config.log_max_size, config.log_backup_count);
+        if let Err(error) = self.filter.reload(level_filter(config)) {
             program::passing!(error, %error, "can't change the log level");
         }
     }
@@ -50,9 +50,9 @@ impl LogControl {
 /// Sets up the process's logging as the config wants it; lines go to `export` as well, if it takes them.
 pub fn init(config: &Config, export: &Export) -> Result<(LogRing, LogControl), LogError> {
     let ring = LogRing::default();
-    let (filter, handle) = reload::Layer::new(filter(config));
-    let file = FileLimits::new(config.log_max_size, config.log_backup_count);
-    let control = LogControl { filter: handle, file: file.clone() };
+    let (filter, handle) = reload::Layer::new(level_filter(config));
+    let file_limits = FileLimits::new(config.log_max_size, config.log_backup_count);
+    let control = LogControl { filter: handle, file_limits: file_limits.clone() };
     let base = tracing_subscriber::registry()
         .with(filter)
         .with(RingLayer::new(ring.clone()))
@@ -61,14 +61,14 @@ pub fn init(config: &Config, export: &Export) -> Result<(LogRing, LogControl), L
     // `log_format` was validated when the config was read.
     let output = match (&config.log_file, config.log_format.parse().unwrap_or_default()) {
         (Some(path), _) if path.as_os_str() == "-" => Output::JsonStdout,
-        (Some(path), _) => Output::JsonFile(RotatingFile::new(path, file)),
+        (Some(path), _) => Output::JsonFile(RotatingFile::new(path, file_limits)),
         (None, LogFormat::Json) => Output::JsonStdout,
         (None, LogFormat::Text) => Output::TextStderr,
     };
-    let text = matches!(output, Output::TextStderr);
+    let is_text = matches!(output, Output::TextStderr);
     program::log::start(output)?;
 
-    let installed = if text {
+    let installed = if is_text {
         base.with(otlp::log_format::text().with_writer(Line::default)).try_init()
     } else {
         base.with(otlp::log_format::json("node", &config.node_id).with_writer(Line::default)).try_init()
@@ -82,20 +82,21 @@ pub fn init(config: &Config, export: &Export) -> Result<(LogRing, LogControl), L
 ///
 /// The OpenTelemetry exporter is silenced, because it would log every failed message. `otlp` logs only when the
 /// failures begin and end.
-fn filter(config: &Config) -> EnvFilter {
+fn level_filter(config: &Config) -> EnvFilter {
     EnvFilter::new(directives(&config.log_level, config.log_raft_events))
 }
 
+/// The rules of [`level_filter`], in the syntax of [`EnvFilter`].
 fn directives(log_level: &str, log_raft_events: bool) -> String {
     let level = match log_level.to_ascii_lowercase().as_str() {
         "warning" => "warn".to_owned(),
         other => other.to_owned(),
     };
     let libraries = if level == "error" { "error" } else { "warn" };
-    let raft = if log_raft_events { "debug" } else { level.as_str() };
+    let own_raft_modules = if log_raft_events { "debug" } else { level.as_str() };
+    let raft_library = if log_raft_events { "debug" } else { libraries };
     format!(
-        "{libraries},opentelemetry-otlp=off,coordinator={level},listener={level},client={level},program={level},otlp={level},coordinator_node::raft={raft},coordinator_core::replica={raft},raft={}",
-        if log_raft_events { "debug" } else { libraries }
+        "{libraries},opentelemetry-otlp=off,coordinator={level},listener={level},client={level},program={level},otlp={level},coordinator_node::raft={own_raft_modules},coordinator_core::replica={own_raft_modules},raft={raft_library}"
     )
 }
 

@@ -1,4 +1,6 @@
-//! The instruments that are recorded, built from their declarations in [`api::metrics`].
+//! Creates the node's histograms, and exports its [`Counters`], from the declarations in [`api::metrics`].
+//!
+//! To *observe* a metric is to register a function that reads its values on each scrape.
 
 use super::Counters;
 use api::metrics::{self, Metric};
@@ -119,38 +121,47 @@ pub(crate) fn observe_counters(meter: &Meter, counters: &Arc<Counters>) {
     });
 
     observe_workers(meter, counters);
-    let backup = Arc::clone(counters);
-    gauge_f64(meter, &metrics::BACKUP_LAST, move || plain(load(&backup.last_backup_unix_ms) as f64 / 1000.0));
+    let captured = Arc::clone(counters);
+    gauge_f64(meter, &metrics::BACKUP_LAST, move || {
+        plain(load(&captured.last_backup_unix_ms) as f64 / 1000.0)
+    });
     observe_integrity(meter, counters);
+    observe_repairs(meter, counters);
 
-    let repairs = Arc::clone(counters);
+    let unlabelled = |metric: &'static Metric, read: fn(&Counters) -> &AtomicU64| {
+        let counters = Arc::clone(counters);
+        counter(meter, metric, move || plain(load(read(&counters))));
+    };
+    unlabelled(&metrics::RAFT_ELECTIONS, |c| &c.elections);
+    unlabelled(&metrics::TASKS_SUBMITTED, |c| &c.submitted);
+    unlabelled(&metrics::TASKS_COMPLETED, |c| &c.completed);
+    unlabelled(&metrics::TASKS_CANCELLED, |c| &c.cancelled);
+    unlabelled(&metrics::TASKS_RETRIED, |c| &c.retried);
+    unlabelled(&metrics::TASKS_EXPIRED, |c| &c.expired);
+    unlabelled(&metrics::SNAPSHOT_FAILURES, |c| &c.snapshot_failures);
+
+    let captured = Arc::clone(counters);
+    gauge(meter, &metrics::SNAPSHOT_SIZE, move || plain(load(&captured.snapshot_bytes)));
+    observe_peers(meter, counters);
+}
+
+/// Exports the number of repairs, by part and outcome.
+fn observe_repairs(meter: &Meter, counters: &Arc<Counters>) {
+    let counters = Arc::clone(counters);
     counter(meter, &metrics::MENDS, move || {
         let mut series = Vec::new();
-        for (part, outcomes) in super::REPAIRED_PARTS.into_iter().zip(&repairs.repairs) {
+        for (part, outcomes) in super::REPAIRED_PARTS.into_iter().zip(&counters.repairs) {
             for (outcome, value) in ["mended", "failed"].into_iter().zip(outcomes) {
-                series.push((
-                    load(value),
-                    vec![KeyValue::new("part", part), KeyValue::new("outcome", outcome)],
-                ));
+                let labels = vec![KeyValue::new("part", part), KeyValue::new("outcome", outcome)];
+                series.push((load(value), labels));
             }
         }
         series
     });
+}
 
-    let single = |metric: &'static Metric, read: fn(&Counters) -> &AtomicU64| {
-        let counters = Arc::clone(counters);
-        counter(meter, metric, move || plain(load(read(&counters))));
-    };
-    single(&metrics::RAFT_ELECTIONS, |c| &c.elections);
-    single(&metrics::TASKS_SUBMITTED, |c| &c.submitted);
-    single(&metrics::TASKS_COMPLETED, |c| &c.completed);
-    single(&metrics::TASKS_CANCELLED, |c| &c.cancelled);
-    single(&metrics::TASKS_RETRIED, |c| &c.retried);
-    single(&metrics::TASKS_EXPIRED, |c| &c.expired);
-    single(&metrics::SNAPSHOT_FAILURES, |c| &c.snapshot_failures);
-    let sized = Arc::clone(counters);
-    gauge(meter, &metrics::SNAPSHOT_SIZE, move || plain(load(&sized.snapshot_bytes)));
-
+/// Exports the traffic with each peer, by direction.
+fn observe_peers(meter: &Meter, counters: &Arc<Counters>) {
     let by_peer = |metric: &'static Metric, read: fn(&super::Traffic) -> &[AtomicU64; 2]| {
         let counters = Arc::clone(counters);
         counter(meter, metric, move || {
@@ -174,17 +185,17 @@ fn observe_workers(meter: &Meter, counters: &Arc<Counters>) {
     fn labelled<T>(named: Vec<(String, T)>) -> Series<T> {
         named.into_iter().map(|(worker, value)| (value, vec![KeyValue::new("worker", worker)])).collect()
     }
-    let slowest = Arc::clone(counters);
-    gauge_f64(meter, &metrics::WORKERS_SLOWEST, move || labelled(slowest.workers.lock().slowest()));
+    let counters = Arc::clone(counters);
+    gauge_f64(meter, &metrics::WORKERS_SLOWEST, move || labelled(counters.workers.lock().slowest()));
 }
 
-/// What the checks of integrity found.
+/// Exports the results of the integrity checks, by part.
 fn observe_integrity(meter: &Meter, counters: &Arc<Counters>) {
     let part = |name: &'static str| KeyValue::new("part", name);
-    let checks = Arc::clone(counters);
+    let captured = Arc::clone(counters);
     counter(meter, &metrics::INTEGRITY_CHECKS, move || {
         let mut series = Vec::new();
-        for (name, checked) in super::INTEGRITY_PARTS.into_iter().zip(&checks.integrity) {
+        for (name, checked) in super::INTEGRITY_PARTS.into_iter().zip(&captured.integrity) {
             for (outcome, value) in [("sound", &checked.sound), ("damaged", &checked.damaged)] {
                 series.push((load(value), vec![part(name), KeyValue::new("outcome", outcome)]));
             }

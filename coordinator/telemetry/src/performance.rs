@@ -10,17 +10,18 @@ use api::performance::{Latency, Performance};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+/// One bucket for each boundary in [`LATENCY`], and one for all longer durations.
 const BUCKETS: usize = 18;
 const _: () = assert!(LATENCY.len() + 1 == BUCKETS);
 
 /// A histogram of durations that can be updated without a lock.
 #[derive(Debug, Default)]
-pub(crate) struct Times {
+pub(crate) struct DurationHistogram {
     sum_us: AtomicU64,
     buckets: [AtomicU64; BUCKETS],
 }
 
-impl Times {
+impl DurationHistogram {
     pub(super) fn record(&self, took: Duration) {
         let seconds = took.as_secs_f64();
         self.buckets[LATENCY.partition_point(|b| *b < seconds)].fetch_add(1, Ordering::Relaxed);
@@ -38,14 +39,15 @@ impl Times {
 /// What is counted for the report alone.
 #[derive(Debug, Default)]
 pub(crate) struct ReportCounters {
-    pub(super) commit: Times,
-    pub(super) log_sync: Times,
+    pub(super) commit: DurationHistogram,
+    pub(super) log_sync: DurationHistogram,
     requests: AtomicU64,
+    /// The requests that were answered with a status of 500 or above.
     requests_failed: AtomicU64,
 }
 
 impl ReportCounters {
-    pub(super) fn request(&self, status: u16) {
+    pub(super) fn count_request(&self, status: u16) {
         self.requests.fetch_add(1, Ordering::Relaxed);
         if status >= 500 {
             self.requests_failed.fetch_add(1, Ordering::Relaxed);
@@ -56,14 +58,15 @@ impl ReportCounters {
 fn performance(counters: &Counters) -> Performance {
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let [applied, dropped, unknown] = &counters.proposals;
+    let [served_reads, _] = &counters.reads;
     Performance {
         writes: load(applied),
         writes_failed: load(dropped).saturating_add(load(unknown)),
-        reads: load(&counters.reads[0]),
-        requests: load(&counters.work.requests),
-        requests_failed: load(&counters.work.requests_failed),
-        commit: counters.work.commit.read(),
-        log_sync: counters.work.log_sync.read(),
+        reads: load(served_reads),
+        requests: load(&counters.report.requests),
+        requests_failed: load(&counters.report.requests_failed),
+        commit: counters.report.commit.read(),
+        log_sync: counters.report.log_sync.read(),
     }
 }
 

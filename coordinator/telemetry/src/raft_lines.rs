@@ -9,32 +9,34 @@ use std::fmt::Write as _;
 /// Creates a logger for the library. `members` has the Raft id and the node id of each member.
 pub fn logger(members: &[(u64, String)]) -> Logger {
     let names = members.iter().map(|(raft_id, node_id)| (raft_id.to_string(), node_id.clone())).collect();
-    Logger::root(Lines { names }.fuse(), slog::o!())
+    Logger::root(Forwarder { names }.fuse(), slog::o!())
 }
 
-struct Lines {
+/// Receives the library's lines, and logs them through `tracing`.
+struct Forwarder {
+    /// Each member's Raft id, as text, with its node id.
     names: Vec<(String, String)>,
 }
 
-impl Drain for Lines {
+impl Drain for Forwarder {
     type Ok = ();
     type Err = slog::Never;
 
     fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> Result<(), slog::Never> {
         // In `slog`, a greater level is less severe.
-        if !tracing::enabled!(target: "raft", tracing::Level::DEBUG) && record.level() > slog::Level::Warning
-        {
+        let is_below_warning = record.level() > slog::Level::Warning;
+        if !tracing::enabled!(target: "raft", tracing::Level::DEBUG) && is_below_warning {
             return Ok(());
         }
 
-        let mut pairs = Pairs { names: &self.names, term: None, rest: String::new() };
+        let mut pairs = Pairs { names: &self.names, term: None, detail: String::new() };
         // A value that can't be written is left out; the line is worth having without it.
         let _ = record.kv().serialize(record, &mut pairs);
         let _ = values.serialize(record, &mut pairs);
 
         let message = record.msg().to_string();
         let term = pairs.term;
-        let detail = pairs.rest;
+        let detail = pairs.detail;
         match record.level() {
             slog::Level::Critical | slog::Level::Error => {
                 program::passing!(error, target: "raft", term, detail, "{message}");
@@ -49,11 +51,14 @@ impl Drain for Lines {
     }
 }
 
+/// Collects the key-value pairs of one line.
 struct Pairs<'a> {
+    /// Each member's Raft id, as text, with its node id.
     names: &'a [(String, String)],
     /// The Raft term, if the line has one. It becomes a numeric field, as in the node's own lines.
     term: Option<u64>,
-    rest: String,
+    /// All other pairs, as `key=value` with spaces between them.
+    detail: String,
 }
 
 impl Serializer for Pairs<'_> {
@@ -76,8 +81,8 @@ impl Serializer for Pairs<'_> {
 
         let named = self.names.iter().find(|(raft_id, _)| *raft_id == text);
         let shown = named.map_or(text.as_str(), |(_, node_id)| node_id);
-        let space = if self.rest.is_empty() { "" } else { " " };
-        write!(self.rest, "{space}{key}={shown}").map_err(Into::into)
+        let space = if self.detail.is_empty() { "" } else { " " };
+        write!(self.detail, "{space}{key}={shown}").map_err(Into::into)
     }
 }
 

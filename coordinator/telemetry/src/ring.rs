@@ -28,6 +28,7 @@ pub struct LogRing {
 
 #[derive(Debug, Default)]
 struct Lines {
+    /// The sequence number of the newest line. The first line has the number 1.
     last_seq: u64,
     lines: VecDeque<LogLine>,
 }
@@ -69,11 +70,12 @@ impl LogRing {
     /// Passing the answer's `next` as `since` continues without skipping or repeating a line.
     pub fn read(&self, since: Option<u64>, level: Level, limit: usize) -> LogLines {
         let shared = self.shared.lock();
-        let fits = |line: &&LogLine| line.level.parse::<Level>().is_ok_and(|l| l <= level);
+        // In `tracing`, a greater level is less severe.
+        let is_severe_enough = |line: &&LogLine| line.level.parse::<Level>().is_ok_and(|l| l <= level);
         match since {
             None => {
                 let mut lines: Vec<LogLine> =
-                    shared.lines.iter().rev().filter(fits).take(limit).cloned().collect();
+                    shared.lines.iter().rev().filter(is_severe_enough).take(limit).cloned().collect();
                 lines.reverse();
                 LogLines { lines, next: shared.last_seq, lost_lines: self.lost_lines() }
             }
@@ -82,13 +84,15 @@ impl LogRing {
                     .lines
                     .iter()
                     .skip_while(|line| line.seq <= since)
-                    .filter(fits)
+                    .filter(is_severe_enough)
                     .take(limit)
                     .cloned()
                     .collect();
-                let full = lines.len() == limit;
+
+                // A full page may have left lines unread, so the next read continues after the page's last line.
+                let is_page_full = lines.len() == limit;
                 let next = match lines.last() {
-                    Some(last) if full => last.seq,
+                    Some(last) if is_page_full => last.seq,
                     _ => shared.last_seq,
                 };
                 LogLines { lines, next, lost_lines: self.lost_lines() }
@@ -128,6 +132,7 @@ impl<S: Subscriber> Layer<S> for RingLayer {
     }
 }
 
+/// Collects an event's message, and up to [`MAX_FIELDS`] of its other fields.
 #[derive(Default)]
 struct Fields {
     message: String,
@@ -136,7 +141,7 @@ struct Fields {
 
 impl Fields {
     fn put(&mut self, field: &Field, text: String) {
-        let text = cut(text);
+        let text = truncated(text);
         match field.name() {
             "message" => self.message = text,
             name if self.rest.len() < MAX_FIELDS => {
@@ -160,7 +165,8 @@ impl Visit for Fields {
     }
 }
 
-fn cut(mut text: String) -> String {
+/// Shortens a text that exceeds [`MAX_TEXT_BYTES`], and marks it with an ellipsis.
+fn truncated(mut text: String) -> String {
     if text.len() > MAX_TEXT_BYTES {
         let mut end = MAX_TEXT_BYTES;
         while !text.is_char_boundary(end) {

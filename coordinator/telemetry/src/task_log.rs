@@ -51,7 +51,7 @@ pub fn applied(index: u64, term: u64, effects: &[Effect]) {
     }
 }
 
-/// Says which entry a request's command became.
+/// Logs that the command of a request became the entry at `index`.
 pub fn proposed(request_id: Option<&str>, command: &Ids, index: u64) {
     if !tracing::enabled!(Level::DEBUG) {
         return;
@@ -71,14 +71,15 @@ pub fn proposed(request_id: Option<&str>, command: &Ids, index: u64) {
     }
 }
 
-/// What a command is about.
+/// The name of a command, and the ids of the task and the worker that it concerns.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Ids {
     name: &'static str,
     task_id: Option<String>,
-    /// How many tasks; `task_id` is the first.
+    /// How many tasks the command concerns. `task_id` names the first of them.
     tasks: usize,
     worker_id: Option<String>,
+    /// The fencing token of a completed attempt, or 0 for any other command.
     token: u64,
 }
 

@@ -3,7 +3,7 @@
 //!
 //! The places are in the Raft entry's `context` field, so they are sent and stored with the entry. They can't affect
 //! the state machine or the log's hash chain, which see only the entry's data. An entry without a sampled command has
-//! no places. In the field, the keys of [`coordinator_core::receipts`] may come before the places.
+//! no places. The field may begin with other data, which [`coordinator_core::receipts`] writes and splits off.
 //!
 //! Layout: a version byte, the proposer's Raft id, then for each sampled command its position in
 //! the batch, the trace and the span; numbers little-endian.
@@ -16,7 +16,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The first byte of the present layout.
 const VERSION: u8 = 1;
+/// The size of the version and the proposer's Raft id.
 const HEAD_BYTES: usize = 1 + 8;
+/// The size of one command's position, trace id and span id.
 const PLACE_BYTES: usize = 2 + 16 + 8;
 /// The most places that one entry carries. The traces of any further commands end at `raft.propose`.
 pub const MAX_PLACES: usize = 256;
@@ -54,10 +56,10 @@ impl Places {
     /// The first place of each trace. An entry is synced and replicated once, so each trace gets those spans once,
     /// however many of its commands are in the entry.
     pub fn firsts(&self) -> impl Iterator<Item = Context> {
-        let is_first = |(at, (_, place)): &(usize, &(u16, Context))| {
-            !self.list[..*at].iter().any(|(_, earlier)| earlier.trace == place.trace)
-        };
-        self.list.iter().enumerate().filter(is_first).map(|(_, (_, place))| *place)
+        self.list.iter().enumerate().filter_map(|(at, (_, place))| {
+            let is_trace_repeated = self.list[..at].iter().any(|(_, earlier)| earlier.trace == place.trace);
+            if is_trace_repeated { None } else { Some(*place) }
+        })
     }
 
     /// Encodes the places for the entry's `context` field. Without places, the result is empty and allocates nothing.
@@ -76,13 +78,15 @@ impl Places {
         bytes
     }
 
-    /// Reads an entry's context.
+    /// Decodes the places in an entry's `context` field.
     pub fn decode(context: &[u8]) -> Places {
-        Places::read(coordinator_core::receipts::split_context(context).1).unwrap_or_default()
+        let (_, encoded) = coordinator_core::receipts::split_context(context);
+        Places::parse(encoded).unwrap_or_default()
     }
 
-    fn read(context: &[u8]) -> Option<Places> {
-        let (head, rest) = context.split_at_checked(HEAD_BYTES)?;
+    /// Parses what [`Places::encode`] wrote. Returns `None` if the bytes are not in that layout.
+    fn parse(encoded: &[u8]) -> Option<Places> {
+        let (head, rest) = encoded.split_at_checked(HEAD_BYTES)?;
         let (version, proposer) = head.split_first()?;
         if *version != VERSION || rest.len() % PLACE_BYTES != 0 || rest.len() / PLACE_BYTES > MAX_PLACES {
             return None;

@@ -1,5 +1,7 @@
-//! Makes the spans `raft.commit` and `raft.replicate`. For this, the leader's owner thread tracks each traced entry
+//! Makes the spans `raft.commit` and `raft.replicate`. For this, the leader's Raft thread tracks each traced entry
 //! until the entry is committed and every peer has it.
+//!
+//! A *place* is the trace context of one of the entry's commands; see [`super::entry`].
 
 use super::Traces;
 use super::entry::{Places, replicate_id};
@@ -10,7 +12,7 @@ use std::time::{Duration, Instant};
 /// The most entries that are tracked at one time. Further entries get neither span.
 const MAX_ENTRIES: usize = 1_024;
 /// How long a peer may take to acknowledge an entry, before its span is marked as failed.
-const PATIENCE: Duration = Duration::from_secs(10);
+const ACK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The traced entries that are not yet committed or not yet on every peer. While there are none, tracking costs one
 /// check per turn of the Raft loop.
@@ -23,42 +25,43 @@ pub struct InFlight {
 struct TracedEntry {
     index: u64,
     places: Places,
-    /// When the first of its commands came.
-    asked: Instant,
-    /// When it went into the log and to the peers.
-    proposed: Instant,
+    /// When the entry's first command arrived.
+    arrived_at: Instant,
+    /// When the entry went into the log and to the peers.
+    proposed_at: Instant,
     committed: bool,
+    /// The Raft ids of the peers that have the entry.
     acknowledged: Vec<u64>,
 }
 
 impl InFlight {
-    /// Whether nothing is followed.
+    /// Whether no entry is tracked.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// An entry was proposed at this index.
-    pub fn proposed(&mut self, index: u64, places: Places, asked: Instant) {
+    /// Starts to track the entry that was proposed at `index`. Its first command arrived at `arrived_at`.
+    pub fn proposed(&mut self, index: u64, places: Places, arrived_at: Instant) {
         if self.entries.len() < MAX_ENTRIES {
-            let proposed = Instant::now();
+            let proposed_at = Instant::now();
             self.entries.push_back(TracedEntry {
                 index,
                 places,
-                asked,
-                proposed,
+                arrived_at,
+                proposed_at,
                 committed: false,
                 acknowledged: Vec::new(),
             });
         }
     }
 
-    /// The entry at this index was committed.
+    /// Records the `raft.commit` spans of the entry at `index`. A span is recorded when it is dropped.
     pub fn committed(&mut self, traces: &Traces, index: u64) {
         for entry in self.entries.iter_mut().filter(|entry| entry.index == index && !entry.committed) {
             entry.committed = true;
             for place in entry.places.firsts() {
-                let waited_ms = entry.proposed.duration_since(entry.asked).as_secs_f64() * 1_000.0;
-                let span = traces.span_from("raft.commit", SpanKind::Internal, place, entry.asked);
+                let waited_ms = entry.proposed_at.duration_since(entry.arrived_at).as_secs_f64() * 1_000.0;
+                let span = traces.span_from("raft.commit", SpanKind::Internal, place, entry.arrived_at);
                 drop(span.map(|span| {
                     span.with("holdfast.raft.index", index as i64).with("holdfast.raft.queued_ms", waited_ms)
                 }));
@@ -68,48 +71,53 @@ impl InFlight {
 
     /// Records the spans of the peers that have caught up, and forgets the entries that are done or overdue.
     ///
-    /// `matched` has each member's Raft id and match index. It is empty if this node does not lead.
+    /// `match_indexes` has each member's Raft id and match index. It is empty if this node does not lead.
     pub fn matched(
         &mut self,
         traces: &Traces,
-        own: u64,
-        matched: &[(u64, u64)],
+        own_raft_id: u64,
+        match_indexes: &[(u64, u64)],
         name_of: impl Fn(u64) -> Option<String>,
     ) {
         for entry in &mut self.entries {
-            for (peer, at) in matched.iter().filter(|(peer, _)| *peer != own) {
-                if *at >= entry.index && !entry.acknowledged.contains(peer) {
+            for (peer, match_index) in match_indexes.iter().filter(|(peer, _)| *peer != own_raft_id) {
+                if *match_index >= entry.index && !entry.acknowledged.contains(peer) {
                     entry.acknowledged.push(*peer);
-                    entry.replicated(traces, *peer, name_of(*peer), None);
+                    entry.record_replicate_spans(traces, *peer, name_of(*peer), None);
                 }
             }
         }
 
-        // Keep an entry while it waits for its commit or for a peer, but no longer than `PATIENCE`. A node that does
+        // Keep an entry while it waits for its commit or for a peer, but no longer than `ACK_TIMEOUT`. A node that does
         // not lead gets no acknowledgements, so it keeps an entry only until the commit.
         self.entries.retain(|entry| {
-            let missing = |peer: u64| peer != own && !entry.acknowledged.contains(&peer);
-            let late = entry.proposed.elapsed() >= PATIENCE;
-            let waits = !entry.committed || matched.iter().any(|(peer, _)| missing(*peer));
-            if waits && late {
-                for (peer, _) in matched.iter().filter(|(peer, _)| missing(*peer)) {
+            let lacks_entry = |peer: u64| peer != own_raft_id && !entry.acknowledged.contains(&peer);
+            let is_overdue = entry.proposed_at.elapsed() >= ACK_TIMEOUT;
+            let is_waiting = !entry.committed || match_indexes.iter().any(|(peer, _)| lacks_entry(*peer));
+            if is_waiting && is_overdue {
+                for (peer, _) in match_indexes.iter().filter(|(peer, _)| lacks_entry(*peer)) {
                     let why = "not acknowledged in time";
-                    entry.replicated(traces, *peer, name_of(*peer), Some(why));
+                    entry.record_replicate_spans(traces, *peer, name_of(*peer), Some(why));
                 }
             }
 
-            let is_committed_and_not_leading = matched.is_empty() && entry.committed;
-            waits && !late && !is_committed_and_not_leading
+            is_waiting && !is_overdue
         });
     }
 }
 
 impl TracedEntry {
     /// Records the `raft.replicate` spans for one peer, as failed if `failure` gives a reason.
-    fn replicated(&self, traces: &Traces, peer: u64, name: Option<String>, failure: Option<&'static str>) {
+    fn record_replicate_spans(
+        &self,
+        traces: &Traces,
+        peer: u64,
+        name: Option<String>,
+        failure: Option<&'static str>,
+    ) {
         let name = name.unwrap_or_else(|| format!("{peer:016x}"));
         for place in self.places.firsts() {
-            let begin = || traces.span_from("raft.replicate", SpanKind::Client, place, self.proposed);
+            let begin = || traces.span_from("raft.replicate", SpanKind::Client, place, self.proposed_at);
             let Some(span) = otlp::with_span_id(replicate_id(place.span, peer), begin) else { return };
             let mut span = span
                 .with("holdfast.raft.index", self.index as i64)

@@ -14,11 +14,13 @@
 //! so `store.write` is a separate trace, with links to the commands whose effects it wrote.
 //!
 //! A *place* is a trace context: the ids of a trace and of the span under which new spans go. A command's place is its
-//! `raft.propose` span. The place travels with the command to the owner thread, and with the log entry ([`entry`]) to
+//! `raft.propose` span. The place travels with the command to the Raft thread, and with the log entry ([`entry`]) to
 //! every node. A task's place is remembered outside the state machine ([`tasks`]).
 //!
 //! A collector that samples by outcome decides soon after a trace's first span, when a long task has no outcome yet.
 //! `task.unfinished` tells it to keep such a trace. Every node emits that span, so a change of leader can't lose it.
+//!
+//! A span is recorded when it is dropped.
 //!
 //! Invariants:
 //! - With tracing off, each call here costs one `if`. With tracing on, a command that is not sampled costs one check of
@@ -56,14 +58,16 @@ const UNFINISHED_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Makes the node's spans, or nothing. Cheap to clone; clones share everything.
 #[derive(Debug, Clone, Default)]
-pub struct Traces(Option<Arc<Live>>);
+pub struct Traces(Option<Arc<Enabled>>);
 
+/// The state that exists only while tracing is on.
 #[derive(Debug)]
-struct Live {
+struct Enabled {
     tracer: Tracer,
     /// This node's Raft id, or 0 before Raft has started.
     raft_id: AtomicU64,
     tasks: Mutex<TaskPlaces>,
+    /// The entries that wait for their `store.write` span, the oldest first.
     unwritten: Mutex<VecDeque<Unwritten>>,
 }
 
@@ -71,15 +75,18 @@ struct Live {
 #[derive(Debug)]
 struct Unwritten {
     index: u64,
-    since: Instant,
+    applied_at: Instant,
+    /// The `machine.apply` spans of the entry's commands that had effects.
     places: Vec<Context>,
 }
 
 /// A traced command that was applied.
 #[derive(Debug)]
 struct ApplySpan {
+    /// The command's `machine.apply` span. A replayed command has none.
     span: Option<Span>,
     place: Context,
+    /// Which of the entry's effects this command produced.
     effects: Range<usize>,
 }
 
@@ -87,24 +94,26 @@ struct ApplySpan {
 #[derive(Debug, Default)]
 pub struct Applying {
     places: Places,
+    /// The traced commands that have been applied so far.
     applied: Vec<ApplySpan>,
+    /// Whether the entry is applied again after a restart.
     replayed: bool,
 }
 
 impl Traces {
     /// Spans for this tracer. If the tracer is on, this must be called on a runtime.
     pub fn new(tracer: &Tracer) -> Traces {
-        let live = || Live {
+        let new_state = || Enabled {
             tracer: tracer.clone(),
             raft_id: AtomicU64::new(0),
             tasks: Mutex::default(),
             unwritten: Mutex::default(),
         };
-        let live = tracer.is_on().then(|| Arc::new(live()));
-        if let Some(live) = &live {
-            tokio::spawn(report_unfinished(Arc::downgrade(live)));
+        let enabled = tracer.is_on().then(|| Arc::new(new_state()));
+        if let Some(enabled) = &enabled {
+            tokio::spawn(report_unfinished(Arc::downgrade(enabled)));
         }
-        Traces(live)
+        Traces(enabled)
     }
 
     /// Whether spans are taken.
@@ -115,8 +124,8 @@ impl Traces {
 
     /// Sets this node's Raft id.
     pub fn member(&self, raft_id: u64) {
-        if let Some(live) = &self.0 {
-            live.raft_id.store(raft_id, Ordering::Relaxed);
+        if let Some(enabled) = &self.0 {
+            enabled.raft_id.store(raft_id, Ordering::Relaxed);
         }
     }
 
@@ -134,8 +143,8 @@ impl Traces {
     /// Records the `raft.sync` spans of `writes`, which the log writer began to sync at `begun`.
     #[inline]
     pub fn synced(&self, writes: &[LogWrite], begun: Instant) {
-        if let Some(live) = &self.0 {
-            live.synced(writes, begun);
+        if let Some(enabled) = &self.0 {
+            enabled.synced(writes, begun);
         }
     }
 
@@ -162,12 +171,12 @@ impl Traces {
         Some((if applying.replayed { None } else { span() }, place))
     }
 
-    /// Logs what an entry did, each line within its task's trace. `own` is true if this node
-    /// proposed the entry.
+    /// Writes the log lines of an applied entry, each within its task's trace, and records the entry's spans. Only the
+    /// node that proposed the entry records `task.queue` and `task.failed`.
     #[inline]
-    pub fn tell(&self, index: u64, term: u64, effects: &[Effect], applying: Applying, own: bool) {
+    pub fn tell(&self, index: u64, term: u64, effects: &[Effect], applying: Applying, proposed_here: bool) {
         match &self.0 {
-            Some(live) => live.tell(index, term, effects, applying, own),
+            Some(enabled) => enabled.log_applied(index, term, effects, applying, proposed_here),
             None => task_log::applied(index, term, effects),
         }
     }
@@ -175,15 +184,15 @@ impl Traces {
     /// Remembers the places of the tasks in an entry that was replayed after a restart. Makes no spans or log lines.
     #[inline]
     pub fn remember(&self, effects: &[Effect], applying: &Applying) {
-        if let Some(live) = &self.0 {
-            live.note_tasks(effects, &applying.applied);
+        if let Some(enabled) = &self.0 {
+            enabled.update_task_places(effects, &applying.applied);
         }
     }
 
     /// Records the `store.write` span, once DuckDB holds the effects up to this index.
     pub fn written(&self, index: u64) {
-        if let Some(live) = &self.0 {
-            live.written(index);
+        if let Some(enabled) = &self.0 {
+            enabled.written(index);
         }
     }
 
@@ -191,17 +200,17 @@ impl Traces {
     /// `traceparent`.
     #[inline]
     pub fn leased(&self, tasks: &mut [LeasedTask], worker_id: &str) {
-        if let Some(live) = &self.0 {
-            tasks.iter_mut().for_each(|task| live.leased(task, worker_id));
+        if let Some(enabled) = &self.0 {
+            tasks.iter_mut().for_each(|task| enabled.leased(task, worker_id));
         }
     }
 
     /// The span of a result that came with others in one request.
     #[inline]
     pub fn result(&self, done: &FinishedAttempt) -> Option<Span> {
-        let live = self.0.as_ref()?;
-        let parent = live.tracer.accept(done.traceparent.as_deref(), false)?;
-        let span = live.tracer.span("task.result", SpanKind::Server, parent)?;
+        let enabled = self.0.as_ref()?;
+        let parent = enabled.tracer.accept(done.traceparent.as_deref(), false)?;
+        let span = enabled.tracer.span("task.result", SpanKind::Server, parent)?;
         let span = span.linked(context::current());
         Some(
             span.with("holdfast.task.id", done.task_id.clone())
@@ -218,7 +227,7 @@ impl Applying {
     }
 }
 
-impl Live {
+impl Enabled {
     fn request(&self, request: &Request, route: &'static str, may_begin: bool) -> Option<Span> {
         let header = |name: &str| str::from_utf8(request.headers().get(name)?.as_bytes()).ok();
         let forwarded_by = header(api::FORWARDED_BY);
@@ -237,7 +246,7 @@ impl Live {
             None => span,
         };
         let span = match header("host") {
-            Some(host) => served_at(span, host),
+            Some(host) => with_server_address(span, host),
             None => span,
         };
         Some(match forwarded_by {
@@ -247,16 +256,16 @@ impl Live {
     }
 
     fn synced(&self, writes: &[LogWrite], begun: Instant) {
-        let own = self.raft_id.load(Ordering::Relaxed);
+        let own_raft_id = self.raft_id.load(Ordering::Relaxed);
         let entries = writes.iter().flat_map(|write| &write.entries);
         for entry in entries.filter(|entry| is_traced(entry)) {
             let places = Places::decode(&entry.context);
             for place in places.firsts() {
-                let parent = if places.proposer == own {
+                let parent = if places.proposer == own_raft_id {
                     Parent::from(place)
                 } else {
                     // On a follower, the parent is the span in which the proposer sent the entry here.
-                    Parent::Remote(Context { span: replicate_id(place.span, own), ..place })
+                    Parent::Remote(Context { span: replicate_id(place.span, own_raft_id), ..place })
                 };
                 let span = self.tracer.span_since("raft.sync", SpanKind::Internal, parent, begun.elapsed());
                 drop(span.map(|span| {
@@ -267,48 +276,63 @@ impl Live {
         }
     }
 
-    fn tell(&self, index: u64, term: u64, effects: &[Effect], applying: Applying, own: bool) {
+    /// Does the work of [`Traces::tell`] while tracing is on.
+    fn log_applied(
+        &self,
+        index: u64,
+        term: u64,
+        effects: &[Effect],
+        applying: Applying,
+        proposed_here: bool,
+    ) {
         if applying.applied.is_empty() && self.tasks.lock().is_empty() {
             return task_log::applied(index, term, effects);
         }
 
         // An effect belongs to the trace of the command that caused it, or else to the trace of its task.
-        let applied = applying.applied;
+        let commands = applying.applied;
         for (at, effect) in effects.iter().enumerate() {
-            let cause = applied.iter().find(|applied| applied.effects.contains(&at)).map(|a| a.place);
-            let place = cause.or_else(|| self.tasks.lock().get(task_of(effect)?));
-            let tell = || task_log::applied(index, term, std::slice::from_ref(effect));
+            let cause = commands.iter().find(|command| command.effects.contains(&at));
+            let command_place = cause.map(|command| command.place);
+            let place = command_place.or_else(|| self.tasks.lock().get(task_of(effect)?));
+
+            let write_line = || task_log::applied(index, term, std::slice::from_ref(effect));
             match place {
                 Some(place) => {
-                    if own {
-                        self.queued(effect, place, index);
-                        self.failed(effect, place);
+                    if proposed_here {
+                        self.record_queue_span(effect, place, index);
+                        self.record_failure_span(effect, place);
                     }
-                    context::call_within(&self.tracer, place, tell);
+                    context::call_within(&self.tracer, place, write_line);
                 }
-                None => tell(),
+                None => write_line(),
             }
         }
-        self.note_tasks(effects, &applied);
+        self.update_task_places(effects, &commands);
+        self.remember_unwritten(index, &commands);
 
-        // Remember the commands that had effects, so that `store.write` can link to them.
-        let recorded = |applied: &&ApplySpan| !applied.effects.is_empty();
-        let places: Vec<Context> =
-            applied.iter().filter(recorded).filter_map(|a| a.span.as_ref().map(Span::context)).collect();
-        if !places.is_empty() {
-            let mut unwritten = self.unwritten.lock();
-            if unwritten.len() < MAX_UNWRITTEN {
-                unwritten.push_back(Unwritten { index, since: Instant::now(), places });
-            }
-        }
-
-        for span in applied.into_iter().filter_map(|applied| applied.span) {
+        for span in commands.into_iter().filter_map(|command| command.span) {
             drop(span.with("holdfast.raft.index", index as i64).with("holdfast.raft.term", term as i64));
         }
     }
 
+    /// Remembers the spans of the commands that had effects, so that `store.write` can link to them.
+    fn remember_unwritten(&self, index: u64, commands: &[ApplySpan]) {
+        let with_effects = commands.iter().filter(|command| !command.effects.is_empty());
+        let places: Vec<Context> =
+            with_effects.filter_map(|command| command.span.as_ref().map(Span::context)).collect();
+        if places.is_empty() {
+            return;
+        }
+
+        let mut unwritten = self.unwritten.lock();
+        if unwritten.len() < MAX_UNWRITTEN {
+            unwritten.push_back(Unwritten { index, applied_at: Instant::now(), places });
+        }
+    }
+
     /// If the effect assigns a task, records a `task.queue` span for the time that the task waited for a worker.
-    fn queued(&self, effect: &Effect, place: Context, index: u64) {
+    fn record_queue_span(&self, effect: &Effect, place: Context, index: u64) {
         let Effect::Assigned { spec, worker_id, token, waited_ms } = effect else { return };
         let waited = Duration::from_millis(*waited_ms);
         let span = self.tracer.span_since("task.queue", SpanKind::Internal, place.into(), waited);
@@ -322,7 +346,7 @@ impl Live {
 
     /// If the effect ends a failed attempt, records a `task.failed` span. The node does this because the worker may be
     /// lost, or may export no spans.
-    fn failed(&self, effect: &Effect, place: Context) {
+    fn record_failure_span(&self, effect: &Effect, place: Context) {
         use AttemptOutcome::{Failed, LeaseExpired, NotRun, TimedOut};
         let Effect::AttemptEnded { spec, attempt, .. } = effect else { return };
         let Some(outcome @ (Failed | TimedOut | LeaseExpired | NotRun)) = attempt.outcome else { return };
@@ -337,7 +361,7 @@ impl Live {
     }
 
     /// Remembers the places of submitted and reopened tasks, and forgets the places of finished tasks.
-    fn note_tasks(&self, effects: &[Effect], applied: &[ApplySpan]) {
+    fn update_task_places(&self, effects: &[Effect], applied: &[ApplySpan]) {
         let mut tasks = self.tasks.lock();
         for ApplySpan { place, effects: range, .. } in applied {
             for effect in effects.get(range.clone()).unwrap_or_default() {
@@ -365,8 +389,12 @@ impl Live {
         drop(unwritten);
 
         let Some(first) = written.first() else { return };
-        let span =
-            self.tracer.span_since("store.write", SpanKind::Internal, Parent::None, first.since.elapsed());
+        let span = self.tracer.span_since(
+            "store.write",
+            SpanKind::Internal,
+            Parent::None,
+            first.applied_at.elapsed(),
+        );
         let Some(span) = span else { return };
         let places = written.iter().flat_map(|done| &done.places).take(MAX_LINKS);
         let span = places.fold(span, |span, place| span.linked(Some(*place)));
@@ -387,18 +415,20 @@ impl Live {
 }
 
 /// Emits `task.unfinished` for the traces of long tasks, until the node ends.
-async fn report_unfinished(live: Weak<Live>) {
-    let mut mark = 0;
+async fn report_unfinished(enabled: Weak<Enabled>) {
+    // A task is overdue if it was already known one interval ago.
+    let mut previous_serial = 0;
     loop {
         tokio::time::sleep(UNFINISHED_INTERVAL).await;
-        let Some(live) = live.upgrade() else { return };
+        let Some(enabled) = enabled.upgrade() else { return };
         let overdue = {
-            let mut tasks = live.tasks.lock();
-            let earlier = std::mem::replace(&mut mark, tasks.mark());
-            tasks.overdue(earlier)
+            let mut tasks = enabled.tasks.lock();
+            let overdue = tasks.take_overdue(previous_serial);
+            previous_serial = tasks.last_serial();
+            overdue
         };
         for (task_id, place) in overdue {
-            let span = live.tracer.span("task.unfinished", SpanKind::Internal, place.into());
+            let span = enabled.tracer.span("task.unfinished", SpanKind::Internal, place.into());
             drop(span.map(|span| span.with("holdfast.task.id", task_id)));
         }
     }
@@ -414,7 +444,7 @@ fn version_of(version: axum::http::Version) -> &'static str {
 }
 
 /// Adds the server's address and port to the span, taken from the request's `Host` header.
-fn served_at(span: Span, host: &str) -> Span {
+fn with_server_address(span: Span, host: &str) -> Span {
     match host.rsplit_once(':').and_then(|(name, port)| Some((name, port.parse::<i64>().ok()?))) {
         Some((name, port)) => span.with("server.address", name.to_owned()).with("server.port", port),
         None => span.with("server.address", host.to_owned()),

@@ -10,14 +10,16 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 /// The most tasks whose places are kept. Beyond this number, the oldest places are forgotten.
 pub const MAX_TASKS: usize = 65_536;
 
-/// The places of unfinished tasks. A task's *age* is a serial number that grows with each [`TaskPlaces::put`].
+/// The places of unfinished tasks. Each [`TaskPlaces::put`] gives its task the next *serial*, a number that starts at 1.
 #[derive(Debug, Default)]
 pub struct TaskPlaces {
+    /// Each task's serial and place, by the task's id.
     by_id: HashMap<String, (u64, Context)>,
-    by_age: BTreeMap<u64, String>,
-    next: u64,
-    /// The age from which [`TaskPlaces::overdue`] has not reported tasks yet.
-    reported: u64,
+    /// Each task's id, by its serial.
+    by_serial: BTreeMap<u64, String>,
+    last_serial: u64,
+    /// The first serial that [`TaskPlaces::take_overdue`] has not covered yet.
+    first_unreported: u64,
 }
 
 impl TaskPlaces {
@@ -35,37 +37,41 @@ impl TaskPlaces {
     pub fn put(&mut self, task_id: &str, place: Context) {
         self.remove(task_id);
         if self.by_id.len() >= MAX_TASKS
-            && let Some((_, oldest)) = self.by_age.pop_first()
+            && let Some((_, oldest)) = self.by_serial.pop_first()
         {
             self.by_id.remove(&oldest);
         }
-        self.next += 1;
-        self.by_id.insert(task_id.to_owned(), (self.next, place));
-        self.by_age.insert(self.next, task_id.to_owned());
+        self.last_serial += 1;
+        self.by_id.insert(task_id.to_owned(), (self.last_serial, place));
+        self.by_serial.insert(self.last_serial, task_id.to_owned());
     }
 
-    /// The age of the latest task, to be passed to [`TaskPlaces::overdue`] later.
-    pub fn mark(&self) -> u64 {
-        self.next
+    /// The serial of the latest task, to be passed to [`TaskPlaces::take_overdue`] later.
+    pub fn last_serial(&self) -> u64 {
+        self.last_serial
     }
 
-    /// One unfinished task of each trace, among the tasks up to `mark` that no earlier call covered.
-    pub fn overdue(&mut self, mark: u64) -> Vec<(String, Context)> {
-        let unreported = self.by_age.range(self.reported..).take_while(|(age, _)| **age <= mark);
+    /// Returns one unfinished task of each trace, among the tasks up to `through_serial` that no earlier call covered.
+    pub fn take_overdue(&mut self, through_serial: u64) -> Vec<(String, Context)> {
+        let unreported = self.by_serial.range(self.first_unreported..);
         let mut traces = HashSet::new();
-        let overdue = unreported
-            .filter_map(|(_, id)| {
-                self.get(id).filter(|place| traces.insert(place.trace)).map(|place| (id.clone(), place))
-            })
-            .collect();
-        self.reported = mark + 1;
+        let mut overdue = Vec::new();
+        for (_, task_id) in unreported.take_while(|(serial, _)| **serial <= through_serial) {
+            let Some(place) = self.get(task_id) else { continue };
+            let is_first_of_trace = traces.insert(place.trace);
+            if is_first_of_trace {
+                overdue.push((task_id.clone(), place));
+            }
+        }
+
+        self.first_unreported = through_serial + 1;
         overdue
     }
 
     /// Forgets a task's place.
     pub fn remove(&mut self, task_id: &str) {
-        if let Some((age, _)) = self.by_id.remove(task_id) {
-            self.by_age.remove(&age);
+        if let Some((serial, _)) = self.by_id.remove(task_id) {
+            self.by_serial.remove(&serial);
         }
     }
 }
@@ -87,10 +93,10 @@ mod tests {
         assert_eq!(places.get("t0"), Some(place(7_777_777)), "put again, it is the youngest");
         places.put("new", place(5));
         assert_eq!((places.get("t1"), places.get("t2")), (None, Some(place(3))));
-        assert_eq!((places.by_id.len(), places.by_age.len()), (MAX_TASKS, MAX_TASKS));
+        assert_eq!((places.by_id.len(), places.by_serial.len()), (MAX_TASKS, MAX_TASKS));
         places.remove("t2");
         places.remove("t2");
-        assert_eq!((places.by_id.len(), places.by_age.len()), (MAX_TASKS - 1, MAX_TASKS - 1));
+        assert_eq!((places.by_id.len(), places.by_serial.len()), (MAX_TASKS - 1, MAX_TASKS - 1));
     }
 
     #[test]
@@ -100,11 +106,11 @@ mod tests {
         for (id, trace) in [("finished", 1), ("a", 2), ("b", 2)] {
             places.put(id, of(trace));
         }
-        let mark = places.mark();
+        let mark = places.last_serial();
         places.put("later", of(3));
         places.remove("finished");
-        assert_eq!(places.overdue(mark), [("a".to_owned(), of(2))]);
-        assert_eq!(places.overdue(mark), []);
-        assert_eq!(places.overdue(places.mark()), [("later".to_owned(), of(3))]);
+        assert_eq!(places.take_overdue(mark), [("a".to_owned(), of(2))]);
+        assert_eq!(places.take_overdue(mark), []);
+        assert_eq!(places.take_overdue(places.last_serial()), [("later".to_owned(), of(3))]);
     }
 }
