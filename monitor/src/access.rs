@@ -29,16 +29,16 @@ use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 /// The cookie of a session.
 pub const COOKIE: &str = "holdfast_session";
 /// How long a session lasts after its last use.
-const IDLE_LIMIT: Duration = Duration::from_secs(12 * 3_600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(12 * 3_600);
 /// The maximum age of a session, however often it is used.
-const SESSION_LIMIT: Duration = Duration::from_secs(7 * 86_400);
+const MAX_SESSION_AGE: Duration = Duration::from_secs(7 * 86_400);
 /// The most sessions at once. The least recently used one is evicted first.
 const MAX_SESSIONS: usize = 1_000;
 const MAX_USERS: usize = 1_000;
@@ -109,11 +109,11 @@ impl AccessConfig {
                     "`{}`: workers and nodes don't look; give admin, operator or viewer",
                     user.username
                 ))
+            } else if !passwords::is_hash(&user.password_hash) {
+                let why = "`password_hash` is no argon2id hash; `coordinator hash-password` makes one";
+                Some(format!("`{}`: {why}", user.username))
             } else {
-                (!passwords::is_hash(&user.password_hash)).then(|| {
-                    let why = "`password_hash` is no argon2id hash; `coordinator hash-password` makes one";
-                    format!("`{}`: {why}", user.username)
-                })
+                None
             };
             faults.extend(fault.map(|why| ("auth_users", why)));
         }
@@ -137,9 +137,10 @@ pub enum GateError {
     Random(String),
 }
 
+/// A browser's login.
 struct Session {
-    began: Instant,
-    used: Instant,
+    began_at: Instant,
+    last_used_at: Instant,
     /// Fires when the session is gone.
     ended: CancellationToken,
 }
@@ -152,14 +153,18 @@ impl Drop for Session {
 
 /// Decides who may view the pages.
 pub struct Gate {
+    /// Whether viewing needs no login.
     is_open: bool,
     /// Whether cookies get the attribute `Secure`.
     secure: bool,
     passwords: Passwords,
     /// The token of `access_token_file`, with which programs authenticate.
-    program: Access,
-    commands: CommandLogins,
+    program_access: Access,
+    /// Issues and checks the tokens that users get from `holdfast login`.
+    command_logins: CommandLogins,
+    /// The sessions, by the hash of their secret.
     sessions: Mutex<HashMap<[u8; 32], Session>>,
+    /// The host names that a request may ask for.
     own_names: Names,
     public_url: Option<PublicUrl>,
 }
@@ -173,22 +178,12 @@ impl std::fmt::Debug for Gate {
 impl Gate {
     /// Creates a gate from the config, and reads the token file.
     pub fn new(config: &AccessConfig) -> Result<Gate, GateError> {
-        let program = config.access_token_file.as_ref().map(|path| {
-            let failed = |why: String| GateError::File { key: "access_token_file", path: path.clone(), why };
-            let text = program::input::read_text(path).map_err(|e| failed(e.to_string()))?;
-            let text = text.trim();
-            if !TOKEN_BYTES.contains(&text.len()) {
-                return Err(failed(format!(
-                    "holds {} bytes; a token has {} to {}: `openssl rand -hex 32` makes one",
-                    text.len(),
-                    TOKEN_BYTES.start(),
-                    TOKEN_BYTES.end()
-                )));
-            }
-            Access::load(Some(path), None, None).map_err(|e| failed(e.to_string()))
-        });
-        let program = program.transpose()?.unwrap_or_default();
-        let login_secret = program.token().map_or_else(new_secret, Ok).map_err(GateError::Random)?;
+        let program_access = match &config.access_token_file {
+            Some(path) => load_token_file(path)?,
+            None => Access::default(),
+        };
+        // The tokens of users' commands are signed with the programs' token, or with a random secret if there is none.
+        let login_secret = program_access.token().map_or_else(new_secret, Ok).map_err(GateError::Random)?;
 
         let users = config.auth_users.iter();
         let users = users.map(|user| (user.username.clone(), user.password_hash.clone()));
@@ -196,8 +191,8 @@ impl Gate {
             is_open: !config.enable_auth,
             secure: config.enable_tls,
             passwords: Passwords::new(users),
-            program,
-            commands: CommandLogins::new(&login_secret, &config.auth_users),
+            program_access,
+            command_logins: CommandLogins::new(&login_secret, &config.auth_users),
             sessions: Mutex::default(),
             own_names: Names::new(&config.host_names),
             public_url: config.public_url.clone(),
@@ -220,7 +215,7 @@ impl Gate {
 
     /// Refuses a request whose `Host` is not a name of this monitor, or that comes from a page of another origin.
     pub fn check_source<B>(&self, request: &Request<B>) -> Result<(), api::Problem> {
-        let is_own =
+        let is_own_name =
             |name: &str| self.public_url().is_some_and(|url| url.is_host(name)) || self.own_names.has(name);
         let origin = request.headers().get(header::ORIGIN).and_then(|origin| origin.to_str().ok());
         let is_public_origin =
@@ -228,32 +223,37 @@ impl Gate {
 
         if is_public_origin {
             // A proxy may change the `Host`, so the public origin need not match it.
-            listener::guard::check_host(request.headers(), is_own)
+            listener::guard::check_host(request.headers(), is_own_name)
         } else {
-            listener::guard::check_source(request, is_own)
+            listener::guard::check_source(request, is_own_name)
         }
     }
 
     /// Whether this session or token may view the pages.
     pub fn admits(&self, session: Option<&str>, bearer: Option<&str>) -> bool {
-        // Hashes are compared, so the time that the comparison takes reveals nothing about the token.
         self.is_open
-            || bearer
-                .is_some_and(|shown| self.program.token().is_some_and(|own| digest(&own) == digest(shown)))
-            || bearer.is_some_and(|shown| self.commands.admits(shown))
-            || session.is_some_and(|shown| self.is_live(shown))
+            || bearer.is_some_and(|token| self.is_program_token(token))
+            || bearer.is_some_and(|token| self.command_logins.admits(token))
+            || session.is_some_and(|secret| self.renew_session(secret))
     }
 
-    /// Whether this is the secret of a session that has not expired. If so, restarts the session's idle timeout.
-    fn is_live(&self, shown: &str) -> bool {
+    /// Whether `token` is the token in `access_token_file`.
+    fn is_program_token(&self, token: &str) -> bool {
+        // Hashes are compared, so the time that the comparison takes reveals nothing about the token.
+        self.program_access.token().is_some_and(|expected| digest(&expected) == digest(token))
+    }
+
+    /// Restarts the idle timeout of the session with this secret. Returns false if there is no such session, or if it
+    /// has expired. An expired session is removed.
+    fn renew_session(&self, secret: &str) -> bool {
         let mut sessions = self.sessions.lock();
-        let key = digest(shown);
+        let key = digest(secret);
         let Some(session) = sessions.get_mut(&key) else { return false };
-        if session.used.elapsed() > IDLE_LIMIT || session.began.elapsed() > SESSION_LIMIT {
+        if session.last_used_at.elapsed() > IDLE_TIMEOUT || session.began_at.elapsed() > MAX_SESSION_AGE {
             sessions.remove(&key);
             return false;
         }
-        session.used = Instant::now();
+        session.last_used_at = Instant::now();
         true
     }
 
@@ -264,8 +264,8 @@ impl Gate {
     /// sends no further requests, keeps its stream.
     pub fn session_over(&self, session: Option<&str>) -> impl Future<Output = ()> + Send + use<> {
         let sessions = self.sessions.lock();
-        let found = session.and_then(|shown| sessions.get(&digest(shown)));
-        let end = found.map(|session| (session.ended.clone(), session.began + SESSION_LIMIT));
+        let found = session.and_then(|secret| sessions.get(&digest(secret)));
+        let end = found.map(|session| (session.ended.clone(), session.began_at + MAX_SESSION_AGE));
         async move {
             match end {
                 Some((ended, limit)) => {
@@ -293,15 +293,18 @@ impl Gate {
         let secret = new_secret()?;
         let mut sessions = self.sessions.lock();
         if sessions.len() >= MAX_SESSIONS {
-            let oldest = sessions.iter().min_by_key(|(_, session)| session.used).map(|(key, _)| *key);
+            let oldest = sessions.iter().min_by_key(|(_, session)| session.last_used_at).map(|(key, _)| *key);
             if let Some(key) = oldest {
                 sessions.remove(&key);
             }
         }
 
         let now = Instant::now();
-        sessions.insert(digest(&secret), Session { began: now, used: now, ended: CancellationToken::new() });
-        Ok(self.cookie(COOKIE, &secret, SESSION_LIMIT.as_secs()))
+        sessions.insert(
+            digest(&secret),
+            Session { began_at: now, last_used_at: now, ended: CancellationToken::new() },
+        );
+        Ok(self.cookie(COOKIE, &secret, MAX_SESSION_AGE.as_secs()))
     }
 
     /// Checks a password sent from the address `from`, and returns a token for that user's commands.
@@ -312,24 +315,41 @@ impl Gate {
         from: IpAddr,
     ) -> Result<LoggedIn, LoginError> {
         self.passwords.check(username, password, from).await?;
-        self.commands.issue(username).ok_or(LoginError::Wrong)
+        self.command_logins.issue(username).ok_or(LoginError::Wrong)
     }
 
     /// Ends a session, and returns the `Set-Cookie` value that deletes its cookie.
     pub fn log_out(&self, session: Option<&str>) -> String {
-        if let Some(shown) = session {
-            self.sessions.lock().remove(&digest(shown));
+        if let Some(secret) = session {
+            self.sessions.lock().remove(&digest(secret));
         }
         self.cookie(COOKIE, "", 0)
     }
 
+    /// The `Set-Cookie` value for a cookie that lasts `seconds`.
     pub(crate) fn cookie(&self, name: &str, value: &str, seconds: u64) -> String {
         let secure = if self.secure { "; Secure" } else { "" };
         format!("{name}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}")
     }
 }
 
-/// The secret of a new session.
+/// Loads the token for programs from `access_token_file`, after checking the token's length.
+fn load_token_file(path: &Path) -> Result<Access, GateError> {
+    let failed = |why: String| GateError::File { key: "access_token_file", path: path.to_owned(), why };
+    let text = program::input::read_text(path).map_err(|e| failed(e.to_string()))?;
+    let token = text.trim();
+    if !TOKEN_BYTES.contains(&token.len()) {
+        return Err(failed(format!(
+            "holds {} bytes; a token has {} to {}: `openssl rand -hex 32` makes one",
+            token.len(),
+            TOKEN_BYTES.start(),
+            TOKEN_BYTES.end()
+        )));
+    }
+    Access::load(Some(path), None, None).map_err(|e| failed(e.to_string()))
+}
+
+/// Makes a random secret of 256 bits, in hex.
 pub(crate) fn new_secret() -> Result<String, String> {
     let mut random = [0_u8; 32];
     getrandom::fill(&mut random).map_err(|e| format!("No session can be made: {e}"))?;
@@ -345,6 +365,7 @@ pub fn session_of(cookies: &str) -> Option<&str> {
     cookie_of(COOKIE, cookies)
 }
 
+/// The value of the cookie `wanted` in a `Cookie` header. An empty value counts as none.
 pub(crate) fn cookie_of<'a>(wanted: &str, cookies: &'a str) -> Option<&'a str> {
     let mut pairs = cookies.split(';').filter_map(|pair| pair.trim().split_once('='));
     pairs.find(|(name, _)| *name == wanted).map(|(_, value)| value).filter(|value| !value.is_empty())

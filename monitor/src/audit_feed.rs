@@ -1,4 +1,8 @@
 //! IO: polls every recovery daemon for its audit records, its plans and its status. The requests carry no token.
+//!
+//! The [`Directory`] lists the daemons to poll, each as a [`Contact`]. A daemon is either named in the config, or is
+//! discovered from its check-ins at the nodes. A [`Reading`] is the result of one poll. The answer of a daemon's
+//! `/api/health` is called its *standing*.
 
 use crate::config::MonitorConfig;
 use crate::daemon::{AuditFeed, Daemon, Reading};
@@ -38,13 +42,14 @@ pub(crate) async fn follow(shared: Arc<Shared>, config: MonitorConfig) {
     loop {
         ticks.tick().await;
         let Some(model) = shared.seen() else {
+            // The monitor's first round has not ended yet, so try again soon.
             ticks.reset_after(INTERVAL / 40);
             continue;
         };
 
-        let before = shared.audit().unwrap_or_default();
-        shared
-            .note_audit(ask_all(shared.actions.http(), &mut directory, &model.view, &before.readings).await);
+        let previous = shared.audit().unwrap_or_default();
+        let feed = poll_all(shared.actions.http(), &mut directory, &model.view, &previous.readings).await;
+        shared.note_audit(feed);
         *shared.directory.write() = Some(directory.clone());
 
         // The file is saved in the background, so that a disk that hangs does not stop the polling.
@@ -53,12 +58,12 @@ pub(crate) async fn follow(shared: Arc<Shared>, config: MonitorConfig) {
         {
             saved = written;
         }
-        let found = directory.clone().without_configured();
+        let discovered = directory.clone().without_configured();
         if saving.is_none()
-            && found != saved
+            && discovered != saved
             && let Some(file) = file.clone()
         {
-            saving = Some(tokio::task::spawn_blocking(move || save(&file, found)));
+            saving = Some(tokio::task::spawn_blocking(move || save(&file, discovered)));
         }
     }
 }
@@ -69,17 +74,18 @@ fn save(file: &Path, directory: Directory) -> Option<Directory> {
     Some(directory)
 }
 
-async fn ask_all(
+/// Updates `directory` from `view`, and polls all of its daemons at once. `previous` has the readings of the last poll.
+async fn poll_all(
     http: &reqwest::Client,
     directory: &mut Directory,
     view: &ClusterView,
-    before: &[Reading],
+    previous: &[Reading],
 ) -> AuditFeed {
-    let last = |url: &str| before.iter().find(|reading| reading.contact.url == url);
-    let answered = |url: &str| last(url).is_some_and(|reading| reading.failure.is_none());
+    let last_reading = |url: &str| previous.iter().find(|reading| reading.contact.url == url);
+    let answered = |url: &str| last_reading(url).is_some_and(|reading| reading.failure.is_none());
     directory.learn(view, answered);
-    let questions = directory.daemons.iter().map(|contact| ask(http, contact, last(&contact.url)));
-    let readings = futures_util::future::join_all(questions).await;
+    let polls = directory.daemons.iter().map(|contact| poll(http, contact, last_reading(&contact.url)));
+    let readings = futures_util::future::join_all(polls).await;
 
     // The config gives only a daemon's URL. Take the id from the daemon's answer and update the directory again, so
     // that a configured daemon is matched with its check-in and is not listed twice.
@@ -99,62 +105,78 @@ async fn ask_all(
 /// Polls one daemon. After a failure, the result keeps the answers of the `last` reading.
 ///
 /// A daemon that was discovered must answer with the expected id, or with no id. A configured daemon may have any id.
-async fn ask(http: &reqwest::Client, contact: &Contact, last: Option<&Reading>) -> Reading {
-    let now = Reading { contact: contact.clone(), at: Timestamp::now(), ..Reading::default() };
-    let is_expected =
-        |daemon: &Daemon| daemon.standing.as_ref().is_ok_and(|it| it.id.is_empty() || it.id == contact.id);
+async fn poll(http: &reqwest::Client, contact: &Contact, last: Option<&Reading>) -> Reading {
+    let new_reading = Reading { contact: contact.clone(), at: Timestamp::now(), ..Reading::default() };
+    let has_expected_id = |daemon: &Daemon| {
+        daemon.standing.as_ref().is_ok_and(|health| health.id.is_empty() || health.id == contact.id)
+    };
     let why = match tokio::time::timeout(TIMEOUT, fetch(http, &contact.url)).await {
-        Ok(Ok(daemon)) if contact.is_configured || is_expected(&daemon) => {
-            return Reading { answers: Some(daemon.into()), ..now };
+        Ok(Ok(daemon)) if contact.is_configured || has_expected_id(&daemon) => {
+            return Reading { answers: Some(daemon.into()), ..new_reading };
         }
         Ok(Ok(daemon)) => daemon.standing.err().unwrap_or_else(|| "another daemon has that port".into()),
         Ok(Err(why)) => why,
         Err(_) => format!("timed out after {} s", TIMEOUT.as_secs()),
     };
-    Reading { failure: Some(why), ..last.cloned().unwrap_or(now) }
+    Reading { failure: Some(why), ..last.cloned().unwrap_or(new_reading) }
 }
 
+/// Fetches a daemon's audit, plans and health. Fails only if the audit can't be fetched.
 async fn fetch(http: &reqwest::Client, url: &str) -> Result<Daemon, String> {
-    let audit = format!("{url}/api/audit?limit={ASKED_RECORDS}");
-    let plans = format!("{url}/api/plans");
-    let health = format!("{url}/api/health");
-    let (audit, plans, health) =
-        tokio::join!(answer(http, &audit, false), answer(http, &plans, false), answer(http, &health, true));
+    let audit_url = format!("{url}/api/audit?limit={ASKED_RECORDS}");
+    let plans_url = format!("{url}/api/plans");
+    let health_url = format!("{url}/api/health");
+    let (audit, plans, health) = tokio::join!(
+        get_json(http, &audit_url, Accept::Success),
+        get_json(http, &plans_url, Accept::Success),
+        get_json(http, &health_url, Accept::SuccessOr503)
+    );
 
     let now = Timestamp::now();
-    let plan = |plan: &Value| Some(released::plan(Plan::deserialize(plan).ok()?, now));
+    let parse_plan = |plan: &Value| Some(released::plan(Plan::deserialize(plan).ok()?, now));
     Ok(Daemon {
-        records: records(&audit?),
-        plans: plans.map(|value| list(&value, "plans").take(MAX_PLANS).filter_map(plan).collect()),
-        standing: health.and_then(standing),
+        records: newest_records(&audit?),
+        plans: plans
+            .map(|value| array_items(&value, "plans").take(MAX_PLANS).filter_map(parse_plan).collect()),
+        standing: health.and_then(parse_health),
     })
 }
 
-fn standing(answer: Value) -> Result<DaemonHealth, String> {
+/// Parses the answer of `/api/health`, and limits the size of the facts in it.
+fn parse_health(answer: Value) -> Result<DaemonHealth, String> {
     let mut health: DaemonHealth = serde_json::from_value(answer).map_err(|error| error.to_string())?;
     health.facts.iter_mut().for_each(api::check_in::DaemonFacts::bound);
     Ok(health)
 }
 
-/// Fetches a JSON document. With `may_fail`, a 503 counts as an answer, because a failing daemon says why in it.
-async fn answer(http: &reqwest::Client, url: &str, may_fail: bool) -> Result<Value, String> {
+/// Which statuses of a response count as an answer.
+#[derive(PartialEq, Eq)]
+enum Accept {
+    Success,
+    /// A failing daemon answers with 503, and says why in the body.
+    SuccessOr503,
+}
+
+/// Fetches a JSON document.
+async fn get_json(http: &reqwest::Client, url: &str, accept: Accept) -> Result<Value, String> {
     let response = http.get(url).send().await.map_err(|error| {
         let fault = program::certificate_fault(&program::error_chain(&error));
         fault.map_or_else(|| program::root_cause(&error), |fault| format!("its certificate {fault}"))
     })?;
     let status = response.status();
-    let is_answer = status.is_success() || may_fail && status.as_u16() == 503;
+    let is_answer = status.is_success() || (accept == Accept::SuccessOr503 && status.as_u16() == 503);
     if !is_answer {
         return Err(format!("answered with status {}", status.as_u16()));
     }
     client::body::json(response).await.map_err(|error| error.to_string())
 }
 
-fn list<'a>(value: &'a Value, key: &str) -> impl Iterator<Item = &'a Value> {
+/// The items of the array in the field `key`. There are none if the field is missing or is no array.
+fn array_items<'a>(value: &'a Value, key: &str) -> impl Iterator<Item = &'a Value> {
     value.get(key).and_then(Value::as_array).into_iter().flatten()
 }
 
-fn records(answer: &Value) -> Vec<AuditRecord> {
+fn newest_records(answer: &Value) -> Vec<AuditRecord> {
     let mut records = AuditRecord::all(answer);
     // Sort the newest first. The sort is stable, so reversing first does the same for records of equal time.
     records.reverse();

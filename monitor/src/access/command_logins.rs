@@ -11,9 +11,10 @@ use api::access::LoggedIn;
 use std::collections::HashMap;
 use tokens::{Caller, LOGIN_LIFE, Tokens};
 
+/// Issues tokens to the configured users, and checks them.
 pub struct CommandLogins {
     tokens: Tokens,
-    /// The id of each user's tokens.
+    /// The id that each user's tokens carry, by the user's name.
     ids: HashMap<String, String>,
 }
 
@@ -36,10 +37,12 @@ impl CommandLogins {
         Some(LoggedIn { token, role: caller.role, expires_at })
     }
 
+    /// Whether this token is genuine, has not expired, and was issued for the password that its user still has.
     pub fn admits(&self, token: &str) -> bool {
-        let is_current =
-            self.tokens.identify(token).is_ok_and(|it| self.ids.get(&it.subject) == Some(&it.id));
-        is_current && self.tokens.read(token).is_ok()
+        let Ok(identity) = self.tokens.identify(token) else { return false };
+        let matches_password = self.ids.get(&identity.subject) == Some(&identity.id);
+        // `identify` accepts an expired token, and `read` does not.
+        matches_password && self.tokens.read(token).is_ok()
     }
 }
 

@@ -2,6 +2,7 @@
 
 /// Returns `next` if it is a path on this monitor, and `/` otherwise.
 pub fn local_path(next: &str) -> &str {
+    // A browser reads both `//host` and `/\host` as the address of another host.
     let is_local = next.starts_with('/')
         && !next.starts_with("//")
         && next.len() <= 1_000

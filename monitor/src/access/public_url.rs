@@ -37,7 +37,7 @@ pub struct PublicUrl {
     /// Scheme, host and port, as a browser sends them in `Origin`.
     origin: String,
     host: String,
-    /// Empty, or with a slash at the beginning and none at the end.
+    /// The public path. It is empty, or has a slash at the beginning and none at the end.
     path: String,
 }
 

@@ -39,12 +39,14 @@ use triage::evidence::scrape::ScraperError;
 /// The cookie of a login at the cluster.
 pub(crate) const COOKIE: &str = "holdfast_operator";
 const MAX_SESSIONS: usize = 256;
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
-const ANSWER_BYTES: usize = 256 * 1024;
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_ANSWER_BYTES: usize = 256 * 1024;
 
+/// A user who may act.
 #[derive(Clone)]
 pub(crate) struct Operator {
     pub name: String,
+    /// The operator's login at the cluster. `None` for a local user who needs no login.
     login: Option<LoggedIn>,
 }
 
@@ -55,7 +57,7 @@ impl Operator {
 }
 
 /// The daemon that the config names, with the token that it asks for.
-struct OwnDaemon {
+struct ConfiguredDaemon {
     url: String,
     access: Access,
 }
@@ -63,13 +65,15 @@ struct OwnDaemon {
 /// Operators' sessions, and the client for their orders.
 pub struct Actions {
     http: reqwest::Client,
+    /// Whether the nodes are reached by TLS.
     secure: bool,
     /// Whether the monitor listens on loopback, and neither asks for a token nor sends one.
     is_private: bool,
-    own_daemon: Option<OwnDaemon>,
+    configured_daemon: Option<ConfiguredDaemon>,
     /// Each operator with the hash of the session's secret, the newest first.
     sessions: Mutex<VecDeque<([u8; 32], Operator)>>,
-    done: Mutex<Vec<TimelineEntry>>,
+    /// The entries for the orders that were sent, until [`Actions::take_done`] collects them.
+    new_timeline_entries: Mutex<Vec<TimelineEntry>>,
 }
 
 impl std::fmt::Debug for Actions {
@@ -82,9 +86,10 @@ impl Actions {
     /// Actions under this config.
     pub fn new(config: &MonitorConfig) -> Result<Self, ScraperError> {
         let access = Access::from_flags(config.token_file.as_deref(), config.ca.as_deref())?;
-        // A daemon may serve TLS although the nodes do not.
+        // Try to build a client for TLS first, because a daemon may serve TLS although the nodes do not.
+        let with_tls = true;
         let http = access
-            .builder(true)
+            .builder(with_tls)
             .or_else(|_| access.builder(config.secure))?
             .https_only(false)
             .no_proxy()
@@ -93,9 +98,9 @@ impl Actions {
         let has_authentication = access.token().is_some()
             || config.access.enable_auth
             || config.access.access_token_file.is_some();
-        let own_daemon = match (&config.recovery, &config.recovery_token_file) {
+        let configured_daemon = match (&config.recovery, &config.recovery_token_file) {
             (Some(url), Some(file)) => {
-                Some(OwnDaemon { url: url.clone(), access: Access::load(Some(file), None, None)? })
+                Some(ConfiguredDaemon { url: url.clone(), access: Access::load(Some(file), None, None)? })
             }
             _ => None,
         };
@@ -104,9 +109,9 @@ impl Actions {
             http,
             secure: config.secure,
             is_private: config.listen.ip().is_loopback() && !has_authentication,
-            own_daemon,
+            configured_daemon,
             sessions: Mutex::default(),
-            done: Mutex::default(),
+            new_timeline_entries: Mutex::default(),
         })
     }
 
@@ -117,7 +122,7 @@ impl Actions {
 
     /// The timeline entries for the orders that were sent since the last call.
     pub fn take_done(&self) -> Vec<TimelineEntry> {
-        std::mem::take(&mut self.done.lock())
+        std::mem::take(&mut self.new_timeline_entries.lock())
     }
 
     /// The operator who sends this request, or none if the sender must log in first.
@@ -127,18 +132,25 @@ impl Actions {
         sessions.retain(|(_, operator)| {
             operator.login.as_ref().is_some_and(|login| login.expires_at > Timestamp::now())
         });
-        let known = sessions.iter().find(|(own, _)| Some(*own) == key).map(|(_, operator)| operator.clone());
-        if known.is_some() {
-            return known;
+        if let Some((_, operator)) = sessions.iter().find(|(stored_key, _)| Some(*stored_key) == key) {
+            return Some(operator.clone());
         }
 
-        // Without a session, only a local user may act, and only if neither the monitor, the nodes nor the daemon needs
-        // a login. If the monitor has the daemon's token, it uses the token for that user only while nodes report that
-        // they need no login. A lack of refusals is not enough, because nodes that are down refuse nobody.
-        let is_daemon_closed =
-            if self.own_daemon.is_some() { !has_no_logins(model) } else { daemon_asks_for_token(model) };
-        let needs_login = !self.is_private || nodes_ask_for_tokens(model) || is_daemon_closed;
+        // Without a session, only a local user may act.
+        let needs_login = self.needs_login(model);
         (is_local(headers) && !needs_login).then(|| Operator { name: "a local user".into(), login: None })
+    }
+
+    /// Whether even a local user must log in, because the monitor, the nodes or the daemon requires it.
+    fn needs_login(&self, model: &PageModel) -> bool {
+        let daemon_needs_login = if self.configured_daemon.is_some() {
+            // The monitor has the daemon's token, but uses it for a local user only while nodes report that they need
+            // no login. A lack of refusals is not enough, because nodes that are down refuse nobody.
+            !has_no_logins(model)
+        } else {
+            daemon_asks_for_token(model)
+        };
+        !self.is_private || nodes_ask_for_tokens(model) || daemon_needs_login
     }
 
     /// The token that goes with this operator's order.
@@ -147,9 +159,9 @@ impl Actions {
             return Some(login.token.clone());
         }
 
-        let own = self.own_daemon.as_ref()?;
+        let configured = self.configured_daemon.as_ref()?;
         match &order.recipient {
-            Recipient::Daemon(daemon) if daemon.url == own.url => own.access.token(),
+            Recipient::Daemon(daemon) if daemon.url == configured.url => configured.access.token(),
             _ => None,
         }
     }
@@ -211,30 +223,38 @@ impl Actions {
         )
         .await;
 
-        let said = urls.iter().zip(&answers).map(|(url, answer)| match answer {
+        let sentences = urls.iter().zip(&answers).map(|(url, answer)| match answer {
             Ok(answer) => describe(url, answer).unwrap_or_else(|| order.result.clone()) + &notes(answer),
             Err(why) => format!("Failed at {url}: {why}."),
         });
-        let said = said.collect::<Vec<_>>().join(" ");
+        let report = sentences.collect::<Vec<_>>().join(" ");
         let is_done = answers.iter().all(|answer| answer.as_ref().is_ok_and(is_complete));
 
-        program::passing!(warn, by = operator.name, action = order.title, result = said, "an operator acted");
+        program::passing!(
+            warn,
+            by = operator.name,
+            action = order.title,
+            result = report,
+            "an operator acted"
+        );
         // A daemon records a successful order in its own audit. Every other order needs a timeline entry from here.
         if !is_done || matches!(order.recipient, Recipient::Nodes(_)) {
-            self.done.lock().push(TimelineEntry {
+            self.new_timeline_entries.lock().push(TimelineEntry {
                 by: Some(operator.name.clone()),
                 is_order: is_done && order.is_listed_as_change(),
-                ..TimelineEntry::new(at, EntryKind::Operator, format!("{}. {said}", order.title))
+                ..TimelineEntry::new(at, EntryKind::Operator, format!("{}. {report}", order.title))
             });
         }
-        if is_done { Ok(said) } else { Err(said) }
+        if is_done { Ok(report) } else { Err(report) }
     }
 
+    /// Posts `body`, and returns the JSON answer or the reason for the failure. If the recipient refuses `token` with a
+    /// 401, the sessions with that token end.
     async fn post(&self, url: String, body: &Value, token: Option<&str>) -> Result<Value, String> {
         let is_check = url.ends_with("/verify");
         let failed = |error: reqwest::Error| {
             if is_check && error.is_timeout() {
-                let seconds = ANSWER_LIMIT.as_secs();
+                let seconds = ANSWER_TIMEOUT.as_secs();
                 return format!(
                     "no result within {seconds} s. A check that has begun continues, and the node's page shows its progress"
                 );
@@ -242,11 +262,13 @@ impl Actions {
             program::error_chain(&error.without_url())
         };
 
-        let request =
-            token.into_iter().fold(self.http.post(url).json(body), reqwest::RequestBuilder::bearer_auth);
-        let answer = client::order::send(request, ANSWER_LIMIT).await.map_err(failed)?;
+        let mut request = self.http.post(url).json(body);
+        if let Some(token) = token {
+            request = request.bearer_auth(token);
+        }
+        let answer = client::order::send(request, ANSWER_TIMEOUT).await.map_err(failed)?;
         let status = answer.status();
-        let bytes = client::body::read(answer, ANSWER_BYTES).await.map_err(|error| error.to_string())?;
+        let bytes = client::body::read(answer, MAX_ANSWER_BYTES).await.map_err(|error| error.to_string())?;
         if status.is_success() {
             let answer = serde_json::from_slice(&bytes).map_err(|error| error.to_string())?;
             return Ok(triage::evidence::released::admin_answer(answer));
@@ -270,7 +292,8 @@ impl Actions {
 fn is_complete(answer: &Value) -> bool {
     let has_missed_a_daemon = !OrderAnswer::read(answer).unreached().is_empty();
     let checks = serde_json::from_value::<Verification>(answer.clone());
-    !has_missed_a_daemon && !checks.is_ok_and(|checks| checks.outcome() == CheckOutcome::CouldNotRun)
+    let has_missed_a_check = checks.is_ok_and(|checks| checks.outcome() == CheckOutcome::CouldNotRun);
+    !has_missed_a_daemon && !has_missed_a_check
 }
 
 /// What a daemon says of other operators' pauses, as sentences.
@@ -291,28 +314,40 @@ fn describe(url: &str, answer: &Value) -> Option<String> {
         ));
     }
 
-    let spread = OrderAnswer::read(answer);
-    let unreached = spread.unreached();
-    Some(match (answer["sound"].as_bool(), answer["leader"].as_str()) {
-        (Some(true), _) => format!("No damage was found on {url}."),
-        (Some(false), _) => format!("{url} found damage."),
-        (_, Some(leader)) => format!("{leader} leads now."),
-        _ if spread.relayed == Some(false) => {
-            let names = if unreached.is_empty() { "any other daemon".into() } else { unreached.join(", ") };
-            format!(
-                "Only the daemon at {url} has this order, because no node can pass it on right now. It has not reached {names}: repeat it with the holdfast command on each other daemon's host."
-            )
-        }
-        _ if !unreached.is_empty() => {
-            format!(
-                "The daemon at {url} has carried it out. These others have not confirmed the order, and may still act as before: {}. Repeat it with the holdfast command on their hosts.",
-                unreached.join(", ")
-            )
-        }
-        _ => return None,
-    })
+    // An integrity check says whether it found damage, and a transfer of leadership names the new leader.
+    if let Some(is_undamaged) = answer["sound"].as_bool() {
+        return Some(if is_undamaged {
+            format!("No damage was found on {url}.")
+        } else {
+            format!("{url} found damage.")
+        });
+    }
+    if let Some(leader) = answer["leader"].as_str() {
+        return Some(format!("{leader} leads now."));
+    }
+    describe_unreached_daemons(url, &OrderAnswer::read(answer))
 }
 
+/// Says which other daemons did not get the order from the daemon at `url`. `None` if there is nothing to report.
+fn describe_unreached_daemons(url: &str, answer: &OrderAnswer) -> Option<String> {
+    let unreached = answer.unreached();
+    if answer.relayed == Some(false) {
+        let names = if unreached.is_empty() { "any other daemon".into() } else { unreached.join(", ") };
+        return Some(format!(
+            "Only the daemon at {url} has this order, because no node can pass it on right now. It has not reached {names}: repeat it with the holdfast command on each other daemon's host."
+        ));
+    }
+
+    if unreached.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "The daemon at {url} has carried it out. These others have not confirmed the order, and may still act as before: {}. Repeat it with the holdfast command on their hosts.",
+        unreached.join(", ")
+    ))
+}
+
+/// The hash of the secret in the request's cookie, by which its session is found.
 fn session_key(headers: &HeaderMap) -> Option<[u8; 32]> {
     crate::access::cookie_of(COOKIE, headers.get(header::COOKIE)?.to_str().ok()?).map(digest)
 }
@@ -339,6 +374,7 @@ pub(crate) fn has_no_logins(model: &PageModel) -> bool {
     reporting.peek().is_some() && reporting.all(|(node, _)| is_open(node))
 }
 
+/// Whether any node has refused the monitor's request for a report with 401 or 403.
 fn nodes_ask_for_tokens(model: &PageModel) -> bool {
     let refuses = |node: &triage::NodeView| {
         matches!(node.failure, Some(ScrapeFailure::HttpStatus { status: 401 | 403, .. }))
@@ -346,6 +382,7 @@ fn nodes_ask_for_tokens(model: &PageModel) -> bool {
     model.view.nodes.iter().any(refuses)
 }
 
+/// Whether the daemon says in its status that it requires a token.
 fn daemon_asks_for_token(model: &PageModel) -> bool {
     model
         .daemon()

@@ -40,12 +40,14 @@ pub(crate) enum Recipient {
 #[derive(Debug)]
 pub(crate) struct Order {
     pub title: String,
+    /// The text that tells the operator what the order will do.
     pub effect: &'static str,
     /// The message that is shown once the order has been carried out.
     pub result: String,
     /// The shell command that has the same effect.
     pub command: String,
     pub recipient: Recipient,
+    /// The path at the recipient to which `body` is posted.
     pub path: String,
     pub body: Value,
 }
@@ -82,21 +84,30 @@ pub(crate) struct Choices<'a> {
 }
 
 const MAX_WORKER_ID_BYTES: usize = 256;
+/// The effect of a pause that applies to one node only.
 const PAUSE_OF_NODE: &str = "No recovery daemon touches this node until its pause ends, not even to restart it after a crash. The other nodes are still repaired, and alerts are still sent.";
 
 impl Action {
-    /// The order for this action. `by` is the operator's name.
-    pub(crate) fn order(self, model: &PageModel, choices: &Choices<'_>, by: &str) -> Result<Order, String> {
+    /// The order for this action. An error tells the operator why the action is not possible.
+    pub(crate) fn order(
+        self,
+        model: &PageModel,
+        choices: &Choices<'_>,
+        operator_name: &str,
+    ) -> Result<Order, String> {
         match self {
             Action::Pause | Action::Resume => self.pause_or_resume(model, choices),
             Action::TakeOver | Action::HandBack | Action::Retry => self.for_incident(model, choices.target),
             Action::HoldWorker | Action::ReleaseWorker | Action::EnableAutoHold | Action::DisableAutoHold => {
-                self.for_workers(model, choices, by)
+                self.for_workers(model, choices, operator_name)
             }
-            _ => self.for_nodes(model, choices.target, by),
+            Action::Transfer | Action::Verify | Action::StartMaintenance | Action::EndMaintenance => {
+                self.for_nodes(model, choices.target, operator_name)
+            }
         }
     }
 
+    /// The message that is shown once the action has been carried out.
     fn result(self) -> &'static str {
         match self {
             Action::Pause => "Automatic repair is paused.",
@@ -115,6 +126,7 @@ impl Action {
         }
     }
 
+    /// The text that tells the operator what the action will do.
     fn effect(self) -> &'static str {
         match self {
             Action::Pause => {
@@ -168,10 +180,11 @@ impl Action {
         }
     }
 
+    /// The order that pauses or resumes automatic repair, for the node `choices.target` or else for all nodes.
     fn pause_or_resume(self, model: &PageModel, choices: &Choices<'_>) -> Result<Order, String> {
         let is_pause = self == Action::Pause;
-        let (title, verb) = if is_pause { ("Pause", "pause") } else { ("Resume", "resume") };
-        let mut title = format!("{title} automatic repair");
+        let (title_verb, verb) = if is_pause { ("Pause", "pause") } else { ("Resume", "resume") };
+        let mut title = format!("{title_verb} automatic repair");
         let mut arguments = verb.to_owned();
         let node = Some(choices.target).filter(|node| !node.is_empty());
         if let Some(node) = node {
@@ -197,17 +210,22 @@ impl Action {
             let end =
                 minutes.map_or("until you resume it".into(), |minutes| format!("for {minutes} minutes"));
             order.result = format!("Automatic repair{of_node} is paused {end}.");
-            order.effect = node.map_or(order.effect, |_| PAUSE_OF_NODE);
+            if node.is_some() {
+                order.effect = PAUSE_OF_NODE;
+            }
         }
         Ok(order)
     }
 
+    /// The order that takes over, hands back or retries the open incident with the id `target`.
     fn for_incident(self, model: &PageModel, target: &str) -> Result<Order, String> {
         let mut plans = model.daemon().into_iter().flat_map(|daemon| daemon.plans.iter().flatten());
         let plan = plans.find(|plan| plan.id == target && !plan.nodes.is_empty());
         let record = model.records.iter().find(|record| record.ended_at.is_none() && record.has_id(target));
         let record = record.ok_or("That incident is no longer open.")?;
-        let incident = match plan.filter(|plan| plan.nodes.len() < record.nodes.len()) {
+
+        // If the daemon's plan covers only some of the incident's nodes, the title names them.
+        let incident_title = match plan.filter(|plan| plan.nodes.len() < record.nodes.len()) {
             Some(plan) => format!("{}, for {} only", record.title, plan.nodes.join(", ")),
             None => record.title.clone(),
         };
@@ -217,21 +235,28 @@ impl Action {
             Action::HandBack => ("Hand back", "hand-back", "retry"),
             _ => ("Retry the repair", "retry", "retry"),
         };
-        let recipient =
-            model.audit.as_ref().and_then(|feed| feed.recipient_for(target, self != Action::Retry));
+        // The daemons pass a take-over or a hand-back on to each other, but not a retry.
+        let is_passed_on = self != Action::Retry;
+        let recipient = model.audit.as_ref().and_then(|feed| feed.recipient_for(target, is_passed_on));
         let (daemon, id) =
             recipient.ok_or("No daemon that answers has this repair open. Go back and reload the page.")?;
 
         let arguments = format!("{verb} {}", shell_word(id));
         let path = format!("/api/{route}/{}", percent_encode(id));
-        Ok(self.for_daemon(daemon, format!("{title}: {incident}"), &arguments, path))
+        Ok(self.for_daemon(daemon, format!("{title}: {incident_title}"), &arguments, path))
     }
 
-    fn for_workers(self, model: &PageModel, choices: &Choices<'_>, by: &str) -> Result<Order, String> {
+    /// The order for the leader that holds or releases a worker, or that turns the automatic hold on or off.
+    fn for_workers(
+        self,
+        model: &PageModel,
+        choices: &Choices<'_>,
+        operator_name: &str,
+    ) -> Result<Order, String> {
         let (leader, _) =
             model.view.acting_leader().ok_or("The cluster has no leader that could do this.")?;
         let scheme = if model.view.secure { "https://" } else { "" };
-        let cluster = format!("--coordinators {}", shell_word(&format!("{scheme}{}", leader.address)));
+        let cluster_flag = format!("--coordinators {}", shell_word(&format!("{scheme}{}", leader.address)));
 
         let (title, arguments, path, body) = if matches!(self, Action::HoldWorker | Action::ReleaseWorker) {
             let worker = choices.target;
@@ -240,19 +265,20 @@ impl Action {
             }
             let (title, verb) =
                 if self == Action::HoldWorker { ("Hold", "hold") } else { ("Release", "release") };
+            // Without `--`, the command would read such an id as a flag.
             let separator = if worker.starts_with('-') { "-- " } else { "" };
             (
                 format!("{title} worker {worker}"),
-                format!("{verb} {cluster} {separator}{}", shell_word(worker)),
+                format!("{verb} {cluster_flag} {separator}{}", shell_word(worker)),
                 format!("/api/workers/{}/{verb}", percent_encode(worker)),
-                json!({"by": by, "why": choices.note}),
+                json!({"by": operator_name, "why": choices.note}),
             )
         } else {
             let enabled = self == Action::EnableAutoHold;
             let state = if enabled { "on" } else { "off" };
             (
                 format!("Turn the automatic hold {state}"),
-                format!("auto-hold {state} {cluster}"),
+                format!("auto-hold {state} {cluster_flag}"),
                 "/api/work/automatic_hold".to_owned(),
                 json!({"enabled": enabled}),
             )
@@ -269,7 +295,9 @@ impl Action {
         })
     }
 
-    fn for_nodes(self, model: &PageModel, target: &str, by: &str) -> Result<Order, String> {
+    /// The order that verifies nodes, transfers leadership, or starts or ends maintenance. `target` is a node's name,
+    /// or is empty. A verification goes to each chosen node, and the other orders go to the leader.
+    fn for_nodes(self, model: &PageModel, target: &str, operator_name: &str) -> Result<Order, String> {
         let view = &model.view;
         let chosen: Vec<_> = view
             .reporting()
@@ -281,8 +309,8 @@ impl Action {
         }
 
         let scheme = if view.secure { "https://" } else { "" };
-        let url = |address: &str| shell_word(&format!("{scheme}{address}"));
-        let order = |title, command, addresses, path: &str, body| {
+        let quoted_url = |address: &str| shell_word(&format!("{scheme}{address}"));
+        let make_order = |title, command, addresses, path: &str, body| {
             Ok(Order {
                 title,
                 effect: self.effect(),
@@ -295,10 +323,12 @@ impl Action {
         };
 
         if self == Action::Verify {
-            let commands: Vec<_> =
-                chosen.iter().map(|node| format!("holdfast node verify {}", url(&node.address))).collect();
+            let commands: Vec<_> = chosen
+                .iter()
+                .map(|node| format!("holdfast node verify {}", quoted_url(&node.address)))
+                .collect();
             let title = format!("Verify {}", if target.is_empty() { "all nodes" } else { target });
-            return order(
+            return make_order(
                 title,
                 commands.join("; "),
                 chosen.iter().map(|node| node.address.clone()).collect(),
@@ -308,7 +338,7 @@ impl Action {
         }
 
         let (leader, _) = view.acting_leader().ok_or("The cluster has no leader that could do this.")?;
-        let (title, verb, path, body) = match self {
+        let (title, arguments, path, body) = match self {
             Action::Transfer if target.is_empty() => (
                 format!("Transfer leadership away from {}", leader.name()),
                 "transfer".into(),
@@ -325,18 +355,18 @@ impl Action {
                 "Start maintenance".into(),
                 "maintenance enable".into(),
                 "/api/maintenance/enable",
-                json!({"by": by}),
+                json!({"by": operator_name}),
             ),
             _ => (
                 "End maintenance".into(),
                 "maintenance disable".into(),
                 "/api/maintenance/disable",
-                json!({"by": by}),
+                json!({"by": operator_name}),
             ),
         };
-        order(
+        make_order(
             title,
-            format!("holdfast {verb} --coordinators {}", url(&leader.address)),
+            format!("holdfast {arguments} --coordinators {}", quoted_url(&leader.address)),
             vec![leader.address.clone()],
             path,
             body,
