@@ -44,7 +44,8 @@ pub struct JournalError {
     source: io::Error,
 }
 
-struct Entry {
+/// What the writing thread gets for one round. `roster` lists the members, and `cluster` identifies the cluster.
+struct QueuedRound {
     view: std::sync::Arc<ClusterView>,
     events: Vec<Event>,
     roster: Roster,
@@ -55,7 +56,7 @@ struct Entry {
 #[derive(Debug)]
 pub struct Journal {
     directory: PathBuf,
-    sender: SyncSender<Entry>,
+    sender: SyncSender<QueuedRound>,
     thread: JoinHandle<()>,
 }
 
@@ -67,7 +68,7 @@ impl Journal {
         let (sender, receiver) = sync_channel(QUEUE_ROUNDS);
         let thread = std::thread::Builder::new()
             .name("journal".into())
-            .spawn(move || files.write_all(&receiver))
+            .spawn(move || files.write_until_closed(&receiver))
             .map_err(failed)?;
         Ok(Journal { directory: directory.to_owned(), sender, thread })
     }
@@ -114,7 +115,7 @@ impl Journal {
         cluster: Option<&KnownCluster>,
         roster: &Roster,
     ) {
-        let entry = Entry {
+        let entry = QueuedRound {
             view: view.clone(),
             events: events.to_vec(),
             cluster: cluster.cloned(),
@@ -152,6 +153,7 @@ impl Journal {
     }
 }
 
+/// The open files, which the writing thread owns.
 struct Files {
     directory: PathBuf,
     snapshots: RotatingFile,
@@ -164,13 +166,13 @@ struct Files {
 
 impl Files {
     fn open(directory: &Path) -> io::Result<Self> {
-        let file = |name: &str| {
+        let open_file = |name: &str| {
             let limits = FileLimits::new(MAX_FILE_BYTES, MAX_FILES - 1);
             let mut file = RotatingFile::new(&directory.join(name), limits);
             file.check().map(|()| file)
         };
-        let snapshots = file("snapshots.jsonl")?;
-        let events = file("events.jsonl")?;
+        let snapshots = open_file("snapshots.jsonl")?;
+        let events = open_file("events.jsonl")?;
         Ok(Files {
             directory: directory.to_owned(),
             snapshots,
@@ -180,14 +182,15 @@ impl Files {
         })
     }
 
-    fn write_all(&mut self, receiver: &Receiver<Entry>) {
-        let unsaved = Reason::CannotSave.about("output directory");
+    /// Writes the queued rounds until the [`Journal`] is closed. A failure is reported, and loses only its round.
+    fn write_until_closed(&mut self, receiver: &Receiver<QueuedRound>) {
+        let save_failure = Reason::CannotSave.about("output directory");
         while let Ok(entry) = receiver.recv() {
             let Err(error) = self.write(&entry) else {
-                unsaved.clear();
+                save_failure.clear();
                 continue;
             };
-            unsaved.raise(
+            save_failure.raise(
                 format!("rounds can't be written to {}: {error}", self.directory.display()),
                 "Free space in the output directory, or make it writable. No restart is needed.",
             );
@@ -198,7 +201,7 @@ impl Files {
         }
     }
 
-    fn write(&mut self, entry: &Entry) -> io::Result<()> {
+    fn write(&mut self, entry: &QueuedRound) -> io::Result<()> {
         if let Some(cluster) = &entry.cluster
             && self.cluster != entry.cluster
         {
@@ -215,13 +218,13 @@ impl Files {
         }
 
         for event in &entry.events {
-            self.events.write_line(&line(event)?)?;
+            self.events.write_line(&json_line(event)?)?;
         }
-        self.snapshots.write_line(&line(&entry.view.compact())?)
+        self.snapshots.write_line(&json_line(&entry.view.compact())?)
     }
 }
 
-fn line(document: &impl serde::Serialize) -> io::Result<Vec<u8>> {
+fn json_line(document: &impl serde::Serialize) -> io::Result<Vec<u8>> {
     let mut line = serde_json::to_vec(document)?;
     line.push(b'\n');
     Ok(line)

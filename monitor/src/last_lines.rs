@@ -14,7 +14,7 @@ const KEPT_LINES: usize = 100;
 /// The most nodes whose lines are fetched.
 const MAX_NODES: usize = 16;
 /// The minimum time between two requests to a node. Lines that it logs after the last request are lost if it dies.
-const LEAST_INTERVAL: Duration = Duration::from_secs(1);
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// The size limit of a node's answer.
 const ANSWER_BYTES: usize = 1 << 20;
 /// The log levels, the most severe first.
@@ -24,6 +24,7 @@ const LEVELS: [&str; 5] = crate::pages::logs::LEVELS;
 #[derive(Debug, Default)]
 pub struct LastLines(Mutex<BTreeMap<String, NodeLogTail>>);
 
+/// The last lines of one node, and where to continue reading its log.
 #[derive(Debug, Default)]
 struct NodeLogTail {
     /// Identifies the process that wrote the newest lines.
@@ -32,7 +33,7 @@ struct NodeLogTail {
     next: Option<u64>,
     lines: VecDeque<LogLine>,
     /// How many of the newest lines have not been handed to the incident recorder yet.
-    fresh: usize,
+    fresh_count: usize,
 }
 
 impl LastLines {
@@ -40,19 +41,22 @@ impl LastLines {
     pub fn of(&self, address: &str, level: &str) -> Vec<LogLine> {
         let rank = |level: &str| LEVELS.iter().position(|known| *known == level);
         let is_wanted = |line: &&LogLine| rank(&line.level) <= rank(level);
-        let kept = self.0.lock();
-        let lines = kept.get(address).map(|kept| kept.lines.iter().filter(is_wanted).cloned());
+        let tails = self.0.lock();
+        let lines = tails.get(address).map(|tail| tail.lines.iter().filter(is_wanted).cloned());
         lines.into_iter().flatten().collect()
     }
 
     /// The lines that have come since the last call.
     pub fn take_fresh(&self, view: &triage::ClusterView) -> Vec<NodeLine> {
         let mut fresh = Vec::new();
-        for (address, kept) in self.0.lock().iter_mut() {
+        for (address, tail) in self.0.lock().iter_mut() {
             let node = view.node_at(address).map_or(address.as_str(), |node| node.name());
-            let old = kept.lines.len().saturating_sub(std::mem::take(&mut kept.fresh));
+            let already_handed = tail.lines.len().saturating_sub(std::mem::take(&mut tail.fresh_count));
             fresh.extend(
-                kept.lines.iter().skip(old).map(|line| NodeLine { node: node.into(), line: line.clone() }),
+                tail.lines
+                    .iter()
+                    .skip(already_handed)
+                    .map(|line| NodeLine { node: node.into(), line: line.clone() }),
             );
         }
         fresh
@@ -60,19 +64,20 @@ impl LastLines {
 
     /// The value of `since` for the next request to a node. None if the node's process is new.
     fn next(&self, address: &str, boot_nonce: &str) -> Option<u64> {
-        self.0.lock().get(address).filter(|kept| kept.boot_nonce == boot_nonce)?.next
+        self.0.lock().get(address).filter(|tail| tail.boot_nonce == boot_nonce)?.next
     }
 
-    fn take(&self, address: &str, boot_nonce: &str, answer: LogLines) {
+    /// Appends the lines of a node's answer, and drops the oldest lines beyond [`KEPT_LINES`].
+    fn append(&self, address: &str, boot_nonce: &str, answer: LogLines) {
         let mut all = self.0.lock();
-        let kept = all.entry(address.to_owned()).or_default();
-        kept.boot_nonce = boot_nonce.to_owned();
-        kept.next = Some(answer.next);
-        kept.fresh += answer.lines.len();
-        kept.lines.extend(answer.lines.into_iter().map(triage::evidence::released::log_line));
+        let tail = all.entry(address.to_owned()).or_default();
+        tail.boot_nonce = boot_nonce.to_owned();
+        tail.next = Some(answer.next);
+        tail.fresh_count += answer.lines.len();
+        tail.lines.extend(answer.lines.into_iter().map(triage::evidence::released::log_line));
 
-        let surplus = kept.lines.len().saturating_sub(KEPT_LINES);
-        kept.lines.drain(..surplus);
+        let surplus = tail.lines.len().saturating_sub(KEPT_LINES);
+        tail.lines.drain(..surplus);
     }
 
     fn retain(&self, is_watched: impl Fn(&str) -> bool) {
@@ -82,7 +87,7 @@ impl LastLines {
 
 /// Periodically fetches the newest lines of the nodes that report.
 pub(crate) async fn follow(shared: Arc<Shared>) {
-    let mut ticks = tokio::time::interval(shared.interval.max(LEAST_INTERVAL));
+    let mut ticks = tokio::time::interval(shared.interval.max(MIN_INTERVAL));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -92,7 +97,7 @@ pub(crate) async fn follow(shared: Arc<Shared>) {
 
         let Some(model) = shared.seen() else { continue };
         shared.last_lines.retain(|address| model.view.node_at(address).is_some());
-        let asked = model.view.reporting().take(MAX_NODES).map(|(node, report)| {
+        let requests = model.view.reporting().take(MAX_NODES).map(|(node, report)| {
             let boot_nonce = report.status.boot_nonce.as_str();
             let shared = &shared;
             async move {
@@ -100,18 +105,18 @@ pub(crate) async fn follow(shared: Arc<Shared>) {
                 let ask =
                     |path: String| async move { shared.asker.ask(node, &path, ANSWER_BYTES).await.ok() };
                 // A node that does not answer now is asked again shortly.
-                if let Some(lines) = newest(next, ask).await {
-                    shared.last_lines.take(&node.address, boot_nonce, lines);
+                if let Some(lines) = fetch_newest(next, ask).await {
+                    shared.last_lines.append(&node.address, boot_nonce, lines);
                 }
             }
         });
-        futures_util::future::join_all(asked).await;
+        futures_util::future::join_all(requests).await;
     }
 }
 
 /// Fetches the lines from `next` on. If they fill a whole answer, fetches the newest lines instead: a node returns the
 /// oldest lines first, so the monitor would never catch up with a node that logs fast.
-async fn newest<F>(next: Option<u64>, ask: impl Fn(String) -> F) -> Option<LogLines>
+async fn fetch_newest<F>(next: Option<u64>, ask: impl Fn(String) -> F) -> Option<LogLines>
 where
     F: Future<Output = Option<LogLines>>,
 {
@@ -146,7 +151,7 @@ mod tests {
                 let asked_from_30 = path.ends_with("&since=30");
                 ready(Some(if asked_from_30 { lines(31, 130) } else { lines(written - 99, written) }))
             };
-            let read = newest(Some(30), ask).await.unwrap();
+            let read = fetch_newest(Some(30), ask).await.unwrap();
             assert_eq!((read.lines[0].seq, read.next), (first, written));
         }
     }
@@ -155,13 +160,13 @@ mod tests {
     fn the_last_lines_stay_also_over_a_restart() {
         let last = LastLines::default();
         assert_eq!(last.next("a", "boot-1"), None);
-        last.take("a", "boot-1", told(2, &[(1, "INFO"), (2, "ERROR")]));
+        last.append("a", "boot-1", told(2, &[(1, "INFO"), (2, "ERROR")]));
         assert_eq!((last.next("a", "boot-1"), last.next("a", "boot-2")), (Some(2), None));
-        last.take("a", "boot-2", told(1, &[(1, "WARN")]));
+        last.append("a", "boot-2", told(1, &[(1, "WARN")]));
         let seqs = |level| last.of("a", level).iter().map(|line| line.seq).collect::<Vec<_>>();
         assert_eq!((seqs("INFO"), seqs("WARN"), seqs("ERROR")), (vec![1, 2, 1], vec![2, 1], vec![2]));
         let many: Vec<(u64, &str)> = (2..500).map(|seq| (seq, "INFO")).collect();
-        last.take("a", "boot-2", told(500, &many));
+        last.append("a", "boot-2", told(500, &many));
         assert_eq!(last.of("a", "INFO").len(), KEPT_LINES);
         last.retain(|_| false);
         assert!(last.of("a", "INFO").is_empty());

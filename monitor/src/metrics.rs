@@ -1,4 +1,7 @@
 //! The monitor's own metrics, as `api::metrics` declares them.
+//!
+//! Gauges whose labels come and go are kept as *rows*, one per series. Each round replaces all rows, so a series ends
+//! when its row is gone.
 
 mod changes;
 mod series;
@@ -26,7 +29,7 @@ use triage::observer::Round;
 use unattended::Unattended;
 
 /// An incident is exported this long after its end, so that even the shortest is scraped.
-const SCRAPED_SECONDS: f64 = 120.0;
+const EXPORT_ENDED_SECONDS: f64 = 120.0;
 
 /// Why the metrics can't be set up or shown.
 #[derive(Debug, thiserror::Error)]
@@ -47,17 +50,22 @@ type Rows = Arc<Mutex<Vec<Row>>>;
 #[derive(Debug)]
 pub struct MonitorMetrics {
     registry: Registry,
-    rows: Rows,
-    verdict: Rows,
+    /// The rows made from the findings, nodes and incident records of the last round.
+    round_rows: Rows,
+    /// The rows made from the last verdict.
+    verdict_rows: Rows,
     service_time: Arc<Mutex<ServiceTime>>,
     unattended: Mutex<Unattended>,
+    /// Remembers the exported findings, so that those that have ended are exported as 0.
     series: Mutex<Series>,
+    /// The evidence that is exported for each finding.
     evidence: Mutex<Evidence>,
     scrape_duration: Histogram<f64>,
     scrape_failures: Counter<u64>,
     round_duration: Histogram<f64>,
     detection_delay: Histogram<f64>,
     nodes: Gauge<u64>,
+    /// The monitor's own status, as of the last round.
     own: Arc<Mutex<OwnState>>,
 }
 
@@ -71,7 +79,7 @@ impl MonitorMetrics {
         }
         let meter = &registry.meter;
 
-        let rows = Rows::default();
+        let round_rows = Rows::default();
         for metric in [
             &declared::MONITOR_ANOMALIES,
             &declared::MONITOR_EVIDENCE,
@@ -82,10 +90,10 @@ impl MonitorMetrics {
             &declared::MONITOR_START_BLOCKED,
             &declared::MONITOR_CONDITIONS,
         ] {
-            observe_rows(meter, metric, rows.clone());
+            observe_rows(meter, metric, round_rows.clone());
         }
 
-        let verdict = Rows::default();
+        let verdict_rows = Rows::default();
         for metric in [
             &declared::MONITOR_VERDICT,
             &declared::MONITOR_PROTECTION,
@@ -93,7 +101,7 @@ impl MonitorMetrics {
             &declared::MONITOR_INCIDENT,
             &declared::MONITOR_UNATTENDED,
         ] {
-            observe_rows(meter, metric, verdict.clone());
+            observe_rows(meter, metric, verdict_rows.clone());
         }
 
         let service_time: Arc<Mutex<ServiceTime>> = Arc::default();
@@ -112,8 +120,8 @@ impl MonitorMetrics {
             detection_delay: histogram(meter, &declared::MONITOR_DETECTION_DELAY),
             nodes: gauge(meter, &declared::MONITOR_NODES),
             registry,
-            rows,
-            verdict,
+            round_rows,
+            verdict_rows,
             service_time,
             unattended: Mutex::default(),
             series: Mutex::default(),
@@ -147,13 +155,14 @@ impl MonitorMetrics {
         self.round_duration.record(own.round_ms / 1_000.0, &[]);
         self.own.lock().clone_from(own);
         for (report, node) in reports.iter().zip(&round.view.nodes) {
-            let label = KeyValue::new("node", label(node));
+            let node_label = KeyValue::new("node", label(node));
             // Adding 0 exports a series before its first failure, which `rate()` would otherwise miss.
             for kind in triage::evidence::report::ScrapeFailure::KINDS {
                 let failed = report.outcome.as_ref().is_err_and(|failure| failure.kind() == kind);
-                self.scrape_failures.add(u64::from(failed), &[label.clone(), KeyValue::new("kind", kind)]);
+                self.scrape_failures
+                    .add(u64::from(failed), &[node_label.clone(), KeyValue::new("kind", kind)]);
             }
-            self.scrape_duration.record(report.took_ms / 1_000.0, &[label]);
+            self.scrape_duration.record(report.took_ms / 1_000.0, &[node_label]);
         }
         for state in ["reporting", "unknown", "down"] {
             let count = round.view.nodes.iter().filter(|n| n.state.as_str() == state).count();
@@ -163,17 +172,17 @@ impl MonitorMetrics {
             let delay_seconds = seconds_between(finding.since, round.view.at);
             self.detection_delay.record(delay_seconds, &[KeyValue::new("kind", finding.kind.as_str())]);
         }
-        self.show(round, records);
+        self.replace_round_rows(round, records);
     }
 
     /// Exports the verdict of a round.
     pub fn show_verdict(&self, model: &PageModel) {
         self.service_time.lock().take(model.view.service.state, model.view.at, model.interval);
-        *self.verdict.lock() = verdict::rows(model, &mut self.unattended.lock());
+        *self.verdict_rows.lock() = verdict::rows(model, &mut self.unattended.lock());
     }
 
     /// Replaces the exported rows with those of this round.
-    fn show(&self, round: &Round, records: &[Arc<IncidentRecord>]) {
+    fn replace_round_rows(&self, round: &Round, records: &[Arc<IncidentRecord>]) {
         let mut rows = Vec::new();
         let mut add = |metric: &declared::Metric, labels: &[&str], value| {
             rows.push((metric.name, labels.iter().map(|text| (*text).to_owned()).collect(), value))
@@ -182,14 +191,15 @@ impl MonitorMetrics {
             add(&declared::MONITOR_ANOMALIES, &[kind, &node, severity], count);
         }
 
-        let mut shown = self.evidence.lock();
+        let mut evidence_texts = self.evidence.lock();
         // A finding normally keeps its first evidence. Drop the kept evidence of nodes in a crash loop, because the
         // evidence of the first crash does not explain the loop.
-        let loops = || round.findings.iter().filter(|finding| finding.cause == triage::Cause::CrashLoop);
-        shown.retain(|(_, node), _| !loops().any(|finding| finding.names(node)));
-        *shown = series::evidence(&round.findings, &round.view, &shown);
+        let crash_loops =
+            || round.findings.iter().filter(|finding| finding.cause == triage::Cause::CrashLoop);
+        evidence_texts.retain(|(_, node), _| !crash_loops().any(|finding| finding.names(node)));
+        *evidence_texts = series::evidence(&round.findings, &round.view, &evidence_texts);
         // Remove markup, because the alert rules copy the evidence into notifications.
-        for ((kind, node), text) in shown.iter() {
+        for ((kind, node), text) in evidence_texts.iter() {
             add(&declared::MONITOR_EVIDENCE, &[kind, node, &without_markup(text)], 1);
         }
 
@@ -198,13 +208,14 @@ impl MonitorMetrics {
             add(&declared::MONITOR_START_BLOCKED, &[&label(node)], u64::from(is_blocked));
         }
         for statement in round.view.statements() {
-            let mut reasons = Vec::from_iter(statement.conditions.iter().map(|it| it.reason.as_str()));
+            let mut reasons =
+                Vec::from_iter(statement.conditions.iter().map(|condition| condition.reason.as_str()));
             reasons.sort_unstable();
-            for same in reasons.chunk_by(|a, b| a == b) {
+            for same_reason in reasons.chunk_by(|a, b| a == b) {
                 add(
                     &declared::MONITOR_CONDITIONS,
-                    &[statement.program.as_str(), &statement.name, same[0]],
-                    same.len() as u64,
+                    &[statement.program.as_str(), &statement.name, same_reason[0]],
+                    same_reason.len() as u64,
                 );
             }
         }
@@ -222,10 +233,12 @@ impl MonitorMetrics {
         }
 
         let is_exported = |record: &IncidentRecord| {
-            record.ended_at.is_none_or(|end| seconds_between(end, round.view.at) < SCRAPED_SECONDS)
+            record.ended_at.is_none_or(|end| seconds_between(end, round.view.at) < EXPORT_ENDED_SECONDS)
         };
         for record in records.iter().filter(|record| is_exported(record)) {
-            for node in record.nodes.iter().map(String::as_str).chain(record.nodes.is_empty().then_some("")) {
+            // An incident without nodes gets one row with an empty node label.
+            let empty_label = record.nodes.is_empty().then_some("");
+            for node in record.nodes.iter().map(String::as_str).chain(empty_label) {
                 add(
                     &declared::MONITOR_INCIDENT_START,
                     &[record.kind.as_str(), node, &record.id],
@@ -235,9 +248,10 @@ impl MonitorMetrics {
         }
 
         rows.extend(changes::rows(&round.view));
-        *self.rows.lock() = rows;
+        *self.round_rows.lock() = rows;
     }
 
+    /// All metrics in Prometheus's text format.
     pub fn text(&self) -> Result<String, MetricsError> {
         self.registry.text().map_err(MetricsError::Encode)
     }
@@ -250,33 +264,33 @@ fn observe_rows(meter: &Meter, metric: &'static declared::Metric, rows: Rows) {
             metric.labels.iter().zip(values).map(|(key, value)| KeyValue::new(*key, value.clone())).collect()
         };
         let rows = rows.lock();
-        let own = rows.iter().filter(|(name, ..)| *name == metric.name);
-        own.map(|(_, values, value)| (*value, labels(values))).collect()
+        let of_metric = rows.iter().filter(|(name, ..)| *name == metric.name);
+        of_metric.map(|(_, values, value)| (*value, labels(values))).collect()
     });
 }
 
 /// Registers the metrics about the monitor itself. They are read from `own` on each scrape.
 fn observe_own(meter: &Meter, own: &Arc<Mutex<OwnState>>) {
-    let number = |metric: &'static declared::Metric, read: fn(&OwnState) -> u64| {
+    let register_gauge = |metric: &'static declared::Metric, read: fn(&OwnState) -> u64| {
         let own = own.clone();
         observed::gauge(meter, metric, move || plain(read(&own.lock())));
     };
-    number(&declared::MONITOR_HISTORY_SIZE, |own| own.history.file_bytes);
-    number(&declared::MONITOR_SOURCES_FAILING, |own| {
+    register_gauge(&declared::MONITOR_HISTORY_SIZE, |own| own.history.file_bytes);
+    register_gauge(&declared::MONITOR_SOURCES_FAILING, |own| {
         own.sources.iter().filter(|source| source.error.is_some()).count() as u64
     });
-    number(&declared::PROCESS_MEMORY, |own| own.process.memory_bytes);
-    number(&declared::FORMER_PROCESS_MEMORY, |own| own.process.memory_bytes);
-    number(&declared::PROCESS_FDS, |own| own.process.open_fds);
-    number(&declared::FORMER_PROCESS_FDS, |own| own.process.open_fds);
-    number(&declared::PROCESS_THREADS, |own| own.process.threads);
-    number(&declared::FORMER_PROCESS_THREADS, |own| own.process.threads);
-    let count = |metric: &'static declared::Metric, read: fn(&OwnState) -> u64| {
+    register_gauge(&declared::PROCESS_MEMORY, |own| own.process.memory_bytes);
+    register_gauge(&declared::FORMER_PROCESS_MEMORY, |own| own.process.memory_bytes);
+    register_gauge(&declared::PROCESS_FDS, |own| own.process.open_fds);
+    register_gauge(&declared::FORMER_PROCESS_FDS, |own| own.process.open_fds);
+    register_gauge(&declared::PROCESS_THREADS, |own| own.process.threads);
+    register_gauge(&declared::FORMER_PROCESS_THREADS, |own| own.process.threads);
+    let register_counter = |metric: &'static declared::Metric, read: fn(&OwnState) -> u64| {
         let own = own.clone();
         observed::counter(meter, metric, move || plain(read(&own.lock())));
     };
-    count(&declared::MONITOR_ROUNDS_DROPPED, |own| own.dropped_rounds);
-    count(&declared::MONITOR_HISTORY_LOST, |own| own.history.rounds_lost);
+    register_counter(&declared::MONITOR_ROUNDS_DROPPED, |own| own.dropped_rounds);
+    register_counter(&declared::MONITOR_HISTORY_LOST, |own| own.history.rounds_lost);
     let late = own.clone();
     observed::gauge_f64(meter, &declared::MONITOR_ROUND_LATE, move || plain(late.lock().late_ms / 1_000.0));
     for metric in [&declared::PROCESS_CPU, &declared::FORMER_PROCESS_CPU] {
@@ -305,7 +319,7 @@ mod tests {
         let mut round = rounds.collect::<Vec<_>>().pop().unwrap();
         round.findings[0].evidence = vec!["it said @Channel".into()];
         let metrics = MonitorMetrics::new().unwrap();
-        metrics.show(&round, &[]);
+        metrics.replace_round_rows(&round, &[]);
         let text = metrics.text().unwrap();
         assert!(text.contains("it said @\u{200b}Channel"), "{text}");
     }

@@ -3,6 +3,8 @@
 //! The parts that depend only on the last round are rendered once for all viewers ([`draw`]), and are sent through the
 //! event stream. The parts that depend on the URL (a list of tasks, log lines, a range of time) are rendered for each
 //! request.
+//!
+//! A *frame* is what every page has around its content: the title, the navigation, the verdict and how the page updates.
 
 pub mod charts;
 pub mod cluster_lookup;
@@ -80,9 +82,9 @@ pub struct PageModel {
     pub cluster_name: Option<String>,
     pub view: Arc<ClusterView>,
     pub findings: Vec<Finding>,
-    /// The findings with their symptoms, impact and instruction.
+    /// The incidents that the last round shows, each with its symptoms, impact and instruction.
     pub incidents: Vec<triage::Incident>,
-    /// The incidents of the last 24 hours, the newest first.
+    /// The lasting records of the incidents of the last 24 hours, the newest first.
     pub records: Vec<Arc<IncidentRecord>>,
     /// When the cluster accepted tasks during those 24 hours.
     pub availability: Availability,
@@ -93,6 +95,7 @@ pub struct PageModel {
     pub audit: Option<AuditFeed>,
     /// The time between two rounds.
     pub interval: Duration,
+    /// The detectors' thresholds.
     pub limits: triage::detectors::Limits,
     /// The addresses of Grafana and the other tools.
     pub links: crate::config::Links,
@@ -160,6 +163,7 @@ pub fn cluster_page(model: &PageModel, range: Range, extras: &ClusterPageExtras)
     }
 }
 
+/// The section that shows who led during `range`, and the links between the nodes.
 fn connections(model: &PageModel, range: Range) -> Connections {
     let leadership = leadership::leadership(model, range.duration(), range.end(model.view.at));
     Connections { leadership, links: links::links(&model.view) }
@@ -255,10 +259,12 @@ fn poll_seconds(range: Range) -> u64 {
     (range.seconds() / charts::POINTS / 2).clamp(POLL_SECONDS, 60)
 }
 
+/// How often a page reloads itself in a browser without JavaScript.
 fn refresh_seconds(interval: Duration) -> u64 {
     interval.as_secs().max(2)
 }
 
+/// The frame of a page that gets its updates from the event stream at the URL `stream`, and does not poll.
 fn frame(model: &PageModel, title: &str, here: NavSection, stream: String) -> Frame {
     Frame {
         title: title.to_owned(),

@@ -5,6 +5,8 @@
 //! *survivor*. The blackout was an outage if the restarted voters were down together, and the other voters were too few
 //! for a majority.
 //!
+//! A *span* is a stretch of time in which the service was in one state. A *boot nonce* identifies one process of a node.
+//!
 //! Invariant: restarts alone prove no outage, because a rolling restart also replaces every process.
 
 use super::availability::ServiceSpan;
@@ -18,11 +20,11 @@ use triage::ledger::identity::FLICKER;
 use triage::{Cause, ClusterView, Finding, ScrapeFailure, Severity};
 
 /// Nodes that start within this time of each other were down together. A rolling restart takes longer.
-const TOGETHER: SignedDuration = SignedDuration::from_secs(3);
+const MAX_START_SPREAD: SignedDuration = SignedDuration::from_secs(3);
 /// A node's start explains the silence before it only if the monitor gets an answer within this time of the start.
-const FIRST_ANSWER: SignedDuration = SignedDuration::from_secs(60);
+const MAX_ANSWER_DELAY: SignedDuration = SignedDuration::from_secs(60);
 /// If the first node starts more than this long after the monitor crashed, the two failures may be unrelated.
-const ONE_EVENT: SignedDuration = SignedDuration::from_mins(10);
+const MAX_RELATED_DELAY: SignedDuration = SignedDuration::from_mins(10);
 
 /// How the previous monitor ended, if it was not shut down in an orderly way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,13 +38,14 @@ pub enum AbruptEnd {
 /// A time in which no node was seen. It is tracked until it is proven to be an outage, or the cluster serves again.
 #[derive(Debug)]
 pub(super) struct Blackout {
+    /// When the blackout began.
     pub(super) from: Timestamp,
     /// How the previous monitor ended. None if the monitor kept running during the blackout.
     monitor_end: Option<AbruptEnd>,
     /// When the first node reported again.
     answered_at: Option<Timestamp>,
     /// Whether a round has shown the cluster refusing tasks since the blackout began.
-    was_out: bool,
+    saw_outage: bool,
     /// When each node with a new process started.
     starts: BTreeMap<String, Timestamp>,
     /// The nodes whose processes are older than the blackout.
@@ -55,16 +58,16 @@ impl Blackout {
             from,
             monitor_end,
             answered_at: None,
-            was_out: false,
+            saw_outage: false,
             starts: BTreeMap::new(),
             survivors: BTreeSet::new(),
         }
     }
 
-    /// Classifies each node that reports again as restarted or as a survivor. `processes` has each node's previous boot
+    /// Classifies each node that reports again as restarted or as a survivor. `boot_nonces` has each node's previous boot
     /// nonce, which identifies its process.
-    fn take(&mut self, view: &ClusterView, processes: &BTreeMap<String, String>) {
-        self.was_out |= view.service.is_out();
+    fn classify_nodes(&mut self, view: &ClusterView, boot_nonces: &BTreeMap<String, String>) {
+        self.saw_outage |= view.service.is_out();
         for (node, report) in view.reporting() {
             let name = node.name();
             self.answered_at.get_or_insert(view.at);
@@ -76,10 +79,10 @@ impl Blackout {
             let started_at = uptime.and_then(|uptime| view.at.checked_sub(uptime).ok());
             // A node with an unchanged boot nonce is a survivor, whatever its uptime says. The uptime of a suspended
             // machine stands still, so its old process seems to have started later than it did.
-            let is_known = processes.get(name) == Some(&report.status.boot_nonce);
+            let is_same_process = boot_nonces.get(name) == Some(&report.status.boot_nonce);
             if let Some(at) = started_at
                 && at > self.from
-                && !is_known
+                && !is_same_process
             {
                 self.starts.insert(name.to_owned(), at);
             } else {
@@ -101,14 +104,14 @@ impl Blackout {
         let survivors = voters.iter().filter(|voter| self.survivors.contains(*voter)).count();
         let first = *starts.first()?;
         // This start completed the majority, together with the survivors and the nodes that started before it.
-        let decisive = *starts.get(view.quorum.majority - survivors - 1)?;
+        let majority_start = *starts.get(view.quorum.majority - survivors - 1)?;
 
         // Rule out a rolling restart, and a silence that went on long after the nodes had started. If the monitor was
         // down itself, the silence needs no other explanation.
-        let were_down_together = self.was_out || starts.last()?.duration_since(first) <= TOGETHER;
+        let were_down_together = self.saw_outage || starts.last()?.duration_since(first) <= MAX_START_SPREAD;
         let explains_silence =
-            self.monitor_end.is_some() || self.answered_at?.duration_since(first) <= FIRST_ANSWER;
-        (were_down_together && explains_silence).then_some(decisive)
+            self.monitor_end.is_some() || self.answered_at?.duration_since(first) <= MAX_ANSWER_DELAY;
+        (were_down_together && explains_silence).then_some(majority_start)
     }
 
     /// When the outage began, which is normally when the blackout began.
@@ -118,16 +121,19 @@ impl Blackout {
     /// the cluster was seen refusing tasks, and is unproven otherwise.
     fn proven_beginning(&self) -> Option<Timestamp> {
         let first_start = *self.starts.values().min()?;
-        let may_be_unrelated =
-            self.monitor_end == Some(AbruptEnd::Process) && first_start.duration_since(self.from) > ONE_EVENT;
-        if may_be_unrelated { self.was_out.then_some(first_start) } else { Some(self.from) }
+        let may_be_unrelated = self.monitor_end == Some(AbruptEnd::Process)
+            && first_start.duration_since(self.from) > MAX_RELATED_DELAY;
+        if !may_be_unrelated {
+            return Some(self.from);
+        }
+        self.saw_outage.then_some(first_start)
     }
 
     /// Builds a finding that names the restarted nodes, and every other voter that is not a known survivor. Its
     /// cause is `Unreachable` if anything shows that the hosts were down, and `Crashed` otherwise.
     fn finding(&self, view: &ClusterView, were_unreachable: bool) -> Finding {
-        let silent = view.quorum.voters.iter().filter(|voter| !self.survivors.contains(*voter));
-        let nodes = Vec::from_iter(BTreeSet::from_iter(self.starts.keys().chain(silent).cloned()));
+        let other_voters = view.quorum.voters.iter().filter(|voter| !self.survivors.contains(*voter));
+        let nodes = Vec::from_iter(BTreeSet::from_iter(self.starts.keys().chain(other_voters).cloned()));
         let evidence = self
             .starts
             .iter()
@@ -146,6 +152,7 @@ impl Blackout {
     }
 }
 
+/// Whether the monitor could not even connect to the node, which suggests that its host is down.
 fn takes_no_connection(node: &NodeView) -> bool {
     matches!(
         node.failure,
@@ -160,37 +167,48 @@ impl Recorder {
     }
 
     /// Follows a blackout, and returns the outage if this round has shown that it was one.
-    pub(super) fn take_blackout(&mut self, view: &ClusterView, runs: &[RunRecord]) -> Option<ServiceSpan> {
-        let present = self.availability.present()?;
+    pub(super) fn track_blackout(&mut self, view: &ClusterView, runs: &[RunRecord]) -> Option<ServiceSpan> {
+        let current_span = self.availability.present()?;
         if self.blackout.is_none()
-            && present.state == ServiceState::Unknown
+            && current_span.state == ServiceState::Unknown
             && view.reporting().next().is_none()
         {
             self.blackout = self.availability.unknown_since().map(|from| Blackout::new(from, None));
         }
         if let Some(blackout) = &mut self.blackout {
-            blackout.take(view, &self.processes);
+            blackout.classify_nodes(view, &self.boot_nonces);
         }
 
-        self.processes.retain(|name, _| view.node(name).is_some());
+        self.boot_nonces.retain(|name, _| view.node(name).is_some());
         for (node, report) in view.reporting() {
-            self.processes.insert(node.name().to_owned(), report.status.boot_nonce.clone());
+            self.boot_nonces.insert(node.name().to_owned(), report.status.boot_nonce.clone());
         }
 
         let mut blackout = self.blackout.take()?;
         let Some(majority_started_at) = blackout.majority_started_at(view) else {
-            let is_over = matches!(present.state, ServiceState::Serving | ServiceState::Maintenance);
-            self.blackout = (!is_over).then_some(blackout);
+            let is_over = matches!(current_span.state, ServiceState::Serving | ServiceState::Maintenance);
+            if !is_over {
+                self.blackout = Some(blackout);
+            }
             return None;
         };
 
         blackout.from = blackout.proven_beginning()?;
 
-        // The outage lasts until the present span began, if the monitor watched the cluster return. A monitor that came
+        // The outage lasts until the current span began, if the monitor watched the cluster return. A monitor that came
         // back after the nodes does not know what they did meanwhile, so it counts only until a majority had started.
-        let has_seen_return = blackout.monitor_end.is_none() || blackout.was_out;
-        let until = if has_seen_return { present.from } else { majority_started_at.min(present.from) };
+        let has_seen_return = blackout.monitor_end.is_none() || blackout.saw_outage;
+        let until =
+            if has_seen_return { current_span.from } else { majority_started_at.min(current_span.from) };
         Some(self.record_blackout(&blackout, until.max(blackout.from), view, runs))
+    }
+
+    /// The index of the newest record with this cause that was current during the blackout, or just before it.
+    fn newest_record_during(&self, blackout: &Blackout, cause: Cause) -> Option<usize> {
+        self.tracked.iter().rposition(|tracked| {
+            tracked.record.cause == Some(cause)
+                && tracked.seen_at.max(tracked.record.started_at) >= blackout.from - FLICKER
+        })
     }
 
     /// Records the blackout as an outage that ended at `until`, and charges it to one record that names all its nodes.
@@ -203,17 +221,12 @@ impl Recorder {
     ) -> ServiceSpan {
         // Reuse a record from the time of the blackout: the newest about unreachable hosts, or else the newest about a
         // crash. If there is neither, open a record.
-        let of_that_time = self.tracked.iter().enumerate().filter(|(_, tracked)| {
-            matches!(tracked.record.cause, Some(Cause::Unreachable | Cause::Crashed))
-                && tracked.seen_at.max(tracked.record.started_at) >= blackout.from - FLICKER
-        });
-        let known =
-            of_that_time.map(|(index, tracked)| (tracked.record.cause == Some(Cause::Unreachable), index));
-        let known = known.max();
-        let finding = blackout.finding(view, known.is_some_and(|(is_unreachable, _)| is_unreachable));
+        let unreachable_index = self.newest_record_during(blackout, Cause::Unreachable);
+        let reused_index = unreachable_index.or_else(|| self.newest_record_during(blackout, Cause::Crashed));
+        let finding = blackout.finding(view, unreachable_index.is_some());
 
-        let index = match known {
-            Some((_, index)) => index,
+        let index = match reused_index {
+            Some(index) => index,
             None => {
                 let index = self.open(&finding, until, None);
                 // End the new record at once if the service and all nodes are back. Otherwise the ledger continues the
@@ -225,6 +238,7 @@ impl Recorder {
             }
         };
 
+        // Turn the unobserved time into an outage, and merge it with the outages that it touches.
         let observed = self.availability.clone();
         let outage = self.availability.settle(blackout.from, until);
         for tracked in &mut self.tracked {
@@ -232,12 +246,12 @@ impl Recorder {
         }
 
         let tracked = &mut self.tracked[index];
-        tracked.widen(&finding, &blackout.starts);
-        tracked.meter.blame_again(&mut tracked.record, &outage, &observed);
+        tracked.extend_to_blackout(&finding, &blackout.starts);
+        tracked.meter.prepare_recharge(&mut tracked.record, &outage, &observed);
         tracked.meter.charge(&mut tracked.record, &self.availability, &self.refusals, runs);
 
         let text = "The nodes' start times show that no majority was running, so the time that was not observed counts as an outage";
-        self.entries.extend(tracked.note(until, EntryKind::Service, text.to_owned()));
+        self.entries.extend(tracked.note_once(until, EntryKind::Service, text.to_owned()));
         outage
     }
 }

@@ -8,15 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use triage::{Cause, FaultKind};
 
+/// The shortest time between two requests to a node.
 const ASK_EVERY: Duration = Duration::from_secs(1);
+/// The size limit of a node's answer.
 const ANSWER_BYTES: usize = 1 << 20;
 
 /// Whether the incident is a divergence that concerns `node` and still lacks that node's comparison. An incident that
 /// names no node concerns every node.
-pub(super) fn is_missing(record: &IncidentRecord, node: &str) -> bool {
+pub(super) fn lacks_comparison(record: &IncidentRecord, node: &str) -> bool {
     (record.kind == FaultKind::StateDivergence || record.cause == Some(Cause::LogDiffers))
-        && (record.nodes.is_empty() || record.nodes.iter().any(|own| own == node))
-        && record.divergences.iter().all(|known| known.node != node)
+        && (record.nodes.is_empty() || record.nodes.iter().any(|name| name == node))
+        && record.divergences.iter().all(|comparison| comparison.node != node)
 }
 
 /// Periodically fetches the comparisons that recent incidents lack, until the monitor stops.
@@ -30,8 +32,10 @@ pub(crate) async fn follow(shared: Arc<Shared>) {
                 .is_none_or(|end| model.view.at <= end + MARGIN * 4 || record.impact.unobserved_seconds > 0.0)
         };
         for (node, _) in model.view.reporting() {
-            let Some(record) =
-                model.records.iter().find(|record| is_recent(record) && is_missing(record, node.name()))
+            let Some(record) = model
+                .records
+                .iter()
+                .find(|record| is_recent(record) && lacks_comparison(record, node.name()))
             else {
                 continue;
             };

@@ -2,7 +2,7 @@
 //!
 //! To *charge* an outage or a refused submission to an incident is to add it to that incident's `Impact`. If two
 //! incidents stop the service together, each is charged with the whole outage. An incident that is merely open during
-//! an outage is not charged.
+//! an outage is not charged. A *span* is a stretch of time in which the service was in one state.
 
 use super::availability::{Availability, DAY, ServiceSpan};
 use super::{Impact, IncidentRecord, MARGIN};
@@ -17,8 +17,10 @@ use triage::{Cause, ClusterView};
 /// An outage or a refusal within this time of an incident's start is attributed to that incident.
 const ONSET: SignedDuration = SignedDuration::from_secs(3);
 /// Refusals are kept this long for an incident that has yet to be confirmed.
-const UNCLAIMED: SignedDuration = SignedDuration::from_secs(60);
+const KEEP_REFUSALS: SignedDuration = SignedDuration::from_secs(60);
+/// The most delayed runs that a record lists.
 const MAX_RUNS: usize = 100;
+/// The most outages that a record lists.
 const MAX_OUTAGES: usize = 100;
 
 /// Submissions that one node refused for one reason between two rounds.
@@ -30,29 +32,42 @@ struct Refusal {
     count: u64,
 }
 
+/// A node's counters of refused submissions, as of one report.
+#[derive(Debug)]
+struct RefusalCounters {
+    /// Identifies the process that counted.
+    boot_nonce: String,
+    by_reason: BTreeMap<String, u64>,
+}
+
 /// The recent refusals, computed from the increase of the nodes' counters between rounds.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
-    /// For each node, its boot nonce and its counters by reason, as of its last report.
-    totals: BTreeMap<String, (String, BTreeMap<String, u64>)>,
+    /// The counters from each node's last report.
+    totals: BTreeMap<String, RefusalCounters>,
     recent: VecDeque<Refusal>,
 }
 
 impl Refusals {
-    pub(super) fn take(&mut self, view: &ClusterView) {
-        self.recent.retain(|refusal| refusal.at > view.at - UNCLAIMED);
+    /// Adds the refusals since each node's previous report, except those because of maintenance, and drops old ones.
+    pub(super) fn update(&mut self, view: &ClusterView) {
+        self.recent.retain(|refusal| refusal.at > view.at - KEEP_REFUSALS);
         self.totals.retain(|node, _| view.node(node).is_some());
 
         for (node, report) in view.reporting() {
             let Some(service) = &node.service else { continue };
-            let now = (report.status.boot_nonce.clone(), service.refusals.clone());
-            let Some((boot_nonce, before)) = self.totals.insert(node.name().into(), now) else { continue };
+            let latest = RefusalCounters {
+                boot_nonce: report.status.boot_nonce.clone(),
+                by_reason: service.refusals.clone(),
+            };
+            let Some(previous) = self.totals.insert(node.name().into(), latest) else { continue };
 
             // A new process counts from zero.
-            let is_same_process = boot_nonce == report.status.boot_nonce;
+            let is_same_process = previous.boot_nonce == report.status.boot_nonce;
             let reasons = Reason::ALL.iter().filter(|reason| **reason != Reason::Maintenance);
             for reason in reasons.map(|reason| reason.as_str()) {
-                let counted = if is_same_process { before.get(reason).copied().unwrap_or(0) } else { 0 };
+                let counted =
+                    if is_same_process { previous.by_reason.get(reason).copied().unwrap_or(0) } else { 0 };
                 let count = service.refusals.get(reason).map_or(0, |total| total.saturating_sub(counted));
                 if count > 0 {
                     self.recent.push_back(Refusal {
@@ -82,32 +97,33 @@ impl Impact {
 #[derive(Debug, Clone, Default)]
 pub(super) struct ImpactMeter {
     /// The start of the last outage that the diagnosis blamed on the incident.
-    pub(super) blamed_for: Option<Timestamp>,
-    pub(super) outages_until: Timestamp,
-    refusals_until: Timestamp,
+    pub(super) blamed_outage_from: Option<Timestamp>,
+    pub(super) outages_charged_until: Timestamp,
+    refusals_charged_until: Timestamp,
 }
 
 impl ImpactMeter {
     /// Creates the meter of a stored incident. The previous monitor process has charged everything before `at`.
     pub(super) fn resuming(at: Timestamp) -> Self {
-        ImpactMeter { blamed_for: None, outages_until: at, refusals_until: at }
+        ImpactMeter { blamed_outage_from: None, outages_charged_until: at, refusals_charged_until: at }
     }
 
     /// Makes the next charge count the whole of `outage`, which has just been extended by a blackout. `observed`
     /// has the spans from before that extension. Their seconds may have been charged already, so they are
     /// subtracted first.
-    pub(super) fn blame_again(
+    pub(super) fn prepare_recharge(
         &mut self,
         record: &mut IncidentRecord,
         outage: &ServiceSpan,
         observed: &Availability,
     ) {
-        if record.impact.outages.contains(&outage.from) && self.outages_until > outage.from {
-            let paid = observed.seconds(outage.from, self.outages_until).not_serving;
-            record.impact.seconds_without_writes = (record.impact.seconds_without_writes - paid).max(0.0);
+        if record.impact.outages.contains(&outage.from) && self.outages_charged_until > outage.from {
+            let charged_seconds = observed.seconds(outage.from, self.outages_charged_until).not_serving;
+            record.impact.seconds_without_writes =
+                (record.impact.seconds_without_writes - charged_seconds).max(0.0);
         }
-        self.outages_until = self.outages_until.min(outage.from);
-        self.blamed_for = Some(outage.from);
+        self.outages_charged_until = self.outages_charged_until.min(outage.from);
+        self.blamed_outage_from = Some(outage.from);
     }
 
     /// Adds to the record what the incident has cost the clients since the last charge.
@@ -123,12 +139,12 @@ impl ImpactMeter {
         // Charge an outage if it began with the incident and the cause can stop the service (or is not known), or
         // if the diagnosis has blamed the incident for it.
         let spans = availability.spans();
-        let charged_until = self.outages_until.max(record.started_at - ONSET);
+        let charged_until = self.outages_charged_until.max(record.started_at - ONSET);
         let uncharged = &spans[spans.partition_point(|span| span.to <= charged_until)..];
         for outage in uncharged.iter().filter(|span| span.state == ServiceState::NotServing) {
-            let came_with_it = outage.from.duration_since(record.started_at).abs() <= ONSET
+            let began_with_incident = outage.from.duration_since(record.started_at).abs() <= ONSET
                 && record.cause.is_none_or(|cause| cause.is(triage::diagnosis::cause::Property::Stops));
-            if came_with_it || self.blamed_for == Some(outage.from) {
+            if began_with_incident || self.blamed_outage_from == Some(outage.from) {
                 self.charge_outage(record, outage, runs);
             }
         }
@@ -163,31 +179,36 @@ impl ImpactMeter {
         for refusal in refusals
             .recent
             .iter()
-            .filter(|refusal| refusal.at > self.refusals_until && refusal.at >= record.started_at)
+            .filter(|refusal| refusal.at > self.refusals_charged_until && refusal.at >= record.started_at)
         {
             let is_at_limit = refusal.reason == Reason::TaskLimit.as_str();
-            let is_own = (is_at_limit || record.nodes.contains(&refusal.node)) && refusal.at <= end + ONSET;
+            let is_by_affected_node =
+                (is_at_limit || record.nodes.contains(&refusal.node)) && refusal.at <= end + ONSET;
             let fits_cause = !is_at_limit || matches!(record.cause, Some(Cause::TaskLimit | Cause::Unknown));
-            if fits_cause && (is_own || refusal.at <= self.outages_until.max(record.started_at) + ONSET) {
+            let is_during_outage = refusal.at <= self.outages_charged_until.max(record.started_at) + ONSET;
+            if fits_cause && (is_by_affected_node || is_during_outage) {
                 *record.impact.refusals.entry(refusal.reason.clone()).or_default() += refusal.count;
             }
         }
-        self.refusals_until = refusals.recent.back().map_or(self.refusals_until, |last| last.at);
+        self.refusals_charged_until =
+            refusals.recent.back().map_or(self.refusals_charged_until, |last| last.at);
     }
 
+    /// Charges the part of `outage` that has not been charged yet, and the runs that the outage delayed.
     fn charge_outage(&mut self, record: &mut IncidentRecord, outage: &ServiceSpan, runs: &[RunRecord]) {
+        // An outage that began just before the incident was its first sign.
         if outage.from >= record.started_at - ONSET {
             record.started_at = record.started_at.min(outage.from);
         }
-        let from = outage.from.max(record.started_at).max(self.outages_until);
-        self.outages_until = record.ended_at.map_or(outage.to, |end| outage.to.min(end + MARGIN));
+        let from = outage.from.max(record.started_at).max(self.outages_charged_until);
+        self.outages_charged_until = record.ended_at.map_or(outage.to, |end| outage.to.min(end + MARGIN));
 
         let impact = &mut record.impact;
         if impact.outages.insert(outage.from) && impact.outages.len() > MAX_OUTAGES {
             impact.outages.pop_first();
         }
-        impact.seconds_without_writes =
-            ((impact.seconds_without_writes + seconds_between(from, self.outages_until)) * 1e3).round() / 1e3;
+        let total_seconds = impact.seconds_without_writes + seconds_between(from, self.outages_charged_until);
+        impact.seconds_without_writes = (total_seconds * 1e3).round() / 1e3;
 
         let waiting = runs
             .iter()

@@ -1,4 +1,6 @@
 //! PURE. Which log lines are stored: those of the nodes and the recovery daemon, within a budget.
+//!
+//! The daemon's lines are made from its *audit*, the log of what it saw and did.
 
 use super::{DAEMON_LOG, NodeLine};
 use api::cluster::LogLine;
@@ -13,48 +15,53 @@ const BUDGET_LINES: usize = 1_000;
 const RESERVED_LINES: usize = 400;
 /// A period ends after this time, and whenever an incident begins or ends.
 const PERIOD: SignedDuration = SignedDuration::from_mins(10);
+/// The most characters that are stored of a line's message, and of each field's value.
 const LINE_CHARS: usize = 500;
+/// The most fields that are stored per line.
 const LINE_FIELDS: usize = 12;
 
+/// Selects the log lines to store, and counts them against the budget.
 #[derive(Debug, Default)]
 pub(super) struct LogCapture {
-    spent: usize,
-    period_began: Timestamp,
+    /// How many lines were stored in the current period.
+    stored_lines: usize,
+    period_began_at: Timestamp,
     /// The daemon's last records as of the previous round.
     audit: Vec<AuditRecord>,
 }
 
 impl LogCapture {
+    /// Begins a new period at `at`.
     pub(super) fn renew_budget(&mut self, at: Timestamp) {
-        self.spent = 0;
-        self.period_began = at;
+        self.stored_lines = 0;
+        self.period_began_at = at;
     }
 
-    /// Takes in the nodes' new lines and the daemon's last records, and returns the lines to store.
-    pub(super) fn take(
+    /// Returns the lines to store, out of the nodes' new `lines` and the new records in the daemon's `audit`.
+    pub(super) fn select(
         &mut self,
         lines: Vec<NodeLine>,
         audit: Option<&[AuditRecord]>,
         at: Timestamp,
     ) -> Vec<NodeLine> {
-        if at.duration_since(self.period_began).abs() >= PERIOD {
+        if at.duration_since(self.period_began_at).abs() >= PERIOD {
             self.renew_budget(at);
         }
 
-        let mut of_daemon = Vec::new();
+        let mut daemon_lines = Vec::new();
         if let Some(audit) = audit.filter(|audit| *audit != self.audit) {
-            of_daemon
+            daemon_lines
                 .extend(audit.iter().rev().filter(|record| !self.audit.contains(record)).filter_map(as_line));
             self.audit = audit.to_vec();
         }
 
-        let fits = |kept: &NodeLine| {
-            let reserved = if kept.line.level == "INFO" { RESERVED_LINES } else { 0 };
-            let fits = self.spent + reserved < BUDGET_LINES;
-            self.spent += usize::from(fits);
+        let spend_budget = |node_line: &NodeLine| {
+            let reserved = if node_line.line.level == "INFO" { RESERVED_LINES } else { 0 };
+            let fits = self.stored_lines + reserved < BUDGET_LINES;
+            self.stored_lines += usize::from(fits);
             fits
         };
-        of_daemon.into_iter().chain(lines).filter(fits).map(bounded).collect()
+        daemon_lines.into_iter().chain(lines).filter(spend_budget).map(bounded).collect()
     }
 }
 
@@ -87,8 +94,8 @@ fn as_line(record: &AuditRecord) -> Option<NodeLine> {
 }
 
 /// Limits the length of a line's message and values, and the number of its fields.
-fn bounded(mut kept: NodeLine) -> NodeLine {
-    let line = &mut kept.line;
+fn bounded(mut node_line: NodeLine) -> NodeLine {
+    let line = &mut node_line.line;
     line.message = one_line(&line.message, LINE_CHARS);
     line.fields = line
         .fields
@@ -96,5 +103,5 @@ fn bounded(mut kept: NodeLine) -> NodeLine {
         .take(LINE_FIELDS)
         .map(|(key, value)| (key.clone(), one_line(value, LINE_CHARS)))
         .collect();
-    kept
+    node_line
 }

@@ -3,6 +3,7 @@
 //! The [`Recorder`] joins three sources into one [`IncidentRecord`] for each cause: the *ledger* (`triage::ledger`,
 //! which follows incidents from round to round), the *audit* (a recovery daemon's log of what it saw and did), and the
 //! nodes' log lines. The monitor's history stores the recorder's [`Changes`], and returns them after a restart.
+//! An incident's *timeline* is the list of what happened during it, one [`TimelineEntry`] per line.
 //!
 //! Invariant: time that was not observed never counts as available. It counts as an outage only if the nodes' start
 //! times prove one.
@@ -67,9 +68,9 @@ pub enum IncidentOutcome {
 /// One cause, from its first sign to its end.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct IncidentRecord {
-    /// Its id, here and in the daemons' audits. It never changes.
+    /// The incident's id, here and in the daemons' audits. The id never changes.
     pub id: String,
-    /// The family of its cause.
+    /// The family of the incident's cause.
     pub kind: FaultKind,
     /// Its cause. None if an earlier version of Holdfast found the incident.
     pub cause: Option<Cause>,
@@ -83,10 +84,11 @@ pub struct IncidentRecord {
     pub nodes: Vec<String>,
     /// The highest severity that the incident has had.
     pub severity: Severity,
-    /// Its first sign.
+    /// When the first sign of the incident appeared.
     pub started_at: Timestamp,
-    /// When it was confirmed.
+    /// When the incident was confirmed.
     pub detected_at: Timestamp,
+    /// When the incident ended. None while it is open.
     pub ended_at: Option<Timestamp>,
     pub outcome: IncidentOutcome,
     #[serde(flatten)]
@@ -157,10 +159,11 @@ impl IncidentRecord {
             drill: None,
             divergences: Vec::new(),
         };
-        record.describe(finding);
+        record.update_from_finding(finding);
         record
     }
 
+    /// The cause and the nodes by which the ledger recognizes the incident.
     fn subject(&self) -> Subject<'_> {
         Subject::of_kind(self.kind, self.cause, &self.nodes)
     }
@@ -173,7 +176,7 @@ impl IncidentRecord {
 
     /// Whether `id` is the record's own id or one of its `repair_ids`.
     pub fn has_id(&self, id: &str) -> bool {
-        self.id == id || self.repair_ids.iter().any(|own| own == id)
+        self.id == id || self.repair_ids.iter().any(|repair_id| repair_id == id)
     }
 
     /// Lets a daemon's id for the incident or its repair lead to this record.
@@ -185,11 +188,12 @@ impl IncidentRecord {
 
     /// Adds the changes that preceded the incident. It is called repeatedly, because a node that was down reports its
     /// changes late.
-    fn take_changes(&mut self, view: &ClusterView) {
+    fn add_preceding_changes(&mut self, view: &ClusterView) {
         let finding = Finding::first_seen(Cause::Unknown, self.nodes.clone(), Vec::new(), self.started_at);
         self.changes = changes::merge(&self.changes, &changes::before(view, &finding), &finding);
     }
 
+    /// Adds the id of a trace, and drops the oldest ids beyond [`MAX_TRACES`].
     fn add_trace(&mut self, id: &String) {
         if !id.is_empty() && !self.trace_ids.contains(id) {
             self.trace_ids.push(id.clone());
@@ -197,7 +201,7 @@ impl IncidentRecord {
         }
     }
 
-    /// The time that its charts and log lines cover.
+    /// The start and the end of the time that the incident's charts and log lines cover.
     pub fn window(&self, now: Timestamp) -> (Timestamp, Timestamp) {
         (
             self.started_at - MARGIN,
@@ -271,7 +275,8 @@ impl TimelineEntry {
         }
     }
 
-    fn of(self, record: &IncidentRecord) -> Self {
+    /// Assigns the line to this incident's timeline alone.
+    fn for_incident(self, record: &IncidentRecord) -> Self {
         TimelineEntry { incident: Some(record.id.clone()), ..self }
     }
 }
@@ -293,6 +298,7 @@ pub struct Changes {
     pub spans: Vec<ServiceSpan>,
     /// New lines of timelines.
     pub entries: Vec<TimelineEntry>,
+    /// New log lines.
     pub lines: Vec<NodeLine>,
 }
 
@@ -301,9 +307,9 @@ pub struct Changes {
 pub struct IncidentReport {
     #[serde(flatten)]
     pub record: IncidentRecord,
-    /// The oldest first.
+    /// The lines of the timeline, the oldest first.
     pub timeline: Vec<TimelineEntry>,
-    /// The oldest first.
+    /// The log lines from the time of the incident, the oldest first.
     pub logs: Vec<NodeLine>,
     /// Whether the middle of the timeline or of the log lines is left out.
     pub truncated: bool,

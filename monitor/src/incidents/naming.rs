@@ -3,6 +3,8 @@
 //! An incident shows what is wrong now, and its record says what happened. On its way back a node passes through
 //! stages that look like other causes: its host is up before it is started, and it is started before it answers. So a
 //! record keeps a proven cause, and the widest extent that the cause has had.
+//!
+//! A record's *name* is its cause together with its nodes. An *account* is the message to operators about an incident.
 
 use super::recorder::TrackedIncident;
 use super::{IncidentRecord, MARGIN};
@@ -15,12 +17,12 @@ use triage::{Cause, ClusterView, FaultKind, Finding, Incident};
 /// Ends the title of an incident that a drill caused.
 const DRILL_MARK: &str = " (drill)";
 
-/// What is known of a record's cause beyond the record itself.
+/// What decides whether a record may be renamed, beyond the record itself. This state is not stored.
 #[derive(Debug, Default)]
-pub(super) struct Proof {
+pub(super) struct NamingState {
     /// Whether a daemon has taken a step against the cause.
-    pub(super) has_step: bool,
-    /// Whether the nodes' start times have shown its extent.
+    pub(super) daemon_has_acted: bool,
+    /// Whether the nodes' start times have shown which nodes were down, after a time in which no node was seen.
     is_blackout: bool,
     /// When each node's host was last known to be unreachable.
     unreached_at: BTreeMap<String, Timestamp>,
@@ -37,8 +39,9 @@ impl IncidentRecord {
             && finding.nodes.iter().all(|node| self.nodes.contains(node))
     }
 
-    /// Takes the finding's cause. A cause that spreads adds nodes; one that ends on some of them takes none away.
-    pub(super) fn describe(&mut self, finding: &Finding) {
+    /// Gives the record the finding's cause, evidence and title. If the cause is unchanged, the record also keeps its
+    /// earlier nodes, unless the fault is in a network link.
+    pub(super) fn update_from_finding(&mut self, finding: &Finding) {
         let is_same_cause = self.cause == Some(finding.cause);
         // The first rounds of a broken link may blame the wrong end, so there the latest nodes are the best known.
         let is_located_later = finding.cause.place() == Place::Network && finding.cause != Cause::Unreachable;
@@ -56,7 +59,7 @@ impl IncidentRecord {
         self.severity = self.severity.max(finding.severity);
         self.evidence.clone_from(&finding.evidence);
         self.missing_history = None;
-        // What spreads to another node is real.
+        // A drill affects exactly one node, so any other incident is a real failure.
         if self.nodes.len() != 1 {
             self.drill = None;
         }
@@ -73,23 +76,28 @@ impl IncidentRecord {
         }
     }
 
-    /// Takes the incident's cause and its account.
-    fn describe_incident(&mut self, incident: &Incident) {
-        let earlier = (self.cause, self.nodes.clone());
+    /// Updates the record from the incident's finding, and copies the incident's account.
+    fn update_from_incident(&mut self, incident: &Incident) {
+        let earlier_name = (self.cause, self.nodes.clone());
         let earlier_title = self.account.as_ref().map(|account| account.title.clone());
-        self.describe(&incident.finding);
+        self.update_from_finding(&incident.finding);
         self.account = Some(incident.account.clone());
 
-        // The account speaks only of the nodes that are still affected.
+        // The account's title names only the nodes that are still affected, so it may lack some of the record's nodes.
         let names_all_nodes = self.nodes.len() == incident.finding.nodes.len();
-        let title = match earlier_title {
-            _ if names_all_nodes => incident.account.title.clone(),
-            Some(title) if earlier == (self.cause, self.nodes.clone()) => title,
-            _ => self.title_for(&incident.finding),
+        let title = if names_all_nodes {
+            incident.account.title.clone()
+        } else if let Some(title) = earlier_title
+            && earlier_name == (self.cause, self.nodes.clone())
+        {
+            title
+        } else {
+            self.title_for(&incident.finding)
         };
         self.set_title(title);
     }
 
+    /// Sets the title of the record and of its account. Only the record's title gets the mark of a drill.
     fn set_title(&mut self, title: String) {
         if let Some(account) = &mut self.account {
             account.title.clone_from(&title);
@@ -101,6 +109,7 @@ impl IncidentRecord {
         }
     }
 
+    /// Attributes the incident to the drill `id`, if the incident has exactly one node and no drill yet.
     pub(super) fn mark_as_drill(&mut self, id: &str) {
         if self.drill.is_none() && !id.is_empty() && self.nodes.len() == 1 {
             self.drill = Some(id.to_owned());
@@ -114,23 +123,23 @@ impl IncidentRecord {
             && finding.cause.place() == Place::Process
             && !self.covers(finding)
         {
-            self.describe(finding);
+            self.update_from_finding(finding);
         }
     }
 }
 
 impl TrackedIncident {
-    /// Describes the record by this round's incident, unless it already has the better name.
-    pub(super) fn follow(&mut self, incident: &Incident, view: &ClusterView) {
+    /// Updates the record from this round's incident, unless the record already has the better name.
+    pub(super) fn update_name(&mut self, incident: &Incident, view: &ClusterView) {
         let finding = &incident.finding;
-        if self.may_be_healing(incident, view.at) {
+        if self.delays_network_rename(incident, view.at) {
             self.record.severity = self.record.severity.max(finding.severity);
         } else if !self.keeps_name(finding) {
-            let earlier = (self.record.cause, self.record.nodes.clone());
-            self.record.describe_incident(incident);
-            if earlier != (self.record.cause, self.record.nodes.clone()) {
-                self.proof.renamed_at = Some(view.at);
-                self.proof.contradicted_since = None;
+            let earlier_name = (self.record.cause, self.record.nodes.clone());
+            self.record.update_from_incident(incident);
+            if earlier_name != (self.record.cause, self.record.nodes.clone()) {
+                self.naming.renamed_at = Some(view.at);
+                self.naming.contradicted_since = None;
             }
         }
 
@@ -138,15 +147,16 @@ impl TrackedIncident {
             // An observer that reaches no node names none.
             let names = view.nodes.iter().map(|node| node.name());
             let unreached = names.filter(|name| finding.nodes.is_empty() || finding.names(name));
-            self.proof.unreached_at.extend(unreached.map(|name| (name.to_owned(), view.at)));
+            self.naming.unreached_at.extend(unreached.map(|name| (name.to_owned(), view.at)));
         }
     }
 
-    /// Whether the incident describes a network fault differently than its record, and has not done so for long.
+    /// Whether the record keeps its name for now, although the incident describes the network fault differently. This
+    /// also updates `contradicted_since`.
     ///
     /// Links heal one by one. A host that returns answers the monitor before its peers hear it, which looks like a
     /// partition. So the new description has to last as long as the recorded one did, up to [`MARGIN`].
-    fn may_be_healing(&mut self, incident: &Incident, at: Timestamp) -> bool {
+    fn delays_network_rename(&mut self, incident: &Incident, at: Timestamp) -> bool {
         let finding = &incident.finding;
         let record = &self.record;
         let is_network = |cause: Cause| cause.place() == Place::Network;
@@ -155,43 +165,49 @@ impl TrackedIncident {
         let agrees = record.cause == Some(finding.cause)
             && (record.nodes == finding.nodes || finding.cause == Cause::Unreachable);
         if !stays_on_network || agrees {
-            self.proof.contradicted_since = None;
+            self.naming.contradicted_since = None;
             return false;
         }
 
-        // After a relapse, the ledger repeats the last description for a while. That does not make it last.
+        // After a relapse, the ledger repeats the last description for a while. That time does not count.
         if !incident.is_detected {
-            self.proof.contradicted_since = None;
+            self.naming.contradicted_since = None;
             return true;
         }
 
-        let contradicted_since = *self.proof.contradicted_since.get_or_insert(at);
-        let named_at = self.proof.renamed_at.unwrap_or(record.detected_at);
-        let stood_for = contradicted_since.duration_since(named_at);
-        at.duration_since(contradicted_since) < stood_for.min(MARGIN)
+        let contradicted_since = *self.naming.contradicted_since.get_or_insert(at);
+        let named_at = self.naming.renamed_at.unwrap_or(record.detected_at);
+        let name_lasted = contradicted_since.duration_since(named_at);
+        at.duration_since(contradicted_since) < name_lasted.min(MARGIN)
     }
 
     /// Whether the record keeps its cause, because the finding's other cause is only a later stage of it.
     fn keeps_name(&self, finding: &Finding) -> bool {
         let record = &self.record;
-        let Some(known) = record.cause.filter(|known| *known != finding.cause) else { return false };
+        let Some(recorded_cause) = record.cause.filter(|recorded_cause| *recorded_cause != finding.cause)
+        else {
+            return false;
+        };
 
         // On its way out, a crash loop looks like a crash and a full disk like a low one.
-        let is_fading =
-            record.kind == finding.kind && known.explains(finding.cause) && known.place() != Place::Network;
-        let is_starting = matches!(known, Cause::Crashed | Cause::CrashLoop)
+        let is_milder_stage = record.kind == finding.kind
+            && recorded_cause.explains(finding.cause)
+            && recorded_cause.place() != Place::Network;
+        let is_starting = matches!(recorded_cause, Cause::Crashed | Cause::CrashLoop)
             && matches!(finding.cause, Cause::Hung | Cause::Partition | Cause::Unknown);
         // Once its disk works again, the node is still down until it is started.
         let awaits_start =
-            known == Cause::DiskFailing && matches!(finding.cause, Cause::Crashed | Cause::Stopped);
+            recorded_cause == Cause::DiskFailing && matches!(finding.cause, Cause::Crashed | Cause::Stopped);
         // Operators often reboot the host of a node that keeps failing.
-        let is_rebooting = known == Cause::CrashLoop && finding.cause == Cause::Unreachable;
-        let was_killed_to_repair =
-            record.kind == FaultKind::Deadlock && self.proof.has_step && finding.cause == Cause::Crashed;
+        let is_rebooting = recorded_cause == Cause::CrashLoop && finding.cause == Cause::Unreachable;
+        let was_killed_to_repair = record.kind == FaultKind::Deadlock
+            && self.naming.daemon_has_acted
+            && finding.cause == Cause::Crashed;
+        // If it is proven which nodes failed, a finding about fewer nodes shows only those that are not back yet.
         let has_proven_extent =
-            self.proof.is_blackout || matches!(known, Cause::CrashLoop | Cause::CannotStart);
+            self.naming.is_blackout || matches!(recorded_cause, Cause::CrashLoop | Cause::CannotStart);
         let is_remainder = has_proven_extent && finding.nodes.len() < record.nodes.len();
-        is_fading
+        is_milder_stage
             || is_starting
             || is_rebooting
             || awaits_start
@@ -202,9 +218,11 @@ impl TrackedIncident {
 
     /// Whether the finding only says that a host of this record is back, and has yet to start its node.
     pub(super) fn is_host_back(&self, finding: &Finding) -> bool {
-        let has_just_returned =
-            |node: &String| self.proof.unreached_at.get(node).is_some_and(|at| finding.since <= *at + MARGIN);
-        // A crash that is as old as the silence is its reason: a container that has ended refuses no connection.
+        let has_just_returned = |node: &String| {
+            self.naming.unreached_at.get(node).is_some_and(|at| finding.since <= *at + MARGIN)
+        };
+        // The crash must be newer than the record. Otherwise the crash is why the node seemed unreachable: a container
+        // that has ended does not even refuse connections.
         self.record.cause == Some(Cause::Unreachable)
             && finding.cause == Cause::Crashed
             && finding.since > self.record.started_at + FLICKER
@@ -215,20 +233,20 @@ impl TrackedIncident {
     pub(super) fn was_slow_start(&self, finding: &Finding) -> bool {
         let record = &self.record;
         record.cause == Some(Cause::Hung)
-            && !self.proof.has_step
+            && !self.naming.daemon_has_acted
             && finding.cause == Cause::Crashed
             && record.nodes == finding.nodes
             && (record.started_at - MARGIN..=record.detected_at).contains(&finding.since)
     }
 
     /// Gives the record the extent that the nodes' start times have shown.
-    pub(super) fn widen(&mut self, finding: &Finding, starts: &BTreeMap<String, Timestamp>) {
-        self.record.describe(finding);
+    pub(super) fn extend_to_blackout(&mut self, finding: &Finding, starts: &BTreeMap<String, Timestamp>) {
+        self.record.update_from_finding(finding);
         self.record.started_at = self.record.started_at.min(finding.since);
 
-        self.proof.is_blackout = true;
+        self.naming.is_blackout = true;
         for (node, started_at) in starts {
-            self.proof.unreached_at.entry(node.clone()).or_insert(*started_at);
+            self.naming.unreached_at.entry(node.clone()).or_insert(*started_at);
         }
     }
 }

@@ -22,13 +22,16 @@ pub struct Outage<'a> {
 
 /// The outages of the last 24 hours, the newest first.
 pub fn outages<'a>(availability: &Availability, records: &'a [Arc<IncidentRecord>]) -> Vec<Outage<'a>> {
-    let spans = availability.spans().iter().rev().enumerate();
-    let without_writes = spans.filter(|(_, span)| span.state == ServiceState::NotServing).take(MAX_LISTED);
+    let newest_first = availability.spans().iter().rev().enumerate();
+    let without_writes =
+        newest_first.filter(|(_, span)| span.state == ServiceState::NotServing).take(MAX_LISTED);
     without_writes
-        .map(|(age, span)| {
+        .map(|(position, span)| {
             let causes = records.iter().filter(|record| record.impact.outages.contains(&span.from));
             let incidents = causes.map(|record| record.id.as_str()).collect();
-            Outage { from: span.from, to: (age > 0).then_some(span.to), incidents }
+            // Only the newest span still lasts.
+            let has_ended = position > 0;
+            Outage { from: span.from, to: has_ended.then_some(span.to), incidents }
         })
         .collect()
 }

@@ -8,6 +8,7 @@ use triage::changes::LOOK_BACK;
 /// The most changes that are exported at once. Each is a series of its own.
 const MAX_EXPORTED: usize = 32;
 
+/// One row for each recent change. The row's value is the time of the change, in Unix seconds.
 pub(super) fn rows(view: &ClusterView) -> Vec<Row> {
     let mut recent =
         Vec::from_iter(view.changes.iter().filter(|change| view.at.duration_since(change.at) < LOOK_BACK));

@@ -20,7 +20,7 @@ const UNIDENTIFIED: &str = "unidentified";
 /// How long alerts keep a last value, in seconds.
 const REMEMBERED_SECONDS: f64 = 3_600.0;
 /// How long the slowest detector needs before it reports: leader changes are counted over a minute.
-const SETTLED_SECONDS: f64 = 75.0;
+const SLOWEST_DETECTION_SECONDS: f64 = 75.0;
 /// The most nodes for which a new monitor exports every possible combination of labels.
 const MAX_NODES: usize = 32;
 
@@ -42,11 +42,12 @@ pub fn node_labels(finding: &Finding, view: &ClusterView) -> impl Iterator<Item 
 
 /// The first evidence of each finding, by kind and node. The alert's notification shows it.
 pub type Evidence = BTreeMap<(&'static str, String), String>;
+/// The most characters of evidence in a label.
 const EVIDENCE_CHARS: usize = 500;
 
 /// The evidence of the findings. Each keeps its first text while it lasts, because a change would start a new series.
 pub fn evidence(findings: &[Finding], view: &ClusterView, before: &Evidence) -> Evidence {
-    let of = |finding: &Finding, node: String| {
+    let keyed_text = |finding: &Finding, node: String| {
         let key = (finding.kind.as_str(), node);
         let text = before
             .get(&key)
@@ -56,7 +57,7 @@ pub fn evidence(findings: &[Finding], view: &ClusterView, before: &Evidence) -> 
     };
     let mut shown = Evidence::new();
     for finding in findings {
-        shown.extend(node_labels(finding, view).map(|node| of(finding, node)));
+        shown.extend(node_labels(finding, view).map(|node| keyed_text(finding, node)));
     }
     shown
 }
@@ -64,6 +65,7 @@ pub fn evidence(findings: &[Finding], view: &ClusterView, before: &Evidence) -> 
 /// What was exported in the last hour.
 #[derive(Debug, Default)]
 pub struct Series {
+    /// The time of this monitor's first round.
     began_at: Option<Timestamp>,
     /// When a finding last had these labels. Labels that the previous monitor may have exported get `began_at`.
     found_at: BTreeMap<Labels, Timestamp>,
@@ -75,42 +77,47 @@ impl Series {
         let now = view.at;
         let began_at = *self.began_at.get_or_insert(now);
         let watched_seconds = seconds_between(began_at, now);
-        if (SETTLED_SECONDS..REMEMBERED_SECONDS).contains(&watched_seconds) {
-            for labels in possible(view) {
+        if (SLOWEST_DETECTION_SECONDS..REMEMBERED_SECONDS).contains(&watched_seconds) {
+            for labels in possible_labels(view) {
                 self.found_at.entry(labels).or_insert(began_at);
             }
         }
 
-        let mut exported = active(findings, view);
+        let mut exported = count_findings(findings, view);
         self.found_at.extend(exported.keys().map(|labels| (labels.clone(), now)));
         self.found_at.retain(|_, at| seconds_between(*at, now) < REMEMBERED_SECONDS);
 
         // A remembered series without a finding becomes 0 in three cases, and is left out otherwise:
-        // - `is_found`: the node has a finding of the same kind with another severity.
-        // - `is_renamed`: the series explained why the node was silent, and the node has another finding above `Info`.
+        // - `has_other_severity`: the node has a finding of the same kind with another severity.
+        // - `has_other_explanation`: the series explained why the node was silent, and the node has another finding
+        //   above `Info`.
         // - `is_observed`: the finding would have been seen if it still existed.
-        let is_found = |kind: &str, node: &str| exported.keys().any(|(k, n, _)| *k == kind && n == node);
-        // A silent node has only one explanation at a time, so a new finding on it ends the earlier one.
-        let silences = [FaultKind::ProcessCrash, FaultKind::Deadlock, FaultKind::NetworkPartition]
-            .map(FaultKind::as_str);
-        let is_renamed = |kind: &str, node: &str| {
-            silences.contains(&kind)
-                && exported.keys().any(|(_, n, severity)| n == node && *severity != Severity::Info.as_str())
+        let has_other_severity = |kind: &str, node: &str| {
+            exported.keys().any(|(found_kind, found_node, _)| *found_kind == kind && found_node == node)
         };
-        let over = self.found_at.keys().filter(|labels| !exported.contains_key(labels));
-        let over: Vec<Labels> = over
+        // A silent node has only one explanation at a time, so a new finding on it ends the earlier one.
+        let silence_kinds = [FaultKind::ProcessCrash, FaultKind::Deadlock, FaultKind::NetworkPartition]
+            .map(FaultKind::as_str);
+        let has_other_explanation = |kind: &str, node: &str| {
+            silence_kinds.contains(&kind)
+                && exported.keys().any(|(_, found_node, severity)| {
+                    found_node == node && *severity != Severity::Info.as_str()
+                })
+        };
+        let ended = self.found_at.keys().filter(|labels| !exported.contains_key(labels));
+        let zeroed: Vec<Labels> = ended
             .filter(|(kind, node, _)| {
-                is_found(kind, node) || is_renamed(kind, node) || is_observed(view, node)
+                has_other_severity(kind, node) || has_other_explanation(kind, node) || is_observed(view, node)
             })
             .cloned()
             .collect();
-        exported.extend(over.into_iter().map(|labels| (labels, 0)));
+        exported.extend(zeroed.into_iter().map(|labels| (labels, 0)));
         exported
     }
 }
 
-/// Whether the node reports, so that a finding on it would be seen, or is not a member or not watched any more. The
-/// empty name stands for the cluster, which is observed if any node reports.
+/// Whether a finding on `node` is known to be over if the round lacks it. That is so if the node reports, is not a
+/// member, or is not watched. The empty name stands for the cluster, which is observed if any node reports.
 fn is_observed(view: &ClusterView, node: &str) -> bool {
     if node.is_empty() {
         return view.reporting().next().is_some();
@@ -122,7 +129,7 @@ fn is_observed(view: &ClusterView, node: &str) -> bool {
 }
 
 /// Every combination of kind, node and severity that a finding could have.
-fn possible(view: &ClusterView) -> impl Iterator<Item = Labels> {
+fn possible_labels(view: &ClusterView) -> impl Iterator<Item = Labels> {
     let nodes = view.nodes.iter().take(MAX_NODES).map(label).chain([String::new()]);
     nodes.flat_map(|node| {
         FaultKind::ALL.into_iter().flat_map(move |kind| {
@@ -132,16 +139,16 @@ fn possible(view: &ClusterView) -> impl Iterator<Item = Labels> {
     })
 }
 
-fn active(findings: &[Finding], view: &ClusterView) -> FindingCounts {
-    let mut active = BTreeMap::new();
+fn count_findings(findings: &[Finding], view: &ClusterView) -> FindingCounts {
+    let mut counts = BTreeMap::new();
     for finding in findings {
         let kind = finding.kind.as_str();
         let severity = finding.severity.as_str();
         for node in node_labels(finding, view) {
-            *active.entry((kind, node, severity)).or_default() += 1;
+            *counts.entry((kind, node, severity)).or_default() += 1;
         }
     }
-    active
+    counts
 }
 
 #[cfg(test)]

@@ -8,8 +8,9 @@ use triage::evidence::report::seconds_between;
 
 #[derive(Debug, Default)]
 pub struct ServiceTime {
+    /// The state and the time of the previous round.
     last: Option<(ServiceState, Timestamp)>,
-    /// In the order of [`ServiceState::ALL`].
+    /// The seconds spent in each state, in the order of [`ServiceState::ALL`].
     pub seconds: [f64; ServiceState::ALL.len()],
 }
 
@@ -17,11 +18,12 @@ impl ServiceTime {
     /// Adds the time since the last round: half to that round's state, and half to `state`. If the monitor was stalled,
     /// all of the time counts as unknown.
     pub fn take(&mut self, state: ServiceState, at: Timestamp, interval: Duration) {
-        let Some((before, since)) = self.last.replace((state, at)) else { return };
-        let passed = seconds_between(since, at).max(0.0);
-        let was_stalled = passed > interval.as_secs_f64() + LATE.as_secs_f64();
-        for half in if was_stalled { [ServiceState::Unknown; 2] } else { [before, state] } {
-            self.seconds[half as usize] += passed / 2.0;
+        let Some((previous_state, previous_at)) = self.last.replace((state, at)) else { return };
+        let passed_seconds = seconds_between(previous_at, at).max(0.0);
+        let was_stalled = passed_seconds > interval.as_secs_f64() + LATE.as_secs_f64();
+        let halves = if was_stalled { [ServiceState::Unknown; 2] } else { [previous_state, state] };
+        for half in halves {
+            self.seconds[half as usize] += passed_seconds / 2.0;
         }
     }
 }

@@ -28,25 +28,30 @@ impl Unattended {
     /// The subjects of one group get the same count, so that their alerts fire together.
     pub fn count(&mut self, groups: &[(Severity, Vec<Subject>)], now: Timestamp) -> BTreeMap<Subject, u64> {
         let last_round = self.last_round.replace(now);
-        self.counts.retain(|_, (at, _)| Some(*at) == last_round || seconds_between(*at, now) < GAP_SECONDS);
+        // Keep a count that was running in the previous round, however long ago that round was.
+        self.counts.retain(|_, (needed_at, _)| {
+            Some(*needed_at) == last_round || seconds_between(*needed_at, now) < GAP_SECONDS
+        });
 
-        let mut shown = BTreeMap::new();
+        let mut seconds_by_subject = BTreeMap::new();
         for (severity, group) in groups {
-            let mut longest = 0.0_f64;
+            let mut longest_seconds = 0.0_f64;
             for subject in group {
-                let (at, seconds) = self.counts.entry((*severity, subject.clone())).or_insert((now, 0.0));
-                if Some(*at) == last_round {
-                    *seconds += seconds_between(*at, now).max(0.0);
+                let (needed_at, seconds) =
+                    self.counts.entry((*severity, subject.clone())).or_insert((now, 0.0));
+                // Only the time between two consecutive rounds counts, not a gap.
+                if Some(*needed_at) == last_round {
+                    *seconds += seconds_between(*needed_at, now).max(0.0);
                 }
-                *at = now;
-                longest = longest.max(*seconds);
+                *needed_at = now;
+                longest_seconds = longest_seconds.max(*seconds);
             }
             for subject in group {
-                let seconds = shown.entry(subject.clone()).or_default();
-                *seconds = (longest as u64).max(*seconds);
+                let seconds = seconds_by_subject.entry(subject.clone()).or_default();
+                *seconds = (longest_seconds as u64).max(*seconds);
             }
         }
-        shown
+        seconds_by_subject
     }
 }
 

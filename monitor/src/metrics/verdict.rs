@@ -19,7 +19,7 @@ use triage::{Incident, Severity};
 const MAX_TEXT_CHARS: usize = 1_000;
 
 /// Shortens a sentence for use as a label, and removes its markup, because alerts copy such labels into notifications.
-fn text(sentence: &str) -> String {
+fn label_text(sentence: &str) -> String {
     without_markup(&shorten(sentence, MAX_TEXT_CHARS))
 }
 
@@ -28,16 +28,18 @@ pub fn rows(model: &PageModel, unattended: &mut Unattended) -> Vec<Row> {
     let verdict = model.verdict();
     let service = &verdict.service;
     let next_step = verdict.next_step.as_deref().unwrap_or_default();
-    let labels = vec![service.state.as_str().to_owned(), text(&service.headline), text(next_step)];
+    let labels =
+        vec![service.state.as_str().to_owned(), label_text(&service.headline), label_text(next_step)];
     let headline = (MONITOR_VERDICT.name, labels, u64::from(verdict.needs_operator()));
 
     let open = model.incidents.iter().filter(|incident| incident.finding.severity > Severity::Info);
     let texts = open.clone().flat_map(|incident| alert_texts(model, incident, next_step));
-    let rows = open.map(row).chain([headline]).chain(texts);
+    let rows = open.map(open_incident_row).chain([headline]).chain(texts);
     let questions = verdict.protection.iter().flat_map(|protection| &protection.questions);
     rows.chain(questions.flat_map(answer_rows)).chain(unattended_rows(model, unattended)).collect()
 }
 
+/// One row for each possible answer to a question about the cluster's protection. The actual answer has the value 1.
 fn answer_rows(question: &Question) -> [Row; 4] {
     Answer::ALL.map(|answer| {
         let labels = vec![question.id.clone(), answer.as_str().to_owned()];
@@ -54,14 +56,14 @@ fn alert_texts(model: &PageModel, incident: &Incident, verdict_step: &str) -> Ve
     let next_step = if has_verdict_step { verdict_step } else { &incident.instruction };
     let texts = [
         finding.cause.as_str().to_owned(),
-        text(&incident.instruction),
+        label_text(&incident.instruction),
         incident.id.clone().unwrap_or_default(),
-        text(&with_full_stop(&account.title)),
+        label_text(&with_full_stop(&account.title)),
         sentence(impact),
         sentence(&account.repair.text),
-        text(next_step),
+        label_text(next_step),
         incident.stops_service.to_string(),
-        text(&message::changes(account).join("; ")),
+        label_text(&message::changes(account).join("; ")),
     ];
     let row = |node| {
         let labels = [finding.kind.as_str().to_owned(), node].into_iter().chain(texts.clone());
@@ -72,7 +74,7 @@ fn alert_texts(model: &PageModel, incident: &Incident, verdict_step: &str) -> Ve
 
 /// A phrase with a capital and a full stop.
 fn sentence(phrase: &str) -> String {
-    let mut phrase = text(phrase.trim_end_matches('.')) + ".";
+    let mut phrase = label_text(phrase.trim_end_matches('.')) + ".";
     // Capitalize only a first word that consists of lowercase letters, so that a name such as `node-1` keeps its case.
     let begins_with_word =
         phrase.split(' ').next().is_some_and(|word| word.bytes().all(|b| b.is_ascii_lowercase()));
@@ -102,7 +104,8 @@ fn unattended_rows(model: &PageModel, unattended: &mut Unattended) -> impl Itera
     counts.map(|((kind, node), seconds)| (MONITOR_UNATTENDED.name, vec![kind.to_owned(), node], seconds))
 }
 
-fn row(incident: &Incident) -> Row {
+/// The row that describes an open incident. Its value is 1 if the incident needs an operator.
+fn open_incident_row(incident: &Incident) -> Row {
     let finding = &incident.finding;
     let labels = vec![
         incident.id.clone().unwrap_or_default(),
@@ -111,10 +114,10 @@ fn row(incident: &Incident) -> Row {
         finding.nodes.join(","),
         finding.severity.as_str().to_owned(),
         incident.stops_service.to_string(),
-        text(&incident.summary),
-        text(&incident.impact),
-        text(&incident.account.repair.text),
-        text(&incident.instruction),
+        label_text(&incident.summary),
+        label_text(&incident.impact),
+        label_text(&incident.account.repair.text),
+        label_text(&incident.instruction),
     ];
     (MONITOR_OPEN_INCIDENT.name, labels, u64::from(incident.needs_operator))
 }

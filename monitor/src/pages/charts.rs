@@ -2,6 +2,8 @@
 //!
 //! The time axis fits what was recorded, whatever range was asked for, so a new cluster fills the width. A chart
 //! without a value is not drawn, and a note names it.
+//!
+//! A *column* is a point in time that all charts of a page share. A *swatch* is the colour and shape of a line.
 
 mod axis;
 mod catalogue;
@@ -21,7 +23,7 @@ use crate::history::query::fitting_step;
 use crate::history::{Answer, Query};
 use crate::incidents::IncidentRecord;
 use crate::incidents::availability::DAY;
-use catalogue::{Sketch, Source};
+use catalogue::{ChartDefinition, ChartMetric};
 use jiff::{SignedDuration, Timestamp};
 use marks::Events;
 use std::sync::Arc;
@@ -55,7 +57,7 @@ pub fn finer_query(query: &Query, answer: &Answer) -> Option<Query> {
 pub fn charts(model: &PageModel, subject: Subject<'_>, range: Range, answer: &HistoryAnswer) -> Charts {
     let charts = match answer {
         Ok(answer) => draw(model, subject, range, answer),
-        Err(why) => nothing("No charts", format!("The history can't be read: {why}.")),
+        Err(why) => no_charts("No charts", format!("The history can't be read: {why}.")),
     };
     Charts { picker: subject.path().map(|path| range.picker(&path)), ..charts }
 }
@@ -73,10 +75,11 @@ pub fn of_incident(
     charts(&model, Subject::Incident, range, answer)
 }
 
-fn nothing(title: &'static str, hint: String) -> Charts {
+fn no_charts(title: &'static str, hint: String) -> Charts {
     Charts { no_charts: Some(NoCharts { title, hint }), ..Charts::default() }
 }
 
+/// Draws all charts of `subject` on one time axis, with their marks and notes.
 fn draw(model: &PageModel, subject: Subject<'_>, range: Range, answer: &Answer) -> Charts {
     let columns = Columns::of(answer);
     let [first, .., last] = columns.times[..] else { return nothing_recorded(model, range, answer) };
@@ -84,7 +87,7 @@ fn draw(model: &PageModel, subject: Subject<'_>, range: Range, answer: &Answer) 
     // If recording has stopped, a live chart extends its axis to the present, so that nobody takes the last values for
     // current ones.
     let end_of_range = range.end(model.view.at).min(model.view.at);
-    let is_up_to_date = columns.reach(end_of_range);
+    let is_up_to_date = columns.extend_to(end_of_range);
     let has_stopped = range.is_live() && !is_up_to_date;
     let axis = Axis { from: first, until: if has_stopped { end_of_range } else { last } };
     let end_of_last_step = last + SignedDuration::from_secs(columns.usual_seconds);
@@ -93,14 +96,14 @@ fn draw(model: &PageModel, subject: Subject<'_>, range: Range, answer: &Answer) 
 
     // An incident's page and a report leave out the charts that stayed at zero. The other pages keep such charts, so
     // that the layout does not shift when they update.
-    let looks_back = subject.path().is_none();
+    let omits_zero_charts = subject.path().is_none();
     let mut charts = Vec::new();
     let mut unmeasured = Vec::new();
     let mut zero = Vec::new();
-    for sketch in subject.sketches() {
-        match Chart::draw(plot(model, sketch, subject.node(), answer, &columns), &positions) {
-            None => unmeasured.push(sketch.title),
-            Some(chart) if chart.is_zero && looks_back => zero.push(sketch.title),
+    for definition in subject.definitions() {
+        match Chart::draw(plot(model, definition, subject.node(), answer, &columns), &positions) {
+            None => unmeasured.push(definition.title),
+            Some(chart) if chart.is_zero && omits_zero_charts => zero.push(definition.title),
             Some(chart) => charts.push(chart),
         }
     }
@@ -109,11 +112,11 @@ fn draw(model: &PageModel, subject: Subject<'_>, range: Range, answer: &Answer) 
     }
 
     let mut notes = Vec::new();
-    notes.extend(left_out("Zero throughout", &zero));
-    notes.extend(left_out("Not measured in this time", &unmeasured));
-    notes.extend(coverage(model, subject, range, axis, columns.usual_seconds));
+    notes.extend(left_out_note("Zero throughout", &zero));
+    notes.extend(left_out_note("Not measured in this time", &unmeasured));
+    notes.extend(coverage_notes(model, subject, range, axis, columns.usual_seconds));
     notes.push(format!("Each point is the average of {}.", Span(columns.usual_seconds as f64)));
-    notes.extend(source(answer));
+    notes.extend(source_note(answer));
 
     let events = Events::within(model, axis, end_of_marks);
     Charts {
@@ -137,21 +140,22 @@ fn nothing_recorded(model: &PageModel, range: Range, answer: &Answer) -> Charts 
     } else {
         "The monitor was not running then, could not reach a node, or no longer keeps that time."
     };
-    let sentences = Vec::from_iter([hint.to_owned()].into_iter().chain(source(answer)));
-    nothing("Nothing was recorded in this time", sentences.join(" "))
+    let sentences = Vec::from_iter([hint.to_owned()].into_iter().chain(source_note(answer)));
+    no_charts("Nothing was recorded in this time", sentences.join(" "))
 }
 
 /// Where the values come from, if that is not the monitor's own history.
-fn source(answer: &Answer) -> Option<String> {
+fn source_note(answer: &Answer) -> Option<String> {
     (answer.source != "embedded").then(|| format!("The values come from {}.", answer.source))
 }
 
-fn left_out(why: &str, titles: &[&str]) -> Option<String> {
+/// A note that lists the charts that are left out for the reason `why`. None if there are no such charts.
+fn left_out_note(why: &str, titles: &[&str]) -> Option<String> {
     (!titles.is_empty()).then(|| format!("{why}: {}.", titles.join("; ")))
 }
 
 /// Notes that tell the reader what is missing from the charts of the requested range.
-fn coverage(
+fn coverage_notes(
     model: &PageModel,
     subject: Subject<'_>,
     range: Range,
@@ -182,10 +186,12 @@ fn coverage(
 /// at its end.
 fn column_positions(columns: &Columns, axis: Axis, step_seconds: u64) -> Vec<Column> {
     let needs_date = axis.until.duration_since(axis.from) > DAY / 2;
-    let form = match step_seconds {
-        _ if needs_date => "%b %-d %H:%M",
-        60.. => "%H:%M",
-        _ => "%H:%M:%S",
+    let form = if needs_date {
+        "%b %-d %H:%M"
+    } else if step_seconds >= 60 {
+        "%H:%M"
+    } else {
+        "%H:%M:%S"
     };
 
     let mut times: Vec<Timestamp> = columns.times.clone();
@@ -195,15 +201,24 @@ fn column_positions(columns: &Columns, axis: Axis, step_seconds: u64) -> Vec<Col
     times.into_iter().map(|at| Column { at: axis.percent(at), time: at.strftime(form).to_string() }).collect()
 }
 
-fn plot(model: &PageModel, sketch: &Sketch, only: Option<&str>, answer: &Answer, columns: &Columns) -> Plot {
+/// Collects the lines of one chart. With `only_node`, the other nodes' lines are left out.
+fn plot(
+    model: &PageModel,
+    definition: &ChartDefinition,
+    only_node: Option<&str>,
+    answer: &Answer,
+    columns: &Columns,
+) -> Plot {
     let mut series = Vec::new();
-    for source in sketch.sources {
+    for drawn in definition.metrics {
         let mut found: Vec<_> = answer
             .series
             .iter()
-            .filter(|series| series.metric.name == source.metric.name)
+            .filter(|series| series.metric.name == drawn.metric.name)
             .filter(|series| {
-                only.is_none() || source.metric.scope != Scope::Node || series.node.as_deref() == only
+                only_node.is_none()
+                    || drawn.metric.scope != Scope::Node
+                    || series.node.as_deref() == only_node
             })
             .collect();
 
@@ -212,21 +227,27 @@ fn plot(model: &PageModel, sketch: &Sketch, only: Option<&str>, answer: &Answer,
         found.truncate(MAX_LINES);
         found.sort_by_key(|series| series.node.clone());
 
-        for found in found {
-            let node = found.node.as_deref();
-            let name = if only.is_some() { source.name } else { node.unwrap_or(source.name) };
-            let swatch = swatch(model, source, node, only.is_some());
-            series.push(Series { name: name.to_owned(), swatch, values: columns.values(found) });
+        for recorded in found {
+            let node = recorded.node.as_deref();
+            let name = if only_node.is_some() { drawn.name } else { node.unwrap_or(drawn.name) };
+            let swatch = swatch(model, drawn, node, only_node.is_some());
+            series.push(Series { name: name.to_owned(), swatch, values: columns.values(recorded) });
         }
     }
-    Plot { id: sketch.id, title: sketch.title, unit: sketch.unit, series, capacity: sketch.capacity }
+    Plot {
+        id: definition.id,
+        title: definition.title,
+        unit: definition.unit,
+        series,
+        capacity: definition.capacity,
+    }
 }
 
 /// A node's line has the node's colour. On the node's own page, that applies only to the main line of each chart.
-fn swatch(model: &PageModel, source: &Source, node: Option<&str>, is_own_page: bool) -> Swatch {
+fn swatch(model: &PageModel, drawn: &ChartMetric, node: Option<&str>, is_node_page: bool) -> Swatch {
     match node {
-        Some(node) if !is_own_page || source.swatch == Swatch::MAIN => node_colours::swatch(model, node),
-        _ => source.swatch,
+        Some(node) if !is_node_page || drawn.swatch == Swatch::MAIN => node_colours::swatch(model, node),
+        _ => drawn.swatch,
     }
 }
 

@@ -15,6 +15,7 @@ pub struct ClusterLookup<T> {
     pub missing: Vec<String>,
 }
 
+/// The answer of the one node whose answer is used.
 #[derive(Debug, Clone)]
 pub struct LookupAnswer<T> {
     pub node: String,

@@ -1,4 +1,6 @@
 //! PURE. Shows the recovery daemon's status, its pauses and the buttons that control it.
+//!
+//! In the daemon's API, `standing` is the daemon's health, and `brake` is the reason for a pause of all repairs.
 
 use super::{PageModel, button};
 use triage::evidence::daemon_api::DaemonHealth;
@@ -34,7 +36,8 @@ pub(super) fn paused_repair(model: &PageModel) -> Option<String> {
 /// A sentence that says why an operator has paused the repair of all nodes, if one has.
 pub(super) fn pause_of_all(model: &PageModel) -> Option<String> {
     let why = match model.daemon().and_then(|daemon| daemon.standing.as_ref().ok()) {
-        Some(standing) => standing.brake.as_ref(),
+        Some(health) => health.brake.as_ref(),
+        // Without an answer from a daemon, rely on what the daemons told the nodes.
         None => model.view.live_daemons().into_iter().map(|daemon| &daemon.pause).max()?.why.as_ref(),
     };
     why.map(|why| format!("{PAUSED}: {}", shorten(why, 200)))
@@ -42,7 +45,7 @@ pub(super) fn pause_of_all(model: &PageModel) -> Option<String> {
 
 /// Describes the daemons that the monitor can't read. If nothing is wrong and the monitor reads exactly one
 /// daemon, says how many nodes that daemon reaches.
-fn reach(model: &PageModel) -> String {
+fn connection_detail(model: &PageModel) -> String {
     let Some(feed) = &model.audit else { return String::new() };
     let silent = feed.readings.iter().filter_map(|reading| {
         Some(format!(
@@ -54,13 +57,13 @@ fn reach(model: &PageModel) -> String {
     let mut faults = Vec::from_iter(silent);
 
     let live = model.view.live_daemons();
-    let unlocated = live.iter().filter(|daemon| {
+    let without_address = live.iter().filter(|daemon| {
         model.view.daemon_address(daemon).is_none()
-            && feed.readings.iter().all(|it| it.contact.id != daemon.id)
+            && feed.readings.iter().all(|reading| reading.contact.id != daemon.id)
     });
-    let hosts = Vec::from_iter(unlocated.map(|daemon| daemon.host.as_str()));
-    // A configured daemon of an earlier version reports no id, so it may be one of the unlocated daemons. Complain only
-    // if there are more unlocated daemons than daemons without an id.
+    let hosts = Vec::from_iter(without_address.map(|daemon| daemon.host.as_str()));
+    // A configured daemon of an earlier version reports no id, so it may be one of those without an address.
+    // Complain only if there are more daemons without an address than daemons without an id.
     if hosts.len() > feed.readings.iter().filter(|reading| reading.contact.id.is_empty()).count() {
         faults.push(format!(
             "The monitor can't show repairs on {}. Let each daemon listen on its node's address, or name it with --other-daemons",
@@ -72,9 +75,9 @@ fn reach(model: &PageModel) -> String {
         return faults.join(". ");
     }
     match &feed.readings[..] {
-        [one] => one
+        [reading] => reading
             .health()
-            .map(|it| format!("The daemon reaches {} of {} nodes", it.nodes_reporting, it.nodes))
+            .map(|health| format!("The daemon reaches {} of {} nodes", health.nodes_reporting, health.nodes))
             .unwrap_or_default(),
         _ => String::new(),
     }
@@ -82,14 +85,14 @@ fn reach(model: &PageModel) -> String {
 
 /// Whether anything repairs the cluster, and what an operator can do to the cluster as a whole.
 pub(super) fn recovery(model: &PageModel) -> Recovery {
-    let standing = model.daemon().and_then(|daemon| daemon.standing.as_ref().ok());
+    let health = model.daemon().and_then(|daemon| daemon.standing.as_ref().ok());
     let hosts: Vec<&str> = model.view.live_daemons().into_iter().map(|daemon| daemon.host.as_str()).collect();
     let is_paused = pause_of_all(model).is_some();
     let unguarded = model.findings.iter().find(|finding| finding.cause == triage::Cause::Unguarded);
-    let unrestarted = model.view.merely_watched_voters().join(", ");
+    let voters_without_restart = model.view.merely_watched_voters().join(", ");
 
     // The first arm that applies wins, so their order decides which problem is shown.
-    let mark = match standing {
+    let mark = match health {
         Some(DaemonHealth { halted: Some(why), .. }) => {
             Mark::new(Tone::Bad, format!("The recovery daemon repairs nothing: {}", shorten(why, 200)))
         }
@@ -110,8 +113,8 @@ pub(super) fn recovery(model: &PageModel) -> Recovery {
         _ if let Some(finding) = unguarded => {
             Mark::new(Tone::Warn, format!("No recovery daemon is watching {}", finding.nodes.join(", ")))
         }
-        _ if !unrestarted.is_empty() => {
-            Mark::new(Tone::Warn, format!("No recovery daemon would restart {unrestarted}"))
+        _ if !voters_without_restart.is_empty() => {
+            Mark::new(Tone::Warn, format!("No recovery daemon would restart {voters_without_restart}"))
         }
         None if hosts.is_empty() => Mark::new(Tone::Warn, "No recovery daemon has checked in"),
         _ if hosts.len() > 1 => {
@@ -120,11 +123,15 @@ pub(super) fn recovery(model: &PageModel) -> Recovery {
         _ => Mark::new(Tone::Good, "The recovery daemon is watching"),
     };
 
-    let mut actions = Vec::from_iter(
-        standing.map(|_| if is_paused { ("Resume repairs", "resume") } else { ("Pause repairs", "pause") }),
-    );
+    // Each action is a button's label and the action's name in URLs.
+    let mut actions = Vec::new();
+    if health.is_some() {
+        actions.push(if is_paused { ("Resume repairs", "resume") } else { ("Pause repairs", "pause") });
+    }
     if let Some((_, leader)) = model.view.acting_leader() {
-        actions.extend((leader.status.voters.len() > 1).then_some(("Transfer leadership", "transfer")));
+        if leader.status.voters.len() > 1 {
+            actions.push(("Transfer leadership", "transfer"));
+        }
         actions.push(("Verify data", "verify"));
         actions.push(if leader.status.maintenance.enabled {
             ("End maintenance", "end-maintenance")
@@ -135,7 +142,7 @@ pub(super) fn recovery(model: &PageModel) -> Recovery {
 
     Recovery {
         mark,
-        detail: reach(model),
+        detail: connection_detail(model),
         buttons: actions.into_iter().map(|(label, action)| button(label, action, "", "")).collect(),
     }
 }

@@ -1,4 +1,7 @@
 //! PURE. What is wrong now, with its evidence and what is done about it.
+//!
+//! Each incident is one *row*, which the page draws as a card. The card's *account* is the message to operators: impact,
+//! evidence, repair and next step. A node's *standing* is its status in the round, such as well or stopped.
 
 use super::format::moment;
 use super::runs::paused;
@@ -30,7 +33,7 @@ fn row(
     let overview = if finding.cause.place() == Place::Work { "/workers" } else { "/nodes" };
 
     let mut account = incident::account_rows(model, record, diagnosed);
-    account.impact.extend(record.and_then(incidents::harm));
+    account.impact.extend(record.and_then(incidents::impact_text));
 
     // A card normally shows only the first lines of evidence, and the incident's page has the rest. There are two
     // exceptions. In a list of conditions or safeguards, each line is a separate problem.
@@ -73,7 +76,7 @@ fn waiting_row(model: &PageModel, record: &IncidentRecord) -> FindingRow {
 
 /// The open incidents of `node`, or of all nodes, with notices about unfinished checks and other slow work on storage.
 /// `empty` is the text to show if no incident is open.
-pub(super) fn findings(model: &PageModel, node: Option<&str>, empty: &str) -> Findings {
+pub(super) fn findings(model: &PageModel, node: Option<&str>, empty_text: &str) -> Findings {
     let concerns = |name: &String| node.is_none_or(|node| node == name);
     let found =
         model.incidents.iter().filter(|incident| node.is_none_or(|node| incident.finding.names(node)));
@@ -87,6 +90,7 @@ pub(super) fn findings(model: &PageModel, node: Option<&str>, empty: &str) -> Fi
         notices.extend(storage::progress(report).into_iter().map(|text| Mark::new(Tone::Idle, text)));
     }
 
+    // An incident that only waits for a node's history gets a row, which replaces the notice about that copying.
     for record in
         model.records.iter().filter(|record| record.ended_at.is_none() && record.nodes.iter().any(concerns))
     {
@@ -97,31 +101,37 @@ pub(super) fn findings(model: &PageModel, node: Option<&str>, empty: &str) -> Fi
             rows.push(waiting_row(model, record));
         }
     }
-    notices.retain(|notice| model.incidents.iter().all(|it| !it.finding.evidence.contains(&notice.text)));
-    let empty = if notices.iter().any(|notice| notice.tone == Tone::Warn) { NO_INCIDENT } else { empty };
+
+    // Do not repeat what a card shows as evidence, and do not say that all is well next to a warning.
+    notices.retain(|notice| {
+        model.incidents.iter().all(|incident| !incident.finding.evidence.contains(&notice.text))
+    });
+    let empty_text =
+        if notices.iter().any(|notice| notice.tone == Tone::Warn) { NO_INCIDENT } else { empty_text };
 
     put_outage_first(model, &mut rows);
-    Findings { rows, next_step: None, notices, own_faults: Vec::new(), empty: empty.to_owned() }
+    Findings { rows, next_step: None, notices, own_faults: Vec::new(), empty: empty_text.to_owned() }
 }
 
 /// What is wrong now, for the cluster view.
 pub(super) fn now(model: &PageModel) -> Findings {
     let view = &model.view;
-    let mut now = findings(model, None, &calm(view));
-    now.own_faults = model.own.faults();
+    let mut current = findings(model, None, &text_without_incidents(view));
+    current.own_faults = model.own.faults();
 
     if is_unexplained_loss_of_quorum(model) {
-        now.rows.insert(0, no_quorum(model));
-        put_outage_first(model, &mut now.rows);
+        current.rows.insert(0, no_quorum(model));
+        put_outage_first(model, &mut current.rows);
     }
 
+    // Without an outage, show the verdict's advice separately, unless a card already gives the same advice.
     let is_on_a_card = model.incidents.iter().any(|incident| incident.instruction == view.advice);
-    if let Some(outage) = now.rows.first_mut().filter(|row| row.is_outage) {
+    if let Some(outage) = current.rows.first_mut().filter(|row| row.is_outage) {
         outage.account.impact.extend(waiting_tests(model));
     } else if !view.advice.is_empty() && !is_on_a_card {
-        now.next_step = Some(view.advice.clone());
+        current.next_step = Some(view.advice.clone());
     }
-    now
+    current
 }
 
 /// During an outage, shows its cause first and folds all other rows, so that the page has one next step.
@@ -153,9 +163,9 @@ fn waiting_tests(model: &PageModel) -> Option<String> {
 
 /// The names of the running nodes that would fail to start again, and the first node's reason.
 pub(super) fn failing_restarts(view: &ClusterView) -> Option<(String, String)> {
-    let obstacles =
+    let start_faults =
         view.nodes.iter().filter_map(|node| Some((node.name(), node.facts.start_fault.as_deref()?)));
-    let (nodes, reasons): (Vec<&str>, Vec<&str>) = obstacles.unzip();
+    let (nodes, reasons): (Vec<&str>, Vec<&str>) = start_faults.unzip();
     let why = shorten(reasons.first()?, 400);
     let is_every_node = nodes.len() > 1 && nodes.len() == view.nodes.len();
     let names = if is_every_node { "all nodes".into() } else { nodes.join(", ") };
@@ -169,8 +179,8 @@ pub(super) fn count(model: &PageModel) -> String {
         record.history_progress(&model.view).is_some()
             && model.incidents.iter().all(|incident| incident.id.as_ref() != Some(&record.id))
     };
-    let found = found + model.records.iter().filter(|record| is_waiting(record)).count();
-    match found + usize::from(is_unexplained_loss_of_quorum(model)) {
+    let waiting = model.records.iter().filter(|record| is_waiting(record)).count();
+    match found + waiting + usize::from(is_unexplained_loss_of_quorum(model)) {
         0 => String::new(),
         open => format!("({open})"),
     }
@@ -235,32 +245,41 @@ fn no_quorum(model: &PageModel) -> FindingRow {
 
 /// The text shown if nothing is found. A finding takes some rounds, and until then the page must not say that
 /// all is well.
-fn calm(view: &ClusterView) -> String {
+fn text_without_incidents(view: &ClusterView) -> String {
     if view.reporting().next().is_none() {
         return "No node is reporting, so nothing can be checked.".to_owned();
     }
-    let is_checked = |node: &&NodeView| {
+    let is_being_checked = |node: &&NodeView| {
         let standing = view.standing(node);
         !standing.is_sound() && !matches!(standing, Standing::Apart(_) | Standing::Stopped)
     };
-    let checked: Vec<&str> = view.nodes.iter().filter(is_checked).map(NodeView::name).collect();
+    let being_checked: Vec<&str> = view.nodes.iter().filter(is_being_checked).map(NodeView::name).collect();
     let is_stopped = |node: &&NodeView| view.standing(node) == Standing::Stopped;
     let stopped: Vec<&str> = view.nodes.iter().filter(is_stopped).map(NodeView::name).collect();
-    match (view.severity, checked.is_empty()) {
-        (Severity::Info, _) if failing_restarts(view).is_some() => NO_INCIDENT.to_owned(),
-        (Severity::Info, _) if view.nodes.len() == 1 => format!("{NO_INCIDENT} The node is reporting."),
-        (Severity::Info, _) => format!("{NO_INCIDENT} All {} nodes are reporting.", view.nodes.len()),
-        (_, false) => format!("Checking {} …", checked.join(", ")),
-        _ if view.leader.is_none() => "Checking the cluster …".to_owned(),
-        _ if !stopped.is_empty() => {
-            format!("Stopped on purpose: {}. Start it again when you are done.", stopped.join(", "))
+
+    if view.severity == Severity::Info {
+        if failing_restarts(view).is_some() {
+            return NO_INCIDENT.to_owned();
         }
-        _ => NO_INCIDENT.to_owned(),
+        return match view.nodes.len() {
+            1 => format!("{NO_INCIDENT} The node is reporting."),
+            count => format!("{NO_INCIDENT} All {count} nodes are reporting."),
+        };
+    }
+
+    if !being_checked.is_empty() {
+        format!("Checking {} …", being_checked.join(", "))
+    } else if view.leader.is_none() {
+        "Checking the cluster …".to_owned()
+    } else if !stopped.is_empty() {
+        format!("Stopped on purpose: {}. Start it again when you are done.", stopped.join(", "))
+    } else {
+        NO_INCIDENT.to_owned()
     }
 }
 
 /// The text shown on a node's page if nothing is found on that node.
-pub(super) fn calm_at(view: &ClusterView, node: &NodeView) -> String {
+pub(super) fn node_text_without_incidents(view: &ClusterView, node: &NodeView) -> String {
     match view.standing(node) {
         Standing::Well => "No incident is open on this node.".to_owned(),
         Standing::Stopped | Standing::Apart(_) | Standing::WaitsForLeader | Standing::WaitsForMajority => {

@@ -1,4 +1,7 @@
 //! PURE. The page of one incident, and what to do about it.
+//!
+//! An *account* is the message to operators about an incident: impact, evidence, repair and next step. A *story* is the
+//! incident's numbers, remarks and timeline, which the report shows too.
 
 use super::format::{counted, grouped, moment};
 use super::incidents::{href, row, seconds};
@@ -22,19 +25,27 @@ fn buttons(model: &PageModel, plan: &Plan, back: &str) -> Vec<Button> {
     let is_paused = super::daemon::pause_of_all(model).is_some();
     let paused_node =
         model.paused_nodes().map(|(node, _)| node.as_str()).find(|node| plan.nodes.iter().any(|n| n == node));
-    let offers = [
-        (plan.can_retry && !is_taken_over, "Retry", "retry", plan.id.as_str()),
-        (!is_taken_over, "Take over the repair", "take-over", &plan.id),
-        (is_taken_over, "Hand back", "hand-back", &plan.id),
-        (is_paused, "Resume repairs", "resume", ""),
-        (paused_node.is_some(), "Resume repair of this node", "resume", paused_node.unwrap_or_default()),
-        (!is_paused && paused_node.is_none(), "Pause repairs", "pause", ""),
-    ];
-    offers
-        .into_iter()
-        .filter(|offer| offer.0)
-        .map(|(_, label, action, target)| button(label, action, target, back))
-        .collect()
+
+    let mut buttons = Vec::new();
+    if is_taken_over {
+        buttons.push(button("Hand back", "hand-back", &plan.id, back));
+    } else {
+        if plan.can_retry {
+            buttons.push(button("Retry", "retry", &plan.id, back));
+        }
+        buttons.push(button("Take over the repair", "take-over", &plan.id, back));
+    }
+
+    if is_paused {
+        buttons.push(button("Resume repairs", "resume", "", back));
+    }
+    if let Some(node) = paused_node {
+        buttons.push(button("Resume repair of this node", "resume", node, back));
+    }
+    if !is_paused && paused_node.is_none() {
+        buttons.push(button("Pause repairs", "pause", "", back));
+    }
+    buttons
 }
 
 /// The rows of an incident's message. `diagnosed` is the incident if this round shows it.
@@ -54,9 +65,10 @@ pub(super) fn account_rows(
     let runbook = diagnosed.map(|incident| help::runbook_of(&incident.finding));
     let runbook = runbook.or_else(|| record.map(help::runbook_of_record));
 
+    // If this round does not show the incident, there is no account, and only the state of the repair is known.
     let Some(account) = diagnosed.map(|incident| &incident.account) else {
         let progress = record.and_then(|record| record.history_progress(&model.view));
-        let repair = progress.map(|text| Mark::new(Tone::Idle, text)).or_else(|| plan.and_then(news_of_plan));
+        let repair = progress.map(|text| Mark::new(Tone::Idle, text)).or_else(|| plan.and_then(plan_status));
         return AccountRows { repair, runbook, buttons, ..AccountRows::default() };
     };
 
@@ -65,10 +77,13 @@ pub(super) fn account_rows(
         RepairProgress::Paused | RepairProgress::Failed => Tone::Warn,
         _ => Tone::Idle,
     };
-    let news = plan.and_then(news_of_plan);
-    let is_only_pause = super::daemon::pause_of_all(model).is_some() && model.paused_nodes().next().is_none();
-    let names_pause = is_only_pause && news.is_none() && account.repair.state == RepairProgress::Paused;
-    let repair = news.unwrap_or_else(|| Mark::new(tone, &account.repair.text));
+    let status = plan.and_then(plan_status);
+    // `names_pause` tells the template that the repair row speaks of nothing but the pause of all repairs.
+    let is_only_pause_of_all =
+        super::daemon::pause_of_all(model).is_some() && model.paused_nodes().next().is_none();
+    let names_pause =
+        is_only_pause_of_all && status.is_none() && account.repair.state == RepairProgress::Paused;
+    let repair = status.unwrap_or_else(|| Mark::new(tone, &account.repair.text));
 
     // Show no manual step while the daemon is repairing, because the operator would get in the daemon's way.
     let is_repairing = plan.is_some_and(|plan| plan.gate.is_none() && !plan.acknowledged);
@@ -79,12 +94,12 @@ pub(super) fn account_rows(
         step: (!is_repairing).then(|| step(account)),
         runbook,
         buttons,
-        ..facts(account)
+        ..lasting_rows(account)
     }
 }
 
 /// The rows that stay true after an incident has ended.
-fn facts(account: &Account) -> AccountRows {
+fn lasting_rows(account: &Account) -> AccountRows {
     AccountRows {
         evidence: account.evidence.clone(),
         changes: message::changes(account),
@@ -94,7 +109,7 @@ fn facts(account: &Account) -> AccountRows {
 
 /// Says who has taken the plan over, or which step is under way. The plan shows this sooner than the daemon's check-in
 /// with the nodes does. None if a gate blocks the plan.
-fn news_of_plan(plan: &Plan) -> Option<Mark> {
+fn plan_status(plan: &Plan) -> Option<Mark> {
     if let Some(operator) = plan.operator() {
         return Some(Mark::new(Tone::Idle, format!("Taken over by {operator}")));
     }
@@ -105,6 +120,7 @@ fn news_of_plan(plan: &Plan) -> Option<Mark> {
     Some(Mark::new(Tone::Good, format!("Under way: {step}")))
 }
 
+/// The account's next step, split into its command and the text around that command.
 pub(super) fn step(account: &Account) -> Step {
     let (before, after) = account.next_step.around_command();
     Step {
@@ -140,8 +156,9 @@ pub(super) fn timeline_row(entry: &TimelineEntry, now: Timestamp) -> TimelineRow
     }
 }
 
-pub(super) fn divergence_table(found: &Divergence) -> DivergenceTable {
-    let since = match (found.agreed_at_index.map(grouped), found.differed_at_index.map(grouped)) {
+/// The table of the data that differed between two nodes, with a summary that says since when.
+pub(super) fn divergence_table(divergence: &Divergence) -> DivergenceTable {
+    let since = match (divergence.agreed_at_index.map(grouped), divergence.differed_at_index.map(grouped)) {
         (Some(agreed), Some(differed)) => {
             format!("The checksums last agreed at index {agreed}, and differed at {differed}.")
         }
@@ -153,16 +170,16 @@ pub(super) fn divergence_table(found: &Divergence) -> DivergenceTable {
         ),
         (None, None) => "The nodes remember no checksum at a common index.".into(),
     };
-    let least = if found.complete { "" } else { "at least " };
-    let count = counted(found.count, "record");
-    let shown = if found.count > found.records.len() as u64 {
-        format!(" The first {} are listed.", found.records.len())
+    let at_least = if divergence.complete { "" } else { "at least " };
+    let count = counted(divergence.count, "record");
+    let shown = if divergence.count > divergence.records.len() as u64 {
+        format!(" The first {} are listed.", divergence.records.len())
     } else {
         String::new()
     };
 
     let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "(none)".into());
-    let rows = found.records.iter().flat_map(|record| {
+    let rows = divergence.records.iter().flat_map(|record| {
         record.fields.iter().map(|field| {
             [record.name.clone(), field.field.clone(), value(&field.value), value(&field.reference_value)]
         })
@@ -170,14 +187,14 @@ pub(super) fn divergence_table(found: &Divergence) -> DivergenceTable {
 
     DivergenceTable {
         summary: format!(
-            "{} differed from {} in {least}{count}. {since}{shown}",
-            found.node, found.reference
+            "{} differed from {} in {at_least}{count}. {since}{shown}",
+            divergence.node, divergence.reference
         ),
         columns: [
             "Record".into(),
             "Field".into(),
-            format!("On {}", found.node),
-            format!("On {}", found.reference),
+            format!("On {}", divergence.node),
+            format!("On {}", divergence.reference),
         ],
         rows: rows.collect(),
     }
@@ -192,24 +209,23 @@ pub(super) fn remarks(record: &IncidentRecord) -> Vec<String> {
         .iter()
         .map(|(reason, count)| format!("{} ({})", words(reason), grouped(*count)))
         .collect();
-    let remarks = [
-        record.cause.map(|cause| cause.meaning().replace('`', "")),
-        (record.detected_at > record.started_at).then(|| {
-            format!(
-                "The monitor confirmed it {} after its first sign.",
-                Span(seconds_between(record.started_at, record.detected_at))
-            )
-        }),
-        (!reasons.is_empty())
-            .then(|| format!("Submissions were refused for these reasons: {}.", reasons.join(", "))),
-        (impact.unobserved_seconds > 0.0).then(|| {
-            format!(
-                "For {}, the monitor could not tell whether tasks were accepted.",
-                seconds(impact.unobserved_seconds.max(1.0))
-            )
-        }),
-    ];
-    remarks.into_iter().flatten().collect()
+
+    let mut remarks = Vec::new();
+    if let Some(cause) = record.cause {
+        remarks.push(cause.meaning().replace('`', ""));
+    }
+    if record.detected_at > record.started_at {
+        let delay = Span(seconds_between(record.started_at, record.detected_at));
+        remarks.push(format!("The monitor confirmed it {delay} after its first sign."));
+    }
+    if !reasons.is_empty() {
+        remarks.push(format!("Submissions were refused for these reasons: {}.", reasons.join(", ")));
+    }
+    if impact.unobserved_seconds > 0.0 {
+        let unobserved = seconds(impact.unobserved_seconds.max(1.0));
+        remarks.push(format!("For {unobserved}, the monitor could not tell whether tasks were accepted."));
+    }
+    remarks
 }
 
 /// Names the other incidents of the same outage, so that the reader does not count the outage's time twice.
@@ -273,8 +289,8 @@ pub fn page(
         account: if record.ended_at.is_none() {
             account_rows(model, Some(record), diagnosed)
         } else {
-            let facts = record.account.as_ref().map(facts).unwrap_or_default();
-            AccountRows { runbook: Some(help::runbook_of_record(record)), ..facts }
+            let rows = record.account.as_ref().map(lasting_rows).unwrap_or_default();
+            AccountRows { runbook: Some(help::runbook_of_record(record)), ..rows }
         },
         charts: charts::of_incident(model, &report.record, range, past),
         logs: report.logs.iter().map(|kept| logs::row(model, &kept.node, &kept.line)).collect(),

@@ -1,4 +1,6 @@
 //! PURE. Lists of incidents, and the availability of the last 24 hours.
+//!
+//! The availability is drawn as a *strip* of bars. Each bar covers one *slot* of time.
 
 use super::format::{counted, grouped, moment, query};
 use super::{PageModel, daemon, findings, help, incident, tone};
@@ -23,6 +25,7 @@ pub(super) fn href(record: &IncidentRecord) -> String {
     format!("/incidents/{}", percent_encode(&record.id))
 }
 
+/// Formats a duration, rounded to whole seconds.
 pub(super) fn seconds(seconds: f64) -> String {
     Span(seconds.round()).to_string()
 }
@@ -45,18 +48,25 @@ pub(super) fn without_writes(record: &IncidentRecord) -> Mark {
     let is_gap_short = unobserved < 2.0;
     let saw_outage = lost >= 0.5;
     let resolution = record.impact.resolution_seconds;
-    match (saw_outage, is_gap_short) {
-        (true, true) if unobserved > 0.0 => {
-            Mark::new(Tone::Bad, format!("up to {}", seconds((lost + unobserved).ceil())))
-        }
-        (true, true) => Mark::new(Tone::Bad, seconds(lost)),
-        (true, false) => Mark::new(Tone::Bad, format!("at least {}", seconds(lost))),
-        (false, false) => Mark::new(Tone::Idle, "unknown"),
+
+    if saw_outage {
+        let text = if !is_gap_short {
+            format!("at least {}", seconds(lost))
+        } else if unobserved > 0.0 {
+            format!("up to {}", seconds((lost + unobserved).ceil()))
+        } else {
+            seconds(lost)
+        };
+        return Mark::new(Tone::Bad, text);
+    }
+
+    if !is_gap_short {
+        Mark::new(Tone::Idle, "unknown")
+    } else if resolution > 0.0 && may_pause_writes(record) {
         // A failover may begin and end between two rounds, so only an upper bound is known.
-        (false, true) if resolution > 0.0 && may_pause_writes(record) => {
-            Mark::new(Tone::Good, format!("under {}", seconds(resolution + unobserved)))
-        }
-        (false, true) => Mark::new(Tone::Good, "none seen"),
+        Mark::new(Tone::Good, format!("under {}", seconds(resolution + unobserved)))
+    } else {
+        Mark::new(Tone::Good, "none seen")
     }
 }
 
@@ -66,7 +76,7 @@ fn may_pause_writes(record: &IncidentRecord) -> bool {
 }
 
 /// The incident's impact on clients, such as "5s without writes, 2 runs delayed". `None` if it had no impact.
-pub(super) fn harm(record: &IncidentRecord) -> Option<String> {
+pub(super) fn impact_text(record: &IncidentRecord) -> Option<String> {
     let lost = without_writes(record);
     let refused: u64 = record.impact.refusals.values().sum();
     let runs = record.impact.runs_delayed.len() as u64;
@@ -104,18 +114,19 @@ pub fn page(
     model: &PageModel,
     records: &[IncidentRecord],
     actions: &[TimelineEntry],
-    is_first: bool,
+    is_first_page: bool,
 ) -> IncidentsPage {
     let now = model.view.at;
-    let last = records.get(PAGE_ROWS - 1).map_or(Timestamp::MIN, |record| record.started_at);
-    let shown = records.partition_point(|record| record.started_at.as_millisecond() >= last.as_millisecond());
+    let oldest_start = records.get(PAGE_ROWS - 1).map_or(Timestamp::MIN, |record| record.started_at);
+    let shown_count =
+        records.partition_point(|record| record.started_at.as_millisecond() >= oldest_start.as_millisecond());
     IncidentsPage {
         frame: super::polled(model, "Incidents", NavSection::Findings),
         findings: findings::now(model),
-        rows: records[..shown].iter().map(|record| row(record, now)).collect(),
-        first: (!is_first).then(|| "/incidents".into()),
-        next: (shown < records.len())
-            .then(|| format!("/incidents{}", query(&[("before", &last.to_string())]))),
+        rows: records[..shown_count].iter().map(|record| row(record, now)).collect(),
+        first: (!is_first_page).then(|| "/incidents".into()),
+        next: (shown_count < records.len())
+            .then(|| format!("/incidents{}", query(&[("before", &oldest_start.to_string())]))),
         is_kept: model.own.history.file.is_some(),
         recovery: daemon::recovery(model),
         actions: actions.iter().map(|entry| incident::timeline_row(entry, now)).collect(),
@@ -149,37 +160,44 @@ pub(super) fn day(model: &PageModel) -> Day {
     Day { ends: (left, "now".into()), has_links: true, ..day }
 }
 
+/// The bar of the strip for the time from `from` to `from + step`.
+fn day_slot(model: &PageModel, from: Timestamp, step: jiff::SignedDuration) -> DaySlot {
+    let spent = model.availability.seconds(from, from + step);
+
+    // A state counts if it lasted half a second, or half of the slot if the slot is shorter than a second.
+    let min_seconds = (step.as_secs_f64() / 2.0).min(0.5);
+    let class = if spent.not_serving >= min_seconds {
+        "bad"
+    } else if spent.maintenance >= min_seconds {
+        "warn"
+    } else {
+        "good"
+    };
+
+    let observed_share =
+        if spent.unknown < min_seconds { 1.0 } else { 1.0 - spent.unknown / step.as_secs_f64() };
+    // A bar has the full height of 20, unless it is a good slot that was only partly observed. That bar is at most
+    // 16 high, so that even a short gap is visible.
+    let height =
+        if class != "good" || observed_share >= 1.0 { 20 } else { (observed_share * 16.0).ceil() as u8 };
+
+    let loss_text = losses(spent).join(", ");
+    DaySlot {
+        class,
+        height,
+        title: format!(
+            "{}: {}",
+            moment(from, model.view.at).text,
+            if loss_text.is_empty() { "available" } else { &loss_text }
+        ),
+    }
+}
+
 /// Availability between two times, and the newest `rows` of the model's incidents.
 pub(super) fn summary(model: &PageModel, start: Timestamp, end: Timestamp, rows: usize) -> Day {
     let step = end.duration_since(start) / DAY_SLOTS;
     let now = model.view.at;
-    let slot = |number: i32| {
-        let from = start + step * number;
-        let spent = model.availability.seconds(from, from + step);
-        // A state counts if it lasted half a second, or half of the slot if the slot is shorter than a second.
-        let least = (step.as_secs_f64() / 2.0).min(0.5);
-        let class = if spent.not_serving >= least {
-            "bad"
-        } else if spent.maintenance >= least {
-            "warn"
-        } else {
-            "good"
-        };
-        let observed = if spent.unknown < least { 1.0 } else { 1.0 - spent.unknown / step.as_secs_f64() };
-        // A bar has the full height of 20, unless it is a good slot that was only partly observed. That bar is at most
-        // 16 high, so that even a short gap is visible.
-        let height = if class != "good" || observed >= 1.0 { 20 } else { (observed * 16.0).ceil() as u8 };
-        let loss_text = losses(spent).join(", ");
-        DaySlot {
-            class,
-            height,
-            title: format!(
-                "{}: {}",
-                moment(from, now).text,
-                if loss_text.is_empty() { "available" } else { &loss_text }
-            ),
-        }
-    };
+    let slot = |number: i32| day_slot(model, start + step * number, step);
 
     let spent = model.availability.seconds(start, end);
     let observed = spent.serving + spent.not_serving;

@@ -16,7 +16,7 @@ use web::components::KeyFigure;
 use web::trend::Trend;
 
 /// A rate or a latency varies a lot from round to round, so the number shown is its average over this period.
-const SMOOTHED: SignedDuration = SignedDuration::from_secs(10);
+const AVERAGING_PERIOD: SignedDuration = SignedDuration::from_secs(10);
 /// The most points of a trend line.
 const TREND_POINTS: usize = 60;
 
@@ -75,6 +75,7 @@ pub(super) fn key_figures(model: &PageModel, past: &HistoryAnswer) -> Vec<KeyFig
 }
 
 impl Definition {
+    /// Computes the key figure from the measurements in `answer`.
     fn read(&self, model: &PageModel, answer: &Answer, columns: &Columns) -> KeyFigure {
         let now = model.view.at;
         let [first, last] =
@@ -86,17 +87,21 @@ impl Definition {
 
         let Some(value) = self.last_value(answer, columns, &values) else {
             // A specific note, such as "no recent writes", is only true if measurements are still arriving.
-            let is_observed = columns.reach(now) && model.view.reporting().next().is_some();
+            let is_observed = columns.extend_to(now) && model.view.reporting().next().is_some();
             let note = if is_observed { self.when_missing } else { NOT_KNOWN };
             return KeyFigure::new(self.label, NO_VALUE).note(note).trend(trend);
         };
 
         // If the measurements end before now, the note says when. The reader may have chosen a range in the past, or
         // recording may have stopped. Otherwise the note gives the average, if there is more than one column.
-        let note = match mean(&values) {
-            _ if !columns.reach(now) => format!("at {}", moment(last, now).text),
-            Some(average) if first < last => format!("{covered} average: {}", self.unit.format(average)),
-            _ => String::new(),
+        let note = if !columns.extend_to(now) {
+            format!("at {}", moment(last, now).text)
+        } else if let Some(average) = mean(&values)
+            && first < last
+        {
+            format!("{covered} average: {}", self.unit.format(average))
+        } else {
+            String::new()
         };
 
         let (number, unit) = self.unit.parts(value);
@@ -118,7 +123,7 @@ impl Definition {
 
     /// The number to show: the latest sample of a count, or the recent average of a rate or a latency.
     fn last_value(&self, answer: &Answer, columns: &Columns, values: &[Option<f64>]) -> Option<f64> {
-        let since = *columns.times.last()? - SMOOTHED;
+        let since = *columns.times.last()? - AVERAGING_PERIOD;
         if self.unit != Unit::Count {
             let recent = columns.times.partition_point(|at| *at <= since);
             return mean(&values[recent..]);

@@ -1,7 +1,7 @@
 //! PURE. The timeline and the table that show which node was the leader at which time.
 //!
 //! A *reign* is a period with one leader, with no leader, or without observations. The timeline draws each reign as a
-//! bar (a *span*) in a horizontal row (a *lane*).
+//! bar (a `timeline::Span`) in a horizontal row (a *lane*).
 
 use super::charts::Axis;
 use super::format::{grouped, moment};
@@ -44,8 +44,8 @@ fn leader(reign: &Reign) -> Option<&str> {
 
 /// A lane for each node that is watched or has led, and one for each kind of time without a known leader.
 fn lanes(model: &PageModel, reigns: &[&Reign], axis: Axis) -> Vec<Lane> {
-    let spans = |is_meant: &dyn Fn(&Reign) -> bool| -> Vec<timeline::Span> {
-        reigns.iter().filter(|reign| is_meant(reign)).map(|reign| span(model, reign, axis)).collect()
+    let bars_where = |is_meant: &dyn Fn(&Reign) -> bool| -> Vec<timeline::Span> {
+        reigns.iter().filter(|reign| is_meant(reign)).map(|reign| bar(model, reign, axis)).collect()
     };
     let mut lanes = Vec::new();
 
@@ -58,7 +58,7 @@ fn lanes(model: &PageModel, reigns: &[&Reign], axis: Axis) -> Vec<Lane> {
             swatch: Some(swatch),
             class: swatch.class(),
             y: LANE * lanes.len() as u32,
-            spans: spans(&|reign| leader(reign) == Some(name)),
+            spans: bars_where(&|reign| leader(reign) == Some(name)),
         });
     }
 
@@ -66,7 +66,7 @@ fn lanes(model: &PageModel, reigns: &[&Reign], axis: Axis) -> Vec<Lane> {
         (LeaderIdentity::Nobody, "no leader", "no-leader"),
         (LeaderIdentity::Unseen, "not observed", "not-observed"),
     ] {
-        let spans = spans(&|reign| reign.who == who);
+        let spans = bars_where(&|reign| reign.who == who);
         if !spans.is_empty() {
             lanes.push(Lane {
                 name: name.to_owned(),
@@ -80,7 +80,7 @@ fn lanes(model: &PageModel, reigns: &[&Reign], axis: Axis) -> Vec<Lane> {
     lanes
 }
 
-fn span(model: &PageModel, reign: &Reign, axis: Axis) -> timeline::Span {
+fn bar(model: &PageModel, reign: &Reign, axis: Axis) -> timeline::Span {
     let (what, label) = match &reign.who {
         LeaderIdentity::Leads { node, term } => {
             let term = format!("term {}", grouped(*term));
@@ -101,6 +101,7 @@ fn span(model: &PageModel, reign: &Reign, axis: Axis) -> timeline::Span {
     }
 }
 
+/// Says how often the leader changed, and for how long there was none.
 fn summary(reigns: &[&Reign], axis: Axis) -> String {
     if reigns.is_empty() {
         return "It is not known who led in this time.".to_owned();
@@ -116,17 +117,21 @@ fn summary(reigns: &[&Reign], axis: Axis) -> String {
     };
 
     let leaderless = reigns.iter().filter(|reign| reign.who == LeaderIdentity::Nobody);
-    let without: f64 =
+    let leaderless_seconds: f64 =
         leaderless.map(|reign| seconds_between(reign.from.max(axis.from), reign.until.min(axis.until))).sum();
-    let gap =
-        if without > 0.0 { format!(" There was no leader for {}.", Span(without)) } else { String::new() };
+    let gap = if leaderless_seconds > 0.0 {
+        format!(" There was no leader for {}.", Span(leaderless_seconds))
+    } else {
+        String::new()
+    };
 
     format!("{changes} in {}.{gap}", Span(seconds_between(axis.from, axis.until).round()))
 }
 
+/// The rows of the table, the newest reign first. The current reign has no end.
 fn table(model: &PageModel, reigns: &[&Reign]) -> Vec<timeline::Reign> {
     let now = model.view.at;
-    let present = model.cluster_history.reigns.back();
+    let current_reign = model.cluster_history.reigns.back();
     let rows = reigns.iter().rev().take(SHOWN_REIGNS).map(|reign| {
         let (who, term) = match &reign.who {
             LeaderIdentity::Leads { node, term } => (node.clone(), grouped(*term)),
@@ -135,7 +140,7 @@ fn table(model: &PageModel, reigns: &[&Reign]) -> Vec<timeline::Reign> {
         };
         timeline::Reign {
             from: moment(reign.from, now),
-            until: (Some(*reign) != present).then(|| moment(reign.until, now)),
+            until: (Some(*reign) != current_reign).then(|| moment(reign.until, now)),
             who,
             term,
             lasted: Span(seconds_between(reign.from, reign.until)).to_string(),

@@ -12,9 +12,9 @@ use web::fragments::{LinkCell, LinkRow, Links, Mark, Tone};
 /// The smallest clock offset that a cell shows.
 const OFFSET_SHOWN_MS: i64 = 50;
 /// The longest round trip that gets the best grade from [`heat`].
-const SHORT_MS: f64 = 1.0;
+const BEST_GRADE_MS: f64 = 1.0;
 /// The factor between the limits of two neighbouring grades.
-const STEP: f64 = 5.0;
+const GRADE_FACTOR: f64 = 5.0;
 /// The most silent links that the summary names.
 const NAMED_SILENT: usize = 3;
 
@@ -49,15 +49,20 @@ pub(super) fn is_apart(node: &NodeView) -> bool {
     matches!(node.role(), Some(Role::Failed | Role::Removed | Role::Uninitialised))
 }
 
+/// Sums up the links by their worst problem: silent links, then nodes outside replication, then missing data.
 pub(super) fn summary(view: &ClusterView) -> Mark {
     let apart: Vec<&str> = view.nodes.iter().filter(|node| is_apart(node)).map(NodeView::name).collect();
-    let in_use = view.links.iter().filter(|l| !apart.contains(&&*l.from) && !apart.contains(&&*l.to));
-    let silent: Vec<&Link> = in_use.filter(|l| l.hearing == Hearing::Silent).collect();
-    let unknown = view.links.iter().filter(|l| l.hearing == Hearing::Unknown).count();
+    let in_use =
+        view.links.iter().filter(|link| !apart.contains(&&*link.from) && !apart.contains(&&*link.to));
+    let silent: Vec<&Link> = in_use.filter(|link| link.hearing == Hearing::Silent).collect();
+    let unknown = view.links.iter().filter(|link| link.hearing == Hearing::Unknown).count();
 
     if !silent.is_empty() {
-        let named: Vec<String> =
-            silent.iter().take(NAMED_SILENT).map(|l| format!("{} can't reach {}", l.from, l.to)).collect();
+        let named: Vec<String> = silent
+            .iter()
+            .take(NAMED_SILENT)
+            .map(|link| format!("{} can't reach {}", link.from, link.to))
+            .collect();
         let more = silent.len().saturating_sub(NAMED_SILENT);
         let more = if more > 0 { format!(", and {more} more") } else { String::new() };
         return Mark::new(Tone::Bad, format!("{}{more}", named.join(", ")));
@@ -70,8 +75,8 @@ pub(super) fn summary(view: &ClusterView) -> Mark {
         return Mark::new(Tone::Warn, text);
     }
 
-    let longest = view.links.iter().filter_map(|l| Some((l.rtt_ms?, l)));
-    match longest.max_by(|a, b| a.0.total_cmp(&b.0)) {
+    let round_trips = view.links.iter().filter_map(|link| Some((link.rtt_ms?, link)));
+    match round_trips.max_by(|(a_ms, _), (b_ms, _)| a_ms.total_cmp(b_ms)) {
         Some((rtt, link)) => {
             let rtt = format::milliseconds(rtt);
             let text = format!(
@@ -85,37 +90,37 @@ pub(super) fn summary(view: &ClusterView) -> Mark {
     }
 }
 
-/// Grades a round trip from 1 to 4. It is 1 up to [`SHORT_MS`], and one more for each factor of [`STEP`].
+/// Grades a round trip from 1 to 4. It is 1 up to [`BEST_GRADE_MS`], and one more for each factor of [`GRADE_FACTOR`].
 fn heat(rtt_ms: f64) -> u8 {
-    let steps = [SHORT_MS, SHORT_MS * STEP, SHORT_MS * STEP * STEP];
-    1 + steps.iter().filter(|limit| rtt_ms > **limit).count() as u8
+    let limits = [BEST_GRADE_MS, BEST_GRADE_MS * GRADE_FACTOR, BEST_GRADE_MS * GRADE_FACTOR * GRADE_FACTOR];
+    1 + limits.iter().filter(|limit| rtt_ms > **limit).count() as u8
 }
 
 /// The matrix cell for the link from `from` to `to`. The cell is empty if both are the same node.
 pub(super) fn cell(view: &ClusterView, from: &NodeView, to: &NodeView) -> LinkCell {
     let name = to.name().to_owned();
-    let cell = |mark, detail, heat| LinkCell { to: name.clone(), mark, detail, heat };
+    let make_cell = |mark, detail, heat| LinkCell { to: name.clone(), mark, detail, heat };
     if from.address == to.address {
-        return cell(None, String::new(), 0);
+        return make_cell(None, String::new(), 0);
     }
 
-    let unsaid = || cell(Some(Mark::new(Tone::Idle, "no data")), String::new(), 0);
-    let Some(link) = view.link(from.name(), to.name()) else { return unsaid() };
+    let no_data = || make_cell(Some(Mark::new(Tone::Idle, "no data")), String::new(), 0);
+    let Some(link) = view.link(from.name(), to.name()) else { return no_data() };
     match link.hearing {
         Hearing::Hears => {
             let rtt = link.rtt_ms.map_or("connected".to_owned(), format::milliseconds);
             let detail = offset(from, to).unwrap_or_default();
-            cell(Some(Mark::new(Tone::Good, rtt)), detail, link.rtt_ms.map_or(1, heat))
+            make_cell(Some(Mark::new(Tone::Good, rtt)), detail, link.rtt_ms.map_or(1, heat))
         }
         _ if is_apart(from) || is_apart(to) => {
-            cell(Some(Mark::new(Tone::Idle, "not in use")), String::new(), 0)
+            make_cell(Some(Mark::new(Tone::Idle, "not in use")), String::new(), 0)
         }
         Hearing::Silent => {
             let silence = link.last_contact_ms.map(|ms| format!("last {} ago", Span(ms as f64 / 1_000.0)));
             let detail = silence.or_else(|| link.error.as_deref().map(|e| shorten(e, 60)));
-            cell(Some(Mark::new(Tone::Bad, "unreachable")), detail.unwrap_or_default(), 0)
+            make_cell(Some(Mark::new(Tone::Bad, "unreachable")), detail.unwrap_or_default(), 0)
         }
-        Hearing::Unknown => unsaid(),
+        Hearing::Unknown => no_data(),
     }
 }
 

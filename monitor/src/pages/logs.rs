@@ -6,6 +6,7 @@ use super::{PageModel, Range, node_href};
 use crate::incidents::{DAEMON_LOG, MONITOR_LOG, NodeLine};
 use api::cluster::{LogLine, LogLines};
 use program::percent_encode;
+use std::cmp::Reverse;
 use triage::evidence::report::shorten;
 use web::fragments::{Mark, Tone};
 use web::listings::{Entry, LogRow, Logs, Source};
@@ -29,12 +30,13 @@ const SOURCE_FIELD_PREFIX: &str = "log.";
 /// Which lines are wanted, from the query string.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogQuery {
-    /// At least of this level.
+    /// The least severe level to show.
     pub level: String,
-    /// Only of this node.
+    /// The only node or program whose lines are shown. Empty for all.
     pub node: String,
-    /// Only lines that contain this, in upper or lower case.
+    /// The text that a line must contain, in upper or lower case.
     pub text: String,
+    /// The most lines to show.
     pub limit: usize,
     /// True while the page polls for new lines.
     pub follow: bool,
@@ -94,7 +96,7 @@ impl NodeLines {
 }
 
 /// The lines that contain the wanted text, each with its node, the latest first.
-fn matching<'a>(wanted: &LogQuery, from: &'a [NodeLines]) -> Vec<(&'a str, &'a LogLine)> {
+fn matching<'a>(wanted: &LogQuery, sources: &'a [NodeLines]) -> Vec<(&'a str, &'a LogLine)> {
     let needle = wanted.text.to_lowercase();
     let fits = |line: &LogLine| {
         let contains = |text: &str| text.to_lowercase().contains(&needle);
@@ -103,15 +105,15 @@ fn matching<'a>(wanted: &LogQuery, from: &'a [NodeLines]) -> Vec<(&'a str, &'a L
             || contains(&line.target)
             || line.fields.iter().any(|(name, value)| contains(&format!("{name}={value}")))
     };
-    let all = from.iter().flat_map(|node| node.lines().iter().map(|line| (node.node.as_str(), line)));
+    let all = sources.iter().flat_map(|node| node.lines().iter().map(|line| (node.node.as_str(), line)));
     let mut lines: Vec<(&str, &LogLine)> = all.filter(|(_, line)| fits(line)).collect();
-    lines.sort_by(|a, b| b.1.at.cmp(&a.1.at).then(a.0.cmp(b.0)).then(b.1.seq.cmp(&a.1.seq)));
+    lines.sort_by_key(|&(node, line)| (Reverse(line.at), node, Reverse(line.seq)));
     lines
 }
 
 /// The matching lines as text, the oldest first. If there are too many, the first line says so.
-pub fn text_file(wanted: &LogQuery, from: &[NodeLines]) -> String {
-    let lines = matching(wanted, from);
+pub fn text_file(wanted: &LogQuery, sources: &[NodeLines]) -> String {
+    let lines = matching(wanted, sources);
     let cut = (lines.len() > wanted.limit)
         .then(|| format!("# Only the newest {} lines. Choose an earlier end for older ones.", wanted.limit));
     let as_text = |(node, line): &(&str, &LogLine)| {
@@ -122,39 +124,42 @@ pub fn text_file(wanted: &LogQuery, from: &[NodeLines]) -> String {
     all.map(|line| line.replace(char::is_control, " ") + "\n").collect()
 }
 
-pub fn logs_page(model: &PageModel, wanted: &LogQuery, from: &[NodeLines]) -> LogsPage {
-    let with_log = || from.iter().filter(|node| node.outcome.is_ok() || !node.lines().is_empty());
-    let read: usize = with_log().map(|node| node.lines().len()).sum();
-    let mut lines = matching(wanted, from);
-    let fitting = lines.len();
+pub fn logs_page(model: &PageModel, wanted: &LogQuery, sources: &[NodeLines]) -> LogsPage {
+    let with_log = || sources.iter().filter(|node| node.outcome.is_ok() || !node.lines().is_empty());
+    let read_count: usize = with_log().map(|node| node.lines().len()).sum();
+    let mut lines = matching(wanted, sources);
+    let matching_count = lines.len();
     lines.truncate(wanted.limit);
     let names: Vec<&str> = with_log().map(|node| node.node.as_str()).collect();
 
-    let mut missing: Vec<String> = from.iter().filter_map(|node| unread(model, node)).collect();
-    let lost = from.iter().filter(|node| node.lost_lines > 0);
+    let mut missing: Vec<String> = sources.iter().filter_map(|node| read_failure(model, node)).collect();
+    let lost = sources.iter().filter(|node| node.lost_lines > 0);
     missing.extend(lost.map(|n| format!("{}: {} lines are missing from its own log", n.node, n.lost_lines)));
 
     let text = match names.len() {
         0 if wanted.range.is_some() => String::new(),
         0 => "No log can be read.".to_owned(),
-        _ if wanted.range.is_some() && fitting > lines.len() => {
+        _ if wanted.range.is_some() && matching_count > lines.len() => {
             format!(
                 "Showing the newest {} matching lines. Choose an earlier end to see older ones.",
                 lines.len()
             )
         }
         _ => format!(
-            "Showing {} of {fitting} matching lines from {}. Times are from each node's own clock.",
+            "Showing {} of {matching_count} matching lines from {}. Times are from each node's own clock.",
             lines.len(),
             names.join(", ")
         ),
     };
 
-    let empty = match (names.len(), read) {
-        _ if wanted.range.is_some() => "No stored line of that time matches".to_owned(),
-        (0, _) => "No node answered, so there are no lines".to_owned(),
-        (_, 0) => format!("No line of level {} or above is in the nodes' memory", wanted.level),
-        (_, read) => format!("None of the {read} newest lines contains that text"),
+    let empty = if wanted.range.is_some() {
+        "No stored line of that time matches".to_owned()
+    } else if names.is_empty() {
+        "No node answered, so there are no lines".to_owned()
+    } else if read_count == 0 {
+        format!("No line of level {} or above is in the nodes' memory", wanted.level)
+    } else {
+        format!("None of the {read_count} newest lines contains that text")
     };
 
     let logs = Logs {
@@ -180,8 +185,8 @@ pub fn logs_page(model: &PageModel, wanted: &LogQuery, from: &[NodeLines]) -> Lo
     LogsPage { frame, logs }
 }
 
-/// Why a node gave no lines.
-fn unread(model: &PageModel, node: &NodeLines) -> Option<String> {
+/// Says why a node's log can't be read, and whether its earlier lines are shown. None if the log was read.
+fn read_failure(model: &PageModel, node: &NodeLines) -> Option<String> {
     let (why, kept) = node.outcome.as_ref().err()?;
     let standing = model.view.node(&node.node).map(|n| model.view.standing(n));
     let why = match standing.filter(|standing| !standing.is_sound()) {
@@ -196,10 +201,12 @@ fn unread(model: &PageModel, node: &NodeLines) -> Option<String> {
     })
 }
 
-fn entry(value: &str, name: &str, present: &str) -> Entry {
-    Entry { value: value.to_owned(), name: name.to_owned(), chosen: value == present }
+/// An entry of a drop-down list.
+fn entry(value: &str, name: &str, chosen_value: &str) -> Entry {
+    Entry { value: value.to_owned(), name: name.to_owned(), chosen: value == chosen_value }
 }
 
+/// The entries of the drop-down list of nodes and other programs.
 fn nodes(model: &PageModel, wanted: &LogQuery) -> Vec<Entry> {
     let all = std::iter::once(entry("", "all", &wanted.node));
     let names = model.view.nodes.iter().map(|node| node.name()).chain([DAEMON_LOG, MONITOR_LOG]);

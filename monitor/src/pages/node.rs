@@ -41,19 +41,23 @@ pub(super) fn page(model: &PageModel, node: &NodeView) -> Node {
         groups: report.map(|r| groups(view, shown, r)).unwrap_or_default(),
         links: others.map(|to| links::cell(view, node, to)).collect(),
         checkpoints: report.map(|r| checkpoints(view, shown, r)).unwrap_or_default(),
-        findings: findings::findings(model, Some(node.name()), &findings::calm_at(view, node)),
+        findings: findings::findings(
+            model,
+            Some(node.name()),
+            &findings::node_text_without_incidents(view, node),
+        ),
         warnings: report.map(warnings).unwrap_or_default(),
         elsewhere,
         as_of,
     };
     if node.report.is_none() {
-        put_in_the_past(&mut page);
+        mark_as_outdated(&mut page);
     }
     page
 }
 
 /// Marks the checks and warnings as outdated, and turns green marks grey. Otherwise a dead node would look healthy.
-fn put_in_the_past(page: &mut Node) {
+fn mark_as_outdated(page: &mut Node) {
     for check in &mut page.checks {
         check.mark.text.insert_str(0, "was ");
     }
@@ -98,14 +102,20 @@ fn buttons(model: &PageModel, node: &NodeView) -> Vec<Button> {
     let has_daemon = node.node_id.is_some() && model.daemon().is_some();
     let is_paused = model.paused_nodes().any(|(paused, _)| paused == name);
 
-    let offers = [
-        (node.report.is_some(), "Verify data", "verify"),
-        (can_lead, "Make it the leader", "transfer"),
-        (has_daemon && !is_paused, "Pause repair of this node", "pause"),
-        (is_paused, "Resume repair of this node", "resume"),
-    ];
-    let offered = offers.into_iter().filter(|offer| offer.0);
-    offered.map(|(_, label, action)| super::button(label, action, name, &super::node_href(name))).collect()
+    let back = super::node_href(name);
+    let mut buttons = Vec::new();
+    if node.report.is_some() {
+        buttons.push(super::button("Verify data", "verify", name, &back));
+    }
+    if can_lead {
+        buttons.push(super::button("Make it the leader", "transfer", name, &back));
+    }
+    if is_paused {
+        buttons.push(super::button("Resume repair of this node", "resume", name, &back));
+    } else if has_daemon {
+        buttons.push(super::button("Pause repair of this node", "pause", name, &back));
+    }
+    buttons
 }
 
 fn checks(report: &Report) -> Vec<CheckRow> {
@@ -132,6 +142,7 @@ fn fact(name: &str, value: impl ToString) -> Fact {
     Fact { name: name.to_owned(), value: value.to_string() }
 }
 
+/// The titled lists of facts from the node's report. Empty lists are left out.
 fn groups(view: &ClusterView, node: &NodeView, report: &Report) -> Vec<FactGroup> {
     let mut groups = vec![
         raft(view, report),
@@ -139,18 +150,21 @@ fn groups(view: &ClusterView, node: &NodeView, report: &Report) -> Vec<FactGroup
         resources(report),
         progress(report),
         database(report),
-        part("Log", &report.log),
+        storage_group("Log", &report.log),
     ];
 
     let running = &report.operations.operations;
-    let operations = running.iter().take(SHOWN_FACTS).map(|o| {
-        let text = format!("{}, {}", Span(o.duration_seconds), o.detail);
-        fact(&shorten(&o.kind, 60), shorten(&text, 200))
+    let operations = running.iter().take(SHOWN_FACTS).map(|operation| {
+        let text = format!("{}, {}", Span(operation.duration_seconds), operation.detail);
+        fact(&shorten(&operation.kind, 60), shorten(&text, 200))
     });
     groups.push(FactGroup { title: "Operations".into(), facts: operations.collect() });
     if !report.config_differs.is_empty() {
-        let differing =
-            report.config_differs.iter().take(SHOWN_FACTS).map(|d| fact("differs", shorten(d, 200)));
+        let differing = report
+            .config_differs
+            .iter()
+            .take(SHOWN_FACTS)
+            .map(|difference| fact("differs", shorten(difference, 200)));
         groups.push(FactGroup {
             title: "Where the config differs from the membership".into(),
             facts: differing.collect(),
@@ -202,28 +216,28 @@ fn process(view: &ClusterView, node: &NodeView, report: &Report) -> FactGroup {
 }
 
 fn resources(report: &Report) -> FactGroup {
-    let r = &report.resources;
+    let usage = &report.resources;
     let facts = vec![
-        fact("CPU", percent(r.cpu_usage)),
-        fact("Memory", format!("{} of {}", bytes(r.memory_bytes), bytes(r.memory_total_bytes))),
-        fact("Disk", format!("{} used, {} free", percent(r.disk_usage), bytes(r.disk_free_bytes))),
-        fact("Data directory", bytes(r.data_dir_bytes)),
-        fact("Open files", format!("{} of {}", grouped(r.open_fds), grouped(r.max_fds))),
-        fact("Threads", grouped(r.threads)),
+        fact("CPU", percent(usage.cpu_usage)),
+        fact("Memory", format!("{} of {}", bytes(usage.memory_bytes), bytes(usage.memory_total_bytes))),
+        fact("Disk", format!("{} used, {} free", percent(usage.disk_usage), bytes(usage.disk_free_bytes))),
+        fact("Data directory", bytes(usage.data_dir_bytes)),
+        fact("Open files", format!("{} of {}", grouped(usage.open_fds), grouped(usage.max_fds))),
+        fact("Threads", grouped(usage.threads)),
     ];
     FactGroup { title: "Resources".into(), facts }
 }
 
 fn progress(report: &Report) -> FactGroup {
-    let p = &report.progress;
+    let counters = &report.progress;
     let busy =
         |ms: u64| if ms == 0 { "idle".to_owned() } else { format!("busy for {}", milliseconds(ms as f64)) };
     let facts = vec![
-        fact("Raft loop iterations", grouped(p.raft_turns)),
-        fact("Log writes", grouped(p.log_syncs)),
-        fact("Log writer", busy(p.log_busy_ms)),
-        fact("Entries applied", grouped(p.applied_entries)),
-        fact("Applier", busy(p.apply_busy_ms)),
+        fact("Raft loop iterations", grouped(counters.raft_turns)),
+        fact("Log writes", grouped(counters.log_syncs)),
+        fact("Log writer", busy(counters.log_busy_ms)),
+        fact("Entries applied", grouped(counters.applied_entries)),
+        fact("Applier", busy(counters.apply_busy_ms)),
     ];
     FactGroup { title: "Progress".into(), facts }
 }
@@ -238,7 +252,7 @@ fn offset(seconds: f64) -> String {
 }
 
 fn database(report: &Report) -> FactGroup {
-    let mut group = part("Database", &report.db);
+    let mut group = storage_group("Database", &report.db);
     let history = storage::history(report);
     let text =
         if history.is_whole() { "complete".to_owned() } else { format!("partial: {}", history.detail) };
@@ -247,7 +261,7 @@ fn database(report: &Report) -> FactGroup {
 }
 
 /// The main facts about the database or the Raft log. The remaining fields are only in the node's own report.
-fn part(title: &str, part: &PartHealth) -> FactGroup {
+fn storage_group(title: &str, part: &PartHealth) -> FactGroup {
     let mut facts = vec![fact("Healthy", if part.healthy { "yes" } else { "no" })];
     let is_set = |key: &str| part.details.get(key) == Some(&Value::Bool(true));
     let check = storage::last_check(part).map(|result| storage::describe_check(&result));
@@ -269,40 +283,46 @@ fn detail(key: &str, value: &Value) -> Option<Fact> {
     Some(fact(&program::capital(&shorten(&name.replace('_', " "), 60)), shorten(&text, 200)))
 }
 
-/// The node's newest checkpoints. Each is compared with the other nodes' checkpoints at the same log index.
+/// The node's newest checkpoints, which are checksums of its state at a log index. Each is compared with the other
+/// nodes' checkpoints at the same index.
 fn checkpoints(view: &ClusterView, node: &NodeView, report: &Report) -> Vec<CheckpointRow> {
-    let own = report.state_checksum.checkpoints.iter().rev().take(SHOWN_CHECKPOINTS);
-    own.map(|checkpoint| {
-        let others = view
-            .reporting()
-            .filter(|(other, r)| {
-                other.address != node.address && r.status.cluster_id == report.status.cluster_id
-            })
-            .filter_map(|(_, r)| r.state_checksum.checkpoints.iter().find(|c| c.index == checkpoint.index));
+    let newest = report.state_checksum.checkpoints.iter().rev().take(SHOWN_CHECKPOINTS);
+    newest
+        .map(|checkpoint| {
+            let others = view
+                .reporting()
+                .filter(|(other, other_report)| {
+                    other.address != node.address
+                        && other_report.status.cluster_id == report.status.cluster_id
+                })
+                .filter_map(|(_, other_report)| {
+                    other_report.state_checksum.checkpoints.iter().find(|c| c.index == checkpoint.index)
+                });
 
-        let mut equal = 0;
-        let mut unequal = 0;
-        for other in others {
-            if other == checkpoint {
-                equal += 1;
-            } else {
-                unequal += 1;
+            let mut equal = 0;
+            let mut unequal = 0;
+            for other in others {
+                if other == checkpoint {
+                    equal += 1;
+                } else {
+                    unequal += 1;
+                }
             }
-        }
 
-        let agreement = match (equal, unequal) {
-            (0, 0) => Mark::new(Tone::Idle, "no other node has this index"),
-            (equal, 0) => Mark::new(Tone::Good, format!("matches {}", counted(equal, "node"))),
-            (equal, unequal) => {
-                Mark::new(Tone::Bad, format!("differs from {}, matches {equal}", counted(unequal, "node")))
+            let agreement = match (equal, unequal) {
+                (0, 0) => Mark::new(Tone::Idle, "no other node has this index"),
+                (equal, 0) => Mark::new(Tone::Good, format!("matches {}", counted(equal, "node"))),
+                (equal, unequal) => Mark::new(
+                    Tone::Bad,
+                    format!("differs from {}, matches {equal}", counted(unequal, "node")),
+                ),
+            };
+            CheckpointRow {
+                index: grouped(checkpoint.index),
+                checksum: checkpoint.checksum.clone(),
+                log_chain: checkpoint.log_chain.clone(),
+                agreement,
             }
-        };
-        CheckpointRow {
-            index: grouped(checkpoint.index),
-            checksum: checkpoint.checksum.clone(),
-            log_chain: checkpoint.log_chain.clone(),
-            agreement,
-        }
-    })
-    .collect()
+        })
+        .collect()
 }

@@ -38,10 +38,12 @@ fn without_sequences(text: &str) -> (String, usize) {
 /// `ESC ( B` and such.
 fn sequence_bytes(bytes: &[u8]) -> Option<usize> {
     match bytes.get(1)? {
+        // A control sequence, such as a colour: parameter bytes, then one final byte.
         b'[' => {
             let end = bytes.iter().skip(2).take(64).position(|b| !(0x20..=0x3f).contains(b))? + 2;
             (0x40..=0x7e).contains(&bytes[end]).then_some(end + 1)
         }
+        // A command to the terminal, such as a window title or a link.
         b']' => {
             let limit = bytes.len().min(512);
             let end = bytes[2..limit].iter().position(|b| matches!(b, 0x07 | 0x1b))? + 2;
@@ -51,6 +53,7 @@ fn sequence_bytes(bytes: &[u8]) -> Option<usize> {
                 _ => None,
             }
         }
+        // The choice of a character set.
         b'(' | b')' => bytes.get(2).filter(|b| b.is_ascii_alphanumeric()).map(|_| 3),
         b'7' | b'8' | b'=' | b'>' | b'M' | b'c' => Some(2),
         _ => None,
@@ -59,8 +62,8 @@ fn sequence_bytes(bytes: &[u8]) -> Option<usize> {
 
 /// Where the displayed head ends: bounded in lines and bytes, never inside a character.
 fn head_end(text: &str) -> usize {
-    let lines = text.match_indices('\n').nth(SHOWN_LINES - 1).map_or(text.len(), |(at, _)| at + 1);
-    let mut end = lines.min(SHOWN_BYTES).min(text.len());
+    let end_by_lines = text.match_indices('\n').nth(SHOWN_LINES - 1).map_or(text.len(), |(at, _)| at + 1);
+    let mut end = end_by_lines.min(SHOWN_BYTES).min(text.len());
     while !text.is_char_boundary(end) {
         end -= 1;
     }
@@ -70,8 +73,8 @@ fn head_end(text: &str) -> usize {
 /// Where the displayed tail starts: bounded in lines and bytes, never inside a character.
 fn tail_start(text: &str) -> usize {
     let body = text.strip_suffix('\n').unwrap_or(text);
-    let lines = body.rmatch_indices('\n').nth(SHOWN_LINES - 1).map_or(0, |(at, _)| at + 1);
-    let mut start = lines.max(text.len().saturating_sub(SHOWN_BYTES));
+    let start_by_lines = body.rmatch_indices('\n').nth(SHOWN_LINES - 1).map_or(0, |(at, _)| at + 1);
+    let mut start = start_by_lines.max(text.len().saturating_sub(SHOWN_BYTES));
     while !text.is_char_boundary(start) {
         start += 1;
     }
@@ -80,7 +83,8 @@ fn tail_start(text: &str) -> usize {
 
 /// The last lines of an output, and whether there are more before them.
 pub(super) fn ending(text: &str, most_lines: usize, most_bytes: usize) -> (String, bool) {
-    let plain = without_sequences(text).0.replace("\r\n", "\n").replace('\r', "\n");
+    let (plain, _) = without_sequences(text);
+    let plain = plain.replace("\r\n", "\n").replace('\r', "\n");
     let body = plain.trim_end();
     let mut start = body.rmatch_indices('\n').nth(most_lines - 1).map_or(0, |(at, _)| at + 1);
     start = start.max(body.len().saturating_sub(most_bytes));
@@ -96,7 +100,7 @@ pub(super) fn output(name: &str, id: &str, text: &str, all_href: Option<&str>) -
     let plain = plain.replace("\r\n", "\n").replace('\r', "\n");
     let head = head_end(&plain);
     let tail = tail_start(&plain);
-    let cut = all_href.is_some() && head < tail;
+    let is_cut = all_href.is_some() && head < tail;
 
     let lines = plain.lines().count();
     let mut note = match plain.len() {
@@ -113,11 +117,11 @@ pub(super) fn output(name: &str, id: &str, text: &str, all_href: Option<&str>) -
     Output {
         name: name.to_owned(),
         id: id.to_owned(),
-        head: if cut { plain[..head].to_owned() } else { plain.clone() },
-        gap: cut.then(|| format!("… {} are left out here …", bytes((tail - head) as u64))),
-        tail: if cut { plain[tail..].to_owned() } else { String::new() },
+        head: if is_cut { plain[..head].to_owned() } else { plain.clone() },
+        gap: is_cut.then(|| format!("… {} are left out here …", bytes((tail - head) as u64))),
+        tail: if is_cut { plain[tail..].to_owned() } else { String::new() },
         note,
-        all: if cut { all_href.map(str::to_owned) } else { None },
+        all: if is_cut { all_href.map(str::to_owned) } else { None },
     }
 }
 

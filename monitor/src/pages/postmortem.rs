@@ -9,6 +9,7 @@ use triage::Severity;
 use triage::account::Account;
 use triage::account::message::{Label, Message, Row, step_label};
 
+/// The most characters of a table cell, a paragraph or a command.
 const CELL_CHARS: usize = 2_000;
 
 /// Puts `text` on one line and escapes it, so that Markdown finds no formatting, link or `@` mention in it.
@@ -33,7 +34,9 @@ fn paragraph(text: &str) -> String {
     let mut text = plain(text);
     let rest = text.trim_start_matches(|c: char| c.is_ascii_digit());
     let digits = text.len() - rest.len();
-    if (digits == 0 && rest.starts_with(['-', '+'])) || matches!(rest.split(' ').next(), Some("." | ")")) {
+    let starts_bullet = digits == 0 && rest.starts_with(['-', '+']);
+    let starts_numbered_item = matches!(rest.split(' ').next(), Some("." | ")"));
+    if starts_bullet || starts_numbered_item {
         text.insert(digits, '\\');
     }
     text
@@ -54,13 +57,14 @@ fn instruction(text: &str) -> String {
 
 /// As [`plain`], keeping the text between backticks as code.
 fn with_code(text: &str) -> String {
-    let part = |(place, part): (usize, &str)| {
+    // Splitting at backticks puts prose at the even positions, and code at the odd ones.
+    let render = |(place, part): (usize, &str)| {
         if place % 2 == 0 { plain(part) } else { format!("`{}`", api::name::one_line(part, CELL_CHARS)) }
     };
     text.split('`')
         .enumerate()
         .filter(|(_, part)| !part.trim().is_empty())
-        .map(part)
+        .map(render)
         .collect::<Vec<_>>()
         .join(" ")
 }
@@ -94,6 +98,7 @@ fn account_list(account: &Account, has_ended: bool) -> String {
     format!("While the incident was open, Holdfast said:\n\n{}", items.join("\n"))
 }
 
+/// The whole draft. It ends with empty sections for the author to fill in.
 pub fn draft(report: &IncidentReport, now: Timestamp) -> String {
     let record = &report.record;
     let row = row(record, now);
@@ -114,14 +119,14 @@ pub fn draft(report: &IncidentReport, now: Timestamp) -> String {
         ("Delayed", runs.unwrap_or_else(|| "no run".into())),
     ];
 
-    let mut parts = vec![
+    let mut blocks = vec![
         format!("# {}", plain(&record.title)),
         table(["Incident", &record.id], facts.map(|(name, value)| [name.into(), value])),
         paragraph(&remarks(record).join(" ")),
     ];
     match &record.account {
-        Some(account) => parts.push(account_list(account, record.ended_at.is_some())),
-        None => parts.extend(
+        Some(account) => blocks.push(account_list(account, record.ended_at.is_some())),
+        None => blocks.extend(
             record
                 .instruction
                 .iter()
@@ -129,39 +134,39 @@ pub fn draft(report: &IncidentReport, now: Timestamp) -> String {
         ),
     }
 
-    for found in record.divergences.iter().map(divergence_table) {
-        parts.extend([
+    for divergence in record.divergences.iter().map(divergence_table) {
+        blocks.extend([
             "## Records that differed".into(),
-            paragraph(&found.summary),
-            table(found.columns.each_ref().map(String::as_str), found.rows),
+            paragraph(&divergence.summary),
+            table(divergence.columns.each_ref().map(String::as_str), divergence.rows),
         ]);
     }
 
     let timeline = report.timeline.iter().map(|entry| timeline_row(entry, record.started_at));
-    parts.extend([
+    blocks.extend([
         "## Timeline".into(),
         table(
             ["UTC", "Kind", "What", "By"],
             timeline.map(|line| [line.at.text, line.mark.text, line.text, line.by.unwrap_or_default()]),
         ),
     ]);
-    parts.extend(report.truncated.then(|| "The middle of the timeline or of the log is left out.".into()));
+    blocks.extend(report.truncated.then(|| "The middle of the timeline or of the log is left out.".into()));
 
-    parts.extend([
+    blocks.extend([
         "## Evidence".into(),
         record.evidence.iter().map(|text| format!("- {}", paragraph(text))).collect::<Vec<_>>().join("\n"),
     ]);
 
-    let logs = report.logs.iter().filter(|kept| kept.line.level != "INFO").map(|kept| {
-        let text = kept
+    let logs = report.logs.iter().filter(|node_line| node_line.line.level != "INFO").map(|node_line| {
+        let text = node_line
             .line
             .fields
             .iter()
-            .fold(kept.line.message.clone(), |text, (key, value)| format!("{text} {key}={value}"));
-        [kept.line.at.strftime("%H:%M:%S").to_string(), kept.node.clone(), text]
+            .fold(node_line.line.message.clone(), |text, (key, value)| format!("{text} {key}={value}"));
+        [node_line.line.at.strftime("%H:%M:%S").to_string(), node_line.node.clone(), text]
     });
-    parts.extend(["## Warnings and errors of the nodes".into(), table(["UTC", "Node", "Line"], logs)]);
+    blocks.extend(["## Warnings and errors of the nodes".into(), table(["UTC", "Node", "Line"], logs)]);
 
-    parts.push("## Root cause\n\n## Follow-up\n".into());
-    parts.join("\n\n")
+    blocks.push("## Root cause\n\n## Follow-up\n".into());
+    blocks.join("\n\n")
 }

@@ -35,11 +35,13 @@ const COVERED_TESTS: u64 = 60_000;
 /// This many runs are examined however large they are, so that a slower test can be found.
 const MIN_COVERED_RUNS: usize = MIN_PASSES + 2;
 /// How many runs the lists of tests cover if the nodes' version is too old to compute trends.
-const HISTORY_RUNS: usize = 10;
+const RUNS_WITHOUT_TRENDS: usize = 10;
 /// Rows of the lists of flaky and of slower tests.
 const SHOWN_TESTS: usize = 50;
 const SHOWN_BRANCHES: usize = 20;
+/// How many of the busiest branches the branch filter offers.
 const OFFERED_BRANCHES: usize = 3;
+/// Rows of the lists of failed runs and of a branch's runs.
 const SHOWN_RUNS: usize = 10;
 
 /// Which project is wanted, from the query string.
@@ -93,7 +95,7 @@ impl ProjectQuery {
 
     /// The API path that lists the project's tests in this order, for nodes whose release has no trends.
     pub fn path_of_history(&self, order: &str) -> String {
-        let last = HISTORY_RUNS.to_string();
+        let last = RUNS_WITHOUT_TRENDS.to_string();
         let limit = SHOWN_TESTS.to_string();
         let fields =
             [("project", self.name.as_str()), ("order", order), ("last", &last), ("limit", &limit), LOCAL];
@@ -109,14 +111,14 @@ fn branch_of(run: &RunRecord) -> &str {
 pub fn project_page(
     model: &PageModel,
     wanted: &ProjectQuery,
-    asked: &ClusterLookup<RunPage>,
+    lookup: &ClusterLookup<RunPage>,
     facts: &TestFacts,
 ) -> ProjectPage {
-    let runs: &[RunRecord] = asked.value().map_or(&[], |page| &page.runs);
+    let runs: &[RunRecord] = lookup.value().map_or(&[], |page| &page.runs);
     let covered = wanted.covered(runs);
     let tests = test_lists::lists(model, facts, &covered);
 
-    let mut source = asked.troubles(model);
+    let mut source = lookup.troubles(model);
     for sentence in tests.missing {
         if !source.missing.contains(&sentence) {
             source.missing.push(sentence);
@@ -154,7 +156,7 @@ pub fn project_page(
             count_figure("Flaky tests", tests.flaky_total).href("#flaky"),
             count_figure("Became slower", tests.slower_total).href("#slower"),
             pass_rate(&covered).href("#failed"),
-            usual_duration(&covered),
+            median_duration(&covered),
         ],
         flaky: tests.flaky,
         slower: tests.slower,
@@ -172,6 +174,7 @@ pub fn project_page(
     }
 }
 
+/// The sentence that says which runs the statistics cover.
 fn coverage(wanted: &ProjectQuery, covered: &[&RunRecord]) -> String {
     let branches = match wanted.branch.as_str() {
         "" => "all branches".to_owned(),
@@ -249,7 +252,7 @@ fn pass_rate(covered: &[&RunRecord]) -> KeyFigure {
     KeyFigure::new(LABEL, (passed * 100 / finished).to_string()).unit("%").note(note)
 }
 
-fn usual_duration(covered: &[&RunRecord]) -> KeyFigure {
+fn median_duration(covered: &[&RunRecord]) -> KeyFigure {
     const LABEL: &str = "Run duration";
     let finished = covered.iter().rev().filter(|run| run.state == RunState::Finished);
     let seconds: Vec<Option<f64>> =

@@ -70,6 +70,7 @@ pub(super) fn group_row(
     }
 }
 
+/// One mark for each run, the oldest first. The mark of a run that is running or was cancelled is grey.
 fn strip(model: &PageModel, runs: &[&RunRecord]) -> OutcomeStrip {
     let outcome = |run: &&RunRecord| {
         let state = state(run, &model.view);

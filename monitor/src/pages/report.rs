@@ -33,7 +33,9 @@ const NEGLIGIBLE: Duration = Duration::from_secs(5);
 pub struct Sources {
     pub range: Range,
     pub limits: PeriodLimits,
+    /// The incidents, availability, events and log lines that are stored for the range.
     pub period: Period,
+    /// What operators did during the range.
     pub actions: Vec<TimelineEntry>,
     pub changes: Vec<TimelineEntry>,
     pub measurements: HistoryAnswer,
@@ -46,13 +48,13 @@ pub fn page(model: &PageModel, sources: &Sources) -> ReportPage {
     let now = model.view.at;
     let start = range.start(now);
     let end = range.end(now).min(now).max(start + Duration::from_secs(1));
-    let of_period = model_of_period(model, sources);
+    let period_model = model_of_period(model, sources);
 
     // If the records begin later than the range, the statistics start at the first record, and a note says so.
     // Otherwise the report of a new cluster would mostly describe the time before the cluster existed.
     let mut notes = notes(sources);
     let mut recorded_from = start;
-    if let Some(first) = first_record(&of_period)
+    if let Some(first) = first_recorded_at(&period_model)
         && first > start + NEGLIGIBLE
         && first < end
     {
@@ -66,18 +68,18 @@ pub fn page(model: &PageModel, sources: &Sources) -> ReportPage {
     }
 
     // If an incident's story is in the report, its row links to the story and not to the incident's own page.
-    let mut summary = incidents::summary(&of_period, recorded_from, end, limits.rows);
-    let anchor = |place: usize| format!("incident-{}", period.records.len() - place);
-    for (place, row) in summary.rows.iter_mut().take(period.stories.len()).enumerate() {
-        row.href = format!("#{}", anchor(place));
+    let mut summary = incidents::summary(&period_model, recorded_from, end, limits.rows);
+    let anchor = |position: usize| format!("incident-{}", period.records.len() - position);
+    for (position, row) in summary.rows.iter_mut().take(period.stories.len()).enumerate() {
+        row.href = format!("#{}", anchor(position));
     }
     let earlier_incidents = summary.rows.split_off(FIRST_INCIDENTS.min(summary.rows.len()));
 
-    let mut figures = service_figures(&of_period, &summary, recorded_from, end);
+    let mut figures = service_figures(&period_model, &summary, recorded_from, end);
     figures.push(incidents_figure(period));
 
     let stories = period.stories.iter().enumerate().rev();
-    let changes = of_period.cluster_history.changes.between(start, end).rev().take(limits.rows);
+    let changes = period_model.cluster_history.changes.between(start, end).rev().take(limits.rows);
     let mut frame = super::still_frame(model, "Report");
     frame.here = NavSection::Report;
     ReportPage {
@@ -93,9 +95,9 @@ pub fn page(model: &PageModel, sources: &Sources) -> ReportPage {
         summary,
         earlier_incidents,
         stories: stories
-            .map(|(place, report)| (anchor(place), incident::story(&of_period, report)))
+            .map(|(position, report)| (anchor(position), incident::story(&period_model, report)))
             .collect(),
-        charts: charts::charts(&of_period, Subject::Report, *range, &sources.measurements),
+        charts: charts::charts(&period_model, Subject::Report, *range, &sources.measurements),
         connections: super::connections(model, *range),
         actions: sources.actions.iter().map(|entry| incident::timeline_row(entry, now)).collect(),
         changes: changes.map(|entry| incident::timeline_row(entry, now)).collect(),
@@ -129,7 +131,7 @@ fn model_of_period(model: &PageModel, sources: &Sources) -> PageModel {
 
 /// The time of the first round or of the first incident, whichever is earlier. A daemon may know of incidents from
 /// before the monitor ran.
-fn first_record(model: &PageModel) -> Option<Timestamp> {
+fn first_recorded_at(model: &PageModel) -> Option<Timestamp> {
     let first_round = model.availability.spans().first().map(|span| span.from);
     model.records.iter().map(|record| record.started_at).chain(first_round).min()
 }
@@ -188,21 +190,35 @@ fn changes_of(model: &PageModel, Sources { range, changes, .. }: &Sources) -> Ve
 
 /// The notes that say what the report lacks, because the history can't be read or because lists reached their limits.
 fn notes(Sources { limits, period, actions, changes, failure, .. }: &Sources) -> Vec<String> {
-    let cut = [
-        (period.records.len() > limits.stories, limits.stories, "incidents with their timelines"),
-        (period.records.len() >= limits.rows, limits.rows, "incidents in the list"),
-        (period.records.len() >= MAX_ENTRIES, MAX_ENTRIES, "incidents in the charts"),
-        (actions.len() >= limits.rows, limits.rows, "actions"),
-        (changes.len() >= limits.rows, limits.rows, "changes"),
-        (period.events.len() >= limits.rows, limits.rows, "events"),
-        (period.lines.len() >= limits.rows, limits.rows, "log lines"),
-    ];
-    let cut = cut.into_iter().filter(|part| part.0).map(|(_, most, what)| format!("{most} {what}"));
-    let cut = cut.reduce(|all, part| format!("{all}, {part}"));
-    let cut = cut.map(|cut| format!("This report has only the newest {cut}. A shorter range has the rest."));
-    let failure =
-        failure.iter().map(|why| format!("The history can't be read, so this report is incomplete: {why}."));
-    failure.chain(cut).collect()
+    let mut notes = Vec::new();
+    if let Some(why) = failure {
+        notes.push(format!("The history can't be read, so this report is incomplete: {why}."));
+    }
+
+    let mut cut_lists = Vec::new();
+    if period.records.len() > limits.stories {
+        cut_lists.push(format!("{} incidents with their timelines", limits.stories));
+    }
+    // A list that has reached its limit may have been cut.
+    for (length, limit, what) in [
+        (period.records.len(), limits.rows, "incidents in the list"),
+        (period.records.len(), MAX_ENTRIES, "incidents in the charts"),
+        (actions.len(), limits.rows, "actions"),
+        (changes.len(), limits.rows, "changes"),
+        (period.events.len(), limits.rows, "events"),
+        (period.lines.len(), limits.rows, "log lines"),
+    ] {
+        if length >= limit {
+            cut_lists.push(format!("{limit} {what}"));
+        }
+    }
+    if !cut_lists.is_empty() {
+        notes.push(format!(
+            "This report has only the newest {}. A shorter range has the rest.",
+            cut_lists.join(", ")
+        ));
+    }
+    notes
 }
 
 fn event_row(event: &PastEvent, now: Timestamp) -> TimelineRow {
@@ -217,7 +233,8 @@ fn event_row(event: &PastEvent, now: Timestamp) -> TimelineRow {
     TimelineRow { at: moment(event.at, now), mark, text: event.text.clone(), by: None }
 }
 
-fn stand_alone(frame: &mut Frame) {
+/// Turns off the updates of a page, and embeds its style sheet.
+fn make_self_contained(frame: &mut Frame) {
     frame.stream = String::new();
     frame.poll_seconds = 0;
     frame.inline_style = web::asset("style.css").map(|asset| asset.text);
@@ -225,9 +242,9 @@ fn stand_alone(frame: &mut Frame) {
 
 /// The report as a file that needs neither the monitor nor a script.
 pub fn file(model: &PageModel, sources: &Sources) -> askama::Result<String> {
-    let now = Some((findings::now(model), table::nodes(model)));
-    let mut page = ReportPage { controls: None, now, ..page(model, sources) };
-    stand_alone(&mut page.frame);
+    let current_state = Some((findings::now(model), table::nodes(model)));
+    let mut page = ReportPage { controls: None, now: current_state, ..page(model, sources) };
+    make_self_contained(&mut page.frame);
     // Disable the links to the monitor's pages. Quotation marks in text are escaped, so only real links match.
     Ok(page.render()?.replace(" href=\"/", " data-path=\"/"))
 }
@@ -236,7 +253,7 @@ pub fn file(model: &PageModel, sources: &Sources) -> askama::Result<String> {
 pub fn of_nothing(interval: Duration) -> askama::Result<String> {
     let text = "The monitor was stopped before its first round was over.";
     let mut page = super::message_page(None, interval, "Nothing was seen", text);
-    stand_alone(&mut page.frame);
+    make_self_contained(&mut page.frame);
     page.render()
 }
 

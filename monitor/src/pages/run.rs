@@ -1,4 +1,7 @@
 //! PURE. One run: its status, and its tests in the order a waiting user wants, failures first.
+//!
+//! The page has one list per [`Tab`], and shows one at a time. A run with `spec.tests == 0` consists of shell commands,
+//! so its lists show tasks in place of tests.
 
 use super::PageModel;
 use super::cluster_lookup::{ClusterLookup, NO_LIST};
@@ -22,9 +25,9 @@ use web::pages::NavSection;
 use web::runs::{BatchRow, RunListing, RunWorkerRow};
 
 /// Failures per page. Failures with the same error are grouped within a page, but not across pages.
-const FAILURES: usize = 200;
+const FAILURES_PER_PAGE: usize = 200;
 /// Tests of a page.
-const TESTS: usize = 100;
+const TESTS_PER_PAGE: usize = 100;
 /// The most files that are named among those whose tests the runner could not collect.
 const SHOWN_NOT_COLLECTED: usize = 50;
 /// Without JavaScript, the page reloads at this interval. A reload closes the sections that the reader has expanded.
@@ -72,13 +75,17 @@ impl Tab {
     }
 
     /// The tab that is shown if the URL names none. The Running tab needs a leader, and the Slowest tab needs tests.
-    fn first_of(run: &RunRecord, is_filtered: bool, has_leader: bool) -> Tab {
-        match run.state {
-            _ if is_filtered => Tab::All,
-            _ if run.outcomes.failed + run.outcomes.errors > 0 => Tab::Failed,
-            RunState::Running if has_leader => Tab::Running,
-            _ if run.spec.tests == 0 || !has_leader => Tab::All,
-            _ => Tab::Slowest,
+    fn default_for(run: &RunRecord, is_filtered: bool, has_leader: bool) -> Tab {
+        if is_filtered {
+            Tab::All
+        } else if run.outcomes.failed + run.outcomes.errors > 0 {
+            Tab::Failed
+        } else if run.state == RunState::Running && has_leader {
+            Tab::Running
+        } else if run.spec.tests == 0 || !has_leader {
+            Tab::All
+        } else {
+            Tab::Slowest
         }
     }
 }
@@ -108,6 +115,7 @@ pub enum Question {
     Workers(String),
 }
 
+/// A coordinator's response to a [`Question`].
 #[derive(Debug, Clone)]
 pub enum Answer {
     /// To [`Question::Tests`].
@@ -121,11 +129,12 @@ pub enum Answer {
 }
 
 impl ListQuery {
-    fn shown(&self, run: &RunRecord, has_leader: bool) -> Tab {
+    /// The tab that the URL names, or else the default tab.
+    fn shown_tab(&self, run: &RunRecord, has_leader: bool) -> Tab {
         let is_filtered = !self.find.is_empty() || !self.worker.is_empty();
         // Only a leader knows what is running now.
         let chosen = self.tab.filter(|tab| has_leader || *tab != Tab::Running);
-        chosen.unwrap_or_else(|| Tab::first_of(run, is_filtered, has_leader))
+        chosen.unwrap_or_else(|| Tab::default_for(run, is_filtered, has_leader))
     }
 
     fn href(&self, run: u64) -> String {
@@ -137,12 +146,12 @@ impl ListQuery {
     /// The request that fetches the shown list from a coordinator.
     pub fn question(&self, run: &RunRecord, has_leader: bool) -> Question {
         let of_run = format!("/api/runs/{}", run.run);
-        let (outcome, order, limit) = match self.shown(run, has_leader) {
+        let (outcome, order, limit) = match self.shown_tab(run, has_leader) {
             Tab::Running => return Question::Running(format!("{of_run}/running")),
             Tab::Workers => return Question::Workers(format!("{of_run}/workers{}", query(&[LOCAL]))),
             _ if run.spec.tests == 0 => {
                 let number = run.run.to_string();
-                let limit = TESTS.to_string();
+                let limit = TESTS_PER_PAGE.to_string();
                 let fields = [
                     ("run", number.as_str()),
                     ("order", "newest"),
@@ -152,11 +161,11 @@ impl ListQuery {
                 ];
                 return Question::Tasks(format!("/api/tasks{}", query(&fields)));
             }
-            Tab::Failed => ("bad", "listed", FAILURES),
-            Tab::Slowest => ("", "slowest", TESTS),
-            Tab::Flaky => ("flaky", "listed", TESTS),
-            Tab::Skipped => ("skipped", "listed", TESTS),
-            Tab::All => ("", "listed", TESTS),
+            Tab::Failed => ("bad", "listed", FAILURES_PER_PAGE),
+            Tab::Slowest => ("", "slowest", TESTS_PER_PAGE),
+            Tab::Flaky => ("flaky", "listed", TESTS_PER_PAGE),
+            Tab::Skipped => ("skipped", "listed", TESTS_PER_PAGE),
+            Tab::All => ("", "listed", TESTS_PER_PAGE),
         };
 
         let limit = limit.to_string();
@@ -190,15 +199,15 @@ pub fn run_page(
     answer: &Answer,
 ) -> web::runs::RunPage {
     let former: &[RunRecord] = former.map_or(&[], |page| &page.runs);
-    let shown = row(model, run, former);
+    let run_row = row(model, run, former);
     let has_leader = model.view.leader.is_some();
-    let tab = wanted.shown(run, has_leader);
+    let tab = wanted.shown_tab(run, has_leader);
     let list = list(model, run, wanted, tab, answer);
 
     let (done, all) = progress(run);
     let title = match run.state {
-        RunState::Running => format!("{} %, {} #{}", done * 100 / all.max(1), shown.name, run.run),
-        _ => format!("{} #{}: {}", shown.name, run.run, shown.state.text),
+        RunState::Running => format!("{} %, {} #{}", done * 100 / all.max(1), run_row.name, run.run),
+        _ => format!("{} #{}: {}", run_row.name, run.run, run_row.state.text),
     };
     let mut frame = super::polled(model, &title, NavSection::Runs);
     frame.refresh_seconds = Some(REFRESH_SECONDS);
@@ -211,14 +220,14 @@ pub fn run_page(
     let not_collected = run.spec.not_collected.iter().take(SHOWN_NOT_COLLECTED);
     web::runs::RunPage {
         frame,
-        summary: summary(run, &shown),
+        summary: summary(run, &run_row),
         uncommitted: run.spec.labels.get(UNCOMMITTED_LABEL).map(|files| shorten(files, 160)),
         preparing: preparing(run),
         paused: paused(&model.view, &[run]),
         delayed_by: (model.records.iter().filter(|record| record.impact.runs_delayed.contains(&run.run)))
             .map(|record| super::incidents::row(record, model.view.at))
             .collect(),
-        figures: figures(run, &shown),
+        figures: figures(run, &run_row),
         not_collected: not_collected
             .map(|lost| (shorten(&lost.place, 300), shorten(&lost.message, 600)))
             .collect(),
@@ -229,8 +238,9 @@ pub fn run_page(
         find_in: wanted.tab.unwrap_or(Tab::All).as_str(),
         find: wanted.find.clone(),
         worker: (!wanted.worker.is_empty()).then(|| {
-            let of_all = ListQuery { worker: String::new(), after: String::new(), ..wanted.clone() };
-            (wanted.worker.clone(), of_all.href(run.run))
+            let all_workers_query =
+                ListQuery { worker: String::new(), after: String::new(), ..wanted.clone() };
+            (wanted.worker.clone(), all_workers_query.href(run.run))
         }),
         source: list.source,
         listed: list.listed,
@@ -240,22 +250,22 @@ pub fn run_page(
         next: list.next.map(|after| ListQuery { after, tab: Some(tab), ..wanted.clone() }.href(run.run)),
         commands: commands(run, &model.view),
         before: before(run, former).map(|before| row(model, before, &[])),
-        run: shown,
+        run: run_row,
     }
 }
 
 /// The sentence that follows the run's state: its progress, its duration and its failures.
-fn summary(run: &RunRecord, shown: &web::runs::RunRow) -> String {
-    let progress = &shown.progress.text;
-    let bad = shown.troubles.iter().filter(|trouble| trouble.is_bad()).map(|trouble| trouble.text.as_str());
+fn summary(run: &RunRecord, run_row: &web::runs::RunRow) -> String {
+    let progress = &run_row.progress.text;
+    let bad = run_row.troubles.iter().filter(|trouble| trouble.is_bad()).map(|trouble| trouble.text.as_str());
     let bad: Vec<&str> = bad.collect();
     let bad = if bad.is_empty() { String::new() } else { format!(": {}", bad.join(", ")) };
     match run.state {
-        RunState::Running => format!("{progress} in {}.", shown.took),
-        RunState::Finished => format!("{progress} in {}{bad}.", shown.took),
+        RunState::Running => format!("{progress} in {}.", run_row.took),
+        RunState::Finished => format!("{progress} in {}{bad}.", run_row.took),
         RunState::Cancelled => {
             let why = run.reason.as_deref().map_or("no reason was given".to_owned(), |why| shorten(why, 300));
-            format!("Cancelled after {}: {why}. {progress} had ended{bad}.", shown.took)
+            format!("Cancelled after {}: {why}. {progress} had ended{bad}.", run_row.took)
         }
     }
 }
@@ -267,7 +277,7 @@ fn preparing(run: &RunRecord) -> Option<String> {
 }
 
 /// The tiles at the top of the page: the count of each outcome, failures first, and the run's duration.
-fn figures(run: &RunRecord, shown: &web::runs::RunRow) -> Vec<KeyFigure> {
+fn figures(run: &RunRecord, run_row: &web::runs::RunRow) -> Vec<KeyFigure> {
     let count = |label: &str, number: u32, tone: Tone| {
         KeyFigure::new(label, grouped(u64::from(number))).tone(if number > 0 { tone } else { Tone::Idle })
     };
@@ -300,22 +310,23 @@ fn figures(run: &RunRecord, shown: &web::runs::RunRow) -> Vec<KeyFigure> {
         figures.push(KeyFigure::new(label, remaining).tone(Tone::Warn));
     }
 
-    figures.push(KeyFigure::new("Duration", shown.took.as_str()).note(shown.left.as_str()));
+    figures.push(KeyFigure::new("Duration", run_row.took.as_str()).note(run_row.left.as_str()));
     figures
 }
 
-fn tabs(run: &RunRecord, wanted: &ListQuery, shown: Tab, has_leader: bool) -> Vec<Choice> {
+fn tabs(run: &RunRecord, wanted: &ListQuery, shown_tab: Tab, has_leader: bool) -> Vec<Choice> {
     let outcomes = &run.outcomes;
+    let (_, all) = progress(run);
     let count = |tab: Tab| match tab {
         Tab::Failed => Some(u64::from(outcomes.failed + outcomes.errors)),
         Tab::Flaky => Some(u64::from(outcomes.flaky)),
         Tab::Skipped => Some(u64::from(outcomes.skipped)),
         Tab::Running => Some(u64::from(run.tasks.running)),
-        Tab::All => Some(progress(run).1),
+        Tab::All => Some(all),
         Tab::Slowest | Tab::Workers => None,
     };
     let is_offered = |tab: &Tab| match tab {
-        _ if *tab == shown => true,
+        _ if *tab == shown_tab => true,
         Tab::Running => run.state == RunState::Running && has_leader,
         Tab::All => true,
         _ => run.spec.tests > 0,
@@ -324,54 +335,56 @@ fn tabs(run: &RunRecord, wanted: &ListQuery, shown: Tab, has_leader: bool) -> Ve
         name: program::capital(tab.as_str()),
         count: count(tab).map(grouped).unwrap_or_default(),
         href: ListQuery { tab: Some(tab), after: String::new(), ..wanted.clone() }.href(run.run),
-        chosen: tab == shown,
+        chosen: tab == shown_tab,
     };
     Tab::ALL.into_iter().filter(is_offered).map(choice).collect()
 }
 
 /// A list as it is shown.
 struct List {
+    /// The notice about nodes that did not answer, or about an outdated answer.
     source: Source,
     listed: RunListing,
     note: String,
+    /// The value of `after` for the next page. None on the last page.
     next: Option<String>,
 }
 
 fn list(model: &PageModel, run: &RunRecord, wanted: &ListQuery, tab: Tab, answer: &Answer) -> List {
     let (source, listed, next, total) = match answer {
-        Answer::Tests(asked) => {
+        Answer::Tests(lookup) => {
             let context = Context { model, of_many: false };
-            let tests = asked.value().map_or(&[][..], |page| &page.tests);
+            let tests = lookup.value().map_or(&[][..], |page| &page.tests);
             let listed = match tab {
                 Tab::Failed => RunListing::Failures(failures(&context, tests)),
                 _ => RunListing::Tests(test_rows(&context, tests)),
             };
-            let next = asked.value().and_then(|page| page.next).map(|after| after.to_string());
-            (asked.troubles(model), listed, next, asked.value().map(|page| page.total))
+            let next = lookup.value().and_then(|page| page.next).map(|after| after.to_string());
+            (lookup.troubles(model), listed, next, lookup.value().map(|page| page.total))
         }
-        Answer::Running(asked) => {
-            let batches = asked.value().map_or(&[][..], |answer| &answer.batches);
+        Answer::Running(lookup) => {
+            let batches = lookup.value().map_or(&[][..], |answer| &answer.batches);
             let rows: Vec<BatchRow> = batches.iter().map(|batch| batch_row(model, batch)).collect();
-            let total = asked.value().map(|_| rows.len() as u64);
-            (asked.troubles(model), RunListing::Batches(rows), None, total)
+            let total = lookup.value().map(|_| rows.len() as u64);
+            (lookup.troubles(model), RunListing::Batches(rows), None, total)
         }
-        Answer::Workers(asked) => {
-            let rows = worker_rows(run, asked.value().map_or(&[], |answer| &answer.workers));
-            let total = asked.value().map(|_| rows.len() as u64);
-            (asked.troubles(model), RunListing::Workers(rows), None, total)
+        Answer::Workers(lookup) => {
+            let rows = worker_rows(run, lookup.value().map_or(&[], |answer| &answer.workers));
+            let total = lookup.value().map(|_| rows.len() as u64);
+            (lookup.troubles(model), RunListing::Workers(rows), None, total)
         }
-        Answer::Tasks(asked) => {
-            let rows = asked.value().map(|page| task_rows(model, &page.tasks)).unwrap_or_default();
-            let next = asked.value().and_then(|page| page.next.clone());
-            let total = asked.value().map(|_| rows.len() as u64);
-            (asked.troubles(model), RunListing::Tasks(rows), next, total)
+        Answer::Tasks(lookup) => {
+            let rows = lookup.value().map(|page| task_rows(model, &page.tasks)).unwrap_or_default();
+            let next = lookup.value().and_then(|page| page.next.clone());
+            let total = lookup.value().map(|_| rows.len() as u64);
+            (lookup.troubles(model), RunListing::Tasks(rows), next, total)
         }
     };
 
     let note = match total {
         None => NO_LIST.to_owned(),
-        Some(total) if let Some(note) = shortfall(run, wanted, tab, answer, total) => note,
-        Some(0) => empty(run, wanted, tab),
+        Some(total) if let Some(note) = missing_results_note(run, wanted, tab, answer, total) => note,
+        Some(0) => empty_list_note(run, wanted, tab),
         Some(total) if tab == Tab::Failed && (next.is_some() || !wanted.after.is_empty()) => {
             format!(
                 "{} failures in all; those with the same error are counted for each page.",
@@ -389,7 +402,13 @@ fn list(model: &PageModel, run: &RunRecord, wanted: &ListQuery, tab: Tab, answer
 /// A warning if the list, which has `total` entries, lacks results that the ended run has counted.
 ///
 /// A run's record is kept longer than its test results, and an empty list must not read as if nothing had failed.
-fn shortfall(run: &RunRecord, wanted: &ListQuery, tab: Tab, answer: &Answer, total: u64) -> Option<String> {
+fn missing_results_note(
+    run: &RunRecord,
+    wanted: &ListQuery,
+    tab: Tab,
+    answer: &Answer,
+    total: u64,
+) -> Option<String> {
     const GONE: &str = "The history no longer has all results of this run.";
     if run.state == RunState::Running {
         return None;
@@ -400,10 +419,13 @@ fn shortfall(run: &RunRecord, wanted: &ListQuery, tab: Tab, answer: &Answer, tot
     match answer {
         Answer::Running(_) => None,
         Answer::Workers(_) => (total == 0 && outcomes.ended() > 0).then(|| GONE.to_owned()),
-        Answer::Tasks(_) => (total == 0 && progress(run).0 > 0)
-            .then(|| "Its tasks have left the nodes' memory, so they are not listed here.".to_owned()),
+        Answer::Tasks(_) => {
+            let (done, _) = progress(run);
+            (total == 0 && done > 0)
+                .then(|| "Its tasks have left the nodes' memory, so they are not listed here.".to_owned())
+        }
         // A filtered list can't be compared with the run's counts, so rely on the node to say that results are missing.
-        Answer::Tests(asked) if is_filtered => asked.partial().map(|_| GONE.to_owned()),
+        Answer::Tests(lookup) if is_filtered => lookup.partial().map(|_| GONE.to_owned()),
         Answer::Tests(_) => {
             let counted = u64::from(match tab {
                 Tab::Failed => outcomes.failed + outcomes.errors,
@@ -417,7 +439,7 @@ fn shortfall(run: &RunRecord, wanted: &ListQuery, tab: Tab, answer: &Answer, tot
     }
 }
 
-fn empty(run: &RunRecord, wanted: &ListQuery, tab: Tab) -> String {
+fn empty_list_note(run: &RunRecord, wanted: &ListQuery, tab: Tab) -> String {
     let yet = if run.state == RunState::Running { " yet" } else { "" };
     match tab {
         Tab::Running => "No worker is running any of it now".to_owned(),
@@ -435,11 +457,11 @@ fn worker_rows(run: &RunRecord, workers: &[RunWorker]) -> Vec<RunWorkerRow> {
     let row = |worker: &RunWorker| {
         let counts = [(Tone::Bad, worker.failed, "failed"), (Tone::Warn, worker.flaky, "flaky")];
         let counted = counts.into_iter().filter(|(_, n, _)| *n > 0);
-        let of_it =
+        let worker_query =
             ListQuery { tab: Some(Tab::All), worker: worker.worker_id.clone(), ..ListQuery::default() };
         RunWorkerRow {
             name: shorten(&worker.worker_id, 128),
-            href: of_it.href(run.run),
+            href: worker_query.href(run.run),
             tests: grouped(worker.tests),
             percent: percent_of(worker.tests, most),
             troubles: counted
@@ -486,7 +508,7 @@ fn commands(run: &RunRecord, view: &ClusterView) -> Vec<Command> {
         return vec![command("Cancel this run", format!("cancel {number}"))];
     }
     let has_failed =
-        run.outcomes.failed + run.outcomes.errors > 0 || run.spec.tests == 0 && run.tasks.failed > 0;
+        run.outcomes.failed + run.outcomes.errors > 0 || (run.spec.tests == 0 && run.tasks.failed > 0);
     let failed = has_failed.then(|| command("Run the failed ones again", format!("retry {number} --failed")));
     let all = [
         command("Run all of it again", format!("retry {number}")),

@@ -66,22 +66,26 @@ impl Axis {
 
     /// Up to six ticks, at round times such as full minutes.
     pub fn ticks(&self) -> Vec<Tick> {
-        let length = self.until.as_second() - self.from.as_second();
+        let length_seconds = self.until.as_second() - self.from.as_second();
+
+        // Use the smallest round step with few enough intervals. A very long axis gets a step of several weeks.
         let max_intervals = |step| if step < MINUTE { MAX_INTERVALS_WITH_SECONDS } else { MAX_INTERVALS };
-        let round = STEPS_SECONDS.into_iter().find(|step| length <= step * max_intervals(*step));
-        let step = round.unwrap_or((length / MAX_INTERVALS / WEEK + 1) * WEEK);
+        let round_step = STEPS_SECONDS.into_iter().find(|step| length_seconds <= step * max_intervals(*step));
+        let step = round_step.unwrap_or((length_seconds / MAX_INTERVALS / WEEK + 1) * WEEK);
 
         let tick = |second: i64| {
             let at = Timestamp::from_second(second).ok()?;
             let form = match step {
                 ..MINUTE => "%H:%M:%S",
-                _ if length > 365 * DAY => "%Y-%m",
+                _ if length_seconds > 365 * DAY => "%Y-%m",
                 // Midnight shows the date, which tells the days of a longer axis apart.
                 _ if second % DAY == 0 => "%b %-d",
                 _ => "%H:%M",
             };
             Some(Tick { at: format!("{:.2}", self.percent(at)), text: at.strftime(form).to_string() })
         };
+
+        // The first tick is at the first multiple of the step on the axis.
         let first = (self.from.as_second() + step - 1).div_euclid(step) * step;
         (first..=self.until.as_second()).step_by(step as usize).filter_map(tick).collect()
     }

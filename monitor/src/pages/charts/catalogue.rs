@@ -5,150 +5,151 @@ use crate::pages::node_href;
 use web::charts::{Swatch, Unit};
 
 /// A metric in a chart. On a page about several nodes, a per-node metric has one line per node, named after that node.
-pub struct Source {
+pub struct ChartMetric {
     pub metric: &'static Metric,
     pub name: &'static str,
+    /// The colour and shape of the metric's line.
     pub swatch: Swatch,
 }
 
 /// The definition of a chart.
-pub struct Sketch {
+pub struct ChartDefinition {
     pub id: &'static str,
     pub title: &'static str,
     pub unit: Unit,
-    pub sources: &'static [Source],
+    pub metrics: &'static [ChartMetric],
     /// A value that the vertical axis must include, such as 100 for a percentage.
     pub capacity: Option<f64>,
 }
 
-const THROUGHPUT: Sketch = Sketch {
+const THROUGHPUT: ChartDefinition = ChartDefinition {
     id: "throughput",
     title: "Tasks finished per second",
     unit: Unit::PerSecond,
-    sources: &[
-        Source { metric: &metric::COMPLETED, name: "completed", swatch: Swatch::MAIN },
-        Source { metric: &metric::FAILED, name: "failed", swatch: Swatch::FAILED },
+    metrics: &[
+        ChartMetric { metric: &metric::COMPLETED, name: "completed", swatch: Swatch::MAIN },
+        ChartMetric { metric: &metric::FAILED, name: "failed", swatch: Swatch::FAILED },
     ],
     capacity: None,
 };
 
-const SUBMITTED: Sketch = Sketch {
+const SUBMITTED: ChartDefinition = ChartDefinition {
     id: "submitted",
     title: "Tasks submitted per second",
     unit: Unit::PerSecond,
-    sources: &[Source { metric: &metric::SUBMITTED, name: "submitted", swatch: Swatch::MAIN }],
+    metrics: &[ChartMetric { metric: &metric::SUBMITTED, name: "submitted", swatch: Swatch::MAIN }],
     capacity: None,
 };
 
-const QUEUE: Sketch = Sketch {
+const QUEUE: ChartDefinition = ChartDefinition {
     id: "queue",
     title: "Tasks waiting and running",
     unit: Unit::Count,
-    sources: &[
-        Source { metric: &metric::PENDING, name: "waiting", swatch: Swatch::MAIN },
-        Source { metric: &metric::RUNNING, name: "running", swatch: Swatch::SECOND },
+    metrics: &[
+        ChartMetric { metric: &metric::PENDING, name: "waiting", swatch: Swatch::MAIN },
+        ChartMetric { metric: &metric::RUNNING, name: "running", swatch: Swatch::SECOND },
     ],
     capacity: None,
 };
 
-const WRITES: Sketch = Sketch {
+const WRITES: ChartDefinition = ChartDefinition {
     id: "writes",
     title: "Writes per second",
     unit: Unit::PerSecond,
-    sources: &[Source { metric: &metric::WRITES, name: "done", swatch: Swatch::MAIN }],
+    metrics: &[ChartMetric { metric: &metric::WRITES, name: "done", swatch: Swatch::MAIN }],
     capacity: None,
 };
 
-const WRITES_OF_NODE: Sketch = Sketch {
-    sources: &[
-        Source { metric: &metric::WRITES, name: "done", swatch: Swatch::MAIN },
-        Source { metric: &metric::WRITES_FAILED, name: "failed", swatch: Swatch::FAILED },
+const WRITES_OF_NODE: ChartDefinition = ChartDefinition {
+    metrics: &[
+        ChartMetric { metric: &metric::WRITES, name: "done", swatch: Swatch::MAIN },
+        ChartMetric { metric: &metric::WRITES_FAILED, name: "failed", swatch: Swatch::FAILED },
     ],
     ..WRITES
 };
 
-const LATENCY: Sketch = Sketch {
+const LATENCY: ChartDefinition = ChartDefinition {
     id: "latency",
     title: "Write latency, p99",
     unit: Unit::Milliseconds,
-    sources: &[Source { metric: &metric::COMMIT_P99, name: "p99", swatch: Swatch::MAIN }],
+    metrics: &[ChartMetric { metric: &metric::COMMIT_P99, name: "p99", swatch: Swatch::MAIN }],
     capacity: None,
 };
 
-const LATENCY_OF_NODE: Sketch = Sketch {
+const LATENCY_OF_NODE: ChartDefinition = ChartDefinition {
     title: "Write latency",
-    sources: &[
-        Source { metric: &metric::COMMIT_P99, name: "p99", swatch: Swatch::MAIN },
-        Source { metric: &metric::COMMIT_P50, name: "median", swatch: Swatch::SECOND },
+    metrics: &[
+        ChartMetric { metric: &metric::COMMIT_P99, name: "p99", swatch: Swatch::MAIN },
+        ChartMetric { metric: &metric::COMMIT_P50, name: "median", swatch: Swatch::SECOND },
     ],
     ..LATENCY
 };
 
-const SYNC: Sketch = Sketch {
+const SYNC: ChartDefinition = ChartDefinition {
     id: "sync",
     title: "Log sync time, p99",
     unit: Unit::Milliseconds,
-    sources: &[Source { metric: &metric::LOG_SYNC_P99, name: "p99", swatch: Swatch::MAIN }],
+    metrics: &[ChartMetric { metric: &metric::LOG_SYNC_P99, name: "p99", swatch: Swatch::MAIN }],
     capacity: None,
 };
 
-const LAG: Sketch = Sketch {
+const LAG: ChartDefinition = ChartDefinition {
     id: "lag",
     title: "Replication lag, in log entries",
     unit: Unit::Count,
-    sources: &[Source { metric: &metric::LAG, name: "lag", swatch: Swatch::MAIN }],
+    metrics: &[ChartMetric { metric: &metric::LAG, name: "lag", swatch: Swatch::MAIN }],
     capacity: None,
 };
 
-const LAG_OF_NODE: Sketch = Sketch {
+const LAG_OF_NODE: ChartDefinition = ChartDefinition {
     title: "Lag, in log entries",
-    sources: &[
-        Source { metric: &metric::LAG, name: "replication", swatch: Swatch::MAIN },
-        Source { metric: &metric::DB_LAG, name: "database", swatch: Swatch::SECOND },
+    metrics: &[
+        ChartMetric { metric: &metric::LAG, name: "replication", swatch: Swatch::MAIN },
+        ChartMetric { metric: &metric::DB_LAG, name: "database", swatch: Swatch::SECOND },
     ],
     ..LAG
 };
 
-const REQUESTS: Sketch = Sketch {
+const REQUESTS: ChartDefinition = ChartDefinition {
     id: "requests",
     title: "Requests per second",
     unit: Unit::PerSecond,
-    sources: &[
-        Source { metric: &metric::REQUESTS, name: "all", swatch: Swatch::MAIN },
-        Source { metric: &metric::REQUESTS_FAILED, name: "failed", swatch: Swatch::FAILED },
+    metrics: &[
+        ChartMetric { metric: &metric::REQUESTS, name: "all", swatch: Swatch::MAIN },
+        ChartMetric { metric: &metric::REQUESTS_FAILED, name: "failed", swatch: Swatch::FAILED },
     ],
     capacity: None,
 };
 
-const FAILED_REQUESTS: Sketch = Sketch {
+const FAILED_REQUESTS: ChartDefinition = ChartDefinition {
     id: "failed",
     title: "Failed requests per second",
     unit: Unit::PerSecond,
-    sources: &[Source { metric: &metric::REQUESTS_FAILED, name: "failed", swatch: Swatch::FAILED }],
+    metrics: &[ChartMetric { metric: &metric::REQUESTS_FAILED, name: "failed", swatch: Swatch::FAILED }],
     capacity: None,
 };
 
-const CPU: Sketch = Sketch {
+const CPU: ChartDefinition = ChartDefinition {
     id: "cpu",
     title: "CPU, in percent of one core",
     unit: Unit::Percent,
-    sources: &[Source { metric: &metric::CPU, name: "used", swatch: Swatch::MAIN }],
+    metrics: &[ChartMetric { metric: &metric::CPU, name: "used", swatch: Swatch::MAIN }],
     capacity: None,
 };
 
-const MEMORY: Sketch = Sketch {
+const MEMORY: ChartDefinition = ChartDefinition {
     id: "memory",
     title: "Memory",
     unit: Unit::Bytes,
-    sources: &[Source { metric: &metric::MEMORY, name: "resident", swatch: Swatch::MAIN }],
+    metrics: &[ChartMetric { metric: &metric::MEMORY, name: "resident", swatch: Swatch::MAIN }],
     capacity: None,
 };
 
-const DISK: Sketch = Sketch {
+const DISK: ChartDefinition = ChartDefinition {
     id: "disk",
     title: "Disk used",
     unit: Unit::Percent,
-    sources: &[Source { metric: &metric::DISK, name: "used", swatch: Swatch::MAIN }],
+    metrics: &[ChartMetric { metric: &metric::DISK, name: "used", swatch: Swatch::MAIN }],
     capacity: Some(100.0),
 };
 
@@ -167,7 +168,7 @@ pub enum Subject<'a> {
 }
 
 impl<'a> Subject<'a> {
-    pub(super) fn sketches(self) -> &'static [Sketch] {
+    pub(super) fn definitions(self) -> &'static [ChartDefinition] {
         match self {
             Subject::Cluster => &[THROUGHPUT, LATENCY, QUEUE],
             Subject::Nodes => &[SUBMITTED, LAG, SYNC],
@@ -208,9 +209,9 @@ pub fn metrics(subject: Subject<'_>) -> Vec<&'static Metric> {
         metrics.push(&metric::WORKERS);
     }
 
-    for source in subject.sketches().iter().flat_map(|sketch| sketch.sources) {
-        if !metrics.contains(&source.metric) {
-            metrics.push(source.metric);
+    for drawn in subject.definitions().iter().flat_map(|definition| definition.metrics) {
+        if !metrics.contains(&drawn.metric) {
+            metrics.push(drawn.metric);
         }
     }
     metrics

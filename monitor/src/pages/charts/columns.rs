@@ -20,6 +20,7 @@ pub struct Columns {
 }
 
 impl Columns {
+    /// Makes a column for each time at which `answer` has a value, and one for each gap.
     pub fn of(answer: &Answer) -> Columns {
         let points = answer.series.iter().flat_map(|series| &series.points);
         let recorded: BTreeSet<Timestamp> =
@@ -54,7 +55,7 @@ impl Columns {
     }
 
     /// Whether the columns go on until `end`, apart from the samples that are still on their way into history.
-    pub fn reach(&self, end: Timestamp) -> bool {
+    pub fn extend_to(&self, end: Timestamp) -> bool {
         const UNDER_WAY_SECONDS: i64 = 15;
         let allowed_seconds = 2 * self.usual_seconds + UNDER_WAY_SECONDS;
         self.times.last().is_some_and(|last| end.duration_since(*last).as_secs() <= allowed_seconds)

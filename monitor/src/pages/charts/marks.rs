@@ -14,9 +14,10 @@ use web::charts::{Icon, MarkKind, MarkedEvent, Marks, Shade};
 const APART_PERCENT: f64 = 4.5;
 /// The most events that one icon names.
 const MAX_NAMED: usize = 4;
+/// The most characters of an event's text in an icon's tooltip.
 const MAX_NAMED_CHARS: usize = 120;
 /// The most events of one kind that get vertical lines. With more events none is drawn, as they would hide the values.
-const MAX_RULES: usize = 12;
+const MAX_VERTICAL_LINES: usize = 12;
 /// The most events in the list below the charts.
 const MAX_LISTED: usize = 50;
 
@@ -76,6 +77,7 @@ impl Events {
         self.events.iter().rev().take(MAX_LISTED).map(row).collect()
     }
 
+    /// The icons, vertical lines (`rules`) and bars for the events of one kind. None if there is no such event.
     fn marks_of(&self, kind: MarkKind) -> Option<Marks> {
         let events: Vec<&Event> = self.events.iter().filter(|event| event.kind == kind).collect();
         if events.is_empty() {
@@ -93,17 +95,19 @@ impl Events {
 
         // An incident that began before the axis has a bar, but no line that would suggest its start.
         let begun = events.iter().filter(|event| event.at >= self.axis.from);
+        // Each line is an SVG path from the top of the chart to its bottom.
         let rules = begun.map(|event| format!("M{:.2} 0V100", position(event)));
         let bars = events.iter().filter_map(|event| Some(self.axis.shade(event.at, event.until?)));
         Some(Marks {
             kind,
             legend: counted(events.len() as u64, kind.name()),
             icons: groups.iter().map(|group| self.icon(group)).collect(),
-            rules: if events.len() <= MAX_RULES { rules.collect() } else { String::new() },
+            rules: if events.len() <= MAX_VERTICAL_LINES { rules.collect() } else { String::new() },
             bars: merged(bars),
         })
     }
 
+    /// One icon for a group of close events, with a tooltip that names the first of them.
     fn icon(&self, group: &[&Event]) -> Icon {
         let line = |event: &&Event| {
             format!("{}: {}", moment(event.at, self.now).text, shorten(&event.text, MAX_NAMED_CHARS))

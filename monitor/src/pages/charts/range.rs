@@ -15,6 +15,7 @@ pub struct Range {
     until: Option<Timestamp>,
 }
 
+/// The ranges that a reader can pick by name. Each ends now.
 const RANGES: [Range; 7] = [
     Range { name: "5m", seconds: 300, until: None },
     Range { name: "15m", seconds: 900, until: None },

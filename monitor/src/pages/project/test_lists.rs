@@ -2,8 +2,10 @@
 //!
 //! Invariant: a list says "no test was flaky", or the like, only if a node has searched for such tests. Otherwise an
 //! empty list says why the answer is not known.
+//!
+//! A test's *trend* is its result in each run that the page covers. Here, a *verdict* is one such result.
 
-use super::{HISTORY_RUNS, SHOWN_TESTS};
+use super::{RUNS_WITHOUT_TRENDS, SHOWN_TESTS};
 use crate::pages::PageModel;
 use crate::pages::cluster_lookup::ClusterLookup;
 use crate::pages::format::{counted, grouped, moment, without_middle};
@@ -37,10 +39,10 @@ pub enum TestFacts {
 
 pub(super) struct Lists {
     pub(super) flaky: TestList<FlakyRow>,
-    /// None if it is not known.
+    /// How many tests were flaky, including those beyond the list. None if that is not known.
     pub(super) flaky_total: Option<u64>,
     pub(super) slower: TestList<DurationRow>,
-    /// None if it is not known.
+    /// How many tests became slower, including those beyond the list. None if that is not known.
     pub(super) slower_total: Option<u64>,
     pub(super) slowest: TestList<DurationRow>,
     /// What the answers lack, one sentence each.
@@ -48,6 +50,7 @@ pub(super) struct Lists {
 }
 
 impl Lists {
+    /// Empty lists, each of which shows `why` in place of rows.
     fn unknown(why: &str) -> Lists {
         Lists {
             flaky: list(Vec::new(), why),
@@ -68,12 +71,12 @@ pub(super) fn lists(model: &PageModel, facts: &TestFacts, covered: &[&RunRecord]
     match facts {
         TestFacts::NoTests => Lists::unknown("No run has test results yet"),
         TestFacts::Totals { flaky, slowest } => from_totals(model, flaky, slowest),
-        TestFacts::Trends(asked) => {
-            let mut lists = match asked.value() {
+        TestFacts::Trends(lookup) => {
+            let mut lists = match lookup.value() {
                 Some(trends) => from_trends(model, trends, covered),
                 None => Lists::unknown(NO_ANSWER),
             };
-            lists.missing.extend(asked.troubles(model).missing);
+            lists.missing.extend(lookup.troubles(model).missing);
             lists
         }
     }
@@ -96,10 +99,10 @@ fn from_trends(model: &PageModel, trends: &TestTrends, covered: &[&RunRecord]) -
 
     let flaky_rows = trends.flaky.iter().filter_map(|test| flaky_row(model, test, covered)).collect();
     let mut flaky = list(flaky_rows, NO_FLAKY);
-    flaky.note = left_out(trends.flaky_total);
+    flaky.note = truncation_note(trends.flaky_total);
 
     let mut slower = list(trends.slower.iter().filter_map(duration_row).collect(), "No test became slower");
-    slower.note = left_out(trends.slower_total);
+    slower.note = truncation_note(trends.slower_total);
     if trends.compared == 0 {
         slower.empty = "Too few runs to tell".to_owned();
         slower.note = format!("A test is compared once it has passed {MIN_PASSES} times.");
@@ -115,7 +118,7 @@ fn from_trends(model: &PageModel, trends: &TestTrends, covered: &[&RunRecord]) -
     }
 }
 
-fn left_out(total: u64) -> String {
+fn truncation_note(total: u64) -> String {
     if total <= SHOWN_TESTS as u64 {
         return String::new();
     }
@@ -123,8 +126,8 @@ fn left_out(total: u64) -> String {
 }
 
 fn flaky_row(model: &PageModel, test: &TestTrend, covered: &[&RunRecord]) -> Option<FlakyRow> {
-    let last = test.verdicts.iter().rfind(|verdict| verdict.flaky)?.run;
-    let last_run = covered.iter().find(|run| run.run == last);
+    let last_flaky_run = test.verdicts.iter().rfind(|verdict| verdict.flaky)?.run;
+    let run_record = covered.iter().find(|run| run.run == last_flaky_run);
     let times = test.verdicts.iter().filter(|verdict| verdict.flaky).count();
 
     let shown = &test.verdicts[test.verdicts.len().saturating_sub(STRIP_RUNS)..];
@@ -136,10 +139,10 @@ fn flaky_row(model: &PageModel, test: &TestTrend, covered: &[&RunRecord]) -> Opt
 
     Some(FlakyRow {
         name: without_middle(&test.test, SHOWN_NAME_CHARS),
-        href: test_href(&test.test, last),
+        href: test_href(&test.test, last_flaky_run),
         flaky: format!("{times} of {}", counted(test.verdicts.len() as u64, "run")),
         strip: Some(strip),
-        last: last_run.map(|run| (last, moment(run.started_at, model.view.at))),
+        last: run_record.map(|run| (last_flaky_run, moment(run.started_at, model.view.at))),
     })
 }
 
@@ -167,6 +170,7 @@ fn duration_row(test: &TestTrend) -> Option<DurationRow> {
     })
 }
 
+/// The lists for nodes that have no trends. Such nodes can't tell which tests became slower.
 fn from_totals(
     model: &PageModel,
     flaky: &ClusterLookup<TestHistoryPage>,
@@ -175,8 +179,8 @@ fn from_totals(
     let mut lists = Lists::unknown(NO_ANSWER);
     lists.slower.empty = "Upgrade the nodes to see which tests became slower".to_owned();
     lists.missing.push(format!(
-        "The nodes run an older release. The lists of tests cover the last {HISTORY_RUNS} runs of all branches, and a \
-         test counts as flaky only if it passed in a rerun"
+        "The nodes run an older release. The lists of tests cover the last {RUNS_WITHOUT_TRENDS} runs of all \
+         branches, and a test counts as flaky only if it passed in a rerun"
     ));
     lists.missing.extend(flaky.troubles(model).missing);
 
@@ -194,7 +198,7 @@ fn from_totals(
         // is unknown.
         let is_full = rows.len() == SHOWN_TESTS;
         lists.flaky_total = (!is_full).then_some(rows.len() as u64);
-        lists.flaky = list(rows, &format!("No test was flaky in the last {HISTORY_RUNS} runs"));
+        lists.flaky = list(rows, &format!("No test was flaky in the last {RUNS_WITHOUT_TRENDS} runs"));
         if is_full {
             lists.flaky.note = format!("The first {SHOWN_TESTS} tests are shown.");
         }
