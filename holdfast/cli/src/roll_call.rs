@@ -24,15 +24,15 @@ pub struct RollCall {
 impl RollCall {
     /// Asks the client's addresses, and then the peers that they list. `limit` applies to each request.
     pub async fn take(client: &Client, limit: Duration) -> RollCall {
-        let mut call = RollCall::default();
+        let mut roll_call = RollCall::default();
         let given = client.addresses();
         let answers = join_all(given.iter().map(|address| status_at(client, address, limit))).await;
         for (address, answer) in given.iter().cloned().zip(answers) {
             match answer {
                 Ok(status) => {
-                    call.answers.insert(address, status);
+                    roll_call.answers.insert(address, status);
                 }
-                Err(error) => call.failures.push((address, error)),
+                Err(error) => roll_call.failures.push((address, error)),
             }
         }
 
@@ -41,7 +41,7 @@ impl RollCall {
         let mut asked = BTreeSet::from_iter(given.iter().cloned());
         for _ in 0..2 {
             let mut requests = Vec::new();
-            for status in call.answers.values() {
+            for status in roll_call.answers.values() {
                 for peer in &status.peers {
                     if asked.insert(peer.address.clone()) {
                         let cluster_id = status.cluster_id.clone();
@@ -49,9 +49,9 @@ impl RollCall {
                     }
                 }
             }
-            call.answers.extend(join_all(requests).await.into_iter().flatten());
+            roll_call.answers.extend(join_all(requests).await.into_iter().flatten());
         }
-        call
+        roll_call
     }
 
     /// Returns the name of every node that has answered, or that an answering node knows.
@@ -118,7 +118,8 @@ async fn ask_peer(
     client.with_deadline(limit).confirm_peer(&address, &cluster_id).await.ok()?;
 
     let status = status_at(client, &address, limit).await.ok()?;
-    let is_of_other_cluster = status.cluster_id.as_ref().is_some_and(|own| *own != cluster_id);
+    let is_of_other_cluster =
+        status.cluster_id.as_ref().is_some_and(|reported_id| *reported_id != cluster_id);
     if is_of_other_cluster {
         return None;
     }

@@ -16,7 +16,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// The time between two signs of life. Several fit into the time after which a silent client's run is cancelled.
-const SIGN_INTERVAL: Duration = Duration::from_secs(12);
+const SIGN_OF_LIFE_INTERVAL: Duration = Duration::from_secs(12);
 /// The time between two requests that keep an unattended run open. The cluster finishes it after ten idle seconds.
 const KEEP_OPEN_INTERVAL: Duration = Duration::from_secs(3);
 /// How long the request that ends a run may take. The limit is short, because the client already has its results.
@@ -65,14 +65,14 @@ pub struct StartedRun {
 }
 
 impl StartedRun {
-    /// Starts the run, or finds it if the cluster already knows its id. The request is repeated for up to `give_up`.
+    /// Starts the run, or finds it if the cluster already knows its id. The request is repeated for up to `give_up_after`.
     pub async fn start(
         client: &Client,
         run: &NewRun,
-        give_up: Duration,
+        give_up_after: Duration,
         screen: &Screen,
     ) -> Result<StartedRun, ClientError> {
-        let started: RunStarted = until_taken(client, "/api/runs", run, give_up, screen).await?;
+        let started: RunStarted = until_taken(client, "/api/runs", run, give_up_after, screen).await?;
         Ok(StartedRun { client: client.clone(), number: started.run, request: run.clone() })
     }
 
@@ -87,17 +87,19 @@ impl StartedRun {
 
     /// Resumes the run if the cluster finished it for being idle, and returns whether it did so. A run that someone
     /// ended or cancelled while it was running stays over.
-    pub async fn resume(&self, give_up: Duration, screen: &Screen) -> Result<bool, ClientError> {
+    pub async fn resume(&self, give_up_after: Duration, screen: &Screen) -> Result<bool, ClientError> {
         let path = format!("/api/runs/{}/attend", self.number);
         let body = json!({});
         let began = Instant::now();
-        let time_left = || give_up.saturating_sub(began.elapsed());
+        let time_left = || give_up_after.saturating_sub(began.elapsed());
 
+        // The answer to a sign of life has the run's state.
         let before: RunStanding = until_taken(&self.client, &path, &body, time_left(), screen).await?;
         if before.state != RunState::Finished {
             return Ok(false);
         }
 
+        // Starting the run again resumes it only if it was finished for being idle. The state shows whether it was.
         Self::start(&self.client, &self.request, time_left(), screen).await?;
         let after: RunStanding = until_taken(&self.client, &path, &body, time_left(), screen).await?;
         Ok(after.state == RunState::Running)
@@ -107,7 +109,7 @@ impl StartedRun {
     pub async fn attend(&self) -> String {
         let path = format!("/api/runs/{}/attend", self.number);
         loop {
-            tokio::time::sleep(SIGN_INTERVAL).await;
+            tokio::time::sleep(SIGN_OF_LIFE_INTERVAL).await;
 
             // Errors are ignored, because the requests for the batches meet the same errors and report them.
             let answer = self.client.post::<_, RunStanding>(&path, &json!({}), Repeat::Idempotent).await;

@@ -69,8 +69,8 @@ impl HiddenInput {
 
         let mut without_echo = before.clone();
         without_echo.local_modes.remove(rustix::termios::LocalModes::ECHO);
-        let now = rustix::termios::OptionalActions::Now;
-        let is_changed = rustix::termios::tcsetattr(&stdin, now, &without_echo).is_ok();
+        let immediately = rustix::termios::OptionalActions::Now;
+        let is_changed = rustix::termios::tcsetattr(&stdin, immediately, &without_echo).is_ok();
         HiddenInput { settings_to_restore: is_changed.then_some(before) }
     }
 }
@@ -78,8 +78,8 @@ impl HiddenInput {
 impl Drop for HiddenInput {
     fn drop(&mut self) {
         if let Some(before) = &self.settings_to_restore {
-            let now = rustix::termios::OptionalActions::Now;
-            let _ = rustix::termios::tcsetattr(std::io::stdin(), now, before);
+            let immediately = rustix::termios::OptionalActions::Now;
+            let _ = rustix::termios::tcsetattr(std::io::stdin(), immediately, before);
         }
     }
 }

@@ -37,18 +37,18 @@ impl SettingsCommand {
 
 /// Shows the settings with these names, or all settings if there are no names.
 async fn get(cluster: &ClusterArgs, names: &[String]) -> Result<(), CliError> {
-    let mut found: Settings = cluster.client()?.get("/api/settings").await?;
+    let mut answer: Settings = cluster.client()?.get("/api/settings").await?;
 
     for name in names {
-        if !found.settings.iter().any(|setting| setting.name == *name) {
-            let known: Vec<&str> = found.settings.iter().map(|setting| setting.name.as_str()).collect();
+        if !answer.settings.iter().any(|setting| setting.name == *name) {
+            let known: Vec<&str> = answer.settings.iter().map(|setting| setting.name.as_str()).collect();
             let why = format!("there is no setting `{name}`; the settings are {}", known.join(", "));
             return Err(CliError::Usage(why));
         }
     }
 
-    found.settings.retain(|setting| names.is_empty() || names.contains(&setting.name));
-    show(cluster, &found);
+    answer.settings.retain(|setting| names.is_empty() || names.contains(&setting.name));
+    show(cluster, &answer);
     Ok(())
 }
 
@@ -62,13 +62,13 @@ async fn set(cluster: &ClusterArgs, changes: BTreeMap<String, u64>) -> Result<()
     Ok(())
 }
 
-fn show(cluster: &ClusterArgs, found: &Settings) {
+fn show(cluster: &ClusterArgs, answer: &Settings) {
     if cluster.json {
-        print::json(found);
+        print::json(answer);
         return;
     }
 
-    let rows = found.settings.iter().map(|setting| {
+    let rows = answer.settings.iter().map(|setting| {
         [
             setting.name.clone(),
             setting.value.to_string(),

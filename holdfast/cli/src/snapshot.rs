@@ -80,7 +80,7 @@ impl SnapshotCommand {
     }
 }
 
-/// The node ids from which the command works out which members it has left out.
+/// The members, and those of them that were asked. The command names the others in a note.
 #[derive(Default)]
 struct Coverage {
     /// All members that the asked nodes know.

@@ -12,7 +12,8 @@ use api::cluster::Status;
 use client::Client;
 use futures_util::future::join_all;
 
-const PATH: &str = "/api/auth/keys";
+const KEYS_PATH: &str = "/api/auth/keys";
+/// The advice that ends the messages about a secret that does not match.
 const ROTATE: &str = "Undo the change. To replace a secret, add the new one to every node's keyring before any node uses it; see \"Rotate keys\" in the manual";
 
 /// A reason why a node must not be restarted. Each message speaks of that node as "it".
@@ -43,7 +44,7 @@ enum Blocker {
 /// Fails if the node at `address`, whose status is `node`, must not be restarted.
 pub(super) async fn check(client: &Client, address: &str, node: &Status) -> Result<(), CliError> {
     let name = &node.node_id;
-    let own: NodeKeys = match client.at(address).get(PATH).await {
+    let node_keys: NodeKeys = match client.at(address).get(KEYS_PATH).await {
         Ok(keys) => keys,
         // A node of an earlier release can't tell, and its upgrade needs this restart.
         Err(error) if error.code() == Some(ErrorCode::UnknownEndpoint) => return Ok(()),
@@ -59,7 +60,7 @@ pub(super) async fn check(client: &Client, address: &str, node: &Status) -> Resu
     };
 
     let requests = node.peers.iter().filter(|peer| peer.reachable).map(|peer| async {
-        let keys = client.at(&peer.address).with_deadline(REQUEST_LIMIT).get::<NodeKeys>(PATH).await;
+        let keys = client.at(&peer.address).with_deadline(REQUEST_LIMIT).get::<NodeKeys>(KEYS_PATH).await;
         (peer.node_id.clone(), keys.ok())
     });
     let peers = join_all(requests).await;
@@ -70,7 +71,7 @@ pub(super) async fn check(client: &Client, address: &str, node: &Status) -> Resu
         current_peer_keys.push((peer.clone(), current));
     }
 
-    match failure_to_rejoin(&own, &current_peer_keys).or_else(|| lost_protection(&own, &peers)) {
+    match failure_to_rejoin(&node_keys, &current_peer_keys).or_else(|| lost_protection(&node_keys, &peers)) {
         Some(why) => Err(CliError::NotSo(format!("{name} was not restarted: {why}"))),
         None => Ok(()),
     }
@@ -79,18 +80,18 @@ pub(super) async fn check(client: &Client, address: &str, node: &Status) -> Resu
 /// Returns the reason why the node would not start, or could not talk to a peer or to this command afterwards.
 ///
 /// `peers` has the name of each connected peer, and its current keys if it reported them.
-fn failure_to_rejoin(own: &NodeKeys, peers: &[(String, Option<KeyIds>)]) -> Option<Blocker> {
-    if let Some(fault) = &own.next_start.fault {
+fn failure_to_rejoin(node_keys: &NodeKeys, peers: &[(String, Option<KeyIds>)]) -> Option<Blocker> {
+    if let Some(fault) = &node_keys.next_start.fault {
         return Some(Blocker::Fault(fault.clone()));
     }
-    let next_keys = own.next_start.keys.as_ref()?;
+    let next_keys = node_keys.next_start.keys.as_ref()?;
 
     let no_peer_reported = peers.iter().all(|(_, keys)| keys.is_none());
     for (peer, reported) in peers {
         let peer_keys = match reported {
             Some(keys) => keys,
             // The node's current keys are then the only ones that are known to work with its peers.
-            None if no_peer_reported => &own.current,
+            None if no_peer_reported => &node_keys.current,
             None => continue,
         };
 
@@ -101,13 +102,13 @@ fn failure_to_rejoin(own: &NodeKeys, peers: &[(String, Option<KeyIds>)]) -> Opti
         }
     }
 
-    own.next_start.refuses_caller.then_some(Blocker::Caller)
+    node_keys.next_start.refuses_caller.then_some(Blocker::Caller)
 }
 
 /// Finds a protection that the node would lose in the restart, although a peer would keep it through its own restart.
-fn lost_protection(own: &NodeKeys, peers: &[(String, Option<NodeKeys>)]) -> Option<Blocker> {
-    let mut lost = protections(&own.current);
-    let kept = protections(own.next_start.keys.as_ref()?);
+fn lost_protection(node_keys: &NodeKeys, peers: &[(String, Option<NodeKeys>)]) -> Option<Blocker> {
+    let mut lost = protections(&node_keys.current);
+    let kept = protections(node_keys.next_start.keys.as_ref()?);
     lost.retain(|key| !kept.contains(key));
 
     for (peer, keys) in peers {
@@ -122,7 +123,7 @@ fn lost_protection(own: &NodeKeys, peers: &[(String, Option<NodeKeys>)]) -> Opti
 
 /// Returns the config keys of the protections that a node with these keys has turned on.
 ///
-/// Only protections count that one node can turn off while it still works with its peers.
+/// The list covers only the protections that a node can turn off alone and still work with its peers.
 fn protections(keys: &KeyIds) -> Vec<&'static str> {
     let mut config_keys = Vec::new();
     if !keys.token.is_empty() {
@@ -134,29 +135,29 @@ fn protections(keys: &KeyIds) -> Vec<&'static str> {
     config_keys
 }
 
-/// Returns the reason why a node with the keys `called` refuses one with the keys `caller`.
+/// Returns the reason why a node with the keys `receiver` refuses a connection from one with the keys `caller`.
 ///
 /// `peer` is the name that the message gives to the node that is not being restarted.
-fn refusal(caller: &KeyIds, called: &KeyIds, peer: &str) -> Option<Blocker> {
+fn refusal(caller: &KeyIds, receiver: &KeyIds, peer: &str) -> Option<Blocker> {
     // A node uses the first secret of its keyring, and accepts all of them.
     let is_unknown =
         |used: &[String], accepted: &[String]| used.first().is_some_and(|id| !accepted.contains(id));
 
     // A node without token secrets accepts any caller, so authentication may be turned on or off one node at a time.
-    if !called.token.is_empty() && is_unknown(&caller.token, &called.token) {
+    if !receiver.token.is_empty() && is_unknown(&caller.token, &receiver.token) {
         return Some(Blocker::TokenSecret(peer.to_owned()));
     }
-    if is_unknown(&caller.cluster, &called.cluster) {
+    if is_unknown(&caller.cluster, &receiver.cluster) {
         return Some(Blocker::ClusterSecret(peer.to_owned()));
     }
-    if caller.certificate.is_some() != called.certificate.is_some() {
+    if caller.certificate.is_some() != receiver.certificate.is_some() {
         return Some(Blocker::Tls(peer.to_owned()));
     }
 
     // Without `ca_path` a node trusts the system's authorities, which the ids don't show.
     let is_untrusted = !caller.issuer_keys.is_empty()
-        && !called.authority_keys.is_empty()
-        && !caller.issuer_keys.iter().any(|id| called.authority_keys.contains(id));
+        && !receiver.authority_keys.is_empty()
+        && !caller.issuer_keys.iter().any(|id| receiver.authority_keys.contains(id));
     if is_untrusted {
         return Some(Blocker::Authority(peer.to_owned()));
     }

@@ -40,12 +40,12 @@ fn one_per_name(tests: &[RunTest]) -> Vec<&RunTest> {
     let failed_names: BTreeSet<&String> =
         tests.iter().filter(|test| has_failed(test)).map(|test| &test.result.test).collect();
 
-    let mut seen = BTreeSet::new();
+    let mut kept_names = BTreeSet::new();
     let mut kept = Vec::new();
     for test in tests {
         let name = &test.result.test;
         let failed_only_elsewhere = !has_failed(test) && failed_names.contains(name);
-        if !failed_only_elsewhere && seen.insert(name) {
+        if !failed_only_elsewhere && kept_names.insert(name) {
             kept.push(test);
         }
     }
@@ -93,7 +93,7 @@ impl Difference {
         let slower: Vec<String> = self
             .slower
             .iter()
-            .map(|(test, then, now)| format!("{test}   {then:.2} s, now {now:.2} s"))
+            .map(|(test, earlier, later)| format!("{test}   {earlier:.2} s, now {later:.2} s"))
             .collect();
         let kinds = [
             ("fail now", Tone::Bad, &self.fails_now),

@@ -78,7 +78,7 @@ pub struct ListCommand {
 #[derive(Debug, clap::Args)]
 pub struct RetryCommand {
     #[command(flatten)]
-    one: RunArgs,
+    target: RunArgs,
     #[command(flatten)]
     pages: PagesArgs,
     /// Only those that failed or did not run.
@@ -89,7 +89,7 @@ pub struct RetryCommand {
 #[derive(Debug, clap::Args)]
 pub struct CancelCommand {
     #[command(flatten)]
-    one: RunArgs,
+    target: RunArgs,
     /// Why; the run's page and its client show it.
     #[arg(long, default_value = "cancelled by hand", value_name = "TEXT")]
     reason: String,
@@ -98,7 +98,7 @@ pub struct CancelCommand {
 #[derive(Debug, clap::Args)]
 pub struct SlowCommand {
     #[command(flatten)]
-    one: RunArgs,
+    target: RunArgs,
     /// Maximum number of tests.
     #[arg(long, default_value_t = 20, value_name = "N", value_parser = limit)]
     limit: usize,
@@ -119,11 +119,12 @@ pub struct FlakyCommand {
 #[derive(Debug, clap::Args)]
 pub struct CompareCommand {
     #[command(flatten)]
-    one: RunArgs,
+    target: RunArgs,
     /// The later run.
     with: String,
 }
 
+/// Parses the value of `--limit`.
 fn limit(text: &str) -> Result<usize, String> {
     let number = text.parse().ok().filter(|n| (1..=PAGE_MAX).contains(n));
     number.ok_or_else(|| format!("must be a number from 1 to {PAGE_MAX}"))
@@ -255,7 +256,8 @@ impl ListCommand {
         // OUTCOME has any number of words, or none. So scripts count the columns before it from the left, and those
         // after it from the right. A new column must go directly after OUTCOME, where it changes neither count.
         let header = ["RUN", "NAME", "PROJECT", "STATE", "OUTCOME", "RESULT", "TOOK", "STARTED", "BY"];
-        print::table_of_states(header, 5, rows);
+        let result_column = 5;
+        print::table_of_states(header, result_column, rows);
         Ok(0)
     }
 }
@@ -407,14 +409,14 @@ struct RunnerFailures {
 /// A client that follows a run records a runner's failure as the run's `reason`, so a run with a reason needs no search.
 /// The search is for runs that were started with `--detach`, which no client follows.
 async fn runner_failures(client: &Client, run: &RunRecord) -> Result<RunnerFailures, CliError> {
-    let counted = run.tasks.failed as usize;
-    if counted == 0 || run.reason.is_some() {
+    let failed_count = run.tasks.failed as usize;
+    if failed_count == 0 || run.reason.is_some() {
         return Ok(RunnerFailures::default());
     }
 
     let mut tasks = tasks_in_memory(client, run, TaskState::Failed).await?;
-    if tasks.len() < counted {
-        // The history can't be searched by run, but the ids of a run's batches begin with the run's.
+    if tasks.len() < failed_count {
+        // The history can't be searched by run, but the ids of a run's batches begin with the run's id.
         let prefix = percent_encode(&run.spec.run_id);
         let path = format!("/api/results?id_prefix={prefix}&status={}&limit={PAGE_MAX}", TaskState::Failed);
         let mut stored = history_read::get::<TaskPage>(client, &path).await?.tasks;
@@ -424,7 +426,7 @@ async fn runner_failures(client: &Client, run: &RunRecord) -> Result<RunnerFailu
         }
     }
 
-    let missing_tasks = counted.saturating_sub(tasks.len());
+    let missing_tasks = failed_count.saturating_sub(tasks.len());
     let errors = tasks.into_iter().filter_map(|task| task.error).filter(|why| blames_runner(why)).collect();
     Ok(RunnerFailures { errors, missing_tasks })
 }
@@ -463,18 +465,18 @@ fn test_line(test: &RunTest) -> String {
 
 impl RetryCommand {
     async fn run(self) -> Result<u8, CliError> {
-        let client = self.one.cluster.client()?;
-        let run = fetch_record(&client, &self.one.run).await?;
+        let client = self.target.cluster.client()?;
+        let run = fetch_record(&client, &self.target.run).await?;
         let number = run.run;
         if run.state == RunState::Running {
-            let cancel = crate::run_record::cancel_command(number, &self.one.cluster);
+            let cancel = crate::run_record::cancel_command(number, &self.target.cluster);
             return Err(CliError::NotSo(format!(
                 "run {number} has not ended. Without its client it ends by itself within a minute; to end it now: \
                  {cancel}"
             )));
         }
         if has_only_single_tasks(&run) {
-            return requeue_tasks(&client, &run, self.failed, self.one.cluster.json).await;
+            return requeue_tasks(&client, &run, self.failed, self.target.cluster.json).await;
         }
 
         let origin = origin_of(&run)?;
@@ -485,7 +487,7 @@ impl RetryCommand {
 
         if choice.is_empty() {
             let message = format!("no test of run {number} failed");
-            if self.one.cluster.json {
+            if self.target.cluster.json {
                 print::say(&message);
                 print::json(&run);
             } else {
@@ -501,7 +503,7 @@ impl RetryCommand {
             )));
         }
 
-        let command = origin.command(self.one.cluster, self.pages, &run.spec.name)?;
+        let command = origin.command(self.target.cluster, self.pages, &run.spec.name)?;
         let repeats = RerunSelection { run: number, failed: self.failed };
         command.run_in(Path::new(&cwd), choice, Some(repeats)).await
     }
@@ -543,7 +545,7 @@ async fn tests_to_retry(
     Ok(selection.skipping_done(done, failed))
 }
 
-/// Returns the selection of tests that the run itself was given.
+/// Returns the selection of tests that the run itself was given. The default choice selects every test.
 async fn original_selection(client: &Client, run: &RunRecord, origin: &Origin) -> Result<Choice, CliError> {
     let Some(repeated) = &origin.repeats else { return Ok(Choice::default()) };
     if has_all_verdicts(run) {
@@ -650,13 +652,13 @@ async fn requeue_tasks(
 
 impl CancelCommand {
     async fn run(self) -> Result<u8, CliError> {
-        let client = self.one.cluster.client()?.without_waiting_for_quorum();
-        let standing = end(&client, &self.one.run, Some(&self.reason)).await?;
+        let client = self.target.cluster.client()?.without_waiting_for_quorum();
+        let standing = end(&client, &self.target.run, Some(&self.reason)).await?;
 
-        if self.one.cluster.json {
+        if self.target.cluster.json {
             print::json(&standing);
         } else {
-            print::out(&format!("run {} is {}", print::visible(&self.one.run), standing.state.as_str()));
+            print::out(&format!("run {} is {}", print::visible(&self.target.run), standing.state.as_str()));
         }
         Ok(if standing.state == RunState::Cancelled { 0 } else { EXIT_NOT_SO })
     }
@@ -664,10 +666,13 @@ impl CancelCommand {
 
 impl SlowCommand {
     async fn run(self) -> Result<u8, CliError> {
-        let path =
-            format!("/api/runs/{}/tests?order=slowest&limit={}", percent_encode(&self.one.run), self.limit);
-        let page: RunTestPage = history_read::get(&self.one.cluster.client()?, &path).await?;
-        if self.one.cluster.json {
+        let path = format!(
+            "/api/runs/{}/tests?order=slowest&limit={}",
+            percent_encode(&self.target.run),
+            self.limit
+        );
+        let page: RunTestPage = history_read::get(&self.target.cluster.client()?, &path).await?;
+        if self.target.cluster.json {
             print::json(&page);
             return Ok(0);
         }
@@ -681,7 +686,7 @@ impl SlowCommand {
     }
 }
 
-/// Returns the tests of the history at `path` whose verdict changed although the code did not.
+/// Returns the tests whose verdict changed although the code did not. `path` is a query of the tests' history.
 async fn flaky_tests(client: &Client, path: &str) -> Result<TestHistoryPage, CliError> {
     match history_read::get(client, &format!("{path}&only_flaky=true")).await {
         // A node of an earlier release refuses the parameter. It can't tell which runs had the same code, so only a
@@ -714,8 +719,8 @@ async fn require_flaky_verdicts(client: &Client, project: &str, last: u32) -> Re
 
 impl FlakyCommand {
     async fn run(self) -> Result<u8, CliError> {
-        let of_folder = || std::env::current_dir().map(|cwd| project_of(&cwd)).unwrap_or_default();
-        let project = self.project.unwrap_or_else(of_folder);
+        let project_of_cwd = || std::env::current_dir().map(|cwd| project_of(&cwd)).unwrap_or_default();
+        let project = self.project.unwrap_or_else(project_of_cwd);
         let path = format!(
             "/api/tests/history?project={}&order=flaky&last={}&limit={PAGE_MAX}",
             percent_encode(&project),
@@ -757,9 +762,9 @@ impl FlakyCommand {
 
 impl CompareCommand {
     async fn run(self) -> Result<u8, CliError> {
-        let client = self.one.cluster.client()?;
+        let client = self.target.cluster.client()?;
         let (earlier, later) =
-            tokio::try_join!(fetch_record(&client, &self.one.run), fetch_record(&client, &self.with))?;
+            tokio::try_join!(fetch_record(&client, &self.target.run), fetch_record(&client, &self.with))?;
         let (earlier_tests, later_tests) =
             tokio::try_join!(verdicts::all(&client, &earlier), verdicts::all(&client, &later))?;
         let mut difference = compare::Difference::between(&earlier_tests, &later_tests);
@@ -772,7 +777,7 @@ impl CompareCommand {
             }
         }
 
-        if self.one.cluster.json {
+        if self.target.cluster.json {
             print::json(&difference);
         } else {
             for line in difference.describe(Palette::of_stdout()) {

@@ -34,8 +34,8 @@ pub(super) fn counted_failures(run: &RunRecord) -> u32 {
     run.outcomes.failed.saturating_add(run.outcomes.errors)
 }
 
-/// Fails if the history has fewer verdicts than the run counted. `what` is their name in the error.
-fn require_complete(run: &RunRecord, found: u64, counted: u32, what: &str) -> Result<(), CliError> {
+/// Fails if the history has fewer verdicts than the run counted. `noun` is the error's word for one verdict.
+fn require_complete(run: &RunRecord, found: u64, counted: u32, noun: &str) -> Result<(), CliError> {
     if found >= u64::from(counted) {
         return Ok(());
     }
@@ -43,7 +43,7 @@ fn require_complete(run: &RunRecord, found: u64, counted: u32, what: &str) -> Re
         "run {} counted {}, but the history has {found} of them; retention has deleted the rest, or they were lost. \
          Run the tests again with `holdfast test` in the project's folder",
         run.run,
-        print::counted(counted as usize, what)
+        print::counted(counted as usize, noun)
     )))
 }
 

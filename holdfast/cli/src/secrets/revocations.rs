@@ -45,7 +45,8 @@ async fn revoke(cluster: &ClusterArgs, file: Option<&Path>, id: Option<String>) 
     let client = cluster.client()?;
     let token = if id.is_some() { None } else { Some(read_token(file)?) };
     let request = RevokeToken { token, id };
-    let revocation: Revocation = client.post(PATH, &request, Repeat::Idempotent).await.map_err(explain)?;
+    let revocation: Revocation =
+        client.post(PATH, &request, Repeat::Idempotent).await.map_err(with_upgrade_advice)?;
 
     if cluster.json {
         print::json(&revocation);
@@ -57,7 +58,7 @@ async fn revoke(cluster: &ClusterArgs, file: Option<&Path>, id: Option<String>) 
 }
 
 async fn list(cluster: &ClusterArgs) -> Result<(), CliError> {
-    let list: RevocationList = cluster.client()?.get(PATH).await.map_err(explain)?;
+    let list: RevocationList = cluster.client()?.get(PATH).await.map_err(with_upgrade_advice)?;
 
     if cluster.json {
         print::json(&list);
@@ -76,7 +77,7 @@ fn row(Revocation { id, subject, by, revoked_at, expires_at }: Revocation) -> [S
 }
 
 /// Converts a client's error, and tells the user to upgrade if the node has no route for revocations.
-fn explain(error: ClientError) -> CliError {
+fn with_upgrade_advice(error: ClientError) -> CliError {
     match error.code() {
         Some(ErrorCode::UnknownEndpoint) => CliError::NotSo(
             "a node of an earlier release can't revoke tokens: upgrade every node first".into(),

@@ -2,6 +2,9 @@
 //!
 //! [`SiteRun`] does this work. The commands `bundle`, `rotate`, `restore` and `user` use it too.
 //!
+//! The dry run on every host is the *survey*, and a host's answer to it is its [`Findings`]. A token is *retired* when
+//! the site has replaced it. The parent module explains *folder*, *bundle* and *revision*.
+//!
 //! Invariant: nothing is saved or changed until every host has accepted its bundle.
 
 use super::ssh::{HostError, Remote};
@@ -65,9 +68,9 @@ pub struct ApplyCommand {
 impl ApplyCommand {
     pub async fn run(self) -> Result<u8, CliError> {
         let mut run = SiteRun::open(self)?;
-        let has_changed = run.converge().await?;
+        let has_steps = run.converge().await?;
 
-        if !has_changed {
+        if !has_steps {
             print::out("Nothing to change.");
         }
         if let Some((kind, _)) = run.site.state.rotation {
@@ -80,7 +83,9 @@ impl ApplyCommand {
 /// The state of one command that works on a site: its options, the locked folder, and the site in memory.
 pub struct SiteRun {
     pub options: ApplyCommand,
+    /// The site's folder, which stays locked while the command runs.
     pub folder: Folder,
+    /// The folder's content. A change reaches the disk only through [`Folder::save`].
     pub site: Site,
     /// The hosts whose answer to the survey shows that they have the package of release 0.2.0.
     pub outdated_hosts: BTreeSet<String>,
@@ -105,6 +110,7 @@ impl SiteRun {
         Ok(SiteRun { options, folder, site, outdated_hosts: BTreeSet::new() })
     }
 
+    /// Returns the means to run commands on `host` through ssh.
     pub fn remote<'a>(&'a self, host: &'a str) -> Remote<'a> {
         Remote { user: self.site.description.ssh_user.as_deref(), host }
     }
@@ -123,9 +129,11 @@ impl SiteRun {
         Ok(client.with_deadline(ANSWER_LIMIT))
     }
 
-    /// Returns the cluster's members, or an empty list if no leader answers. Also replaces those of the site's tokens
-    /// that the cluster has revoked.
-    pub async fn ask_cluster(&mut self) -> Result<Vec<Member>, CliError> {
+    /// Returns the cluster's members, or an empty list if no leader answers. If a leader answers, also renews the
+    /// site's credentials in memory, which replaces the tokens that the cluster has revoked.
+    ///
+    /// With `--accept-stale`, fails unless a node confirms that it uses the folder's keys.
+    pub async fn fetch_members_and_renew_credentials(&mut self) -> Result<Vec<Member>, CliError> {
         let client = self.client()?;
 
         if self.options.accept_stale {
@@ -147,7 +155,7 @@ impl SiteRun {
     /// Brings every host to the site's current revision, or only prints the plan in a dry run. Returns true if the plan
     /// has any step.
     pub async fn converge(&mut self) -> Result<bool, CliError> {
-        let members = self.ask_cluster().await?;
+        let members = self.fetch_members_and_renew_credentials().await?;
         let has_leader = !members.is_empty();
         let hosts = survey(self, has_leader).await?;
 
@@ -198,15 +206,16 @@ impl SiteRun {
         for (host, found) in hosts {
             if let Some(earlier) = &found.earlier_name {
                 let flags = format!("--renamed-from {} --only", program::shell_word(earlier));
-                self.ask_hosts([host].into_iter(), &flags).await?;
+                self.install_on_hosts([host].into_iter(), &flags).await?;
             }
         }
 
         // One host goes first. If two copies of the folder are applied at once, that host accepts only one of them.
-        let mut behind = hosts.iter().filter(|(_, found)| !found.has_revision).map(|(host, _)| host);
-        let first = behind.next();
-        self.ask_hosts(first.into_iter(), "--only").await?;
-        self.ask_hosts(behind, "--only").await?;
+        let mut lacking_revision =
+            hosts.iter().filter(|(_, found)| !found.has_revision).map(|(host, _)| host);
+        let first = lacking_revision.next();
+        self.install_on_hosts(first.into_iter(), "--only").await?;
+        self.install_on_hosts(lacking_revision, "--only").await?;
         Ok(())
     }
 
@@ -230,6 +239,7 @@ impl SiteRun {
             }
         }
 
+        // Backups are taken on the monitor's host.
         let host = &self.site.description.monitor;
         let has_tried_backup = steps
             .iter()
@@ -276,6 +286,7 @@ impl SiteRun {
 
         let all_nodes_report = round.view.reporting().count() == self.site.description.nodes.len();
         let questions = Protection::new(&round.view, &round.incidents).questions;
+        // The question `restore` asks whether the cluster could be restored from a backup.
         let is_backup_unknown = questions
             .iter()
             .any(|question| question.id == "restore" && !matches!(question.answer, Answer::Yes | Answer::No));
@@ -298,7 +309,7 @@ impl SiteRun {
 
     /// Calls [`SiteRun::install`] for several hosts at once, so `flags` must not let a host change any service. The
     /// error lists every host that has failed.
-    pub async fn ask_hosts(
+    pub async fn install_on_hosts(
         &self,
         hosts: impl Iterator<Item = &String>,
         flags: &str,
@@ -328,6 +339,7 @@ impl SiteRun {
         if faults.is_empty() { Ok(found) } else { Err(refused(&faults)) }
     }
 
+    /// Takes one step of the plan for `host`, and waits until the step has ended.
     async fn take_step(&mut self, host: &str, step: &Step) -> Result<(), CliError> {
         let client = self.client()?;
         match step {

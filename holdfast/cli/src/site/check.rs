@@ -8,6 +8,7 @@ use site::folder::{Folder, Site};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+/// The message for an expired certificate that the team itself has supplied for the monitor.
 pub const EXPIRED_CERTIFICATE: &str = "the certificate in `monitor_certificate` has expired. Replace its files and apply, \
     or delete that entry from site.json, and the site issues a certificate itself";
 
@@ -47,7 +48,7 @@ impl CheckCommand {
 pub fn check(folder: &Folder, site: &Site) -> Result<BTreeSet<String>, CliError> {
     let mut invalid = BTreeSet::new();
     let mut unchecked = BTreeSet::new();
-    let mut checked = BTreeSet::new();
+    let mut covered_settings = BTreeSet::new();
 
     for host in site.description.hosts() {
         let bundle = site.bundle(host)?;
@@ -63,15 +64,15 @@ pub fn check(folder: &Folder, site: &Site) -> Result<BTreeSet<String>, CliError>
                 Service::Worker => site.description.worker_arguments.get(host),
                 _ => None,
             };
-            if !checked.insert((service, host_settings)) {
+            if !covered_settings.insert((service, host_settings)) {
                 continue;
             }
 
             match configs::check(&bundle, service, Place::OperatorsMachine, &folder.path) {
                 Ok(()) => {}
                 Err(fault @ ConfigFault::Invalid(..)) => {
-                    let place = if service == Service::Worker { format!("{host}: ") } else { String::new() };
-                    invalid.insert(format!("{place}{fault}"));
+                    let prefix = if service == Service::Worker { format!("{host}: ") } else { String::new() };
+                    invalid.insert(format!("{prefix}{fault}"));
                 }
                 Err(other) => {
                     unchecked.insert(other.to_string());
@@ -92,6 +93,7 @@ pub fn print_advice(folder: &Path, site: &Site) {
         print::out(&format!("warning: {EXPIRED_CERTIFICATE}."));
     }
 
+    // Each kind of alert that has no receiver comes with the key that would set one.
     for (kind, key) in site.receivers.unheard(site.description.prometheus) {
         print::out(&format!(
             "warning: {kind} reach nobody. Set `{key}` in {}.",

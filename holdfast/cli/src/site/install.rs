@@ -24,6 +24,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// The file whose lock lets only one install run on a host at a time.
 const LOCK: &str = "/run/holdfast-site.lock";
 const MAX_BUNDLE_BYTES: u64 = 16 << 20;
 /// How long a program must stay up to count as started, if it does not tell systemd when it is ready.
@@ -74,7 +75,8 @@ impl InstallCommand {
         let limit = Duration::from_secs(self.timeout_seconds);
         let _lock = lock_host(limit).await?;
 
-        // The package creates these groups. A host on which an archive was unpacked by hand lacks them.
+        // The services get separate accounts only if their groups exist. The package creates those groups, so a host
+        // on which an archive was unpacked by hand lacks them.
         if accounts::groups().iter().all(|group| system::group_id(group).is_some()) {
             accounts::separate(&mut bundle);
         }
@@ -85,7 +87,7 @@ impl InstallCommand {
             unit.is_outdated = self.back_up;
         }
 
-        // A bundle counts as stale if it lacks the host's revision.
+        // A bundle counts as stale if it lacks the host's revision, so `--accept-stale` adds that revision.
         if self.accept_stale
             && let Some(record) = &host.record
         {
@@ -98,7 +100,8 @@ impl InstallCommand {
         self.check_configs(&bundle, &findings)?;
 
         let record = updated_record(&host, &bundle, &findings);
-        let mut installer = Installer { bundle, host, record, limit, is_planned: self.only.is_some() };
+        let mut installer =
+            Installer { bundle, host, record, limit, caller_orders_steps: self.only.is_some() };
         if !self.dry_run && !findings.has_revision {
             installer.save_record()?;
         }
@@ -158,6 +161,7 @@ impl InstallCommand {
         changes
     }
 
+    /// Returns how much of each change the flags ask for.
     fn extent(&self) -> Extent {
         if self.credentials {
             Extent::Credentials
@@ -231,11 +235,12 @@ struct Installer {
     bundle: Bundle,
     /// The host as it was before the first change.
     host: Host,
+    /// The host's record in memory, which [`Installer::save_record`] writes to disk.
     record: Record,
     /// How long each wait may take.
     limit: Duration,
     /// True if the caller chooses the order of the steps with `--only`, as `apply` does.
-    is_planned: bool,
+    caller_orders_steps: bool,
 }
 
 impl Installer {
@@ -244,6 +249,7 @@ impl Installer {
             .map_err(Error::file("write", RECORD))
     }
 
+    /// Stops the service, or else writes its files and takes the change's action, as far as `extent` allows.
     async fn make_change(
         &mut self,
         service: Service,
@@ -269,7 +275,10 @@ impl Installer {
 
             self.record.begin(service, change.action, &files);
             self.save_record()?;
-            if change.action >= Action::Restart && files.iter().any(|file| accounts::is_drop_in(&file.path)) {
+
+            // A drop-in file overrides a unit's settings, and systemd must reread it before the unit starts.
+            let starts_unit = matches!(change.action, Action::Restart | Action::Start);
+            if starts_unit && files.iter().any(|file| accounts::is_drop_in(&file.path)) {
                 reload_units()?;
             }
             self.take_action(service, change.action).await?;
@@ -399,7 +408,7 @@ impl Installer {
         let unit = system::unit(service).map_err(CliError::NotSo)?;
         let is_running = unit.is_some_and(|unit| unit.is_active);
 
-        if is_running && service == Service::Node && !self.is_planned {
+        if is_running && service == Service::Node && !self.caller_orders_steps {
             self.check_node_has_left().await?;
         }
         if is_running && service == Service::Worker {
@@ -515,7 +524,7 @@ async fn request_drain(client: &Client, path: &str) -> Result<u64, String> {
 
 fn reload_units() -> Result<(), CliError> {
     system::run(&["systemctl", "daemon-reload"])
-        .map_err(|said| CliError::NotSo(format!("`systemctl daemon-reload` has failed: {said}")))?;
+        .map_err(|output| CliError::NotSo(format!("`systemctl daemon-reload` has failed: {output}")))?;
     Ok(())
 }
 

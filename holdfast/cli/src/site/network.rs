@@ -59,7 +59,8 @@ enum Fault {
 }
 
 impl Fault {
-    fn of(target: &Target, reach: Reach) -> Option<Fault> {
+    /// Returns the fault that an attempt to reach `target` has shown, if any.
+    fn from_reach(target: &Target, reach: Reach) -> Option<Fault> {
         match reach {
             Reach::Answered => None,
             Reach::UnknownName => Some(Fault::UnknownName(target.name.clone())),
@@ -93,8 +94,8 @@ pub async fn faults(
     has_cluster_answered: bool,
 ) -> Vec<String> {
     let mut faults = Faults::new();
-    let own_targets = from_operator(&run.site.description, hosts, has_cluster_answered);
-    let mut lines = try_from_here(&own_targets, has_cluster_answered, &mut faults).await;
+    let operator_targets = from_operator(&run.site.description, hosts, has_cluster_answered);
+    let mut lines = try_from_here(&operator_targets, has_cluster_answered, &mut faults).await;
     lines.extend(try_from_hosts(run, hosts, &mut faults).await);
 
     for (fault, callers) in &faults {
@@ -128,9 +129,10 @@ async fn try_from_here(targets: &[Target], has_cluster_answered: bool, faults: &
         // A loopback address is no fault here, because the operator may work on one of the hosts.
         let reach = if reach == Reach::Loopback { Reach::Answered } else { reach };
 
+        // The note is a phrase for messages that names the proxy. It is empty if requests use no proxy.
         let proxy = client::http::proxy_note(&format!("https://{}", target.address()));
         if proxy.is_empty() {
-            if let Some(fault) = Fault::of(target, reach) {
+            if let Some(fault) = Fault::from_reach(target, reach) {
                 faults.entry(fault).or_default().insert(OPERATOR.into());
             }
             continue;
@@ -170,6 +172,7 @@ async fn try_from_hosts(
     faults: &mut Faults,
 ) -> Vec<String> {
     let mut connections = between_hosts(&run.site.description, hosts);
+    // `is_current` means that the host's package is later than 0.2.0.
     connections.retain(|host, _| hosts[host].is_current);
 
     let probes = connections.iter().map(|(host, targets)| async move {
@@ -191,7 +194,7 @@ async fn try_from_hosts(
         for (target, reach) in connections[host].iter().zip(reached) {
             // Debian gives a machine's own name a loopback address, so that is no fault.
             let is_own_name = reach == Reach::Loopback && target.host == *host;
-            if !is_own_name && let Some(fault) = Fault::of(target, reach) {
+            if !is_own_name && let Some(fault) = Fault::from_reach(target, reach) {
                 faults.entry(fault).or_default().insert(host.clone());
             }
         }

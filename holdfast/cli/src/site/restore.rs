@@ -53,11 +53,13 @@ pub struct RestoreCommand {
 
 /// What is left of the site's cluster.
 struct Remains {
+    /// The id of the cluster that the site had before the restore, if the folder or a host knows it.
     cluster_id: Option<String>,
     /// The nodes that still have the data of that cluster.
     survivors: Vec<String>,
     /// The hosts that still have a node, although site.json does not list them as nodes.
     leaving: Vec<String>,
+    /// Whether that cluster still has a leader.
     has_leader: bool,
 }
 
@@ -86,12 +88,14 @@ impl RestoreCommand {
         run.folder.save(&saved)?;
         run.record_revision(&hosts).await?;
 
-        replace_data(&run, &remains, &backup).await.map_err(|error| self.unfinished(&error, &backup))?;
+        replace_data(&run, &remains, &backup)
+            .await
+            .map_err(|error| self.with_retry_advice(&error, &backup))?;
         self.start_new_cluster(&mut run).await
     }
 
     /// Adds to the error of a half-done restore the command that repeats the restore.
-    fn unfinished(&self, error: &CliError, backup: &Backup) -> CliError {
+    fn with_retry_advice(&self, error: &CliError, backup: &Backup) -> CliError {
         let roll_back = if self.roll_back { " --roll-back" } else { "" };
         CliError::NotSo(format!(
             "{error}\nThe restore is unfinished, and nodes may be stopped. Fix the cause, and run:\n  \
@@ -151,11 +155,11 @@ impl RestoreCommand {
 
         // The survey must accept the data of any cluster, because each node may hold the old cluster's data, nothing, or
         // what an interrupted restore has written.
-        let has_leader = !run.ask_cluster().await?.is_empty();
-        let known_id = run.site.state.cluster_id.take();
+        let has_leader = !run.fetch_members_and_renew_credentials().await?.is_empty();
+        let id_in_folder = run.site.state.cluster_id.take();
         run.options.new_cluster = true;
         let mut hosts = survey(run, has_leader).await?;
-        let remains = Remains::of(run, &hosts, known_id, has_leader);
+        let remains = Remains::from_findings(run, &hosts, id_in_folder, has_leader);
 
         let nodes = &run.site.description.nodes;
         if let Some(node) = nodes.iter().find(|node| !hosts[*node].is_current) {
@@ -182,13 +186,13 @@ impl RestoreCommand {
     fn check_no_work_is_lost(&self, remains: &Remains, node_count: usize) -> Result<(), CliError> {
         let most_nodes_survive = 2 * remains.survivors.len() > node_count;
         if remains.has_leader || most_nodes_survive {
-            let sign = if remains.has_leader {
+            let evidence = if remains.has_leader {
                 "the cluster has a leader"
             } else {
                 "most nodes still have their data"
             };
             return Err(refused(&[format!(
-                "{sign}, so a restore would lose work that it still has. `holdfast site apply {}` starts stopped nodes, \
+                "{evidence}, so a restore would lose work that it still has. `holdfast site apply {}` starts stopped nodes, \
                  and lets empty ones rejoin. If their data is damaged, or to go back to the backup all the same, add --roll-back",
                 shell_path(&self.folder)
             )]));
@@ -206,12 +210,12 @@ impl RestoreCommand {
 
     /// Says what the restore will do, and asks the operator to confirm it unless `--yes` was given.
     fn confirm(&self, run: &SiteRun, remains: &Remains, backup: &Backup) -> Result<(), CliError> {
-        let site = &run.site.description;
+        let description = &run.site.description;
         print::out(&backup.describe(remains));
         print::out(&format!(
             "This stops the nodes on {}, and replaces their data with the backup. What they had goes into their \
              quarantine folders. Tasks that were unfinished in the backup run again.",
-            site.nodes.join(", ")
+            description.nodes.join(", ")
         ));
 
         if !self.source.survivor && !remains.has_leader && !remains.survivors.is_empty() {
@@ -227,10 +231,10 @@ impl RestoreCommand {
             return Ok(());
         }
 
-        print::say(&format!("Type the site's name, {}, to continue:", site.name));
+        print::say(&format!("Type the site's name, {}, to continue:", description.name));
         let mut answer = String::new();
         let is_read = std::io::stdin().read_line(&mut answer).is_ok();
-        if is_read && answer.trim() == site.name {
+        if is_read && answer.trim() == description.name {
             return Ok(());
         }
         Err(refused(&["the restore was not confirmed; in a script, add --yes".into()]))
@@ -238,24 +242,25 @@ impl RestoreCommand {
 }
 
 impl Remains {
-    /// Derives the remains from the hosts' findings. `known_id` is the cluster's id in the site's folder.
-    fn of(
+    /// Derives the remains from the hosts' findings. `id_in_folder` is the cluster's id in the site's folder.
+    fn from_findings(
         run: &SiteRun,
         hosts: &BTreeMap<String, Findings>,
-        known_id: Option<String>,
+        id_in_folder: Option<String>,
         has_leader: bool,
     ) -> Remains {
         let nodes = &run.site.description.nodes;
 
-        // An id that a node's data and its host's record agree on beats the folder's id. A restore from another copy of
-        // the folder may have given the nodes a cluster that this copy does not know.
+        // The cluster's id is the first of these that exists: an id on which a node's data and its host's record agree,
+        // the folder's id, and an id in any host's record. The folder is not first, because a restore from another copy
+        // of the folder may have given the nodes a cluster that this copy does not know.
         let installed_id = nodes
             .iter()
             .map(|node| &hosts[node])
             .filter(|found| found.cluster_id == found.recorded_cluster_id)
             .find_map(|found| found.cluster_id.clone());
         let recorded_id = hosts.values().find_map(|found| found.recorded_cluster_id.clone());
-        let cluster_id = installed_id.or(known_id).or(recorded_id);
+        let cluster_id = installed_id.or(id_in_folder).or(recorded_id);
 
         let has_data = |node: &&String| cluster_id.is_some() && hosts[*node].cluster_id == cluster_id;
         let survivors = nodes.iter().filter(has_data).cloned().collect();
@@ -307,10 +312,10 @@ async fn replace_data(run: &SiteRun, remains: &Remains, backup: &Backup) -> Resu
     Ok(())
 }
 
-/// Turns maintenance mode on or off. `to` is the last part of the route: `enable` or `disable`.
-async fn switch_maintenance(run: &SiteRun, to: &str, limit: Duration) -> Result<(), CliError> {
+/// Turns maintenance mode on or off. `verb` is the last part of the route: `enable` or `disable`.
+async fn switch_maintenance(run: &SiteRun, verb: &str, limit: Duration) -> Result<(), CliError> {
     let client = run.client()?.with_deadline(limit);
     let body = SwitchMaintenance { by: Some(crate::maintenance::author()) };
-    client.post::<_, Value>(&format!("/api/maintenance/{to}"), &body, Repeat::Idempotent).await?;
+    client.post::<_, Value>(&format!("/api/maintenance/{verb}"), &body, Repeat::Idempotent).await?;
     Ok(())
 }

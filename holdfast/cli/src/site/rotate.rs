@@ -59,9 +59,10 @@ impl RotateCommand {
             return Err(CliError::NotSo(unfinished_notice(&self.folder, unfinished_kind)));
         }
 
-        let has_own_certificate = run.site.description.monitor_certificate.is_some();
+        // The team may supply the monitor's certificate. The site then does not issue it, and can't replace it.
+        let has_team_certificate = run.site.description.monitor_certificate.is_some();
         let replaces_monitor_ca = matches!(self.kind, Kind::Ca | Kind::MonitorCa);
-        if has_own_certificate && replaces_monitor_ca {
+        if has_team_certificate && replaces_monitor_ca {
             print::out(
                 "warning: this does not replace your certificate in `monitor_certificate`. If its key has leaked, have \
                  it revoked, replace its files, and apply.",
@@ -80,7 +81,7 @@ impl RotateCommand {
             ));
         }
         let is_complete = run.site.state.rotation.is_none();
-        if replaces_monitor_ca && is_complete && !has_own_certificate {
+        if replaces_monitor_ca && is_complete && !has_team_certificate {
             print::out(
                 "In every browser that trusted the monitor's old authority, delete that and add the new one.",
             );
@@ -104,8 +105,11 @@ impl RotateCommand {
                 return Ok(());
             }
 
-            // `--step` stops after a step that no earlier command has reported as finished.
-            if self.step && run.site.state.rotation.is_some() && !run.site.state.is_step_finished {
+            // `--step` stops once a step has reached every host. If an earlier command has already stopped after the
+            // folder's step, or no rotation has begun, this command first has to begin a step.
+            let has_just_finished_step =
+                run.site.state.rotation.is_some() && !run.site.state.is_step_finished;
+            if self.step && has_just_finished_step {
                 run.site.state.is_step_finished = true;
                 run.folder.save(&run.site)?;
                 print::out(&unfinished_notice(&self.folder, self.kind));

@@ -139,24 +139,24 @@ impl Remote<'_> {
     }
 }
 
-/// Turns the exit status of `ssh` into a result. `said` holds the messages from standard error.
-fn check_exit(command: &str, status: ExitStatus, said: String) -> Result<(), HostError> {
+/// Turns the exit status of `ssh` into a result. `messages` holds the messages from standard error.
+fn check_exit(command: &str, status: ExitStatus, messages: String) -> Result<(), HostError> {
     match status.code() {
         Some(0) => Ok(()),
 
         // These codes come from `PREAMBLE`.
         Some(90) => Err(HostError::NoPackage),
         Some(91) => Err(HostError::OldPackage),
-        Some(92) => Err(HostError::NoSudo(said)),
+        Some(92) => Err(HostError::NoSudo(messages)),
 
         // `ssh` exits with 255 for its own errors.
-        Some(255) if said.is_empty() => {
+        Some(255) if messages.is_empty() => {
             Err(HostError::Unreachable("the connection or the command was cut off".into()))
         }
-        Some(255) => Err(HostError::Unreachable(said)),
+        Some(255) => Err(HostError::Unreachable(messages)),
 
-        Some(1 | 2) if !said.is_empty() => Err(HostError::Failed(said)),
-        _ => Err(HostError::Failed(format!("`{command}` has failed ({status}) {said}"))),
+        Some(1 | 2) if !messages.is_empty() => Err(HostError::Failed(messages)),
+        _ => Err(HostError::Failed(format!("`{command}` has failed ({status}) {messages}"))),
     }
 }
 

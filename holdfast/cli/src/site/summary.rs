@@ -121,9 +121,11 @@ fn log_in(run: &SiteRun) -> Result<Profile, CliError> {
     }
 
     let user_profile = Profile::read(&user_path).ok();
-    let is_of_this_site = user_profile.as_ref().is_some_and(|own| {
-        own.token_file == site_profile.token_file
-            || (own.token_file.is_some() && own.monitor == site_profile.monitor)
+    let is_of_this_site = user_profile.as_ref().is_some_and(|existing| {
+        let has_same_token_file = existing.token_file == site_profile.token_file;
+        let has_token_file_and_same_monitor =
+            existing.token_file.is_some() && existing.monitor == site_profile.monitor;
+        has_same_token_file || has_token_file_and_same_monitor
     });
     if user_path.exists() && !is_of_this_site {
         print::out(&format!(

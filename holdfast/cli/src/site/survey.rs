@@ -18,11 +18,11 @@ pub async fn survey(
 ) -> Result<BTreeMap<String, Findings>, CliError> {
     let mut listed = BTreeSet::from_iter(run.site.description.hosts());
     listed.retain(|host| !run.options.skip.contains(host));
-    let mut hosts = run.ask_hosts(listed.into_iter(), "--dry-run").await?;
+    let mut hosts = run.install_on_hosts(listed.into_iter(), "--dry-run").await?;
 
     let earlier_names = check_renames(run, &hosts)?;
     let unlisted = unlisted_hosts(run, &earlier_names);
-    hosts.extend(run.ask_hosts(unlisted.into_iter(), "--dry-run").await?);
+    hosts.extend(run.install_on_hosts(unlisted.into_iter(), "--dry-run").await?);
 
     let mut faults = Vec::from_iter(hosts.iter().filter_map(|(host, found)| why_too_old(run, host, found)));
     if run.site.has_expired_monitor_certificate() && hosts.values().any(gets_monitor_certificate) {
@@ -82,15 +82,17 @@ fn gets_monitor_certificate(found: &Findings) -> bool {
     change.files.iter().any(|path| path.ends_with("/monitor.pem"))
 }
 
-/// Returns a message if the host's package is too old for this apply.
+/// Returns a message if the host's package is too old for this apply. A package is *current* if it is later than 0.2.0.
 fn why_too_old(run: &SiteRun, host: &String, found: &Findings) -> Option<String> {
-    let has_daemon = run.site.description.nodes.contains(host);
-    let lack = if run.options.overwrite && found.risks_other_monitoring() {
+    let has_recovery_daemon = run.site.description.nodes.contains(host);
+    let needed_for = if run.options.overwrite && found.risks_other_monitoring() {
         "to check whether others use its Prometheus, whose metrics --overwrite could delete"
-    } else if !found.is_current && has_daemon && run.site.receivers.webhook_format.is_some() {
+    } else if !found.is_current && has_recovery_daemon && run.site.receivers.webhook_format.is_some() {
         "for `webhook-format` in receivers.json"
     } else {
         return None;
     };
-    Some(format!("{host}: its holdfast is too old {lack}. Install this version's package on that host first"))
+    Some(format!(
+        "{host}: its holdfast is too old {needed_for}. Install this version's package on that host first"
+    ))
 }

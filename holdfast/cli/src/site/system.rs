@@ -56,7 +56,8 @@ pub fn observe(bundle: &Bundle) -> Result<Host, CliError> {
     Ok(host)
 }
 
-/// Adds to `host` the existing versions of a service's files, and the package's own config that the site displaces.
+/// Adds to `host` the existing versions of a service's files, and of the displaced config. That is the package's own
+/// config, which the service stops reading once it uses the site's.
 fn observe_files(service: Service, files: &[File], host: &mut Host) -> Result<(), Error> {
     let conffiles =
         run(&["dpkg-query", "--show", "--showformat=${Conffiles}", service.package()]).unwrap_or_default();
@@ -74,7 +75,8 @@ fn observe_files(service: Service, files: &[File], host: &mut Host) -> Result<()
     }
     // The bundle asks for no owner or mode of the displaced config, so any will do.
     if let Some(path) = service.displaced_config() {
-        observe_file(path, true)?;
+        let has_access = true;
+        observe_file(path, has_access)?;
     }
     Ok(())
 }
@@ -106,15 +108,15 @@ fn has_blocks(folder: &Path) -> bool {
     entries.flatten().any(|entry| entry.path().join("meta.json").exists())
 }
 
-/// Returns true if a unit takes flags from somewhere other than Debian's file of flags. `shown` is the output of
+/// Returns true if a unit takes flags from somewhere other than Debian's file of flags. `properties` is the output of
 /// `systemctl show` for that unit.
-fn is_customized(service: Service, shown: &str) -> bool {
+fn is_customized(service: Service, properties: &str) -> bool {
     let Some(flags_file) = service.flags_file() else { return false };
-    let command = format!("argv[]=/usr/bin/{} $ARGS ;", service.package());
+    let debian_command = format!("argv[]=/usr/bin/{} $ARGS ;", service.package());
 
-    shown.lines().filter_map(|line| line.split_once('=')).any(|property| match property {
+    properties.lines().filter_map(|line| line.split_once('=')).any(|property| match property {
         (_, "") => false,
-        ("ExecStart", value) => !value.contains(&command),
+        ("ExecStart", value) => !value.contains(&debian_command),
         ("EnvironmentFiles", value) => value.split(' ').next() != Some(flags_file),
         _ => false,
     })
@@ -131,6 +133,7 @@ pub fn identity() -> Result<Option<Identity>, Error> {
 
     let file: Value = serde_json::from_slice(&bytes).unwrap_or_default();
     let text_at = |pointer| Some(file.pointer(pointer)?.as_str()?.to_owned());
+    // A node that is rejoining names its cluster under `rejoins`.
     Ok(Some(Identity {
         node_id: text_at("/node_id"),
         cluster_id: text_at("/founding/cluster_id").or(text_at("/rejoins")),

@@ -112,13 +112,13 @@ impl UserChange {
 
         print::out(&format!("{name} can no longer log in. Tokens that they made stay valid."));
         let has_old_node = run.site.description.nodes.iter().any(|node| run.outdated_hosts.contains(node));
-        let lasting = if has_old_node {
+        let note_on_logins = if has_old_node {
             "warning: some nodes run 0.2.0, and accept their logins for up to 12 more hours."
         } else {
             "Their logins have ended, except any from 0.2.0, which last 12 hours."
         };
         print::out(&format!(
-            "{lasting} To end all logins and tokens at once: holdfast site rotate {} token-secret",
+            "{note_on_logins} To end all logins and tokens at once: holdfast site rotate {} token-secret",
             shell_path(&self.folder)
         ));
         Ok(())
@@ -138,7 +138,9 @@ impl UserChange {
 
     /// Saves the changed users, and applies the site. Returns true if all nodes and the monitor have the change.
     async fn apply(&self, run: &mut SiteRun) -> Result<bool, CliError> {
-        run.site.refresh(&Default::default(), tokens::now_s())?;
+        // Begin a new revision with the changed users.
+        let no_revoked_tokens = std::collections::BTreeSet::new();
+        run.site.refresh(&no_revoked_tokens, tokens::now_s())?;
         if self.no_ssh {
             run.folder.save(&run.site)?;
             print::out(
@@ -151,16 +153,16 @@ impl UserChange {
 
         // Only the nodes and the monitor check logins, so other skipped hosts don't matter.
         let description = &run.site.description;
-        let mut behind = self.skip.clone();
-        behind.retain(|host| description.nodes.contains(host) || *host == description.monitor);
-        if !behind.is_empty() {
+        let mut without_change = self.skip.clone();
+        without_change.retain(|host| description.nodes.contains(host) || *host == description.monitor);
+        if !without_change.is_empty() {
             print::out(&format!(
                 "warning: {} was skipped, and still has the earlier list of users. When it is back, run: holdfast site apply {}",
-                behind.join(", "),
+                without_change.join(", "),
                 shell_path(&self.folder)
             ));
         }
-        Ok(behind.is_empty())
+        Ok(without_change.is_empty())
     }
 }
 

@@ -18,6 +18,7 @@ use trees::{Files, Role, Root, Rules, Selection};
 /// The folder in which the task expects its file. Like a developer's project, it lies in a home directory that the
 /// worker does not have.
 const FOLDER: &str = "/home/holdfast-site-check/project";
+/// The name of the one file that is sent.
 const FILE: &str = "sent";
 /// How long a worker may take to register after its start, and then to run the task.
 const LIMIT: Duration = Duration::from_secs(20);
@@ -63,7 +64,8 @@ async fn try_workers(
     limit: Duration,
 ) -> Result<Vec<Result<(), String>>, CliError> {
     let workers = await_registration(client, hosts, limit).await?;
-    let screen = Screen::new(true);
+    let quiet = true;
+    let screen = Screen::new(quiet);
     let run_id = format!("site-check-{}", ulid::Ulid::generate().to_string().to_lowercase());
     let files = send_files(client, &run_id, &screen).await?;
 
@@ -134,6 +136,7 @@ async fn send_files(client: &Client, run_id: &str, screen: &Screen) -> Result<Fi
     let sources = Sources { project: folder.path().to_owned(), roots: vec![root], rules: Rules::default() };
     let snapshot = sources.snapshot(screen).await?;
 
+    // The supply uploads the files. It makes progress only while `run` is polled.
     let supply = Supply::new(client, screen);
     supply.offer(Some(snapshot.clone()));
     tokio::select! {

@@ -13,25 +13,27 @@ type CountByOutcome = BTreeMap<&'static str, u64>;
 
 /// The failed attempts of a run, by worker id.
 #[derive(Debug, Default)]
-pub struct FailingWorkers(BTreeMap<String, CountByOutcome>);
+pub struct FailingWorkers {
+    by_worker: BTreeMap<String, CountByOutcome>,
+}
 
 impl FailingWorkers {
     /// Counts the failed attempts of one task, each given by its worker and outcome.
     pub fn add(&mut self, failed_attempts: &[(String, AttemptOutcome)]) {
         for (worker_id, outcome) in failed_attempts {
-            let counts = self.0.entry(worker_id.clone()).or_default();
+            let counts = self.by_worker.entry(worker_id.clone()).or_default();
             *counts.entry(outcome.as_str()).or_default() += 1;
         }
     }
 
     /// Returns the counts of every worker on which an attempt failed.
     pub fn by_worker(&self) -> &BTreeMap<String, CountByOutcome> {
-        &self.0
+        &self.by_worker
     }
 
     /// Returns a line for each of the workers with the most failed attempts, the worst first.
     pub fn describe(&self) -> Vec<String> {
-        let mut workers: Vec<_> = self.0.iter().collect();
+        let mut workers: Vec<_> = self.by_worker.iter().collect();
         workers.sort_by_key(|(_, counts)| std::cmp::Reverse(counts.values().sum::<u64>()));
 
         let mut lines = Vec::new();

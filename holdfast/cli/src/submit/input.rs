@@ -3,7 +3,7 @@
 //! Every line that is not blank becomes a task, whatever it starts with, unless the template runs pytest.
 //!
 //! In that case the input is likely to be the output of `pytest --collect-only -q`. That output ends with a summary for
-//! people, from a heading (`=== … ===`) to a count (`12 tests collected in 0.03s`). The summary is left out, and the
+//! people, from a heading (`=== … ===`) to a total (`12 tests collected in 0.03s`). The summary is left out, and the
 //! errors in it are reported. Of the other lines, those that name a test (`::`) are kept. If none does, all are taken as
 //! files or directories, without the count that a very quiet pytest puts after them (`tests/test_a.py: 12`).
 
@@ -15,7 +15,7 @@ pub const MAX_LINES: usize = 1_000_000;
 /// The lines that become tasks.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct TaskLines<'a> {
-    /// In the order of the input.
+    /// The chosen lines, in the order of the input.
     pub lines: Vec<&'a str>,
     /// The number of lines that were left out, not counting blank ones.
     pub skipped: usize,
@@ -28,18 +28,18 @@ pub struct TaskLines<'a> {
 pub enum InputError {
     #[error("line {line} is not valid UTF-8")]
     NotText {
-        /// Counts from 1.
+        /// The line's number, counted from 1.
         line: usize,
     },
     /// No argument can carry a NUL.
     #[error("line {line} contains a NUL character")]
     Nul {
-        /// Counts from 1.
+        /// The line's number, counted from 1.
         line: usize,
     },
     #[error("line {line} has {bytes} bytes; the limit is {MAX_LINE_BYTES}")]
     TooLong {
-        /// Counts from 1.
+        /// The line's number, counted from 1.
         line: usize,
         bytes: usize,
     },
@@ -50,8 +50,8 @@ pub enum InputError {
 /// Chooses the lines of `input` that become tasks.
 pub fn choose(input: &[u8], runs_pytest: bool) -> Result<TaskLines<'_>, InputError> {
     let mut lines = Vec::new();
-    for (at, line) in input.split(|b| *b == b'\n').enumerate() {
-        let number = at + 1;
+    for (position, line) in input.split(|b| *b == b'\n').enumerate() {
+        let number = position + 1;
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         if line.len() > MAX_LINE_BYTES {
             return Err(InputError::TooLong { line: number, bytes: line.len() });
@@ -82,7 +82,7 @@ fn choose_from_pytest_output<'a>(output: &[&'a str]) -> TaskLines<'a> {
     let mut in_summary = false;
     let mut lines: Vec<&str> = Vec::new();
     for &line in output {
-        if is_count(line) {
+        if is_total_line(line) {
             in_summary = false;
         } else if is_heading(line) {
             in_summary = true;
@@ -94,7 +94,7 @@ fn choose_from_pytest_output<'a>(output: &[&'a str]) -> TaskLines<'a> {
     if lines.iter().any(|line| names_a_test(line)) {
         lines.retain(|line| names_a_test(line));
     } else {
-        lines = lines.into_iter().map(without_count).collect();
+        lines = lines.into_iter().map(without_test_count).collect();
     }
 
     let skipped = output.len() - lines.len();
@@ -109,7 +109,7 @@ fn collection_errors<'a>(output: &[&'a str]) -> Vec<&'a str> {
     }
 
     // If the list of errors is turned off, pytest says only how many there were.
-    let counts_errors = |line: &str| (is_heading(line) || is_count(line)) && line.contains(" error");
+    let counts_errors = |line: &str| (is_heading(line) || is_total_line(line)) && line.contains(" error");
     output.iter().copied().filter(|line| counts_errors(line)).take(1).collect()
 }
 
@@ -129,8 +129,8 @@ fn is_heading(line: &str) -> bool {
 }
 
 /// Whether the line is like `12 tests collected in 0.03s`, alone or in a heading.
-fn is_count(line: &str) -> bool {
-    // The name of a test may look like a count.
+fn is_total_line(line: &str) -> bool {
+    // The name of a test may look like a total.
     if line.contains("::") {
         return false;
     }
@@ -144,7 +144,7 @@ fn is_count(line: &str) -> bool {
 }
 
 /// Turns `tests/test_a.py: 12` into `tests/test_a.py`, and leaves other lines as they are.
-fn without_count(line: &str) -> &str {
+fn without_test_count(line: &str) -> &str {
     match line.rsplit_once(": ") {
         Some((file, count)) if count.parse::<u32>().is_ok() => file,
         _ => line,

@@ -36,12 +36,14 @@ const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
 /// A report that is being collected. [`Junit::finish`] writes it.
 #[derive(Debug)]
 pub struct Junit {
+    /// The file or stream that gets the report.
     target: Target,
     spool: BufWriter<File>,
+    /// The size of the spool, which is also the offset of the next case.
     spool_bytes: u64,
     /// The cases by their number, which decides their order in the report.
     cases: BTreeMap<usize, SpooledCase>,
-    /// The properties of the runner's suites.
+    /// The properties of the runner's suites, by the suite's name.
     pub suites: BTreeMap<String, Properties>,
     /// The error of a failed write to the spool. It is reported only at the end, so that the run can go on.
     spool_error: Option<io::Error>,
@@ -85,6 +87,7 @@ pub struct Test<'a> {
     pub out: &'a str,
     /// The test's standard error.
     pub err: &'a str,
+    /// What the runner's own report adds, such as the test's suite, file and properties.
     pub details: Option<&'a TestDetails>,
 }
 
@@ -104,7 +107,7 @@ impl Junit {
         if target.is_file() {
             write_error_report(&target, "the run has not ended, or was killed")?;
         } else {
-            // A stream takes only one document, so only that document's first line can be written as a test.
+            // A stream takes only one document, so only that document's first line can be written to try the stream.
             target.write(|to| to.write_all(DECLARATION.as_bytes()))?;
         }
 
@@ -144,7 +147,7 @@ impl Junit {
     /// Writes the report. If that fails, it tries to write a report that holds only the error.
     pub fn finish(mut self, head: &Head<'_>) -> io::Result<()> {
         if let Some(error) = self.spool_error.take() {
-            self.try_to_report(&error);
+            self.try_to_write_error_report(&error);
             return Err(error);
         }
 
@@ -153,7 +156,7 @@ impl Junit {
         if let Err(error) = &written
             && self.target.is_file()
         {
-            self.try_to_report(error);
+            self.try_to_write_error_report(error);
         }
         written
     }
@@ -164,7 +167,7 @@ impl Junit {
     }
 
     /// Tries to report why the real report can't be written. The short report may fit where the long one did not.
-    fn try_to_report(&self, error: &io::Error) {
+    fn try_to_write_error_report(&self, error: &io::Error) {
         let _ = self.fail(&format!("the report can't be written: {error}"));
     }
 
@@ -219,7 +222,7 @@ fn cut_position(xml: &str, wanted: usize) -> usize {
 }
 
 /// Overwrites an old report when the command line itself is refused, before there is a run.
-pub fn refuse_old(path: PathBuf, why: &str) -> io::Result<()> {
+pub fn overwrite_old_report(path: PathBuf, why: &str) -> io::Result<()> {
     if path.is_file() { write_error_report(&Target::File(path), why) } else { Ok(()) }
 }
 
@@ -270,8 +273,8 @@ fn write_document(
                 total_attributes(&cases),
             )?;
 
-            let own_properties = suite_properties.get(name).into_iter().flatten();
-            writeln!(to, "{}", properties_element(run_properties.iter().chain(own_properties)))?;
+            let runner_properties = suite_properties.get(name).into_iter().flatten();
+            writeln!(to, "{}", properties_element(run_properties.iter().chain(runner_properties)))?;
 
             for case in cases {
                 write_case(case, to)?;

@@ -225,9 +225,9 @@ fn an_old_report_is_gone_before_anything_else_happens() {
     holds("the run has not ended");
     junit.fail("nobody there").unwrap();
     holds("nobody there");
-    refuse_old(path.clone(), "wrong usage").unwrap();
+    overwrite_old_report(path.clone(), "wrong usage").unwrap();
     holds("wrong usage");
-    refuse_old(folder.path().join("new.xml"), "wrong usage").unwrap();
+    overwrite_old_report(folder.path().join("new.xml"), "wrong usage").unwrap();
     assert!(!folder.path().join("new.xml").exists(), "what is no old report is left alone");
 }
 

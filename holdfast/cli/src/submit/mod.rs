@@ -171,8 +171,8 @@ fn prefix(text: &str) -> Result<String, String> {
 impl SubmitCommand {
     /// Submits, waits if asked to, and returns the exit code.
     pub async fn run(self) -> Result<u8, CliError> {
-        let watching = |source| CliError::Io { what: "watching for signals".into(), source };
-        let stop = Stop::listen().map_err(watching)?;
+        let cannot_listen = |source| CliError::Io { what: "watching for signals".into(), source };
+        let stop = Stop::listen().map_err(cannot_listen)?;
         let screen = Screen::new(self.quiet);
         if self.sent_files.list_files {
             let snapshot = Sources::of(Path::new(&self.cwd()?), &self.sent_files)?.snapshot(&screen).await?;
@@ -229,14 +229,14 @@ impl SubmitCommand {
         let files_variable = self.send_files(client, supply, &run_id, run).await?;
         let tasks = self.tasks(&run_id, template.as_ref(), &chosen.lines, files_variable.as_ref())?;
 
-        let wanted = WorkerNeeds {
+        let worker_needs = WorkerNeeds {
             kind: self.kind.clone(),
             requirements: self.requirements(),
             monitor: self.monitor.clone(),
         };
         if self.fail_if_unplaceable {
             run.screen.set_activity("waiting for a worker that can run the tasks");
-            wanted.is_offered(client, waiting::PATIENCE).await?;
+            worker_needs.is_offered(client, waiting::PATIENCE).await?;
         }
 
         run.begin_sending(&run_id, tasks, &chosen.collection_errors);
@@ -252,19 +252,19 @@ impl SubmitCommand {
             self.print_ids(&run_id, run);
             return Ok(());
         }
-        self.wait_for_tasks(client, wanted, run).await
+        self.wait_for_tasks(client, worker_needs, run).await
     }
 
     /// Follows the submitted tasks until all have ended, and then ends the run in the cluster.
     async fn wait_for_tasks(
         &self,
         client: &Client,
-        wanted: WorkerNeeds,
+        worker_needs: WorkerNeeds,
         run: &mut Run<'_>,
     ) -> Result<(), CliError> {
         run.begin_waiting();
         let ids: Vec<String> = run.tasks.iter().map(|task| task.task_id.clone()).collect();
-        let mut watch = Watch::new(client, ids, wanted, self.fail_if_unplaceable);
+        let mut watch = Watch::new(client, ids, worker_needs, self.fail_if_unplaceable);
         watch.follow(Duration::from_secs(self.give_up_seconds), run).await?;
 
         // A failure here does not matter, because the cluster ends an idle run by itself some seconds later.
@@ -302,7 +302,8 @@ impl SubmitCommand {
             run.screen.remark(&hint);
         }
 
-        let description = sources.describe(run_id, &snapshot, true);
+        let may_be_sent = true;
+        let description = sources.describe(run_id, &snapshot, may_be_sent);
         supply.offer(Some(snapshot.clone()));
         run.sent_files = Some(run::SentFiles { snapshot, cwd, project: sources.project });
         supply.deliver().await.map_err(|error| CliError::CouldNotTell(error.to_string()))?;
@@ -316,14 +317,14 @@ impl SubmitCommand {
         run: &mut Run<'_>,
         run_id: &str,
     ) -> Result<SendOutcome, SendError> {
-        let record = NewRun {
+        let new_run = NewRun {
             run_id: run_id.to_owned(),
             name: self.run_name(&run.tasks),
             started_by: started_by(),
             ..NewRun::default()
         };
         let give_up = Duration::from_secs(self.give_up_seconds);
-        let started = StartedRun::start(client, &record, give_up, run.screen).await;
+        let started = StartedRun::start(client, &new_run, give_up, run.screen).await;
         let total = run.tasks.len();
         let started = started.map_err(|source| SendError { sent: SendOutcome::default(), total, source })?;
 
@@ -513,16 +514,16 @@ fn describe_submission(run_number: u64, run_id: &str, sent: SendOutcome) -> Stri
 fn read_all(files: &[PathBuf]) -> Result<Vec<u8>, CliError> {
     let mut input = Vec::new();
     for path in files {
-        let reading = |source| CliError::Io { what: format!("reading {}", path.display()), source };
+        let cannot_read = |source| CliError::Io { what: format!("reading {}", path.display()), source };
 
         // Reading one byte more than the limit shows whether the input exceeds it.
         let start = input.len();
-        let left = (MAX_INPUT_BYTES + 1).saturating_sub(start as u64);
+        let bytes_left = (MAX_INPUT_BYTES + 1).saturating_sub(start as u64);
         if path == Path::new("-") {
-            std::io::stdin().lock().take(left).read_to_end(&mut input).map_err(reading)?;
+            std::io::stdin().lock().take(bytes_left).read_to_end(&mut input).map_err(cannot_read)?;
         } else {
-            let file = std::fs::File::open(path).map_err(reading)?;
-            file.take(left).read_to_end(&mut input).map_err(reading)?;
+            let file = std::fs::File::open(path).map_err(cannot_read)?;
+            file.take(bytes_left).read_to_end(&mut input).map_err(cannot_read)?;
         }
         if input.len() as u64 > MAX_INPUT_BYTES {
             return Err(CliError::Usage(format!(
@@ -530,9 +531,9 @@ fn read_all(files: &[PathBuf]) -> Result<Vec<u8>, CliError> {
             )));
         }
 
-        // Each file may have its own encoding. Borrowed text lacks at most a byte order mark, and owned text was
-        // converted from UTF-16.
-        match program::input::decode(&input[start..]).map_err(reading)? {
+        // Each file may have its own encoding, so its bytes are replaced with its decoded text. Borrowed text is the
+        // same bytes, without a byte order mark if they began with one. Owned text was converted from UTF-16.
+        match program::input::decode(&input[start..]).map_err(cannot_read)? {
             Cow::Borrowed(text) => {
                 let byte_order_mark = start..input.len() - text.len();
                 input.drain(byte_order_mark);
@@ -557,7 +558,7 @@ pub fn refuse(arguments: &[OsString], why: &str) {
 
     if let Some(path) = junit_argument(arguments) {
         // If this fails too, the exit code still shows the failure.
-        let _ = junit::refuse_old(path.into(), why);
+        let _ = junit::overwrite_old_report(path.into(), why);
     }
 }
 

@@ -36,8 +36,8 @@ pub enum EarlyExit {
 
 /// What is known of a run.
 ///
-/// Each task has a number, its position in `tasks`. The collection errors count as failed tasks, and get the numbers
-/// after those.
+/// A task's *position* is its index in `tasks`. The files that pytest could not collect count as failed tasks, and get
+/// the positions after those. The modules `watch` and `junit` call a position the task's number.
 pub struct Run<'a> {
     command: &'a SubmitCommand,
     pub screen: &'a Screen,
@@ -56,11 +56,11 @@ pub struct Run<'a> {
     started: Instant,
     /// True once all tasks are submitted and the command waits for them.
     is_waiting: bool,
-    /// Whether each task has been counted, by its number.
-    ended: Vec<bool>,
+    /// Whether each task has been counted, by its position.
+    is_counted: Vec<bool>,
     counts: Counts,
     /// The number of failed tasks that no worker could run.
-    not_run: u64,
+    not_run_count: u64,
     /// The tasks that did not pass, as `--json` lists them.
     failures: Vec<serde_json::Value>,
     failing_workers: FailingWorkers,
@@ -110,9 +110,9 @@ impl<'a> Run<'a> {
             started_at: jiff::Timestamp::now(),
             started: Instant::now(),
             is_waiting: false,
-            ended: Vec::new(),
+            is_counted: Vec::new(),
             counts: Counts::default(),
-            not_run: 0,
+            not_run_count: 0,
             failures: Vec::new(),
             failing_workers: FailingWorkers::default(),
             why_idle: None,
@@ -132,24 +132,24 @@ impl<'a> Run<'a> {
     pub fn begin_waiting(&mut self) {
         let total = self.tasks.len() + self.collection_errors.len();
         self.is_waiting = true;
-        self.ended = vec![false; total];
+        self.is_counted = vec![false; total];
         self.counts.total = total as u64;
         self.screen.begin(total as u64);
 
-        for number in self.tasks.len()..total {
-            let message = self.collection_errors[number - self.tasks.len()].message.as_str();
+        for position in self.tasks.len()..total {
+            let message = self.collection_errors[position - self.tasks.len()].message.as_str();
             let outcome = TaskOutcome { kind: Kind::Error("not_collected"), ..TaskOutcome::unknown(message) };
-            self.record(number, &outcome);
+            self.record(position, &outcome);
         }
     }
 
-    /// Counts the outcome of task `number`, adds it to the report, and prints a failure. Only the first outcome of a
+    /// Counts the outcome of the task at `position`, adds it to the report, and prints a failure. Only the first outcome of a
     /// task counts.
-    fn record(&mut self, number: usize, outcome: &TaskOutcome) {
-        if self.ended.get(number).is_none_or(|ended| *ended) {
+    fn record(&mut self, position: usize, outcome: &TaskOutcome) {
+        if self.is_counted.get(position).is_none_or(|is_counted| *is_counted) {
             return;
         }
-        self.ended[number] = true;
+        self.is_counted[position] = true;
 
         match outcome.kind {
             Kind::Passed => self.counts.passed += 1,
@@ -158,17 +158,17 @@ impl<'a> Run<'a> {
             Kind::Unknown => self.counts.unknown += 1,
         }
         if outcome.kind == Kind::Error("not_run") {
-            self.not_run += 1;
+            self.not_run_count += 1;
         }
         self.failing_workers.add(&outcome.failed_attempts);
 
-        let task = self.tasks.get(number);
+        let task = self.tasks.get(position);
         let line = match task {
             Some(task) => &task.line,
-            None => &self.collection_errors[number - self.tasks.len()].file,
+            None => &self.collection_errors[position - self.tasks.len()].file,
         };
         if let Some(report) = &mut self.report {
-            report.add(number, line, outcome);
+            report.add(position, line, outcome);
         }
         if outcome.kind == Kind::Passed {
             return;
@@ -222,8 +222,8 @@ impl<'a> Run<'a> {
         // If the command stopped waiting, every task that has not ended counts as unknown.
         if let Some(why) = &why_stopped {
             let unknown = TaskOutcome::unknown(why.clone());
-            for number in 0..self.ended.len() {
-                self.record(number, &unknown);
+            for position in 0..self.is_counted.len() {
+                self.record(position, &unknown);
             }
         }
 
@@ -263,7 +263,7 @@ impl<'a> Run<'a> {
 
         // Tasks that no worker could run say nothing about the code. But without --send, releases up to 0.2.0 exit
         // with 1 for them, and scripts may rely on that.
-        let only_not_run = counts.cancelled == 0 && counts.failed == self.not_run;
+        let only_not_run = counts.cancelled == 0 && counts.failed == self.not_run_count;
         if only_not_run && self.command.send { EXIT_UNKNOWN } else { EXIT_NOT_SO }
     }
 
@@ -323,14 +323,14 @@ impl<'a> Run<'a> {
     /// Describes the progress, with the task that has run longest or else the reason why nothing starts.
     fn describe_activity(&self, running: &RunningTasks, why_idle: Option<&str>) -> String {
         let progress = self.counts.progress();
-        let Some((number, longest)) = running.iter().min_by_key(|(_, task)| task.since) else {
+        let Some((position, longest)) = running.iter().min_by_key(|(_, task)| task.since) else {
             return match why_idle {
                 Some(why) => format!("{progress}; nothing starts: {}", print::visible(why)),
                 None => progress,
             };
         };
 
-        let full_line = self.tasks.get(*number).map_or("", |task| task.line.as_str());
+        let full_line = self.tasks.get(*position).map_or("", |task| task.line.as_str());
         let shortened: String = full_line.chars().take(SHOWN_CHARACTERS).collect();
         let line = print::visible(&shortened);
 
@@ -342,12 +342,12 @@ impl<'a> Run<'a> {
 }
 
 impl Observer for Run<'_> {
-    fn ended(&mut self, number: usize, end: watch::WatchOutcome) {
+    fn ended(&mut self, position: usize, end: watch::WatchOutcome) {
         let outcome = match end {
             watch::WatchOutcome::Final(task) => TaskOutcome::of(&task),
             watch::WatchOutcome::NotThere => TaskOutcome::unknown("the cluster does not know this task"),
         };
-        self.record(number, &outcome);
+        self.record(position, &outcome);
         self.screen.progress(&self.counts);
     }
 
@@ -364,8 +364,8 @@ impl Observer for Run<'_> {
     }
 
     fn unreachable(&mut self, silent_for: Duration, why: &str) {
-        let left = self.command.give_up_seconds.saturating_sub(silent_for.as_secs());
-        let status = format!("the cluster is unreachable, retrying for {left} s: {why}");
+        let seconds_left = self.command.give_up_seconds.saturating_sub(silent_for.as_secs());
+        let status = format!("the cluster is unreachable, retrying for {seconds_left} s: {why}");
         if !self.is_unreachable {
             self.is_unreachable = true;
             self.screen.remark(&status);

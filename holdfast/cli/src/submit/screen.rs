@@ -16,10 +16,12 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 /// Standard error, with or without a bar.
 #[derive(Debug)]
 pub struct Screen {
+    /// Whether progress and remarks are left out.
     quiet: bool,
+    /// The progress bar, while one is shown.
     bar: RefCell<Option<ProgressBar>>,
     /// When the last line was printed.
-    last_line: Cell<Instant>,
+    last_line_at: Cell<Instant>,
     /// The percentage of ended tasks in the last progress line.
     shown_percent: Cell<u64>,
     /// The current activity, which is printed after a long silence.
@@ -82,7 +84,7 @@ impl Screen {
         Screen {
             quiet,
             bar: RefCell::default(),
-            last_line: Cell::new(Instant::now()),
+            last_line_at: Cell::new(Instant::now()),
             shown_percent: Cell::default(),
             activity: RefCell::default(),
         }
@@ -110,7 +112,7 @@ impl Screen {
         }
 
         let percent = counts.ended() * 100 / counts.total.max(1);
-        if percent >= self.shown_percent.get() + 10 || self.last_line.get().elapsed() >= LINE_INTERVAL {
+        if percent >= self.shown_percent.get() + 10 || self.last_line_at.get().elapsed() >= LINE_INTERVAL {
             self.remark(&counts.progress());
             self.shown_percent.set(percent);
         }
@@ -125,7 +127,7 @@ impl Screen {
     pub async fn break_silence(&self) -> Infallible {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            if self.bar.borrow().is_none() && self.last_line.get().elapsed() >= print::SILENCE {
+            if self.bar.borrow().is_none() && self.last_line_at.get().elapsed() >= print::SILENCE {
                 self.remark(&self.activity.borrow());
             }
         }
@@ -140,7 +142,7 @@ impl Screen {
 
     /// Prints a line, even with `--quiet`.
     pub fn say(&self, text: &str) {
-        self.last_line.set(Instant::now());
+        self.last_line_at.set(Instant::now());
         match &*self.bar.borrow() {
             Some(bar) => bar.suspend(|| print::say(text)),
             None => print::say(text),

@@ -16,7 +16,7 @@ const LIST_SCRIPT: &str = r#"for file in *.tar; do
     printf '%s\t' "$file"; tar -xOf "./$file" --occurrence=1 manifest.json 2>/dev/null | tr -d '\n'; echo
 done"#;
 /// A prefix that gives a command room for its temporary files. `/tmp` is often in memory, and too small for a backup.
-const WITH_ROOM: &str = "env TMPDIR=/var/tmp";
+const TEMP_FILES_ON_DISK: &str = "env TMPDIR=/var/tmp";
 const MAX_MANIFEST_BYTES: u64 = 64 << 20;
 
 #[derive(Debug, clap::Args)]
@@ -66,9 +66,9 @@ impl Source {
             return Backup::read(path.clone());
         }
 
-        if let Some(name) = &self.nightly {
+        if let Some(given_name) = &self.nightly {
             let host = &run.site.description.monitor;
-            let name = match name {
+            let name = match given_name {
                 Some(name) => name.clone(),
                 None => newest_nightly(run, remains).await?,
             };
@@ -84,7 +84,7 @@ impl Source {
             ]));
         };
         print::say(&format!("{host}: take a backup of the surviving data"));
-        download(run, host, &format!("{WITH_ROOM} coordinator backup --allow-stale --out -")).await
+        download(run, host, &format!("{TEMP_FILES_ON_DISK} coordinator backup --allow-stale --out -")).await
     }
 }
 
@@ -95,7 +95,7 @@ async fn newest_nightly(run: &SiteRun, remains: &Remains) -> Result<String, CliE
     let listing = run.remote(host).text(&command, tokio::io::empty()).await;
     let listing = listing.map_err(|error| refused(&[format!("{host}: {error}")]))?;
 
-    let other_backups = match choose(&listing, remains.cluster_id.as_deref()) {
+    let other_backups = match newest_in_listing(&listing, remains.cluster_id.as_deref()) {
         Ok(name) => return Ok(name),
         Err(other_backups) => other_backups,
     };
@@ -110,7 +110,7 @@ async fn newest_nightly(run: &SiteRun, remains: &Remains) -> Result<String, CliE
 
 /// Returns the name of the cluster's newest backup in `listing`, which is the output of [`LIST_SCRIPT`]. If the cluster
 /// has no backup there, the error has a line for each backup of another cluster.
-fn choose(listing: &str, cluster_id: Option<&str>) -> Result<String, Vec<String>> {
+fn newest_in_listing(listing: &str, cluster_id: Option<&str>) -> Result<String, Vec<String>> {
     let mut backups = Vec::new();
     for line in listing.lines() {
         if let Some((name, json)) = line.split_once('\t')
@@ -190,7 +190,7 @@ impl Backup {
         let host = &run.site.description.nodes[0];
         print::say(&format!("{host}: verify {}", shell_path(&self.path)));
 
-        let command = format!("{WITH_ROOM} sh -c 'coordinator backup verify - >&2'");
+        let command = format!("{TEMP_FILES_ON_DISK} sh -c 'coordinator backup verify - >&2'");
         let verified = run.remote(host).text(&command, self.open().await?).await;
         verified
             .map_err(|error| refused(&[format!("{host}: the check of the backup has failed: {error}")]))?;
@@ -205,7 +205,7 @@ impl Backup {
             created_at.strftime("%Y-%m-%d %H:%M UTC")
         )];
 
-        if remains.cluster_id.as_ref().is_some_and(|own| own != cluster_id) {
+        if remains.cluster_id.as_ref().is_some_and(|present_id| present_id != cluster_id) {
             lines.push(format!(
                 "warning: it is of cluster {cluster_id}, which is not this site's present one. If that cluster still \
                  runs, its unfinished tasks will run in both."
@@ -233,8 +233,8 @@ mod tests {
             [line("2025.tar", "ours", 9), line("2026.tar", "theirs", 99), line("2099.tar", "ours", 5)];
         let listing = listing.concat() + "broken.tar\t\n";
 
-        assert_eq!(choose(&listing, Some("ours")).unwrap(), "2025.tar");
-        assert_eq!(choose(&listing, Some("new")).unwrap_err().len(), 3);
-        assert_eq!(choose("*.tar\t\n", None), Err(Vec::new()));
+        assert_eq!(newest_in_listing(&listing, Some("ours")).unwrap(), "2025.tar");
+        assert_eq!(newest_in_listing(&listing, Some("new")).unwrap_err().len(), 3);
+        assert_eq!(newest_in_listing("*.tar\t\n", None), Err(Vec::new()));
     }
 }
