@@ -6,6 +6,7 @@
 use crate::Error;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::process::CommandExt;
@@ -23,7 +24,7 @@ const TAIL_BYTES: u64 = 16 * 1024;
 /// A process that can be told from a later one with the same pid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessRef {
-    /// What it is, for people: `node-1`, `monitor`.
+    /// The name that messages use for the process, such as `node-1` or `monitor`.
     pub name: String,
     pub pid: u32,
     /// When it was started, in clock ticks since boot.
@@ -34,12 +35,12 @@ impl ProcessRef {
     /// The process that has `pid` now; none if there is none, or only a zombie.
     pub fn of(name: &str, pid: u32) -> Option<ProcessRef> {
         let stat = Stat::read(pid)?;
-        (!stat.is_over()).then(|| ProcessRef { name: name.to_owned(), pid, start_ticks: stat.start_ticks })
+        (!stat.has_ended()).then(|| ProcessRef { name: name.to_owned(), pid, start_ticks: stat.start_ticks })
     }
 
     /// True while it runs. A zombie does not run.
     pub fn is_alive(&self) -> bool {
-        Stat::read(self.pid).is_some_and(|stat| stat.start_ticks == self.start_ticks && !stat.is_over())
+        Stat::read(self.pid).is_some_and(|stat| stat.start_ticks == self.start_ticks && !stat.has_ended())
     }
 
     /// Sends a signal, unless the process has ended or its pid was reused. Returns whether the signal was sent.
@@ -57,14 +58,12 @@ impl ProcessRef {
     fn descendants(&self) -> Vec<ProcessRef> {
         let all: Vec<(u32, Stat)> =
             pids().into_iter().filter_map(|pid| Some((pid, Stat::read(pid)?))).collect();
-        let mut family = vec![self.pid];
+
+        let mut to_visit = VecDeque::from([self.pid]);
         let mut found = Vec::new();
-        let mut next = 0;
-        while next < family.len() {
-            let parent = family[next];
-            next += 1;
+        while let Some(parent) = to_visit.pop_front() {
             for (pid, stat) in all.iter().filter(|(_, stat)| stat.parent == parent) {
-                family.push(*pid);
+                to_visit.push_back(*pid);
                 found.push(ProcessRef {
                     name: format!("child of {}", self.name),
                     pid: *pid,
@@ -78,6 +77,7 @@ impl ProcessRef {
 
 /// What `/proc/PID/stat` says.
 struct Stat {
+    /// The state as a letter. `Z` and `X` mean that the first thread has exited.
     state: u8,
     parent: u32,
     threads: u32,
@@ -102,16 +102,18 @@ impl Stat {
     }
 
     /// True if the process has ended. A zombie with a thread that is still blocked keeps its files and ports.
-    fn is_over(&self) -> bool {
+    fn has_ended(&self) -> bool {
         matches!(self.state, b'Z' | b'X') && self.threads <= 1
     }
 }
 
+/// Returns the pids of all processes in `/proc`.
 fn pids() -> Vec<u32> {
     let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };
     entries.filter_map(|e| e.ok()?.file_name().to_str()?.parse().ok()).collect()
 }
 
+/// Returns the command line of a process, beginning with its program.
 fn arguments(pid: u32) -> Vec<String> {
     let bytes = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     bytes
@@ -136,18 +138,25 @@ pub fn coordinators_with_config(name: &str, config: &Path) -> Vec<ProcessRef> {
         .collect()
 }
 
+/// Returns the inode of the socket that listens on `port`, according to a table such as `/proc/net/tcp`.
+fn listening_socket_inode(table: &str, port: u16) -> Option<String> {
+    const LISTEN_STATE: &str = "0A";
+
+    let text = std::fs::read_to_string(table).ok()?;
+    text.lines().skip(1).find_map(|line| {
+        // Field 1 is the local `ADDRESS:PORT` in hexadecimal, field 3 is the state, and field 9 is the inode.
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let local_port = u16::from_str_radix(fields.get(1)?.rsplit(':').next()?, 16).ok()?;
+        let listens_on_port = local_port == port && *fields.get(3)? == LISTEN_STATE;
+        listens_on_port.then(|| (*fields.get(9).unwrap_or(&"")).to_owned())
+    })
+}
+
 /// Returns the name and pid of the process that listens on a TCP port of this machine, if `/proc` shows it to this
 /// user.
 pub fn listener_on(port: u16) -> Option<String> {
-    let inode = ["/proc/net/tcp", "/proc/net/tcp6"].iter().find_map(|table| {
-        let text = std::fs::read_to_string(table).ok()?;
-        text.lines().skip(1).find_map(|line| {
-            let fields: Vec<&str> = line.split_whitespace().collect();
-            let local = u16::from_str_radix(fields.get(1)?.rsplit(':').next()?, 16).ok()?;
-            // The state `0A` is LISTEN, and field 9 is the socket's inode.
-            (local == port && *fields.get(3)? == "0A").then(|| (*fields.get(9).unwrap_or(&"")).to_owned())
-        })
-    })?;
+    let inode =
+        ["/proc/net/tcp", "/proc/net/tcp6"].iter().find_map(|table| listening_socket_inode(table, port))?;
 
     let wanted = PathBuf::from(format!("socket:[{inode}]"));
     let pid = pids().into_iter().find(|pid| {
@@ -162,7 +171,7 @@ pub fn listener_on(port: u16) -> Option<String> {
 /// How long a process is to live.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lifetime {
-    /// In its own session: terminal signals don't reach it, and it outlives us.
+    /// The process gets its own session, so terminal signals don't reach it, and it outlives its parent.
     OwnSession,
     /// The kernel kills the process when the thread that started it ends, even if the parent's other threads continue.
     /// So start it only from a thread that lives as long as the process should.
@@ -217,6 +226,7 @@ impl ChildProcess {
         ChildProcess::spawn_command(name, command, log_file, lifetime)
     }
 
+    /// Starts `command` with the environment that it has. Its output is appended to `log_file`.
     pub(crate) fn spawn_command(
         name: &str,
         mut command: Command,
@@ -303,16 +313,16 @@ pub fn set_lifetime(command: &mut Command, lifetime: Lifetime) {
 /// Runs a program to its end. Returns its standard output, or a message that says how it failed.
 pub fn run(command: &mut Command) -> Result<String, String> {
     let program = command.get_program().to_string_lossy().into_owned();
-    let run = command.stdin(Stdio::null()).output().map_err(|e| format!("can't run {program}: {e}"))?;
-    let said = String::from_utf8_lossy(&run.stdout);
-    let errors = String::from_utf8_lossy(&run.stderr);
-    if run.status.success() {
-        return Ok(said.into_owned());
+    let output = command.stdin(Stdio::null()).output().map_err(|e| format!("can't run {program}: {e}"))?;
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let errors = String::from_utf8_lossy(&output.stderr);
+    if output.status.success() {
+        return Ok(stdout.into_owned());
     }
 
     let lines: Vec<&str> = errors.lines().collect();
     let last = &lines[lines.len().saturating_sub(10)..];
-    Err(format!("{program}: {}: {said}{}", run.status, last.join("\n")))
+    Err(format!("{program}: {}: {stdout}{}", output.status, last.join("\n")))
 }
 
 /// Sends SIGTERM to all processes. Those that still run after `grace` get SIGKILL, and so do their descendants.
@@ -326,17 +336,17 @@ pub fn end(processes: &[ProcessRef], grace: Duration) -> Result<Vec<ProcessRef>,
     }
     wait_until_gone(&alive, grace);
 
-    let mut stubborn: Vec<ProcessRef> = Vec::new();
+    let mut survivors: Vec<ProcessRef> = Vec::new();
     for process in alive.iter().filter(|p| p.is_alive()) {
-        stubborn.extend(process.descendants());
-        stubborn.push(process.clone());
+        survivors.extend(process.descendants());
+        survivors.push(process.clone());
     }
-    for process in stubborn.iter().rev() {
+    for process in survivors.iter().rev() {
         process.signal(Signal::KILL);
     }
 
-    wait_until_gone(&stubborn, KILL_GRACE);
-    match stubborn.iter().find(|p| p.is_alive()) {
+    wait_until_gone(&survivors, KILL_GRACE);
+    match survivors.iter().find(|p| p.is_alive()) {
         Some(process) => Err(Error::WontEnd { name: process.name.clone(), pid: process.pid }),
         None => Ok(alive),
     }
@@ -396,7 +406,7 @@ mod tests {
             Stat::parse(&format!("7 (a) {state} 3 7 7 0 -1 4 0 0 0 0 1 2 3 4 20 0 {threads} 0 991 5 6"))
                 .unwrap()
         };
-        assert!(of("Z", 1).is_over() && !of("Z", 2).is_over() && !of("S", 1).is_over());
+        assert!(of("Z", 1).has_ended() && !of("Z", 2).has_ended() && !of("S", 1).has_ended());
     }
 
     #[test]

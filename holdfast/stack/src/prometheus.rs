@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 /// A rule that has not been evaluated yet counts as a fault only if its group's interval is at most this long.
 const AWAITED_INTERVAL_SECONDS: f64 = 15.0;
 
+/// A client for one Prometheus server.
 #[derive(Debug, Clone)]
 pub struct Prometheus {
-    base: String,
+    base_url: String,
     http: reqwest::Client,
 }
 
@@ -40,22 +41,23 @@ pub struct PrometheusHealth {
     pub targets_up: usize,
     /// Rules that were evaluated without an error.
     pub rules_ok: usize,
-    /// What does not work, or not yet.
+    /// One message for each target or rule that does not work, or does not work yet.
     pub faults: Vec<String>,
 }
 
 impl Prometheus {
     /// The server on this port of this machine.
     pub fn on_port(port: u16, http: reqwest::Client) -> Prometheus {
-        Prometheus { base: format!("http://127.0.0.1:{port}"), http }
+        Prometheus { base_url: format!("http://127.0.0.1:{port}"), http }
     }
 
     /// Sends a GET request to an API path, and returns the `data` field of the answer.
     async fn api(&self, path: &str, query: &[(&str, &str)]) -> Result<Value, String> {
-        let url = format!("{}/api/v1/{path}", self.base);
-        let why = |e: reqwest::Error| format!("{url}: {}", program::error_chain(&e));
+        let url = format!("{}/api/v1/{path}", self.base_url);
+        let describe = |e: reqwest::Error| format!("{url}: {}", program::error_chain(&e));
         let url = reqwest::Url::parse_with_params(&url, query).map_err(|e| format!("{url}: {e}"))?;
-        let answer: Value = self.http.get(url).send().await.map_err(why)?.json().await.map_err(why)?;
+        let answer: Value =
+            self.http.get(url).send().await.map_err(describe)?.json().await.map_err(describe)?;
         match answer["status"].as_str() {
             Some("success") => Ok(answer["data"].clone()),
             _ => Err(format!("{path}: {}", answer["error"].as_str().unwrap_or("no answer that can be read"))),
@@ -64,12 +66,12 @@ impl Prometheus {
 
     /// Checks the health of every target and every rule.
     pub async fn working(&self) -> Result<PrometheusHealth, String> {
-        let mut working = PrometheusHealth::default();
+        let mut health = PrometheusHealth::default();
         for target in list(&self.api("targets", &[("state", "active")]).await?["activeTargets"]) {
             if target["health"] == "up" {
-                working.targets_up += 1;
+                health.targets_up += 1;
             } else {
-                working.faults.push(format!(
+                health.faults.push(format!(
                     "target {} is {}: {}",
                     text(&target["scrapeUrl"]),
                     text(&target["health"]),
@@ -82,16 +84,18 @@ impl Prometheus {
             let is_infrequent =
                 group["interval"].as_f64().is_some_and(|seconds| seconds > AWAITED_INTERVAL_SECONDS);
             for rule in list(&group["rules"]) {
+                // The health is `unknown` until the first evaluation, which in an infrequent group may be far off.
+                let is_not_due_yet = is_infrequent && rule["health"] == "unknown";
                 if rule["health"] == "ok" {
-                    working.rules_ok += 1;
-                } else if rule["health"] != "unknown" || !is_infrequent {
+                    health.rules_ok += 1;
+                } else if !is_not_due_yet {
                     let name = text(&rule["name"]);
-                    let health = text(&rule["health"]);
-                    working.faults.push(format!("rule {name} is {health}: {}", text(&rule["lastError"])));
+                    let state = text(&rule["health"]);
+                    health.faults.push(format!("rule {name} is {state}: {}", text(&rule["lastError"])));
                 }
             }
         }
-        Ok(working)
+        Ok(health)
     }
 
     /// Alerts that are pending or firing now.
@@ -132,9 +136,9 @@ impl Prometheus {
         step_s: f64,
     ) -> Result<Vec<RangeSeries>, String> {
         let [from, to, step] = [from, to, step_s].map(|seconds| seconds.to_string());
-        let asked =
+        let parameters =
             [("query", expression), ("start", from.as_str()), ("end", to.as_str()), ("step", step.as_str())];
-        let data = self.api("query_range", &asked).await?;
+        let data = self.api("query_range", &parameters).await?;
         let values = |series: &Value| -> Vec<(f64, String)> {
             let pairs = list(&series["values"]);
             pairs.map(|pair| (pair[0].as_f64().unwrap_or_default(), text(&pair[1]).to_owned())).collect()
@@ -143,10 +147,12 @@ impl Prometheus {
     }
 }
 
+/// Returns the elements of a JSON array. Any other value has none.
 fn list(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
+/// Returns a JSON string. Any other value counts as empty.
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }

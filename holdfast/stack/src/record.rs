@@ -9,12 +9,15 @@ use crate::process::ProcessRef;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
+/// The content of `testbed.json`. A *stack* is the set of programs that one `holdfast up` runs on this machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
+    /// The stack's data folder, number of nodes and base port.
     pub layout: Layout,
     /// The `holdfast up` process, as long as it runs in the foreground.
     pub supervisor: Option<ProcessRef>,
     pub recovery: Option<ProcessRef>,
+    /// Prometheus and Alertmanager, if they were started.
     #[serde(default)]
     pub observability: Vec<ProcessRef>,
     pub workers: Vec<ProcessRef>,

@@ -1,4 +1,4 @@
-//! Lets commands find a running stack without flags.
+//! Lets commands find a running stack without flags. A *stack* is the set of programs that one `holdfast up` runs.
 //!
 //! `holdfast up` puts a symbolic link to the stack's data folder into the user's state directory. The link is named
 //! after the stack's base port, for example `~/.local/state/holdfast/running/8080`.
@@ -8,6 +8,7 @@ use crate::layout::Layout;
 use crate::record::Record;
 use std::path::{Path, PathBuf};
 
+/// Returns Holdfast's folder in `XDG_STATE_HOME`, or else in `~/.local/state`.
 fn state_dir() -> Option<PathBuf> {
     let given = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     let home = || Some(std::env::home_dir().filter(|home| home.is_dir())?.join(".local/state"));
@@ -45,7 +46,9 @@ pub fn running() -> Option<Record> {
 pub fn all_running() -> impl Iterator<Item = Record> {
     let links = links_dir().and_then(|folder| folder.read_dir().ok()).into_iter().flatten().flatten();
     let mut links: Vec<_> = links.collect();
-    links.sort_by_cached_key(|link| link.metadata().and_then(|link| link.modified()).ok());
+    links.sort_by_cached_key(|link| link.metadata().and_then(|metadata| metadata.modified()).ok());
+
+    // The default folder is tried last, in case its stack has no link.
     let folders = links.into_iter().rev().map(|link| link.path()).chain([default_data()]);
     folders.filter_map(|data| Record::read(&data).ok()?).filter(|record| !record.running().is_empty())
 }

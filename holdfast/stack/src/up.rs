@@ -1,4 +1,4 @@
-//! `holdfast up`: the whole product on this machine.
+//! `holdfast up`: the whole product on this machine. The programs that it runs are called the *stack*.
 //!
 //! The coordinators start first; once they serve, the recovery daemon, the monitor and the workers start together.
 //! If a stage fails, or the user interrupts it, everything that was started is stopped again.
@@ -24,11 +24,13 @@ const READY_LIMIT: Duration = Duration::from_secs(60);
 /// How long each other program may take until it answers.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 /// How long Prometheus may take until it has scraped and evaluated everything.
-const OBSERVED_LIMIT: Duration = Duration::from_secs(90);
+const PROMETHEUS_LIMIT: Duration = Duration::from_secs(90);
 /// Tasks that each worker runs at once, at least.
 const MIN_SLOTS: usize = 2;
+/// Each worker is named after a letter of the alphabet.
 const MAX_WORKERS: usize = 26;
 
+/// The options of `holdfast up`.
 #[derive(Debug, Clone)]
 pub struct Options {
     pub layout: Layout,
@@ -47,13 +49,15 @@ pub struct Options {
     pub register: bool,
 }
 
+/// Starts the stack, or the missing parts of a running one. Unless it is detached, a new stack runs until the user
+/// stops it.
 pub async fn run(options: Options, binaries: &Binaries) -> Result<(), Error> {
     options.layout.check()?;
     if options.workers > MAX_WORKERS {
         return Err(Error::Setting(format!("--workers {}: at most {MAX_WORKERS}", options.workers)));
     }
     if missing_parts::start(&options, binaries).await? {
-        say!("the rest was running already; stop it all with: {}", advice("down", &options.layout));
+        say!("the rest was running already; stop it all with: {}", command_line("down", &options.layout));
         return Ok(());
     }
 
@@ -77,7 +81,8 @@ pub async fn run(options: Options, binaries: &Binaries) -> Result<(), Error> {
         );
     }
 
-    let start = async {
+    // The outer result is that of the start, and the inner result is that of the drill.
+    let start_and_drill = async {
         running.start_all(&options, &programs).await?;
         say!("ready in {:.1} s", began.elapsed().as_secs_f64());
         print_urls(&options);
@@ -85,11 +90,11 @@ pub async fn run(options: Options, binaries: &Binaries) -> Result<(), Error> {
         Ok(if options.drill { running.crash_drill().await } else { Ok(()) })
     };
     let started = tokio::select! {
-        started = start => started,
+        started = start_and_drill => started,
         why = stop.recv() => Err(Error::Interrupted(why)),
     };
-    let outcome = match started {
-        Ok(outcome) => outcome,
+    let drill_outcome = match started {
+        Ok(drill_outcome) => drill_outcome,
         Err(error) => {
             running.end().await?;
             return Err(error);
@@ -97,28 +102,28 @@ pub async fn run(options: Options, binaries: &Binaries) -> Result<(), Error> {
     };
 
     if options.recovery && !options.drill {
-        say!("see it repair itself: {}", advice("drill crash", layout));
+        say!("see it repair itself: {}", command_line("drill crash", layout));
     }
     if options.detach {
         running.record.supervisor = None;
         running.record.write()?;
-        say!("running; stop it with: {}", advice("down", layout));
-        return outcome;
+        say!("running; stop it with: {}", command_line("down", layout));
+        return drill_outcome;
     }
-    if let Err(error) = &outcome {
+    if let Err(error) = &drill_outcome {
         say!("{error}");
     }
 
     // From here on the output is a log: the stack must stop even if nobody reads it.
     let _ = program::log::start(program::log::Output::TextStdout);
     say!("running until Ctrl-C");
-    running.watch(&mut stop).await;
+    running.wait_for_stop(&mut stop).await;
     running.end().await?;
-    outcome
+    drill_outcome
 }
 
 /// A command for this stack that the user can paste.
-fn advice(command: &str, layout: &Layout) -> String {
+fn command_line(command: &str, layout: &Layout) -> String {
     let started_as = std::env::args_os().next().unwrap_or_default();
     let program = registry::quoted(&Path::new(&started_as).with_file_name("holdfast"));
     if layout.data == registry::default_data() {
@@ -130,16 +135,16 @@ fn advice(command: &str, layout: &Layout) -> String {
 
 /// Fails if one of the stack's ports is taken. The error suggests a base port at which all ports are free.
 fn check_ports(options: &Options) -> Result<(), Error> {
-    let taken = |base_port| {
+    let first_taken_port = |base_port| {
         let ports =
             Layout { base_port, ..options.layout.clone() }.ports(options.recovery, options.observability);
         ports.into_iter().find(|(port, _)| TcpListener::bind(("127.0.0.1", *port)).is_err())
     };
 
     let base_port = options.layout.base_port;
-    let Some((port, purpose)) = taken(base_port) else { return Ok(()) };
+    let Some((port, purpose)) = first_taken_port(base_port) else { return Ok(()) };
     let mut others = (base_port..=65_000).chain(8080..base_port).step_by(200);
-    let free_base_port = others.find(|base_port| taken(*base_port).is_none()).unwrap_or(base_port);
+    let free_base_port = others.find(|base_port| first_taken_port(*base_port).is_none()).unwrap_or(base_port);
     Err(Error::PortTaken { port, purpose, holder: listener_on(port), free_base_port })
 }
 
@@ -199,6 +204,7 @@ struct RunningStack {
 }
 
 impl RunningStack {
+    /// Starts every program, and waits until all of them answer.
     async fn start_all(&mut self, options: &Options, programs: &Programs) -> Result<(), Error> {
         let layout = &options.layout;
         let nodes = layout.node_places();
@@ -224,10 +230,12 @@ impl RunningStack {
             self.start_worker(index, options, programs)?;
         }
 
-        let recovery = options.recovery.then(|| ("recovery", layout.recovery_url("/api/plans")));
-        for (name, url) in recovery.into_iter().chain([("monitor", layout.monitor_url("/api/cluster"))]) {
-            self.await_answer(name, &url, &http, ANSWER_LIMIT, &layout.log_file(name)).await?;
+        if options.recovery {
+            let url = layout.recovery_url("/api/plans");
+            self.await_answer("recovery", &url, &http, ANSWER_LIMIT, &layout.log_file("recovery")).await?;
         }
+        let url = layout.monitor_url("/api/cluster");
+        self.await_answer("monitor", &url, &http, ANSWER_LIMIT, &layout.log_file("monitor")).await?;
         self.await_workers(options).await?;
         if options.observability {
             self.await_observability(options, &http).await?;
@@ -253,12 +261,12 @@ impl RunningStack {
         http: &reqwest::Client,
     ) -> Result<(), Error> {
         observability::write_files(&options.layout, options.recovery, None)?;
-        for start in observability::starts(&options.layout, tools) {
-            let log = options.layout.log_file(start.name);
-            let process = self.start(start.name, &start.program, &start.arguments, &log)?;
+        for launch in observability::starts(&options.layout, tools) {
+            let log = options.layout.log_file(launch.name);
+            let process = self.spawn_child(launch.name, &launch.program, &launch.arguments, &log)?;
             self.record.observability.push(process);
             self.record.write()?;
-            self.await_answer(start.name, &start.ready_url, http, ANSWER_LIMIT, &log).await?;
+            self.await_answer(launch.name, &launch.ready_url, http, ANSWER_LIMIT, &log).await?;
         }
         Ok(())
     }
@@ -269,13 +277,13 @@ impl RunningStack {
         say!("waiting for Prometheus to see every target and to have evaluated every rule");
         let wanted = observability::target_count(&options.layout, options.recovery);
         let what = "every target to be up and every rule to be evaluated";
-        let working = wait::until(what, OBSERVED_LIMIT, || async {
-            let working = prometheus.working().await?;
-            let all_work = working.faults.is_empty() && working.targets_up == wanted && working.rules_ok > 0;
-            if all_work { Ok(working) } else { Err(format!("{working:?}")) }
-        });
-        let working = working.await?;
-        say!("{} targets up, {} rules loaded, none in error", working.targets_up, working.rules_ok);
+        let health = wait::until(what, PROMETHEUS_LIMIT, || async {
+            let health = prometheus.working().await?;
+            let all_work = health.faults.is_empty() && health.targets_up == wanted && health.rules_ok > 0;
+            if all_work { Ok(health) } else { Err(format!("{health:?}")) }
+        })
+        .await?;
+        say!("{} targets up, {} rules loaded, none in error", health.targets_up, health.rules_ok);
         Ok(())
     }
 
@@ -303,7 +311,7 @@ impl RunningStack {
         }
 
         let log = layout.log_file("monitor");
-        self.record.monitor = Some(self.start("monitor", &programs.monitor, &arguments, &log)?);
+        self.record.monitor = Some(self.spawn_child("monitor", &programs.monitor, &arguments, &log)?);
         self.record.write()
     }
 
@@ -314,14 +322,14 @@ impl RunningStack {
         let config = layout.recovery_config().display().to_string();
         let arguments = ["--config", &config, "--interval", "1", "--daemon"].map(str::to_owned);
         let log = layout.log_file("recovery");
-        self.record.recovery = Some(self.start("recovery", program, &arguments, &log)?);
+        self.record.recovery = Some(self.spawn_child("recovery", program, &arguments, &log)?);
         self.record.write()
     }
 
     fn start_coordinator(&mut self, node: &NodePlace, programs: &Programs) -> Result<(), Error> {
         let arguments = ["--config".to_owned(), node.config.display().to_string()];
-        let process = self.start(&node.id, &programs.coordinator, &arguments, &node.log_file)?;
-        missing_parts::replace(&mut self.record.coordinators, process);
+        let process = self.spawn_child(&node.id, &programs.coordinator, &arguments, &node.log_file)?;
+        missing_parts::add_or_replace(&mut self.record.coordinators, process);
         self.record.write()
     }
 
@@ -337,8 +345,8 @@ impl RunningStack {
         let arguments =
             ["worker", "--id", &name, "--coordinators", &addresses, "--labels", &labels, "--slots", &slots]
                 .map(str::to_owned);
-        let process = self.start(&name, &programs.coordinator, &arguments, &layout.log_file(&name))?;
-        missing_parts::replace(&mut self.record.workers, process);
+        let process = self.spawn_child(&name, &programs.coordinator, &arguments, &layout.log_file(&name))?;
+        missing_parts::add_or_replace(&mut self.record.workers, process);
         self.record.write()
     }
 
@@ -347,20 +355,21 @@ impl RunningStack {
         let client = Client::new(layout.node_places().iter().map(|n| n.address()))
             .map_err(Error::client("make a client"))?;
         let awaited = wait::until("every worker to register", ANSWER_LIMIT, || async {
-            let seen: api::worker::WorkerList =
+            let list: api::worker::WorkerList =
                 client.get("/api/workers").await.map_err(|e| e.to_string())?;
-            let active = seen
+            let active = list
                 .workers
                 .iter()
                 .filter(|w| matches!(w.state, WorkerState::Active | WorkerState::Busy))
                 .count();
             if active >= options.workers { Ok(()) } else { Err(format!("{active} active")) }
-        });
-        let awaited = awaited.await;
-        self.explain(awaited, &layout.log_file("worker-a"))
+        })
+        .await;
+        awaited.map_err(|error| error.with_tail(&layout.log_file("worker-a")))
     }
 
-    fn start(
+    /// Starts a program in its own session, and adds it to the children. The caller adds it to the record.
+    fn spawn_child(
         &mut self,
         name: &str,
         program: &Path,
@@ -384,30 +393,25 @@ impl RunningStack {
         log_file: &Path,
     ) -> Result<(), Error> {
         let children = std::cell::RefCell::new(&mut self.children);
-        let ended = std::cell::RefCell::new(None);
+        let exit_error = std::cell::RefCell::new(None);
         let awaited = wait::until(name, limit, || async {
             let gone = children.borrow_mut().iter_mut().find_map(|child| child.check_alive().err());
             if let Some(error) = gone {
                 // A child has exited. `Ok` only ends the wait; the error is returned below.
-                *ended.borrow_mut() = Some(error);
+                *exit_error.borrow_mut() = Some(error);
                 return Ok(());
             }
             wait::answers(http, url).await
         })
         .await;
-        match ended.into_inner() {
+        match exit_error.into_inner() {
             Some(error) => Err(error),
-            None => self.explain(awaited, log_file),
+            None => awaited.map_err(|error| error.with_tail(log_file)),
         }
     }
 
-    /// If `awaited` is an error, adds the last lines of `log_file` to it.
-    fn explain(&self, awaited: Result<(), Error>, log_file: &Path) -> Result<(), Error> {
-        awaited.map_err(|error| error.with_tail(log_file))
-    }
-
     /// Waits until the user stops the stack, and prints a line for each child process that exits meanwhile.
-    async fn watch(&mut self, stop: &mut Stop) {
+    async fn wait_for_stop(&mut self, stop: &mut Stop) {
         let mut tick = tokio::time::interval(Duration::from_millis(500));
         loop {
             tokio::select! {
@@ -430,6 +434,7 @@ impl RunningStack {
         }
     }
 
+    /// Stops all processes of the stack.
     async fn end(mut self) -> Result<(), Error> {
         // A later `holdfast up` may have started missing parts. Use its record then, so that those parts stop too.
         if let Ok(Some(on_disk)) = Record::read(&self.record.layout.data)
@@ -459,6 +464,7 @@ fn worker_name(index: usize) -> String {
     format!("worker-{}", zone_name(index))
 }
 
+/// Returns the letter of the worker with this index: `a` for 0, `b` for 1, and so on.
 fn zone_name(index: usize) -> char {
     char::from(b'a' + u8::try_from(index).unwrap_or(25).min(25))
 }

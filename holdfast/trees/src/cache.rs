@@ -1,4 +1,7 @@
-//! A worker's private copies of roots.
+//! A worker's private copies of roots. A *root* is a folder of the client that a run needs, such as the project.
+//!
+//! A root's files arrive in *pieces*, each named by its hash. A file's *stamp* is the metadata that changes whenever the
+//! file does. A mount *namespace* shows a copy to the tests at the root's path.
 //!
 //! Each copy has a folder under `copies`, which holds:
 //!
@@ -67,8 +70,10 @@ pub enum CacheError {
 /// The content of a copy's `facts.json`: what a claim needs to know without reading the copy's record.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Facts {
+    /// The path of the root on the client.
     root: PathBuf,
     placement: Placement,
+    /// The estimated disk space of the copy.
     bytes: u64,
     /// For a copy in place, the topmost folder that had to be created for it.
     created: Option<PathBuf>,
@@ -123,9 +128,9 @@ impl Cache {
         // Reuse a spare copy of the same root where there is one, because most of its files will still be right.
         let mut claimed = Vec::new();
         for summary in roots {
-            let fits =
+            let is_reusable =
                 |copy: &Copy| copy.facts.root == summary.root.path && copy.facts.placement == placement;
-            let mut copy = match spare.iter().position(fits) {
+            let mut copy = match spare.iter().position(is_reusable) {
                 Some(position) => spare.remove(position),
                 None => self.create(&summary.root, placement).map_err(failed_at(&self.folder))?,
             };
@@ -275,13 +280,13 @@ impl Copy {
         let contents = summary.contents.as_ref().ok_or(UnpackError::LargerThanDeclared)?;
         fs::create_dir_all(&folder).map_err(failed)?;
         restore_owner_access(&folder).map_err(failed)?;
-        let copy = Dir::open_ambient_dir(&folder, ambient_authority()).map_err(failed)?;
+        let opened_folder = Dir::open_ambient_dir(&folder, ambient_authority()).map_err(failed)?;
 
-        // A lost or outdated record is safe to use, because every file whose stamp it lacks is written again.
-        let mut record = self.record();
+        // A lost or outdated record is safe, because a file is written again unless the record has its current stamp.
+        let mut record = self.read_record();
         let inner_roots = files.roots_inside(&summary.root);
         let job = Job { pieces, contents, inner_roots: &inner_roots, fetch, written_bytes };
-        let outcome = unpack::update(&copy, &mut record, &job);
+        let outcome = unpack::update(&opened_folder, &mut record, &job);
 
         // The record is saved after an error too, so that the next update can resume.
         let encoded = postcard::to_stdvec(&record).map_err(io::Error::other).map_err(failed)?;
@@ -301,13 +306,13 @@ impl Copy {
     /// Returns the files that were deleted since the last update, at the paths that the tests see.
     pub fn deleted_files(&self) -> Vec<PathBuf> {
         let files = self.files();
-        let record = self.record();
+        let record = self.read_record();
         let deleted = record.paths().filter(|path| files.join(path).symlink_metadata().is_err());
         deleted.map(|path| self.root().join(path)).collect()
     }
 
     /// Reads the copy's record. A record that is missing or can't be decoded counts as empty.
-    fn record(&self) -> Record {
+    fn read_record(&self) -> Record {
         let stored = fs::read(self.folder.join("record")).unwrap_or_default();
         postcard::from_bytes(&stored).unwrap_or_default()
     }
@@ -315,10 +320,10 @@ impl Copy {
     /// Waits until the clock that stamps files has moved on. A test that wrote a file within the same tick as we did
     /// would leave its stamp unchanged. A tick takes a few milliseconds, or two seconds on the oldest file systems.
     fn await_next_tick(&self) -> io::Result<()> {
-        let now = || tempfile::tempfile_in(&self.folder)?.metadata()?.modified();
-        let began = now()?;
+        let file_clock = || tempfile::tempfile_in(&self.folder)?.metadata()?.modified();
+        let began = file_clock()?;
         for _ in 0..1000 {
-            if now()? != began {
+            if file_clock()? != began {
                 break;
             }
             std::thread::sleep(Duration::from_millis(2));
@@ -344,6 +349,7 @@ impl Copy {
         fs::write(self.folder.join("facts.json"), serde_json::to_vec(&self.facts)?)
     }
 
+    /// Deletes the copy's files, wherever they lie, and its folder in the cache.
     fn delete(self) -> io::Result<()> {
         if self.facts.placement == Placement::InPlace {
             place::vacate(&self.facts.root, self.facts.created.as_deref())?;
@@ -399,6 +405,7 @@ pub(crate) fn restore_owner_access(folder: &Path) -> io::Result<()> {
     fs::set_permissions(folder, fs::Permissions::from_mode(mode | 0o700))
 }
 
+/// Returns a function that adds `path` to an I/O error.
 pub(crate) fn failed_at(path: &Path) -> impl FnOnce(io::Error) -> CacheError {
     move |source| CacheError::Io { path: path.to_owned(), source }
 }

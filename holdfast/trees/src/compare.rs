@@ -2,6 +2,8 @@
 //!
 //! The worker's *own folder* is whatever the worker already has at the path of a root, such as a checkout. If it holds
 //! the same files as the client's folder, the worker needs no copy.
+//!
+//! A *root* is a folder of the client that a run needs. A file's *stamp* is the metadata that changes whenever it does.
 
 use crate::files::{Contents, RootSummary};
 use crate::snapshot::RootSnapshot;
@@ -35,7 +37,7 @@ pub enum OwnFolder {
 pub struct Stamps(Vec<(PathBuf, Option<Stamp>)>);
 
 impl Stamps {
-    fn of(root: &Root, listing: &Listing) -> Stamps {
+    fn of_files(root: &Root, listing: &Listing) -> Stamps {
         let files = listing.entries.iter().filter(|entry| entry.kind != Kind::EmptyFolder);
         Stamps(files.map(|entry| (root.path.join(&entry.path), Some(entry.stamp))).collect())
     }
@@ -66,6 +68,8 @@ pub fn own_folder(
     read_bytes: &AtomicU64,
 ) -> OwnFolder {
     let root = &summary.root;
+
+    // The proof is a file that the client has just written into its project, so only a shared folder has it.
     if root.role == Role::Project && files.proof.as_ref().is_some_and(|proof| proof.exists()) {
         return OwnFolder::Shared;
     }
@@ -80,14 +84,14 @@ pub fn own_folder(
     }
 
     // Most folders that differ do so in size, and then need not be read.
-    let listing = list(files, root);
+    let listing = list_own_folder(files, root);
     if listing.bytes() != contents.bytes {
         return OwnFolder::Different;
     }
 
-    let stamps = Stamps::of(root, &listing);
-    let own = RootSnapshot::hash(root, listing, cache_folder, read_bytes).contents;
-    if own.is_some_and(|own| own.digest == contents.digest) {
+    let stamps = Stamps::of_files(root, &listing);
+    let own_contents = RootSnapshot::hash(root, listing, cache_folder, read_bytes).contents;
+    if own_contents.is_some_and(|own| own.digest == contents.digest) {
         OwnFolder::Equal(stamps)
     } else {
         OwnFolder::Different
@@ -98,7 +102,7 @@ pub fn own_folder(
 pub fn file_that_differs(files: &Files, root: &Root, copy: &Path) -> Option<PathBuf> {
     let copy_as_root = Root::new(copy, root.role, Selection::Everything);
     let sent_listing = walk::list(&copy_as_root, &Default::default(), &files.roots_inside(root));
-    let own_listing = list(files, root);
+    let own_listing = list_own_folder(files, root);
     let sent = files_by_path(&sent_listing);
     let own = files_by_path(&own_listing);
 
@@ -147,11 +151,15 @@ pub fn sample_that_differs<'a>(root: &Root, contents: &'a Contents) -> Option<&'
 
 /// Returns the file in the worker's own folder that changed last.
 pub fn newest_own_file(files: &Files, root: &Root) -> Option<PathBuf> {
-    list(files, root).entries.into_iter().max_by_key(|entry| entry.stamp.changed).map(|entry| entry.path)
+    list_own_folder(files, root)
+        .entries
+        .into_iter()
+        .max_by_key(|entry| entry.stamp.changed)
+        .map(|entry| entry.path)
 }
 
 /// Lists the worker's own folder by the same rules as the client listed the root.
-fn list(files: &Files, root: &Root) -> Listing {
+fn list_own_folder(files: &Files, root: &Root) -> Listing {
     walk::list(root, &files.rules, &files.roots_inside(root))
 }
 

@@ -2,6 +2,8 @@
 //!
 //! The description travels in a variable because earlier releases refuse unknown fields in a task. Tasks are stored in
 //! the Raft log, so it holds only paths, counts and hashes.
+//!
+//! All files of a run together are its *tree*. A tree consists of one or more [`Root`]s.
 
 use crate::Rules;
 use pieces::PieceId;
@@ -18,7 +20,8 @@ pub struct Root {
     pub selection: Selection,
 }
 
-/// What a root is for. This decides what a worker does if it has other files there and can't use a copy.
+/// What a root is for. The role matters if a worker can't use a copy of the root, and its own folder at that path
+/// has different files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
@@ -77,12 +80,13 @@ pub struct Files {
     pub run: String,
     /// The tree that a worker may fetch. None if nothing will be sent.
     pub tree: Option<PieceId>,
-    /// Sorted by path, so a root comes before those inside it.
+    /// The roots are sorted by path, so a root comes before those inside it.
     pub roots: Vec<RootSummary>,
+    /// The patterns of `--include` and `--exclude`, with which the client listed the roots.
     pub rules: Rules,
     /// A file that the client wrote for this run. A worker that sees the file shares the client's project folder.
     pub proof: Option<PathBuf>,
-    /// Whether a worker may use its own folder for a root that was not listed.
+    /// Whether a worker may use its own folder for a root whose files the client has not listed, such as a home folder.
     pub trusts_unlisted: bool,
 }
 

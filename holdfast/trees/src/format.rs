@@ -1,5 +1,8 @@
 //! PURE. The format of a tree's pieces, and the rule that divides a listing into pieces.
 //!
+//! A *tree* is all files of a run, and a *root* is one of its top folders. A *listing* has the files, links and empty
+//! folders of one root. They travel in *pieces*, each named by the hash of its content.
+//!
 //! A piece is a list of [`Item`]s, encoded with postcard. The tree itself is an [`Index`], encoded as JSON.
 //!
 //! Invariant: [`decode`] returns only paths that stay inside their root.
@@ -13,13 +16,15 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use xxhash_rust::xxh3::xxh3_64;
 
+/// The average number of paths in a piece.
+///
 /// A piece ends after each path whose hash is a multiple of this number. So adding a file changes only the piece that it
 /// falls into, and not all that follow. With smaller pieces, a transfer would spend most of its time on requests.
 const PATHS_PER_PIECE: u64 = 256;
 /// A piece also ends at this size. It is small enough to cross a slow link within one request's time limit.
 pub(crate) const PIECE_BYTES: u64 = 1 << 20;
 /// The most bytes that an encoded item needs in addition to its path and content.
-const ITEM_BYTES: u64 = 32;
+const ITEM_OVERHEAD_BYTES: u64 = 32;
 
 /// A file or a part of one, a link, or an empty folder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,19 +83,20 @@ impl Item<'_> {
 }
 
 impl Index {
-    /// Decodes an index, and returns the pieces of each root. Fails unless the index has exactly `roots` roots.
-    pub fn pieces_by_root(content: &[u8], roots: usize) -> Result<Vec<Vec<PieceId>>, FormatError> {
+    /// Decodes an index, and returns the pieces of each root. Fails unless the index has exactly `root_count` roots.
+    pub fn pieces_by_root(content: &[u8], root_count: usize) -> Result<Vec<Vec<PieceId>>, FormatError> {
         let index: Index = serde_json::from_slice(content).map_err(|_| FormatError::Malformed)?;
-        if index.counts.len() != roots {
+        if index.counts.len() != root_count {
             return Err(FormatError::Malformed);
         }
 
         let mut rest = index.pieces.as_slice();
         let mut by_root = Vec::new();
         for count in index.counts {
-            let (own, others) = rest.split_at_checked(count).ok_or(FormatError::Malformed)?;
-            by_root.push(own.to_vec());
-            rest = others;
+            let (of_this_root, of_later_roots) =
+                rest.split_at_checked(count).ok_or(FormatError::Malformed)?;
+            by_root.push(of_this_root.to_vec());
+            rest = of_later_roots;
         }
         Ok(by_root)
     }
@@ -114,7 +120,7 @@ pub(crate) fn cut(entries: &[Entry], chosen: impl Fn(&Entry) -> bool) -> Vec<Vec
             }
         } else {
             current.push(Part { entry: position, bytes: 0..size });
-            current_bytes += size + path.len() as u64 + ITEM_BYTES;
+            current_bytes += size + path.len() as u64 + ITEM_OVERHEAD_BYTES;
         }
 
         let is_boundary = xxh3_64(path).is_multiple_of(PATHS_PER_PIECE) || current_bytes >= PIECE_BYTES;

@@ -1,5 +1,7 @@
 //! Remembers the ids of a root's pieces from one run to the next, so that unchanged files are not read again.
 //!
+//! A *root* is a folder that a run needs. Its files are sent in *pieces*, and a piece's id is the hash of its content.
+//!
 //! This memory only saves time. If its file is lost, damaged or can't be written, the pieces are hashed again.
 
 use pieces::PieceId;
@@ -14,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_128;
 const KEPT_FOR: Duration = Duration::from_secs(30 * 86_400);
 const EXTENSION: &str = "hashes";
 
-/// The id of each piece, by a hash of the paths and stamps of its entries.
+/// The id of each piece, by a hash of the paths, inodes, sizes and times of its files.
 pub(crate) type Ids = HashMap<u128, PieceId>;
 
 /// The file with the remembered ids of one root. It holds the encoded [`Ids`], followed by their checksum.
@@ -24,6 +26,7 @@ pub(crate) struct HashMemory {
 }
 
 impl HashMemory {
+    /// Returns the memory of `root` in this cache. Its file need not exist.
     pub fn of(cache_folder: &Path, root: &Path) -> HashMemory {
         // The name is made with the same hash function as the ids. So a program that uses another function never
         // finds this file.

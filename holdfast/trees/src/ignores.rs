@@ -20,13 +20,14 @@ impl Ignores {
     /// Returns no patterns if they would ignore `folder` itself, as for a project in an ignored folder of another project.
     pub fn above(folder: &Path) -> Ignores {
         let Some(top) = work_tree(folder) else { return Ignores::default() };
-        Ignores::on_the_way(top, folder, true).unwrap_or_default()
+        let is_folder = true;
+        Ignores::collect_unless_ignored(top, folder, is_folder).unwrap_or_default()
     }
 
     /// Collects the patterns of the folders from `top` down to the parent of `path`.
     ///
     /// Returns `None` if they ignore `path` or a folder on the way to it.
-    fn on_the_way(top: &Path, path: &Path, is_folder: bool) -> Option<Ignores> {
+    fn collect_unless_ignored(top: &Path, path: &Path, is_folder: bool) -> Option<Ignores> {
         let mut ignores = Ignores::default();
         let mut current = top.to_owned();
         for name in path.strip_prefix(top).ok()? {
@@ -49,7 +50,10 @@ impl Ignores {
         if let Some(git_folder) = common_git_folder(folder) {
             let user_patterns = match excludes_file(folder) {
                 Some(file) => read_patterns(folder, &file),
-                None => Some(Rc::new(GitignoreBuilder::new(folder).build_global().0)),
+                None => {
+                    let (global_patterns, _error) = GitignoreBuilder::new(folder).build_global();
+                    Some(Rc::new(global_patterns))
+                }
             };
             patterns = Vec::from_iter(user_patterns);
             patterns.extend(read_patterns(folder, &git_folder.join("info/exclude")));
@@ -68,7 +72,7 @@ impl Ignores {
 
 /// Whether the patterns of the project at `top` ignore this path, or a folder above it.
 pub fn is_ignored(top: &Path, path: &Path) -> bool {
-    path.starts_with(top) && Ignores::on_the_way(top, path, path.is_dir()).is_none()
+    path.starts_with(top) && Ignores::collect_unless_ignored(top, path, path.is_dir()).is_none()
 }
 
 /// Reads a file of patterns that are relative to `folder`. Returns `None` if the file can't be read.

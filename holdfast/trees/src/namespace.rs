@@ -34,7 +34,7 @@ const ARGUMENT: &str = "--make-namespace";
 /// The mounts of a namespace. A plan without mounts only tests whether the system allows namespaces.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Plan {
-    /// Each copy, and the path at which it is shown. A root comes before those inside it.
+    /// Pairs of a copy's folder and its target. A target comes before the targets inside it.
     pub binds: Vec<(PathBuf, PathBuf)>,
     /// The targets whose copy holds only single files, and must not hide the worker's other files in that folder.
     pub merged: Vec<PathBuf>,
@@ -67,12 +67,12 @@ pub struct Namespace {
 impl Namespace {
     /// Creates a namespace with the mounts of `plan`.
     pub fn make(plan: &Plan) -> Result<Namespace, NamespaceError> {
-        Namespace::ask_child(plan).unwrap_or_else(|error| Err(NamespaceError::Refused(error.to_string())))
+        Namespace::make_in_child(plan).unwrap_or_else(|error| Err(NamespaceError::Refused(error.to_string())))
     }
 
     /// Starts a child that creates the namespace. The inner result is the child's answer, and the outer error means
     /// that the exchange with the child failed.
-    fn ask_child(plan: &Plan) -> io::Result<Result<Namespace, NamespaceError>> {
+    fn make_in_child(plan: &Plan) -> io::Result<Result<Namespace, NamespaceError>> {
         let mut command = Command::new("/proc/self/exe");
         command.arg0("holdfast").arg(ARGUMENT).stdin(Stdio::piped()).stdout(Stdio::piped());
         // The tests can inspect the child, so its environment must not have the worker's token.
@@ -178,6 +178,7 @@ fn unshare() -> io::Result<()> {
 /// Makes all mounts of the plan.
 fn mount_all(plan: &Plan) -> Result<(), NamespaceError> {
     // Covering `/` detaches every mount that was opened before, so it has to come first.
+    // That cover leaves out each name in `/` that is missing or closed on the way to a target.
     let mut blocked_in_root: Vec<OsString> = Vec::new();
     for (_, target) in &plan.binds {
         if let Some(blocked) = blocked_entry(target)
@@ -214,9 +215,9 @@ fn failed_at(path: &Path) -> impl FnOnce(io::Error) -> NamespaceError {
 
 /// A copy that is ready to be mounted at its target.
 struct Bind<'a> {
-    copy: Handle,
+    copy: OpenFolder,
     /// An empty folder, which serves as the cover if the target needs one.
-    cover: Handle,
+    cover: OpenFolder,
     target: &'a Path,
 }
 
@@ -224,7 +225,7 @@ impl<'a> Bind<'a> {
     /// Creates the folder `cover`, and opens it and the copy.
     fn open(copy: &Path, cover: &Path, target: &'a Path) -> io::Result<Bind<'a>> {
         fs::create_dir(cover)?;
-        Ok(Bind { copy: Handle::of(copy)?, cover: Handle::of(cover)?, target })
+        Ok(Bind { copy: OpenFolder::open(copy)?, cover: OpenFolder::open(cover)?, target })
     }
 
     /// Mounts the copy at its target. `blocked_in_root` are the names that the cover of `/` leaves out.
@@ -234,7 +235,7 @@ impl<'a> Bind<'a> {
             // If `/` already has a cover that leaves this name out, we can create the target there.
             let is_covered = blocked.is_in_root() && blocked_in_root.contains(&blocked.name);
             if !is_covered {
-                let original = Handle::of(blocked.folder)?;
+                let original = OpenFolder::open(blocked.folder)?;
                 mount_bind_recursive(self.cover.path(), blocked.folder)?;
                 let names = visible_names(&original.path(), blocked.folder, plan, &[blocked.name]);
                 bind_entries(&original.path(), blocked.folder, &names);
@@ -244,7 +245,7 @@ impl<'a> Bind<'a> {
 
         // A merged copy must not hide the worker's own files, so they are mounted again on top of it.
         let is_merged = plan.merged.iter().any(|merged| merged.as_path() == target);
-        let own_folder = if is_merged { Some(Handle::of(target)?) } else { None };
+        let own_folder = if is_merged { Some(OpenFolder::open(target)?) } else { None };
         mount_bind_recursive(self.copy.path(), target)?;
         if let Some(own_folder) = own_folder {
             let names = visible_names(&own_folder.path(), target, plan, &[]);
@@ -339,12 +340,12 @@ fn bind_entry(source: &Path, target: &Path) -> io::Result<()> {
 }
 
 /// An open folder, which can still be reached after something was mounted over it.
-struct Handle(OwnedFd);
+struct OpenFolder(OwnedFd);
 
-impl Handle {
-    fn of(folder: &Path) -> io::Result<Handle> {
+impl OpenFolder {
+    fn open(folder: &Path) -> io::Result<OpenFolder> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        Ok(Handle(rustix::fs::open(folder, flags, Mode::empty())?))
+        Ok(OpenFolder(rustix::fs::open(folder, flags, Mode::empty())?))
     }
 
     /// Returns a path that leads to the open folder, whatever is mounted at its real path.

@@ -3,6 +3,8 @@
 //! A worker that can't use namespaces puts a copy at the root's real path, outside its cache. That folder is the
 //! copy's *place*. A marker file in the folder tells it apart from somebody's own files.
 //!
+//! A *root* is a folder of the client that a run needs, and a *tree* is all files of a run.
+//!
 //! Invariant: a folder outside the cache is written or deleted only if it was missing or empty when we took it, still
 //! has the marker that we put there, and holds no checkout that somebody has made since its last run.
 //!
@@ -25,7 +27,7 @@ pub(crate) const MARKER: &str = ".holdfast-copy";
 struct Marker {
     /// The folder that was marked. A marker that was copied elsewhere with its folder does not count there.
     folder: PathBuf,
-    /// Whether the tree has a `.git`. One that appears later shows that somebody has made a checkout here.
+    /// Whether the folder had a `.git` when it was marked. One that appears later shows that somebody has made a checkout here.
     has_git: bool,
 }
 
@@ -43,10 +45,11 @@ impl Place {
         if is_in_a_copy(root) {
             // An earlier tree may have left a link on the way, which would lead us into somebody else's folder.
             let below_marker = root.ancestors().take_while(|folder| !is_marked(folder));
-            if let Some(link) = below_marker.filter(|folder| folder.is_symlink()).last() {
+            let topmost_link = below_marker.filter(|folder| folder.is_symlink()).last();
+            if let Some(link) = topmost_link {
                 fs::remove_file(link).map_err(failed_at(root))?;
             }
-        } else if !is_free(root) {
+        } else if !is_missing_or_empty(root) {
             return Err(CacheError::Occupied(root.to_owned()));
         }
 
@@ -133,7 +136,7 @@ fn is_marked(folder: &Path) -> bool {
 }
 
 /// Whether the path is missing, or an empty folder.
-fn is_free(path: &Path) -> bool {
+fn is_missing_or_empty(path: &Path) -> bool {
     match fs::read_dir(path) {
         Ok(mut entries) => entries.next().is_none(),
         Err(_) => path.symlink_metadata().is_err(),

@@ -35,6 +35,7 @@ pub fn top_of(cwd: &Path) -> PathBuf {
         return top.to_owned();
     }
 
+    // The search stops below the home folder. It includes the home folder only if that is the repository.
     for folder in cwd.ancestors() {
         if is_home_or_above(folder) && Some(folder) != repository {
             break;
@@ -108,6 +109,7 @@ pub fn is_own_file(name: &str) -> bool {
     name.starts_with(OWN_PREFIX)
 }
 
+/// Deletes the proofs in `folder` that are older than [`PROOF_KEPT_FOR`].
 fn delete_old_proofs(folder: &Path) {
     let prefix = format!("{OWN_PREFIX}run-");
     let Ok(entries) = std::fs::read_dir(folder) else { return };

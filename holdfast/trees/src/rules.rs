@@ -57,14 +57,15 @@ fn could_match_inside(pattern: &Pattern, folder: &Path) -> bool {
     let parts: Vec<_> = Path::new(pattern.as_str()).components().collect();
 
     // `**` matches at any depth, so only the components before it can rule the folder out.
-    let compared = match parts.iter().position(|part| part.as_os_str() == "**") {
+    // A pattern without `**` must have more components than the folder, or it can't reach inside.
+    let compared_depth = match parts.iter().position(|part| part.as_os_str() == "**") {
         Some(position) => position.min(depth),
         None if parts.len() <= depth => return false,
         None => depth,
     };
 
-    let pattern_start: PathBuf = parts[..compared].iter().collect();
-    let folder_start: PathBuf = folder.components().take(compared).collect();
+    let pattern_start: PathBuf = parts[..compared_depth].iter().collect();
+    let folder_start: PathBuf = folder.components().take(compared_depth).collect();
     let Ok(start) = Pattern::new(&pattern_start.to_string_lossy()) else { return false };
     start.matches_with(&folder_start.to_string_lossy(), OPTIONS)
 }

@@ -1,5 +1,8 @@
 //! Takes a snapshot of a tree: lists its files at one moment, divides them into pieces, and hashes the pieces.
 //!
+//! A *tree* is all files of a run, and a *root* is one of its top folders. A *piece* holds some files of one root, and
+//! its id is the hash of its content. A file's *stamp* is the metadata that changes whenever the file does.
+//!
 //! A snapshot holds hardly any content. A piece is read again when it has to be sent, and checked against its id.
 //!
 //! Invariant: a piece is sent as it was at the snapshot or not at all, so all workers test the same files.
@@ -46,6 +49,7 @@ pub struct Snapshot {
     pub tree: PieceId,
     /// The encoded [`Index`], whose hash is `tree`.
     index: Vec<u8>,
+    /// The compiled [`Rules::exclude`].
     excluded: Patterns,
     locations: HashMap<PieceId, PieceLocation>,
 }
@@ -67,9 +71,11 @@ pub struct RootSnapshot {
     pub contents: Option<Contents>,
     listing: Listing,
     pieces: Vec<Piece>,
-    memory: Option<HashMemory>,
+    /// The file that remembers the ids of these pieces for the next run. None without a cache folder.
+    hash_memory: Option<HashMemory>,
 }
 
+/// A piece, described by the parts of files that it consists of.
 #[derive(Debug)]
 struct Piece {
     id: PieceId,
@@ -118,7 +124,7 @@ struct FolderSize {
     bytes: u64,
 }
 
-/// What makes a folder large.
+/// The quantity by which folders are ranked.
 #[derive(Clone, Copy)]
 enum Measure {
     Files,
@@ -128,6 +134,7 @@ enum Measure {
 /// The state that the threads which hash one root share.
 struct Hashing<'a> {
     now_seconds: i64,
+    /// The total size of the pieces with recently changed files. Up to [`MAX_KEPT_BYTES`] of them stay in memory.
     kept_bytes: AtomicU64,
     read_bytes: &'a AtomicU64,
 }
@@ -137,6 +144,7 @@ struct Hashed {
     piece: Piece,
     /// The key under which the piece's id is remembered, or `None` if it must not be remembered.
     key: Option<u128>,
+    /// The files of the piece that could not be read.
     unreadable: Vec<(PathBuf, io::Error)>,
 }
 
@@ -206,9 +214,9 @@ impl Snapshot {
         }
 
         // The content differs although no stamp has changed. The next run would therefore take the same wrong id
-        // from the memory.
-        if let Some(memory) = &root.memory {
-            memory.forget();
+        // from the remembered ids, so they are deleted.
+        if let Some(hash_memory) = &root.hash_memory {
+            hash_memory.forget();
         }
         let first = piece.parts.first().map_or(Path::new(""), |part| &root.listing.entries[part.entry].path);
         Err(Changed(root.root.path.join(first)))
@@ -340,7 +348,7 @@ impl RootSnapshot {
             contents: None,
             listing: Listing::default(),
             pieces: Vec::new(),
-            memory: None,
+            hash_memory: None,
         }
     }
 
@@ -354,16 +362,16 @@ impl RootSnapshot {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let hashing =
             Hashing { now_seconds: now.as_secs() as i64, kept_bytes: AtomicU64::new(0), read_bytes };
-        let memory = cache_folder.map(|folder| HashMemory::of(folder, &root.path));
-        let remembered = memory.as_ref().map(HashMemory::load).unwrap_or_default();
+        let hash_memory = cache_folder.map(|folder| HashMemory::of(folder, &root.path));
+        let remembered = hash_memory.as_ref().map(HashMemory::load).unwrap_or_default();
 
         // Empty folders get the last pieces, so that the digest can leave them out.
-        let mut cuts = format::cut(&listing.entries, |entry| entry.kind != Kind::EmptyFolder);
-        let compared_pieces = cuts.len();
-        cuts.extend(format::cut(&listing.entries, |entry| entry.kind == Kind::EmptyFolder));
+        let mut parts_by_piece = format::cut(&listing.entries, |entry| entry.kind != Kind::EmptyFolder);
+        let digest_piece_count = parts_by_piece.len();
+        parts_by_piece.extend(format::cut(&listing.entries, |entry| entry.kind == Kind::EmptyFolder));
 
         let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_THREADS);
-        let results = parallel::try_map(&cuts, threads, |parts| {
+        let results = parallel::try_map(&parts_by_piece, threads, |parts| {
             Ok::<_, Infallible>(hashing.hash_piece(&root.path, &listing.entries, parts, &remembered))
         });
 
@@ -376,21 +384,22 @@ impl RootSnapshot {
             listing.unreadable.extend(unreadable);
             pieces.push(piece);
         }
-        if let Some(memory) = &memory
+        if let Some(hash_memory) = &hash_memory
             && ids != remembered
         {
             // If saving fails, the next run only takes longer.
-            let _ = memory.save(&ids);
+            let _ = hash_memory.save(&ids);
         }
 
-        let compared: Vec<u8> = pieces[..compared_pieces].iter().flat_map(|piece| piece.id.0).collect();
+        let digest_input: Vec<u8> =
+            pieces[..digest_piece_count].iter().flat_map(|piece| piece.id.0).collect();
         let contents = Contents {
             entries: listing.entries.len() as u64,
             bytes: listing.bytes(),
-            digest: PieceId::of(&compared),
+            digest: PieceId::of(&digest_input),
             newest: BTreeMap::new(),
         };
-        RootSnapshot { root: root.clone(), contents: Some(contents), listing, pieces, memory }
+        RootSnapshot { root: root.clone(), contents: Some(contents), listing, pieces, hash_memory }
     }
 
     pub fn piece_ids(&self) -> impl Iterator<Item = PieceId> {
@@ -405,12 +414,12 @@ impl RootSnapshot {
     /// Whether the listing has this file, or something in this folder.
     fn has(&self, relative: &Path) -> bool {
         let entries = &self.listing.entries;
-        let first_from = |path: &Path| {
+        let first_entry_at_or_after = |path: &Path| {
             entries.get(entries.partition_point(|entry| entry.path.as_os_str() < path.as_os_str()))
         };
 
         // Two searches are needed, because names such as `a.txt` sort between the entry `a` and those in the folder `a/`.
-        let candidates = [first_from(relative), first_from(&relative.join(""))];
+        let candidates = [first_entry_at_or_after(relative), first_entry_at_or_after(&relative.join(""))];
         candidates.into_iter().flatten().any(|entry| entry.path.starts_with(relative))
     }
 
@@ -460,8 +469,10 @@ impl Hashing<'_> {
         for part in parts {
             let entry = &entries[part.entry];
             description.extend(entry.path.as_os_str().as_bytes());
+            // The zero byte marks the end of the path.
             let _ = postcard::to_io(&(0_u8, entry.kind, entry.stamp, part.bytes.start), &mut description);
-            age_seconds = age_seconds.min(self.now_seconds.saturating_sub(entry.stamp.changed.0));
+            let (changed_at_seconds, _nanoseconds) = entry.stamp.changed;
+            age_seconds = age_seconds.min(self.now_seconds.saturating_sub(changed_at_seconds));
         }
         let key = xxh3_128(&description);
 
@@ -474,8 +485,10 @@ impl Hashing<'_> {
         let bytes = content.len() as u64;
         self.read_bytes.fetch_add(bytes, Ordering::Relaxed);
 
-        let is_kept = age_seconds < BUSY_FOR_SECONDS
-            && self.kept_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= MAX_KEPT_BYTES;
+        // Keep the content if a file is likely to change again, as long as there is room.
+        let is_busy = age_seconds < BUSY_FOR_SECONDS;
+        let is_kept =
+            is_busy && self.kept_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= MAX_KEPT_BYTES;
         let may_remember = age_seconds > SETTLED_AFTER_SECONDS && unreadable.is_empty();
         let piece =
             Piece { id: PieceId::of(&content), parts: parts.to_vec(), kept: is_kept.then_some(content) };

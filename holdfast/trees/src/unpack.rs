@@ -1,5 +1,7 @@
 //! Makes a folder hold exactly the files of one root, and writes only those that differ.
 //!
+//! A *root* is a folder of the client that a run needs. Its files arrive in *pieces*, and the folder is its *copy*.
+//!
 //! The folder may hold an earlier tree, and whatever tests have done to it since. A [`Record`] says which pieces were
 //! unpacked, and with which stamps. A piece whose files all still have their stamps is kept. Everything else is
 //! deleted, and the missing pieces are fetched. (A [`Stamp`] is the metadata that changes whenever its file does.)
@@ -50,13 +52,14 @@ pub enum UnpackError {
 pub(crate) struct Record {
     /// The relative paths in each piece. They are bytes, since a path need not be UTF-8.
     pieces: HashMap<PieceId, Vec<OsString>>,
-    /// A folder has the default stamp.
+    /// The stamp of each entry, by its relative path. A folder has the default stamp.
     stamps: HashMap<OsString, Stamp>,
 }
 
 /// One root to unpack.
 pub(crate) struct Job<'a> {
     pub pieces: &'a [PieceId],
+    /// The number and size of the files that the task declares. The pieces must not hold more.
     pub contents: &'a Contents,
     /// Other roots inside this one. Each gets a folder, whose content is left alone.
     pub inner_roots: &'a [PathBuf],
@@ -112,10 +115,10 @@ pub(crate) fn update(copy: &Dir, record: &mut Record, job: &Job<'_>) -> Result<(
     }
 
     // A piece that the tree lists twice is fetched once.
-    let mut seen = HashSet::new();
+    let mut queued = HashSet::new();
     let mut missing: Vec<PieceId> = Vec::new();
     for id in job.pieces {
-        if !record.pieces.contains_key(id) && seen.insert(*id) {
+        if !record.pieces.contains_key(id) && queued.insert(*id) {
             missing.push(*id);
         }
     }
@@ -133,7 +136,7 @@ pub(crate) fn update(copy: &Dir, record: &mut Record, job: &Job<'_>) -> Result<(
     // and the first error is returned.
     let mut outcome = Ok(());
     for result in results {
-        let recorded = result.and_then(|written| record.add(copy, written));
+        let recorded = result.and_then(|written| record.make_links_and_add(copy, written));
         outcome = outcome.and(recorded);
     }
     outcome
@@ -202,7 +205,7 @@ impl Record {
     }
 
     /// Makes the links of a piece, and records the stamps of all its entries.
-    fn add(&mut self, copy: &Dir, written: Written) -> Result<(), UnpackError> {
+    fn make_links_and_add(&mut self, copy: &Dir, written: Written) -> Result<(), UnpackError> {
         for Link { path, target } in &written.links {
             copy.symlink_contents(target, path).map_err(failed_at(path))?;
         }
@@ -238,32 +241,33 @@ fn delete_unrecorded(
     let kept_paths = record.stamps.keys().map(OsString::as_os_str);
     let needed_folders = folders_above(kept_paths.chain(inner_roots.iter().copied()));
 
-    let mut changed_folders: HashSet<&Path> = HashSet::new();
-    let mut bytecode = Vec::new();
+    let mut folders_with_deleted_files: HashSet<&Path> = HashSet::new();
+    let mut bytecode_folders = Vec::new();
     // In reverse order, a folder is empty by the time it is reached.
     for FoundEntry { path: name, stamp } in found.entries.iter().rev() {
         let path = Path::new(name);
         let is_folder = stamp.is_none();
         let is_needed_folder =
             needed_folders.contains(name.as_os_str()) || inner_roots.contains(name.as_os_str());
-        let is_marker = name.as_bytes().starts_with(OWN_PREFIX.as_bytes());
-        if record.stamps.contains_key(name) || (is_folder && is_needed_folder) || is_marker {
+        let is_holdfast_file = name.as_bytes().starts_with(OWN_PREFIX.as_bytes());
+        let is_kept = record.stamps.contains_key(name) || (is_folder && is_needed_folder) || is_holdfast_file;
+        if is_kept {
             continue;
         }
 
         let parent = path.parent().unwrap_or(path);
         if !is_folder {
             copy.remove_file(path).map_err(failed_at(path))?;
-            changed_folders.insert(parent);
+            folders_with_deleted_files.insert(parent);
         } else if path.ends_with(BYTECODE) && needed_folders.contains(parent.as_os_str()) {
-            bytecode.push(path);
+            bytecode_folders.push(path);
         } else {
             copy.remove_dir_all(path).map_err(failed_at(path))?;
         }
     }
 
-    for path in bytecode {
-        if path.parent().is_some_and(|parent| changed_folders.contains(parent)) {
+    for path in bytecode_folders {
+        if path.parent().is_some_and(|parent| folders_with_deleted_files.contains(parent)) {
             copy.remove_dir_all(path).map_err(failed_at(path))?;
         }
     }
@@ -328,7 +332,7 @@ impl Writer<'_> {
     /// Adds an item to the totals, and fails if they exceed what the task declares.
     fn count_against_limits(&self, item: &Item<'_>) -> Result<(), UnpackError> {
         // A large file has several items, and only its first counts as an entry.
-        let (new_entries, size) = match item.body {
+        let (new_entries, file_size) = match item.body {
             Body::File { offset, size, .. } => (u64::from(offset == 0), size),
             Body::Link | Body::EmptyFolder => (1, 0),
         };
@@ -338,7 +342,7 @@ impl Writer<'_> {
         self.job.written_bytes.fetch_add(length, Ordering::Relaxed);
 
         let declared = self.job.contents;
-        if entries > declared.entries || bytes.max(size) > declared.bytes {
+        if entries > declared.entries || bytes.max(file_size) > declared.bytes {
             return Err(UnpackError::LargerThanDeclared);
         }
         Ok(())

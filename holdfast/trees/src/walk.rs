@@ -1,4 +1,6 @@
-//! Lists the files of a root. A client and a worker that have the same files get the same list.
+//! Lists the files of a *root*, which is a folder that a run needs.
+//!
+//! A client and a worker that have the same files get the same list.
 //!
 //! An entry is listed if `--exclude` does not match it, and one of three things holds:
 //!
@@ -121,6 +123,7 @@ struct Walk<'a> {
     inner_roots: &'a [PathBuf],
     include: Patterns,
     exclude: Patterns,
+    /// The files that the run itself writes, which are not selected.
     outputs: Patterns,
     /// Whether the root's selection is [`Selection::Source`].
     is_source: bool,
@@ -142,6 +145,7 @@ pub(crate) fn node_modules(root: &Root, rules: &Rules) -> Vec<PathBuf> {
     walk(root, rules, &[], RegularFiles::Skip).node_modules
 }
 
+/// Walks through a root. The root's [`Selection`] decides the named paths and the scope of its top folder.
 fn walk(root: &Root, rules: &Rules, inner_roots: &[PathBuf], regular_files: RegularFiles) -> Listing {
     let mut walk = Walk {
         root: &root.path,
@@ -193,8 +197,8 @@ impl Walk<'_> {
         }
     }
 
-    /// Lists a folder, given by its relative path.
-    fn visit_folder(&mut self, relative: &Path, mut scope: Scope) {
+    /// Lists a folder, given by its relative path. `inherited_scope` lacks the folder's own `.gitignore`.
+    fn visit_folder(&mut self, relative: &Path, inherited_scope: Scope) {
         let absolute = self.root.join(relative);
         let is_root = relative.as_os_str().is_empty();
         let children: Vec<std::fs::DirEntry> = match std::fs::read_dir(&absolute).and_then(Iterator::collect)
@@ -214,10 +218,13 @@ impl Walk<'_> {
             self.add_named(tracked_in(&absolute).into_iter().map(|path| relative.join(path)));
         }
 
-        if let Scope::Unignored(above) = &scope {
-            let is_tool_folder = !is_root && TOOL_FOLDER_MARKERS.into_iter().any(has_child);
-            scope = if is_tool_folder { Scope::OnlyNamed } else { Scope::Unignored(above.within(&absolute)) };
-        }
+        let scope = match inherited_scope {
+            Scope::Unignored(above) => {
+                let is_tool_folder = !is_root && TOOL_FOLDER_MARKERS.into_iter().any(has_child);
+                if is_tool_folder { Scope::OnlyNamed } else { Scope::Unignored(above.within(&absolute)) }
+            }
+            Scope::All | Scope::OnlyNamed => inherited_scope,
+        };
 
         let entries_before = self.listing.entries.len();
         for (child, name) in children.iter().zip(&names) {
@@ -278,6 +285,8 @@ impl Walk<'_> {
             return;
         }
 
+        // The entry is a folder. The reason for entering it decides its scope. A folder that the user or the selection
+        // asks for is listed completely.
         if is_included || (is_named && !self.is_source) {
             self.visit_folder(&relative, Scope::All);
         } else if is_selected {
@@ -288,6 +297,7 @@ impl Walk<'_> {
         } else if self.above_named.contains(relative.as_os_str())
             || self.include.could_match_inside(&absolute)
         {
+            // The folder itself is left out, but a named or included path may lie inside it.
             self.visit_folder(&relative, Scope::OnlyNamed);
         }
     }

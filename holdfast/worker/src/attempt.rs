@@ -1,4 +1,7 @@
 //! Runs the task of one lease, and builds the report of its result.
+//!
+//! A *lease* is the worker's right to one attempt at a task. It is *taken back* when the cluster revokes it. A task is
+//! *stopped from outside* if its lease is taken back or the worker is killed, and then it has no result.
 
 use super::process::{self, ProcessOutcome, Spec, Stop};
 use super::state::WorkerState;
@@ -32,13 +35,14 @@ const STOP_LIMIT: Duration = Duration::from_secs(30);
 /// Runs the task of one lease and delivers the result. The log lines carry the task's trace context, even if this
 /// worker exports no spans.
 pub async fn carry_out(worker: Arc<WorkerState>, task: LeasedTask, taken_back: CancellationToken) {
-    let span = begin(&worker, &task);
+    let span = start_span(&worker, &task);
     let from_lease = || task.traceparent.as_deref().and_then(Context::sampled);
     let trace = span.as_ref().map(Span::context).or_else(from_lease);
     let tracer = worker.config.tracer.clone();
     otlp::context::at(&tracer, trace, Box::pin(run_lease(worker, task, taken_back, span, trace))).await;
 }
 
+/// Runs the task, ends its span, delivers the result, and releases the lease.
 async fn run_lease(
     worker: Arc<WorkerState>,
     task: LeasedTask,
@@ -49,7 +53,7 @@ async fn run_lease(
     let started_at = Timestamp::now();
     let began = Instant::now();
     let done = tokio::select! {
-        done = work(&worker, &task, trace, &taken_back) => done,
+        done = run_task(&worker, &task, trace, &taken_back) => done,
         () = stop_is_overdue(&task, &taken_back) => None,
     };
 
@@ -64,7 +68,9 @@ async fn run_lease(
 
     // The result of a lease that was taken back is not reported.
     let mut accepted = false;
-    if let Some(done) = done.filter(|_| !taken_back.is_cancelled()) {
+    if let Some(done) = done
+        && !taken_back.is_cancelled()
+    {
         let report = FinishedAttempt {
             task_id: task.task_id.clone(),
             token: task.token,
@@ -80,6 +86,7 @@ async fn run_lease(
         accepted = worker.reporter.deliver(&task.task_id, report, &taken_back, &worker.shutdown.kill).await;
     }
 
+    // If the worker's shutdown has cut the attempt short, note the lease, so that it is handed back to the cluster.
     if !accepted && worker.shutdown.kill.is_cancelled() && !taken_back.is_cancelled() {
         worker.left_unfinished(task.token, &task.task_id);
     }
@@ -87,7 +94,7 @@ async fn run_lease(
 }
 
 /// Runs the task according to its type. Returns `None` if it was stopped from outside.
-async fn work(
+async fn run_task(
     worker: &WorkerState,
     task: &LeasedTask,
     trace: Option<Context>,
@@ -95,7 +102,7 @@ async fn work(
 ) -> Option<AttemptReport> {
     match task.kind.as_str() {
         "noop" => Some(AttemptReport { status: ReportedStatus::Completed, ..AttemptReport::failed(None) }),
-        "command" => command(worker, task, trace, taken_back).await,
+        "command" => run_command(worker, task, trace, taken_back).await,
         api::run::TESTS => super::batch::run(worker, task, trace, taken_back).await,
         other => Some(AttemptReport::not_run(format!("this worker can't run tasks of type {other:?}"))),
     }
@@ -117,7 +124,7 @@ pub(super) fn timeout_of(task: &LeasedTask) -> Duration {
 }
 
 /// Starts the span of this attempt, as a child of the lease's span.
-fn begin(worker: &WorkerState, task: &LeasedTask) -> Option<Span> {
+fn start_span(worker: &WorkerState, task: &LeasedTask) -> Option<Span> {
     let parent = worker.config.tracer.accept(task.traceparent.as_deref(), false)?;
     let span = worker.config.tracer.span("task.run", SpanKind::Consumer, parent)?;
     Some(
@@ -157,20 +164,24 @@ impl AttemptReport {
 }
 
 /// Runs a `command` task. None when it was stopped from outside.
-async fn command(
+async fn run_command(
     worker: &WorkerState,
     task: &LeasedTask,
     trace: Option<Context>,
     taken_back: &CancellationToken,
 ) -> Option<AttemptReport> {
-    let mut spec = match spec(task, trace) {
+    let mut spec = match command_spec(task, trace) {
         Ok(spec) => spec,
         Err(error) => return Some(AttemptReport::failed(Some(error))),
     };
-    let files = match enter_folder(worker, task, &mut spec, taken_back).await? {
+    let files = match prepare_folder(worker, task, &mut spec, taken_back).await? {
         Ok(files) => files,
         Err(why) => {
-            return Some(judge(ProcessOutcome { not_started: Some(why), ..Default::default() }, None, task));
+            return Some(command_report(
+                ProcessOutcome { not_started: Some(why), ..Default::default() },
+                None,
+                task,
+            ));
         }
     };
 
@@ -186,16 +197,18 @@ async fn command(
 
     let full = match ran.exit_code {
         None | Some(0) => None,
-        Some(_) => full_disk(spec).await,
+        Some(_) => folder_on_full_disk(spec).await,
     };
-    Some(judge(ran, full, task))
+    Some(command_report(ran, full, task))
 }
 
-/// Prepares the working folder of a command. Returns the workspace if the client has sent files. Otherwise it only
-/// checks that the worker can enter its own folder, and returns `Some(Ok(None))`.
+/// Prepares the working folder of a command, and adjusts `spec` to it. The result is one of these:
 ///
-/// An error says why the command can't run here. `None` means that the task was stopped meanwhile.
-async fn enter_folder(
+/// - `None`: the task was stopped meanwhile.
+/// - `Some(Err(why))`: the command can't run on this worker.
+/// - `Some(Ok(None))`: the task describes no files, and runs in the worker's own folder.
+/// - `Some(Ok(Some(files)))`: the files that the task describes are ready, and stay while `files` is held.
+async fn prepare_folder(
     worker: &WorkerState,
     task: &LeasedTask,
     spec: &mut Spec,
@@ -207,15 +220,19 @@ async fn enter_folder(
             let Some(cwd) = spec.cwd.as_ref().map(PathBuf::from) else { return Some(Ok(None)) };
             let began = Instant::now();
             let folder = cwd.clone();
-            let look = move || process::closed(&folder);
-            let closed = match blocked_start::look_into(worker, &cwd, spec.timeout, taken_back, look).await? {
-                Ok(closed) => closed,
-                Err(blocked) => return Some(Err(blocked)),
-            };
+            let check_folder = move || process::closed(&folder);
+            let why_unusable =
+                match blocked_start::look_into(worker, &cwd, spec.timeout, taken_back, check_folder).await? {
+                    Ok(why_unusable) => why_unusable,
+                    Err(blocked) => return Some(Err(blocked)),
+                };
 
             spec.timeout = spec.timeout.saturating_sub(began.elapsed());
             let advice = "pass --send to `holdfast submit` to send the folder, or --cwd to name one that the workers have";
-            return Some(closed.map_or(Ok(None), |why| Err(format!("{why}; {advice}"))));
+            return match why_unusable {
+                Some(why) => Some(Err(format!("{why}; {advice}"))),
+                None => Some(Ok(None)),
+            };
         }
         Err(error) => return Some(Err(error.to_string())),
     };
@@ -242,13 +259,13 @@ async fn run_process(
         tracing::info!(task_id = %task.task_id, worker_id, token = task.token, "stopped");
         return ran;
     }
-    let error = failure(&ran, None, task);
+    let error = failure_message(&ran, None, task);
     tracing::info!(task_id = %task.task_id, worker_id, token = task.token, error, "ended");
     ran
 }
 
 /// The process that a task's config asks for.
-fn spec(task: &LeasedTask, trace: Option<Context>) -> Result<Spec, String> {
+fn command_spec(task: &LeasedTask, trace: Option<Context>) -> Result<Spec, String> {
     let config: CommandConfig = serde_json::from_str(task.config.get())
         .map_err(|e| format!("the config of this command task can't be read: {e}"))?;
     let argv = match config.command {
@@ -272,7 +289,7 @@ pub(super) fn process_of(
     task: &LeasedTask,
     argv: Vec<String>,
     cwd: Option<String>,
-    asked: BTreeMap<String, String>,
+    task_variables: BTreeMap<String, String>,
     trace: Option<Context>,
 ) -> Result<Spec, String> {
     let duration = |name: &str, seconds: f64| {
@@ -285,7 +302,7 @@ pub(super) fn process_of(
     ]);
     env.extend(trace.map(|trace| (TRACEPARENT_VARIABLE.to_owned(), trace.traceparent())));
     // The task's own variables override the variables above.
-    env.extend(asked);
+    env.extend(task_variables);
 
     Ok(Spec {
         argv,
@@ -303,7 +320,7 @@ pub(super) fn process_of(
 }
 
 /// The first of the task's folders on whose file system no space is left.
-async fn full_disk(spec: Spec) -> Option<String> {
+async fn folder_on_full_disk(spec: Spec) -> Option<String> {
     let temporary = spec.env.get("TMPDIR").map_or_else(std::env::temp_dir, PathBuf::from);
     let folders = [Some(temporary), spec.cwd.map(PathBuf::from)];
     let full = || folders.into_iter().flatten().find(|folder| is_full(folder));
@@ -319,11 +336,13 @@ fn is_full(folder: &Path) -> bool {
     written.is_err_and(|e| matches!(e.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded))
 }
 
+/// Returns the resources that a process has used, as a report lists them.
 pub(super) fn resources(ran: &ProcessOutcome) -> Option<BTreeMap<String, u64>> {
     let cpu_ms = u64::try_from(ran.cpu?.as_millis()).unwrap_or(u64::MAX);
     Some(BTreeMap::from([("cpu_ms".to_owned(), cpu_ms)]))
 }
 
+/// Converts the outcome of a process to the result of a command task.
 pub(super) fn output(ran: ProcessOutcome) -> CommandOutput {
     CommandOutput {
         exit_code: ran.exit_code,
@@ -338,11 +357,11 @@ pub(super) fn output(ran: ProcessOutcome) -> CommandOutput {
 
 /// Builds the report of a command. Only exit code 0 is a success. If this worker lacks a program or disk space, the
 /// task counts as not run instead of failed, because another worker may be able to run it.
-fn judge(ran: ProcessOutcome, full_disk: Option<String>, task: &LeasedTask) -> AttemptReport {
+fn command_report(ran: ProcessOutcome, full_folder: Option<String>, task: &LeasedTask) -> AttemptReport {
     // A shell exits with 126 if it can't execute a command, and with 127 if it can't find the command.
     let not_run =
-        ran.not_started.is_some() || matches!(ran.exit_code, Some(126 | 127)) || full_disk.is_some();
-    let error = failure(&ran, full_disk, task).map(|e| output::shorten(&e, MAX_ERROR_BYTES).text);
+        ran.not_started.is_some() || matches!(ran.exit_code, Some(126 | 127)) || full_folder.is_some();
+    let error = failure_message(&ran, full_folder, task).map(|e| output::shorten(&e, MAX_ERROR_BYTES).text);
     let status = match error {
         None => ReportedStatus::Completed,
         Some(_) if not_run => ReportedStatus::NotRun,
@@ -362,22 +381,22 @@ fn judge(ran: ProcessOutcome, full_disk: Option<String>, task: &LeasedTask) -> A
 }
 
 /// The error message for a task's process, or `None` if the process succeeded.
-fn failure(ran: &ProcessOutcome, full_disk: Option<String>, task: &LeasedTask) -> Option<String> {
+fn failure_message(ran: &ProcessOutcome, full_folder: Option<String>, task: &LeasedTask) -> Option<String> {
     if ran.timed_out && ran.error.is_none() {
         Some(timed_out(task, ran.killed))
     } else {
-        bad_exit(ran, full_disk)
+        bad_exit(ran, full_folder)
     }
 }
 
 /// The error message for a process that did not time out, or `None` if it exited with code 0.
-pub(super) fn bad_exit(ran: &ProcessOutcome, full_disk: Option<String>) -> Option<String> {
+pub(super) fn bad_exit(ran: &ProcessOutcome, full_folder: Option<String>) -> Option<String> {
     if let Some(error) = ran.not_started.as_ref().or(ran.error.as_ref()) {
         return Some(error.clone());
     }
     Some(match (ran.exit_code, ran.signal) {
         (Some(0), _) => return None,
-        (Some(code), _) => match (full_disk, code) {
+        (Some(code), _) => match (full_folder, code) {
             (Some(folder), _) => {
                 format!("exit code {code}, and no space is left on the file system of {folder}")
             }
@@ -472,14 +491,14 @@ mod tests {
 
     #[test]
     fn a_string_goes_to_the_shell_and_a_list_is_run_as_it_is() {
-        let shell = spec(&leased(r#"{"command":"echo $HOME"}"#), None).unwrap();
+        let shell = command_spec(&leased(r#"{"command":"echo $HOME"}"#), None).unwrap();
         assert_eq!(shell.argv, ["/bin/sh", "-c", "echo $HOME"]);
         assert_eq!(shell.timeout, Duration::from_millis(1500));
         assert_eq!((&*shell.env["HOLDFAST_TASK_ID"], &*shell.env["HOLDFAST_ATTEMPT"]), ("t-1", "2"));
         assert!(!shell.env.contains_key("TRACEPARENT"), "it is not traced");
         let header = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
         let trace = Context::sampled(header);
-        let argv = spec(&leased(r#"{"command":["echo","$HOME"],"env":{"A":"b"}}"#), trace).unwrap();
+        let argv = command_spec(&leased(r#"{"command":["echo","$HOME"],"env":{"A":"b"}}"#), trace).unwrap();
         assert_eq!(argv.argv, ["echo", "$HOME"]);
         assert_eq!((argv.env["A"].as_str(), argv.env["TRACEPARENT"].as_str()), ("b", header));
     }
@@ -492,7 +511,7 @@ mod tests {
             (r#"{"command":"x","cvd":"/"}"#, "cvd"),
             (r#"{"command":"x","env":{"A=B":"c"}}"#, "A=B"),
         ] {
-            let error = spec(&leased(config), None).unwrap_err();
+            let error = command_spec(&leased(config), None).unwrap_err();
             assert!(error.contains(named), "{config}: {error}");
         }
     }
@@ -500,7 +519,7 @@ mod tests {
     #[test]
     fn only_exit_code_zero_is_success() {
         let judged = |ran: ProcessOutcome| {
-            let done = judge(ran, None, &leased("{}"));
+            let done = command_report(ran, None, &leased("{}"));
             (done.status, done.error)
         };
         assert_eq!(
@@ -547,7 +566,7 @@ mod tests {
             ),
             (exit(1), Some("/tmp"), "exit code 1, and no space is left on the file system of /tmp"),
         ] {
-            let done = judge(ran, full.map(str::to_owned), &leased("{}"));
+            let done = command_report(ran, full.map(str::to_owned), &leased("{}"));
             assert_eq!((done.status, done.error.as_deref()), (ReportedStatus::NotRun, Some(error)));
         }
     }

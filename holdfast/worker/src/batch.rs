@@ -5,6 +5,8 @@
 //! - a runner that has paused in the batch's slot after an earlier batch ([`super::run_remains`]);
 //! - a fork of a *collection*, which is a runner that has already loaded the suite ([`super::collections`]);
 //! - a new runner.
+//!
+//! A *probe* is a batch without tests. It only asks whether this worker can run the suite, and lets the worker get ready.
 
 use super::attempt::{self, AttemptReport, MAX_ERROR_BYTES};
 use super::blocked_start;
@@ -42,11 +44,19 @@ struct Batch<'a> {
     task: &'a LeasedTask,
     trace: Option<Context>,
     runner: Runner,
+    /// The runner's executable on this worker.
     program: PathBuf,
     config: Arc<TestBatch>,
     context: Arc<BatchContext>,
     /// `None` if the client is an older version that does not describe its files.
     files: Option<InUse>,
+}
+
+/// Whether the worker's checkout may have edits that the client's lacks.
+#[derive(Clone, Copy)]
+enum WorkerEdits {
+    Allowed,
+    Refused,
 }
 
 /// Runs a `tests` task. None when it was stopped from outside.
@@ -59,6 +69,7 @@ pub async fn run(
     run_here(worker, task, trace, taken_back).await.unwrap_or_else(|why| Some(AttemptReport::not_run(why)))
 }
 
+/// Runs a `tests` task. An error says why this worker can't run it. `Ok(None)` means that it was stopped from outside.
 async fn run_here(
     worker: &WorkerState,
     task: &LeasedTask,
@@ -70,8 +81,7 @@ async fn run_here(
         return Ok(run_errand(worker, errand).await);
     }
 
-    // A batch without tests only asks whether this worker can run them, and lets it get ready.
-    let only_asks = suite.batch.tests.is_empty() && suite.context.whole_group.is_empty();
+    let is_probe = suite.batch.tests.is_empty() && suite.context.whole_group.is_empty();
     let files = match Files::of(&suite.batch.env).map_err(|error| error.to_string())? {
         None => None,
         Some(files) => {
@@ -87,7 +97,7 @@ async fn run_here(
             match worker.workspaces.enter(&request).await {
                 None => return Ok(None),
                 Some(Ok(files)) => Some(files),
-                Some(Err(error)) if only_asks => return Ok(Some(cannot_prepare(error))),
+                Some(Err(error)) if is_probe => return Ok(Some(cannot_prepare(error))),
                 Some(Err(error)) => return Err(error.to_string()),
             }
         }
@@ -95,36 +105,39 @@ async fn run_here(
 
     let program = match &files {
         Some(files) => files.workspace.program.clone(),
-        None => match own_program(worker, task, &suite, taken_back).await {
+        None => match find_program_in_own_folder(worker, task, &suite, taken_back).await {
             Some(found) => found?,
             None => return Ok(None),
         },
     };
     let batch = Batch::new(worker, task, trace, suite, program, files);
     if batch.files.is_none() {
-        batch.compare_checkout(only_asks).await?;
+        // A probe comes before the run's tests, which may change tracked files.
+        let edits = if is_probe { WorkerEdits::Refused } else { WorkerEdits::Allowed };
+        batch.compare_checkout(edits).await?;
     }
-    let collection = batch.collection();
-    if only_asks {
+    let collection = batch.join_collection();
+    if is_probe {
         let mut report = BatchReport::default();
         report.supplement.preparation = batch.preparation();
-        return Ok(Some(judge(report, None)));
+        return Ok(Some(attempt_report(report, None)));
     }
 
     let done = batch.run(collection, taken_back).await?;
     // Check the files again, unless the batch was stopped. A CI job may have checked out another commit while the tests
     // ran, and the result would then be about other code.
-    match &batch.files {
-        _ if done.is_none() => {}
-        Some(files) => files.check_after_task().await?,
-        None => batch.compare_checkout(false).await?,
+    if done.is_some() {
+        match &batch.files {
+            Some(files) => files.check_after_task().await?,
+            None => batch.compare_checkout(WorkerEdits::Allowed).await?,
+        }
     }
     Ok(done)
 }
 
 /// Finds the runner's program in this worker's own folder, for an older client that does not describe its files.
 /// Returns `None` if the task was stopped meanwhile.
-async fn own_program(
+async fn find_program_in_own_folder(
     worker: &WorkerState,
     task: &LeasedTask,
     suite: &Suite,
@@ -149,8 +162,7 @@ fn suite_of(task: &LeasedTask) -> Result<Suite, String> {
     Ok(Suite { runner, context: Arc::new(BatchContext::of(&batch)?), batch: Arc::new(batch) })
 }
 
-/// Answers a batch without tests, which only asks whether this worker can run the suite: the worker can't prepare the
-/// files. The task itself succeeds, because it has answered the question.
+/// Answers a probe for which the worker can't prepare the files. The task succeeds, because it has given an answer.
 fn cannot_prepare(error: PrepareError) -> AttemptReport {
     let why = super::output::shorten(&error.to_string(), MAX_ERROR_BYTES).text;
     let files = match error {
@@ -159,7 +171,7 @@ fn cannot_prepare(error: PrepareError) -> AttemptReport {
     };
     let mut report = BatchReport::default();
     report.supplement.preparation = Some(Preparation { files, notes: Vec::new(), wants_release: false });
-    judge(report, None)
+    attempt_report(report, None)
 }
 
 /// Carries out an errand: a client's request to end one runner, or to clean up after a run, instead of running tests.
@@ -172,7 +184,7 @@ async fn run_errand(worker: &WorkerState, errand: &Errand) -> Option<AttemptRepo
             None
         }
     };
-    spawn_blocking(move || judge(report.unwrap_or_default(), None)).await.ok()
+    spawn_blocking(move || attempt_report(report.unwrap_or_default(), None)).await.ok()
 }
 
 impl<'a> Batch<'a> {
@@ -204,15 +216,20 @@ impl<'a> Batch<'a> {
     }
 
     /// Fails if git shows that the worker's checkout differs from the client's. This check is for an older client that
-    /// does not describe its files. Edits that only the worker has count only in the `first` check of a run, because
-    /// tests may change tracked files.
-    async fn compare_checkout(&self, first: bool) -> Result<(), String> {
+    /// does not describe its files.
+    async fn compare_checkout(&self, edits: WorkerEdits) -> Result<(), String> {
+        let refuses_edits = matches!(edits, WorkerEdits::Refused);
         let config = Arc::clone(&self.config);
-        let theirs = self.context.fingerprints.clone();
-        let look = move || {
-            checkout::difference(Path::new(&config.cwd), config.checkout.as_ref()?, theirs.as_ref(), first)
+        let client_fingerprints = self.context.fingerprints.clone();
+        let compare = move || {
+            checkout::difference(
+                Path::new(&config.cwd),
+                config.checkout.as_ref()?,
+                client_fingerprints.as_ref(),
+                refuses_edits,
+            )
         };
-        let difference = spawn_blocking(look).await.map_err(|e| e.to_string())?;
+        let difference = spawn_blocking(compare).await.map_err(|e| e.to_string())?;
         difference.map_or(Ok(()), Err)
     }
 
@@ -221,11 +238,12 @@ impl<'a> Batch<'a> {
     }
 
     /// An empty folder for the runner's job and reports.
-    fn folder(&self) -> Result<TempDir, String> {
+    fn create_runner_folder(&self) -> Result<TempDir, String> {
         let folder = TempDir::with_prefix_in("holdfast-tests-", self.temporary_folder());
         folder.map_err(|e| format!("can't make a temporary folder: {e}"))
     }
 
+    /// Describes the process that runs `start` in this batch's folder and namespace.
     fn spec(&self, start: std::io::Result<Start>) -> Result<Spec, String> {
         let start = start.map_err(|e| format!("can't prepare the batch: {e}"))?;
         let spec = attempt::process_of(
@@ -239,7 +257,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Returns the shared process that collects this batch's suite, and starts it if necessary.
-    fn collection(&self) -> Option<Arc<Collection>> {
+    fn join_collection(&self) -> Option<Arc<Collection>> {
         if !self.runner.has_sessions() {
             return None;
         }
@@ -252,12 +270,14 @@ impl<'a> Batch<'a> {
         })
     }
 
+    /// Runs the batch in the first available process, in the order that the module comment gives.
     async fn run(
         &self,
         collection: Option<Arc<Collection>>,
         taken_back: &CancellationToken,
     ) -> Result<Option<AttemptReport>, String> {
         let WorkerState { remains, slot_numbers, config, .. } = self.worker;
+        // `run` holds the processes that earlier batches of the same run have left on this worker.
         let run =
             remains.of_run(self.config.session.as_deref().unwrap_or_default(), self.context.linger_seconds);
         let cost = |index| remains.cost_of_slot(index, &run);
@@ -265,49 +285,50 @@ impl<'a> Batch<'a> {
         let slot = slot_numbers.take(&self.context, &config.worker_id, self.task.token, cost);
 
         // First choice: resume a runner that has paused in this slot after an earlier batch.
-        let waiting = if self.runner.has_sessions() {
+        let paused_runner = if self.runner.has_sessions() {
             remains.take_slot(slot.index, self.context.stays.then_some(&run)).await
         } else {
             None
         };
-        if let Some(mut process) = waiting {
+        if let Some(mut process) = paused_runner {
             let variables = self.spec(Ok(Start { command: Vec::new(), env: BTreeMap::new() }))?.env;
             process
                 .resume(Arc::clone(&self.config), &variables)
                 .await
                 .map_err(|e| format!("can't pass the batch to its runner: {e}"))?;
-            return Ok(self.follow(process, &run, slot.index, taken_back).await);
+            return Ok(self.await_report(process, &run, slot.index, taken_back).await);
         }
 
         // Second choice: fork a runner that has already collected the suite.
         if let Some(collection) = collection.filter(|collection| !collection.has_ended()) {
-            let folder = self.folder()?;
+            let folder = self.create_runner_folder()?;
             let start = self.runner.start_in(collection.folder(), &self.config, folder.path(), slot.number);
-            let mut process = self.start(start, folder, slot.number)?;
+            let mut process = self.start_runner(start, folder, slot.number)?;
             process.collection = Some(Arc::clone(&collection));
             tokio::select! {
                 biased;
-                done = self.follow(process, &run, slot.index, taken_back) => return Ok(done),
+                done = self.await_report(process, &run, slot.index, taken_back) => return Ok(done),
                 // An unusable collection ends before it forks for the first time, so fall back to a new runner.
                 () = collection.ended() => {}
             }
         }
 
         // Otherwise the batch gets a new runner.
-        let folder = self.folder()?;
+        let folder = self.create_runner_folder()?;
         let view = self.workspace().map(|workspace| workspace.view.clone()).unwrap_or_default();
         let start = self.runner.start(&self.config, &self.program, folder.path(), slot.number, &view);
-        let process = self.start(start, folder, slot.number)?;
-        Ok(self.follow(process, &run, slot.index, taken_back).await)
+        let process = self.start_runner(start, folder, slot.number)?;
+        Ok(self.await_report(process, &run, slot.index, taken_back).await)
     }
 
-    fn start(
+    /// Starts a runner process with the command and variables in `start`.
+    fn start_runner(
         &self,
         start: std::io::Result<Start>,
         folder: TempDir,
         slot: u64,
     ) -> Result<RunnerProcess, String> {
-        // The process gets no time limit, because it may run several batches. `follow` limits each batch.
+        // The process gets no time limit, because it may run several batches. `await_report` limits each batch.
         let spec = Spec {
             timeout: Duration::MAX,
             keeps_leftovers: self.context.linger_seconds > 0,
@@ -323,7 +344,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Waits until the process has run the batch, and reports on it.
-    async fn follow(
+    async fn await_report(
         &self,
         mut process: RunnerProcess,
         run: &Arc<RunRemains>,
@@ -363,9 +384,9 @@ impl<'a> Batch<'a> {
         }
 
         self.record_test_spans(&report.result);
-        let done = spawn_blocking(move || judge(report, resources)).await.ok()?;
-        let run = self.config.session.clone().map(|run| ("cicd.pipeline.run.id", run.into()));
-        Some(AttemptReport { attributes: done.attributes.into_iter().chain(run).collect(), ..done })
+        let done = spawn_blocking(move || attempt_report(report, resources)).await.ok()?;
+        let run_attribute = self.config.session.clone().map(|id| ("cicd.pipeline.run.id", id.into()));
+        Some(AttemptReport { attributes: done.attributes.into_iter().chain(run_attribute).collect(), ..done })
     }
 
     /// Records a span for each test that failed or was rerun. Other tests get no span, because thousands of spans would
@@ -373,18 +394,22 @@ impl<'a> Batch<'a> {
     /// durations of the later tests.
     fn record_test_spans(&self, result: &BatchResult) {
         let Some(trace) = self.trace else { return };
-        let mut ago = 0.0;
+        let mut started_seconds_ago = 0.0;
         let mut span_count = 0;
         for test in result.tests.iter().rev() {
-            ago += test.seconds.max(0.0);
-            if span_count == MAX_TEST_SPANS || !(test.outcome.is_bad() || self.config.again.is_some()) {
+            started_seconds_ago += test.seconds.max(0.0);
+            let is_notable = test.outcome.is_bad() || self.config.again.is_some();
+            if span_count == MAX_TEST_SPANS || !is_notable {
                 continue;
             }
 
             let tracer = &self.worker.config.tracer;
-            let Some(span) =
-                tracer.span_since(test.test.clone(), SpanKind::Internal, trace.into(), seconds(ago))
-            else {
+            let Some(span) = tracer.span_since(
+                test.test.clone(),
+                SpanKind::Internal,
+                trace.into(),
+                seconds(started_seconds_ago),
+            ) else {
                 return;
             };
             span_count += 1;
@@ -407,7 +432,7 @@ fn seconds(seconds: f64) -> Duration {
 }
 
 /// Builds the report of a batch. It counts as completed if every test has a verdict, even if some have failed.
-fn judge(mut report: BatchReport, resources: Option<BTreeMap<String, u64>>) -> AttemptReport {
+fn attempt_report(mut report: BatchReport, resources: Option<BTreeMap<String, u64>>) -> AttemptReport {
     report.supplement.repeats_batches = true;
     let result = &report.result;
     let error = result.error.as_ref().map(|error| super::output::shorten(error, MAX_ERROR_BYTES).text);

@@ -57,10 +57,11 @@ pub async fn look_into<T: Send + 'static>(
         biased;
         () = taken_back.cancelled() => None,
         () = worker.shutdown.kill.cancelled() => None,
-        seen = within_limit(folder, timeout, read) => Some(seen),
+        outcome = within_limit(folder, timeout, read) => Some(outcome),
     }
 }
 
+/// Runs `read` on a blocking thread. Fails if it has not returned when the time for a start is over.
 async fn within_limit<T: Send + 'static>(
     folder: &Path,
     timeout: Duration,
@@ -69,7 +70,7 @@ async fn within_limit<T: Send + 'static>(
     // A blocked thread can't be cancelled, so reads of one folder take turns. With a thread for each task, the
     // worker would soon have none left.
     let in_turn = async {
-        let turn = turn_of(folder).lock_owned().await;
+        let turn = lock_of(folder).lock_owned().await;
         let read = move || {
             let _turn = turn;
             read()
@@ -80,22 +81,22 @@ async fn within_limit<T: Send + 'static>(
     let awaited = format!("the folder {}", folder.display());
     tokio::select! {
         biased;
-        seen = in_turn => seen,
+        outcome = in_turn => outcome,
         why = overdue(&awaited, timeout) => Err(why),
     }
 }
 
-type Turn = tokio::sync::Mutex<()>;
+type FolderLock = tokio::sync::Mutex<()>;
 
 /// The lock that all reads of `folder` share.
-fn turn_of(folder: &Path) -> Arc<Turn> {
-    static TURNS: Mutex<BTreeMap<PathBuf, Weak<Turn>>> = Mutex::new(BTreeMap::new());
-    let mut turns = TURNS.lock();
-    turns.retain(|_, turn| turn.strong_count() > 0);
+fn lock_of(folder: &Path) -> Arc<FolderLock> {
+    static LOCKS: Mutex<BTreeMap<PathBuf, Weak<FolderLock>>> = Mutex::new(BTreeMap::new());
+    let mut locks = LOCKS.lock();
+    locks.retain(|_, lock| lock.strong_count() > 0);
 
-    let turn = turns.get(folder).and_then(Weak::upgrade).unwrap_or_default();
-    turns.insert(folder.to_owned(), Arc::downgrade(&turn));
-    turn
+    let lock = locks.get(folder).and_then(Weak::upgrade).unwrap_or_default();
+    locks.insert(folder.to_owned(), Arc::downgrade(&lock));
+    lock
 }
 
 #[cfg(test)]

@@ -26,11 +26,12 @@ const UNUSED_CHECKS: u32 = 4;
 /// How long a collection may take to exit by itself before it is stopped with a signal.
 const END_LIMIT: Duration = Duration::from_secs(5);
 
-/// The collections of a worker, by the session that their batches name.
+/// The collections of a worker, by name. Batches with the same name share one collection.
 #[derive(Debug)]
 pub struct Collections {
     by_name: Mutex<BTreeMap<String, Arc<Collection>>>,
     guard: Arc<Guard>,
+    /// Cancelled when the worker has to end at once.
     kill: CancellationToken,
 }
 
@@ -43,8 +44,8 @@ pub struct Collection {
     ended: CancellationToken,
 }
 
-/// The reference count of a collection that no batch uses: one for the table, and one for its `keep` task.
-const HOLDERS: usize = 2;
+/// The reference count of a collection that no batch uses: one for the table, and one for its `run_until_unused` task.
+const REFERENCES_WHEN_UNUSED: usize = 2;
 
 impl Collection {
     /// The folder through which batches reach the collection's process.
@@ -68,14 +69,14 @@ impl Collections {
         Collections { by_name: Mutex::default(), guard, kill }
     }
 
-    /// Returns the collection with this name, and starts it if there is none. `spec` describes its process, given a
+    /// Returns the collection with this name, and starts it if there is none. `make_spec` describes its process, given a
     /// new folder inside `temporary`. Returns `None` if there are too many collections or the setup fails.
     pub fn join(
         self: &Arc<Self>,
         name: &str,
         runner: Runner,
         temporary: &Path,
-        spec: impl FnOnce(&Path) -> Result<Spec, String>,
+        make_spec: impl FnOnce(&Path) -> Result<Spec, String>,
     ) -> Option<Arc<Collection>> {
         let mut all = self.by_name.lock();
         if let Some(known) = all.get(name) {
@@ -85,11 +86,11 @@ impl Collections {
             return None;
         }
 
-        let made = tempfile::Builder::new()
+        let folder = tempfile::Builder::new()
             .prefix("holdfast-session-")
             .tempdir_in(temporary)
             .map_err(|e| e.to_string());
-        let made = made.and_then(|folder| Ok((spec(folder.path())?, folder)));
+        let made = folder.and_then(|folder| Ok((make_spec(folder.path())?, folder)));
         let (spec, folder) = made
             .inspect_err(|error| program::passing!(warn, error, "can't collect a suite for several batches"))
             .ok()?;
@@ -100,7 +101,7 @@ impl Collections {
             ended: CancellationToken::new(),
         });
         all.insert(name.to_owned(), collection.clone());
-        tokio::spawn(keep(self.clone(), name.to_owned(), runner, collection.clone(), spec));
+        tokio::spawn(run_until_unused(self.clone(), name.to_owned(), runner, collection.clone(), spec));
         Some(collection)
     }
 
@@ -113,7 +114,13 @@ impl Collections {
 }
 
 /// Runs a collection's process until the collection is unused or unwanted, and then removes it from the table.
-async fn keep(all: Arc<Collections>, name: String, runner: Runner, collection: Arc<Collection>, spec: Spec) {
+async fn run_until_unused(
+    all: Arc<Collections>,
+    name: String,
+    runner: Runner,
+    collection: Arc<Collection>,
+    spec: Spec,
+) {
     let stop = Stop { kill: all.kill.clone(), ..Stop::default() };
     let running = async {
         let ran = process::run(&spec, &all.guard, &stop).await;
@@ -127,7 +134,7 @@ async fn keep(all: Arc<Collections>, name: String, runner: Runner, collection: A
         );
     };
     tokio::pin!(running);
-    let unused = collection.unwanted.run_until_cancelled(unused(&collection));
+    let unused = collection.unwanted.run_until_cancelled(wait_until_unused(&collection));
     tokio::pin!(unused);
 
     tokio::select! {
@@ -146,10 +153,12 @@ async fn keep(all: Arc<Collections>, name: String, runner: Runner, collection: A
     all.by_name.lock().remove(&name);
 }
 
-async fn unused(collection: &Arc<Collection>) {
+/// Returns after [`UNUSED_CHECKS`] checks in a row at which no batch held the collection.
+async fn wait_until_unused(collection: &Arc<Collection>) {
     let mut unused_checks = 0;
     while unused_checks < UNUSED_CHECKS {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        unused_checks = if Arc::strong_count(collection) > HOLDERS { 0 } else { unused_checks + 1 };
+        unused_checks =
+            if Arc::strong_count(collection) > REFERENCES_WHEN_UNUSED { 0 } else { unused_checks + 1 };
     }
 }

@@ -56,7 +56,9 @@ pub async fn publish(registration: &Registration, worker_id: &str, is_connected:
 
         // An empty list is sent once, to withdraw the previous conditions.
         let has_any = !conditions.is_empty();
-        if std::mem::replace(&mut had_any, has_any) || has_any {
+        let must_send = has_any || had_any;
+        had_any = has_any;
+        if must_send {
             let statement = Statement::new(Program::Worker, worker_id.to_owned(), conditions);
             let client = registration.client.with_deadline(CALL_LIMIT);
             // A failure is only logged, because older nodes lack this route.

@@ -22,8 +22,8 @@ struct Stat {
     pid: Pid,
     parent: i32,
     group: i32,
-    /// Clock ticks since the boot.
-    started: u64,
+    /// When the process started, in clock ticks since the boot.
+    start_ticks: u64,
     is_running: bool,
 }
 
@@ -32,7 +32,8 @@ impl Stat {
         // The process chooses its name, which may hold brackets and need not be UTF-8.
         let bytes = std::fs::read(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
         let text = String::from_utf8_lossy(&bytes);
-        let fields: Vec<&str> = text.rsplit_once(") ")?.1.split(' ').collect();
+        let (_pid_and_name, after_name) = text.rsplit_once(") ")?;
+        let fields: Vec<&str> = after_name.split(' ').collect();
 
         // A process with other threads counts as running, although it looks like a zombie once its first thread has
         // exited.
@@ -41,24 +42,24 @@ impl Stat {
             pid,
             parent: fields[1].parse().ok()?,
             group: fields[2].parse().ok()?,
-            started: fields.get(19)?.parse().ok()?,
+            start_ticks: fields.get(19)?.parse().ok()?,
             is_running: has_other_threads || !matches!(fields[0], "Z" | "X"),
         })
     }
 
     fn is_same(&self, other: &Stat) -> bool {
-        self.pid == other.pid && self.started == other.started
+        self.pid == other.pid && self.start_ticks == other.start_ticks
     }
 
     fn is_child_of(&self, parent: &Stat) -> bool {
-        self.parent == parent.pid.as_raw_nonzero().get() && self.started >= parent.started
+        self.parent == parent.pid.as_raw_nonzero().get() && self.start_ticks >= parent.start_ticks
     }
 
     /// Signals the process, unless it has ended meanwhile.
     fn signal(&self, signal: Signal) {
         // The descriptor is opened before the check, so that it is for the process that was checked.
         let descriptor = pidfd_open(self.pid, PidfdFlags::empty());
-        if !Stat::read(self.pid).is_some_and(|now| now.is_same(self)) {
+        if !Stat::read(self.pid).is_some_and(|current| current.is_same(self)) {
             return;
         }
 
@@ -75,17 +76,21 @@ impl Stat {
 pub struct Descendants {
     /// `None` if searching is turned off.
     roots: Option<Roots>,
+    /// The processes that the last search found.
     known: Vec<Stat>,
 }
 
 /// Where the search starts. Neither id may be reused by another process while searches continue.
 #[derive(Debug, Clone, Copy)]
 pub struct Roots {
+    /// The pid of the task's reaper.
     pub reaper: i32,
+    /// The id of the task's process group.
     pub group: i32,
 }
 
 impl Descendants {
+    /// Creates an empty list, which [`Descendants::search`] fills. Without `roots`, the list stays empty.
     pub fn of(roots: Option<Roots>) -> Descendants {
         Descendants { roots, known: Vec::new() }
     }
@@ -103,7 +108,7 @@ impl Descendants {
     pub async fn search(&mut self) {
         let Some(roots) = self.roots else { return };
         let known = self.known.clone();
-        match unless_blocked(move || select(all_processes(), roots, &known)).await {
+        match within_read_limit(move || processes_of_task(all_processes(), roots, &known)).await {
             Some(found) => self.known = found,
             // `/proc` blocks, so stop searching. The reaper still kills its own descendants.
             None => *self = Descendants::of(None),
@@ -114,11 +119,12 @@ impl Descendants {
     pub async fn signal_outside_group(&self, signal: Signal) {
         let Some(roots) = self.roots else { return };
         let outside: Vec<Stat> = self.known.iter().filter(|it| it.group != roots.group).copied().collect();
-        unless_blocked(move || outside.iter().for_each(|process| process.signal(signal))).await;
+        within_read_limit(move || outside.iter().for_each(|process| process.signal(signal))).await;
     }
 }
 
-async fn unless_blocked<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+/// Runs `work` on a blocking thread. Returns `None` if it takes longer than [`READ_LIMIT`].
+async fn within_read_limit<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     tokio::time::timeout(READ_LIMIT, tokio::task::spawn_blocking(work)).await.ok()?.ok()
 }
 
@@ -135,14 +141,15 @@ fn all_processes() -> Vec<Stat> {
 }
 
 /// Picks the task's running processes out of `all`.
-fn select(all: Vec<Stat>, roots: Roots, known: &[Stat]) -> Vec<Stat> {
-    let is_root = |process: &Stat| {
+fn processes_of_task(all: Vec<Stat>, roots: Roots, known: &[Stat]) -> Vec<Stat> {
+    let is_starting_point = |process: &Stat| {
         process.parent == roots.reaper
             || process.group == roots.group
             || known.iter().any(|it| it.is_same(process))
     };
-    let (mut found, mut others): (Vec<Stat>, Vec<Stat>) = all.into_iter().partition(is_root);
+    let (mut found, mut others): (Vec<Stat>, Vec<Stat>) = all.into_iter().partition(is_starting_point);
 
+    // Add the children of each process found, and then their children.
     let mut next = 0;
     while let Some(&parent) = found.get(next) {
         found.extend(others.extract_if(.., |process| process.is_child_of(&parent)));

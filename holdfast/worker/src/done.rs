@@ -10,22 +10,22 @@ const QUIET: Duration = Duration::from_secs(5);
 /// Starts the worker's drain once it has run a task and has then been idle for [`QUIET`], or if no task arrives within
 /// `first_task_limit`. The worker is not idle while a run still has files or processes here.
 pub async fn drain_when_done(worker: &WorkerState, first_task_limit: Duration) {
-    let mut busy_at = Instant::now();
-    let mut seen_tasks = 0;
+    let mut last_busy_at = Instant::now();
+    let mut tasks_at_last_check = 0;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let tasks = worker.tasks_begun();
-        let is_working = tasks != seen_tasks || !worker.leases.lock().is_empty();
-        seen_tasks = tasks;
+        let is_working = tasks != tasks_at_last_check || !worker.leases.lock().is_empty();
+        tasks_at_last_check = tasks;
         if is_working || worker.workspaces.has_open_run() || worker.remains.has_processes() {
-            busy_at = Instant::now();
+            last_busy_at = Instant::now();
         }
 
-        if tasks > 0 && busy_at.elapsed() >= QUIET {
+        if tasks > 0 && last_busy_at.elapsed() >= QUIET {
             tracing::info!(tasks, "the work is done; exiting");
             break;
         }
-        if tasks == 0 && busy_at.elapsed() >= first_task_limit {
+        if tasks == 0 && last_busy_at.elapsed() >= first_task_limit {
             tracing::info!("no task came within --wait-seconds; exiting");
             break;
         }

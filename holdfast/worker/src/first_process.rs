@@ -59,15 +59,15 @@ async fn supervise() -> io::Result<u8> {
             return Ok(code);
         }
 
-        let came = poll_fn(|context| {
+        let next_signals = poll_fn(|context| {
             // Every signal stream is polled, so that each of them can wake this task.
-            let came = signals
+            let ready = signals
                 .iter_mut()
-                .filter_map(|(number, signal)| signal.poll_recv(context).is_ready().then_some(*number));
-            let came: Vec<Signal> = came.collect();
-            if came.is_empty() { Poll::Pending } else { Poll::Ready(came) }
+                .filter_map(|(number, stream)| stream.poll_recv(context).is_ready().then_some(*number));
+            let received: Vec<Signal> = ready.collect();
+            if received.is_empty() { Poll::Pending } else { Poll::Ready(received) }
         });
-        for signal in came.await.into_iter().filter(|signal| *signal != Signal::CHILD) {
+        for signal in next_signals.await.into_iter().filter(|signal| *signal != Signal::CHILD) {
             // If the child has exited meanwhile, the next call to `reap` finds out.
             let _ = kill_process(child, signal);
         }

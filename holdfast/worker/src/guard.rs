@@ -24,6 +24,8 @@ use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, ChildStdin, Command, Stdio};
 
+/// The guard's program. The line `+ GROUP` adds a group to its list, and `- GROUP` removes one. At the end of its
+/// input, it kills the groups on the list.
 const SCRIPT: &str = r#"
 trap '' HUP INT QUIT TERM
 groups=' '
@@ -44,6 +46,7 @@ pub struct Guard {
 
 #[derive(Debug, Default)]
 struct Inner {
+    /// The shell and the pipe to its standard input, once it has been started.
     shell: Option<(Child, ChildStdin)>,
     groups: BTreeSet<i32>,
 }
@@ -67,7 +70,7 @@ impl Guard {
         let group = group.as_raw_nonzero().get();
         let mut inner = self.inner.lock();
         inner.groups.insert(group);
-        inner.tell('+', group);
+        inner.send_change('+', group);
         GuardedGroup { guard: self, group }
     }
 
@@ -89,13 +92,13 @@ impl Guard {
     fn forget(&self, group: i32) {
         let mut inner = self.inner.lock();
         inner.groups.remove(&group);
-        inner.tell('-', group);
+        inner.send_change('-', group);
     }
 }
 
 impl Inner {
     /// Tells the shell of a change. If the shell has exited, a new one is started and given all groups.
-    fn tell(&mut self, mark: char, group: i32) {
+    fn send_change(&mut self, mark: char, group: i32) {
         if let Some((_, pipe)) = &mut self.shell
             && pipe.write_all(format!("{mark} {group}\n").as_bytes()).is_ok()
         {
@@ -112,7 +115,14 @@ impl Inner {
             return;
         }
 
-        let failure = self.start().map(|shell| self.shell = Some(shell)).err();
+        // A failure to start the shell is reported as a condition of the worker, and a success clears that condition.
+        let failure = match self.start_shell() {
+            Ok(shell) => {
+                self.shell = Some(shell);
+                None
+            }
+            Err(error) => Some(error),
+        };
         let explain =
             |error| format!("no guard process: if this worker is killed, its tasks keep running: {error}");
         Reason::Impaired
@@ -120,7 +130,8 @@ impl Inner {
             .set(failure.map(explain), "Make sure that the worker can run /bin/sh.");
     }
 
-    fn start(&self) -> std::io::Result<(Child, ChildStdin)> {
+    /// Starts the shell, and sends it all groups on the list.
+    fn start_shell(&self) -> std::io::Result<(Child, ChildStdin)> {
         let mut shell = super::secrets::withhold(&mut Command::new("/bin/sh"))
             .args(["-c", SCRIPT, "holdfast-guard"])
             .stdin(Stdio::piped())

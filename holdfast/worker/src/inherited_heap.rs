@@ -25,10 +25,12 @@ const MAX_LINE_BYTES: usize = 128;
 pub unsafe fn discard() {
     let Ok(maps) = rustix::fs::open(c"/proc/self/maps", OFlags::RDONLY, Mode::empty()) else { return };
 
+    // The lines are assembled in a fixed buffer, because this function must not allocate. A longer line counts as empty.
+    // An arena takes two lines: its writable part, and then the reserved rest.
     let mut chunk = [0_u8; 4096];
     let mut line = [0_u8; MAX_LINE_BYTES];
     let mut length = 0;
-    let mut previous = None;
+    let mut previous_writable = None;
     while let Ok(count @ 1..) = rustix::io::read(&maps, &mut chunk[..]) {
         for &byte in &chunk[..count] {
             if byte != b'\n' {
@@ -40,11 +42,11 @@ pub unsafe fn discard() {
             }
 
             let text = line.get(..length).and_then(|bytes| str::from_utf8(bytes).ok()).unwrap_or_default();
-            if let Some(used) = previous.filter(|used| is_arena(used, text)) {
+            if let Some(used) = previous_writable.filter(|used| is_arena(used, text)) {
                 // SAFETY: the range holds only allocations, which the caller has given up.
                 unsafe { libc::madvise(used.start as *mut _, used.len(), libc::MADV_DONTNEED) };
             }
-            previous = anonymous(text, "rw-p");
+            previous_writable = anonymous_range(text, "rw-p");
             length = 0;
         }
     }
@@ -52,14 +54,14 @@ pub unsafe fn discard() {
 
 /// Whether a writable mapping and the one on the next line make up an arena.
 fn is_arena(used: &Range<usize>, next_line: &str) -> bool {
-    let Some(reserve) = anonymous(next_line, "---p") else { return false };
+    let Some(reserve) = anonymous_range(next_line, "---p") else { return false };
     used.start.is_multiple_of(ARENA_BYTES)
         && reserve.start == used.end
         && reserve.end - used.start == ARENA_BYTES
 }
 
 /// The addresses on a line of `/proc/self/maps`, if the mapping has these permissions and no name.
-fn anonymous(line: &str, permissions: &str) -> Option<Range<usize>> {
+fn anonymous_range(line: &str, permissions: &str) -> Option<Range<usize>> {
     let mut fields = line.split_ascii_whitespace();
     let (start, end) = fields.next()?.split_once('-')?;
 
@@ -76,7 +78,8 @@ mod tests {
 
     #[test]
     fn only_an_aligned_anonymous_mapping_with_its_reserve_is_an_arena() {
-        let matches = |first, second| anonymous(first, "rw-p").is_some_and(|used| is_arena(&used, second));
+        let matches =
+            |first, second| anonymous_range(first, "rw-p").is_some_and(|used| is_arena(&used, second));
         let used = "74000000-74021000 rw-p 00000000 00:00 0 ";
         let reserve = "74021000-78000000 ---p 00000000 00:00 0 ";
         assert!(matches(used, reserve));

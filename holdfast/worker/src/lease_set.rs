@@ -22,7 +22,7 @@ pub struct LeaseSet {
 #[derive(Debug)]
 struct Lease {
     task_id: String,
-    /// Its work is done and its result on its way.
+    /// True once the task has ended and its result is on its way.
     reporting: bool,
     taken_back: CancellationToken,
 }
@@ -56,7 +56,7 @@ impl LeaseSet {
             older.taken_back.cancel();
         }
 
-        if self.tokens().len() >= self.slots || self.working() >= 2 * self.slots {
+        if self.tokens().len() >= self.slots || self.occupied_slots() >= 2 * self.slots {
             return Admission::Full;
         }
 
@@ -68,27 +68,28 @@ impl LeaseSet {
 
     /// The tokens of the running attempts.
     pub fn tokens(&self) -> Vec<u64> {
-        self.named(false)
+        self.listed_tokens(|lease| !lease.reporting)
     }
 
     /// The tokens of work that is done and whose result is on its way.
     pub fn reporting(&self) -> Vec<u64> {
-        self.named(true)
+        self.listed_tokens(|lease| lease.reporting)
     }
 
-    fn named(&self, reporting: bool) -> Vec<u64> {
-        let named = |lease: &Lease| lease.reporting == reporting && !lease.taken_back.is_cancelled();
-        self.leases.iter().filter(|(_, lease)| named(lease)).map(|(token, _)| *token).collect()
+    /// The tokens of the leases that `is_wanted` accepts, without those that were taken back.
+    fn listed_tokens(&self, is_wanted: impl Fn(&Lease) -> bool) -> Vec<u64> {
+        let is_listed = |lease: &Lease| is_wanted(lease) && !lease.taken_back.is_cancelled();
+        self.leases.iter().filter(|(_, lease)| is_listed(lease)).map(|(token, _)| *token).collect()
     }
 
     /// The number of leases whose processes may still run, including leases that were taken back.
-    fn working(&self) -> usize {
+    fn occupied_slots(&self) -> usize {
         self.leases.values().filter(|lease| !lease.reporting).count()
     }
 
     /// How many more tasks can be taken now.
     pub fn free_slots(&self) -> usize {
-        self.slots.saturating_sub(self.working())
+        self.slots.saturating_sub(self.occupied_slots())
     }
 
     /// Marks a lease as reporting, which frees its slot.

@@ -1,7 +1,8 @@
 //! Processes that a runner has left behind, such as a server that the tests of other batches still use.
 //!
 //! A runner that exits by itself leaves the other members of its process group. A runner that is stopped for taking too
-//! long leaves only its *detached* descendants, which are outside that group. Its reaper stays alive as their ancestor.
+//! long leaves only its *detached* descendants, which are outside that group. Its *reaper*, the parent process
+//! that adopts its orphans, stays alive as their ancestor.
 //!
 //! A small shell, the *keeper*, joins a leftover group so that the group's id is not reused. The keeper kills the group
 //! when its standard input closes, so the processes also end if the worker is killed.
@@ -12,14 +13,17 @@ use std::process::Stdio;
 use tokio::process::{Child, Command};
 use tokio_util::task::AbortOnDropHandle;
 
-const KEEPER: &str = "trap '' HUP INT QUIT TERM; read -r _; kill -s KILL 0";
+/// The keeper waits until its input ends, and then kills its own process group.
+const KEEPER_SCRIPT: &str = "trap '' HUP INT QUIT TERM; read -r _; kill -s KILL 0";
 
-/// The processes that one runner has left. Dropping this kills them, unless the runner was a fork of a shared
-/// collection and they have left its group.
+/// The processes that one runner has left. Dropping this kills them.
+///
+/// There is one exception: detached descendants survive if the runner was forked from a *collection*, which is a
+/// process that has loaded the suite for several batches.
 #[derive(Debug)]
 pub struct Leftovers {
     kept: Kept,
-    /// Without a reader, a process that prints would get SIGPIPE.
+    /// The tasks that read stdout and stderr. Without a reader, a process that prints would get SIGPIPE.
     _readers: [AbortOnDropHandle<()>; 2],
 }
 
@@ -43,7 +47,7 @@ impl Leftovers {
         test_kill_process_group(group).ok()?;
         let mut shell = Command::new("/bin/sh");
         shell
-            .args(["-c", KEEPER, "holdfast-leftovers"])
+            .args(["-c", KEEPER_SCRIPT, "holdfast-leftovers"])
             .env_clear()
             .process_group(group.as_raw_nonzero().get());
         let keeper = shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();

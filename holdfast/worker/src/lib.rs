@@ -145,9 +145,10 @@ impl Shutdown {
             if hung_up {
                 program::passing!(warn, "SIGHUP stops a worker; it does not reload, so start it again");
             }
-            let came =
+            // `|` polls both streams, so that each of them can wake this task.
+            let has_signal =
                 terminate.poll_recv(context).is_ready() | interrupt.poll_recv(context).is_ready() | hung_up;
-            if !came {
+            if !has_signal {
                 return Poll::Pending;
             }
             // A closing terminal may send SIGHUP several times, which must not count as a second signal.
@@ -155,11 +156,16 @@ impl Shutdown {
             Poll::Ready(Some(()))
         });
 
-        tokio::spawn(shutdown.clone().follow(signals, drain_limit));
+        tokio::spawn(shutdown.clone().drain_then_kill(signals, drain_limit));
         Ok(shutdown)
     }
 
-    async fn follow(self, mut signals: impl Stream<Item = ()> + Unpin, drain_limit: Option<Duration>) {
+    /// Starts the drain at the first signal. Kills the tasks at the second signal, or after `drain_limit`.
+    async fn drain_then_kill(
+        self,
+        mut signals: impl Stream<Item = ()> + Unpin,
+        drain_limit: Option<Duration>,
+    ) {
         signals.next().await;
         tracing::info!(
             "received a signal: draining; a second signal returns the running tasks to the cluster"
@@ -226,7 +232,7 @@ mod tests {
     async fn a_drain_is_over_when_its_time_is_up() {
         let only_one = stream::iter([()]).chain(stream::pending());
         let shutdown = Shutdown::default();
-        shutdown.clone().follow(only_one, Some(Duration::ZERO)).await;
+        shutdown.clone().drain_then_kill(only_one, Some(Duration::ZERO)).await;
         assert!(shutdown.drain.is_cancelled() && shutdown.kill.is_cancelled());
     }
 }

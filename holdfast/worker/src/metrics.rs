@@ -6,11 +6,13 @@ use instruments::observed::{self, plain};
 use instruments::{Counter, Histogram, KeyValue, Meter, counter, histogram};
 use std::time::Duration;
 
+/// The counters and histograms of the tasks that this worker runs.
 #[derive(Debug)]
 pub struct TaskMetrics {
     ended: Counter<u64>,
     run_time: Histogram<f64>,
     prepare_time: Histogram<f64>,
+    /// The bytes that were fetched for runs' files.
     pub fetched_bytes: Counter<u64>,
 }
 
@@ -25,7 +27,7 @@ impl TaskMetrics {
         }
     }
 
-    /// The preparation of a run's files has ended.
+    /// Records how long the preparation of a run's files took, and how it ended.
     pub fn prepared(&self, outcome: &'static str, took: Duration) {
         self.prepare_time.record(took.as_secs_f64(), &[KeyValue::new("outcome", outcome)]);
     }

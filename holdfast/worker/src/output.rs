@@ -89,16 +89,18 @@ pub fn shorten(text: &str, limit_bytes: usize) -> CapturedOutput {
 
 /// The bytes without an incomplete character at their end.
 fn without_cut_end(bytes: &[u8]) -> &[u8] {
-    for back in 1..=bytes.len().min(3) {
-        let at = bytes.len() - back;
-        let needed = match bytes[at] {
+    // Search backwards for the first byte of the last character. In UTF-8, that byte gives the character's length, and
+    // the bytes after it are in `0x80..=0xBF`.
+    for bytes_from_end in 1..=bytes.len().min(3) {
+        let at = bytes.len() - bytes_from_end;
+        let character_bytes = match bytes[at] {
             0xC2..=0xDF => 2,
             0xE0..=0xEF => 3,
             0xF0..=0xF4 => 4,
             0x80..=0xBF => continue,
             _ => return bytes,
         };
-        return if needed > back { &bytes[..at] } else { bytes };
+        return if character_bytes > bytes_from_end { &bytes[..at] } else { bytes };
     }
     bytes
 }

@@ -1,7 +1,9 @@
 //! One task's process, from spawn to the last byte of its output.
 //!
-//! The *child* is the task's first process. It leads its own process group, and its parent is a
-//! `reaper`. A descendant that has left the group is *detached*. What happens to the descendants depends
+//! The *child* is the task's first process. It leads its own process group, and its parent is a *reaper*, a small
+//! process that adopts the task's orphans. The *guard* is a shell that kills the group if the worker is killed.
+//!
+//! A descendant that has left the group is *detached*. What happens to the descendants depends
 //! on how the child ends:
 //!
 //! - If the child is stopped (by the time limit, a cancellation or the worker's end), all descendants are stopped too.
@@ -13,7 +15,7 @@
 //!
 //! Invariant: nothing of a task runs before the guard knows its group. The child sends its id and waits for
 //! one byte before its program begins. If the worker is killed before it has sent that byte, the connection
-//! closes, and the child ends without having begun (`hold`).
+//! closes, and the child ends without having begun (`pause_before_program`).
 //!
 //! Invariant: there is no shell between the worker and the program. Shells drop variables whose names they
 //! can't use, and set some of their own.
@@ -85,8 +87,8 @@ pub struct Spec {
     /// that process gets SIGURG first. The others get SIGTERM only after up to 90% of the grace period, so that the
     /// cleanup can still use the servers that the tests started.
     pub pid_file: Option<std::path::PathBuf>,
-    /// Whether processes live on as [`ProcessOutcome::leftovers`]: the rest of its group if it ends by itself, and its
-    /// descendants outside the group after [`Stop::overdue`].
+    /// Whether some processes live on as [`ProcessOutcome::leftovers`]. If the child exits by itself, they are the rest
+    /// of its group. After [`Stop::overdue`], they are its detached descendants.
     pub keeps_leftovers: bool,
     /// Whether stopping the process also stops its detached descendants. False for a collection, whose forks belong to
     /// other tasks.
@@ -132,19 +134,21 @@ pub struct ProcessOutcome {
     pub not_started: Option<String>,
     /// Why its exit status could not be read.
     pub error: Option<String>,
+    /// The processes that live on because of [`Spec::keeps_leftovers`].
     pub leftovers: Option<Leftovers>,
 }
 
 /// Runs `spec` to its end. Dropping the future kills it and its descendants.
 pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
     let started = Instant::now();
-    let (mut process, [stdout, stderr], watched) = match Process::spawn(spec, guard).await {
+    let (mut process, [stdout, stderr], guarded_group) = match Process::spawn(spec, guard).await {
         Ok(spawned) => spawned,
-        Err(error) => return not_started(spec, error).await,
+        Err(error) => return outcome_of_failed_start(spec, error).await,
     };
 
     let mut ran = ProcessOutcome::default();
     let begun = process.begun.clone();
+    // Wait until the child exits by itself (`None`), or has to be stopped with a signal.
     let first_signal = tokio::select! {
         biased;
         () = process.exited() => None,
@@ -155,9 +159,9 @@ pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
             process.spares_detached = spec.keeps_leftovers;
             Some(Signal::TERM)
         }
-        blocked = time_limit(spec, &begun) => {
-            ran.timed_out = blocked.is_none();
-            ran.not_started = blocked;
+        why_not_started = time_limit(spec, &begun) => {
+            ran.timed_out = why_not_started.is_none();
+            ran.not_started = why_not_started;
             Some(Signal::TERM)
         }
     };
@@ -169,22 +173,25 @@ pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
     }
     ran.duration = started.elapsed();
 
-    let both = async { tokio::join!(stdout.ended(), stderr.ended()) };
-    if tokio::time::timeout(PIPE_GRACE, both).await.is_err() {
+    // Read the rest of the output. Unless the group may live on, kill it, which closes its ends of the pipes.
+    let pipes_closed = async { tokio::join!(stdout.ended(), stderr.ended()) };
+    if tokio::time::timeout(PIPE_GRACE, pipes_closed).await.is_err() {
         tracing::debug!(group = ?process.group, "a process left behind holds the output open");
     }
-    let keeps_leftovers = spec.keeps_leftovers && first_signal.is_none() && process.holds_group;
+    let keeps_leftovers = spec.keeps_leftovers && first_signal.is_none() && process.may_signal_group;
     if !keeps_leftovers {
         process.signal_group(Signal::KILL);
-        let both = async { tokio::join!(stdout.ended(), stderr.ended()) };
+        let pipes_closed = async { tokio::join!(stdout.ended(), stderr.ended()) };
         // A detached process survives the kill and may keep the pipes open, so wait only briefly.
-        let _ = tokio::time::timeout(Duration::from_millis(200), both).await;
+        let _ = tokio::time::timeout(Duration::from_millis(200), pipes_closed).await;
     }
 
-    let (out, err) = (stdout.kept.lock().keep(), stderr.kept.lock().keep());
+    let out = stdout.kept.lock().keep();
+    let err = stderr.kept.lock().keep();
     ran.dropped_bytes = out.dropped_bytes + err.dropped_bytes;
-    (ran.stdout, ran.stderr) = (out.text, err.text);
-    drop(watched);
+    ran.stdout = out.text;
+    ran.stderr = err.text;
+    drop(guarded_group);
 
     // If detached descendants were spared, return without reaping the child. The zombie and its reaper are needed to
     // find those descendants later.
@@ -193,7 +200,9 @@ pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
         return ran;
     }
 
-    match process.reap(if first_signal.is_some() { Verdict::Kill } else { Verdict::Keep }).await {
+    // The verdict tells the reaper what to do with the descendants that still run.
+    let verdict = if first_signal.is_some() { Verdict::Kill } else { Verdict::Keep };
+    match process.reap(verdict).await {
         Ok((status, cpu)) => {
             ran.exit_code = if ran.timed_out { None } else { status.code() };
             ran.signal = status.signal();
@@ -206,7 +215,7 @@ pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
         && !ran.stopped
         && let Ok(Ok(error)) = tokio::time::timeout(KILL_LIMIT, &mut process.start_error).await
     {
-        return not_started(spec, error).await;
+        return outcome_of_failed_start(spec, error).await;
     }
 
     if keeps_leftovers {
@@ -224,10 +233,12 @@ async fn time_limit(spec: &Spec, begun: &CancellationToken) -> Option<String> {
     };
 
     let blocked = begun.run_until_cancelled(blocked_start::overdue(&awaited, spec.timeout));
-    tokio::join!(blocked, running_time(spec.timeout)).0
+    let (why_not_started, ()) = tokio::join!(blocked, running_time(spec.timeout));
+    why_not_started
 }
 
-async fn not_started(spec: &Spec, error: io::Error) -> ProcessOutcome {
+/// Builds the outcome of a process that could not be started.
+async fn outcome_of_failed_start(spec: &Spec, error: io::Error) -> ProcessOutcome {
     // The explanation reads the task's files, which must not hold up the worker's heartbeats.
     let spec = spec.clone();
     let why = tokio::task::spawn_blocking(move || cannot_start(&spec, &error)).await;
@@ -251,17 +262,19 @@ fn cannot_start(spec: &Spec, error: &io::Error) -> String {
     // Check the folder only if the task has no namespace, because the worker does not see a namespace's files.
     let own_cwd = if spec.namespace.is_none() { spec.cwd.as_deref() } else { None };
     let missing = own_cwd.map(Path::new).filter(|cwd| !cwd.join(".").is_dir());
-    missing.and_then(closed).unwrap_or_else(|| {
-        let program = spec.argv.first().map_or("", String::as_str);
-        let cause = match error.kind() {
-            io::ErrorKind::NotFound => {
-                missing_interpreter(&Path::new(spec.cwd.as_deref().unwrap_or(".")).join(program))
-            }
-            io::ErrorKind::ArgumentListTooLong => Some(too_long(spec)),
-            _ => None,
-        };
-        format!("{program:?} can't be started: {}", cause.unwrap_or_else(|| error.to_string()))
-    })
+    if let Some(why) = missing.and_then(closed) {
+        return why;
+    }
+
+    let program = spec.argv.first().map_or("", String::as_str);
+    let cause = match error.kind() {
+        io::ErrorKind::NotFound => {
+            missing_interpreter(&Path::new(spec.cwd.as_deref().unwrap_or(".")).join(program))
+        }
+        io::ErrorKind::ArgumentListTooLong => Some(explain_too_long(spec)),
+        _ => None,
+    };
+    format!("{program:?} can't be started: {}", cause.unwrap_or_else(|| error.to_string()))
 }
 
 /// Explains "No such file" for a script that exists: the missing file is the interpreter on its `#!` line.
@@ -277,7 +290,8 @@ fn missing_interpreter(script: &Path) -> Option<String> {
     }
 }
 
-fn too_long(spec: &Spec) -> String {
+/// Explains "Argument list too long", and names the variable if a single one exceeds the limit.
+fn explain_too_long(spec: &Spec) -> String {
     const MAX_BYTES: usize = 128 * 1024;
     let what = match spec.env.iter().find(|(name, value)| name.len() + value.len() + 2 > MAX_BYTES) {
         Some((name, _)) => format!("the variable {name:?} is"),
@@ -306,7 +320,7 @@ pub(super) fn closed(folder: &Path) -> Option<String> {
 }
 
 /// The program with its arguments and environment.
-fn command(spec: &Spec) -> io::Result<Command> {
+fn build_command(spec: &Spec) -> io::Result<Command> {
     let (program, arguments) =
         spec.argv.split_first().ok_or_else(|| io::Error::other("the command is empty"))?;
     let mut command = Command::new(program);
@@ -346,7 +360,7 @@ fn redirect(command: &mut Command, stdout: &PipeWriter, stderr: &PipeWriter) {
 
 /// Has the child enter the task's folder. `Command::current_dir` would do that before every other step.
 #[allow(unsafe_code)] // Nothing else runs code in a child before its program.
-fn enter(command: &mut Command, spec: &Spec) -> io::Result<()> {
+fn enter_folder(command: &mut Command, spec: &Spec) -> io::Result<()> {
     let Some(cwd) = &spec.cwd else { return Ok(()) };
     if let Some(namespace) = &spec.namespace {
         return namespace.enter_with(command, Path::new(cwd));
@@ -360,7 +374,7 @@ fn enter(command: &mut Command, spec: &Spec) -> io::Result<()> {
 
 /// Makes the child send its process id on the returned socket, and then wait for one byte before its program begins.
 #[allow(unsafe_code)] // Nothing else runs code in a child before its program.
-fn hold(command: &mut Command) -> io::Result<UnixStream> {
+fn pause_before_program(command: &mut Command) -> io::Result<UnixStream> {
     let (ours, childs) = UnixStream::pair()?;
     let inherited = ours.as_raw_fd();
     let wait = move || {
@@ -390,7 +404,7 @@ pub(super) struct Process {
     has_exited: bool,
     /// True until the child is reaped or its reaper is killed. After that, an unrelated process may reuse the group's
     /// id.
-    holds_group: bool,
+    may_signal_group: bool,
     /// Dropping this lets the waiting thread reap the reaper, which frees its number too.
     _holds_reaper: oneshot::Sender<()>,
 }
@@ -407,11 +421,11 @@ impl Process {
         let output = [Capture::start(stdout, spec)?, Capture::start(stderr, spec)?];
 
         // The child takes these steps in this order.
-        let mut command = command(spec)?;
+        let mut command = build_command(spec)?;
         let mut reaper = Reaper::insert(&mut command, spec.owns_descendants)?;
-        let mut held = tokio::net::UnixStream::from_std(hold(&mut command)?)?;
+        let mut paused_child = tokio::net::UnixStream::from_std(pause_before_program(&mut command)?)?;
         redirect(&mut command, &stdout_writer, &stderr_writer);
-        enter(&mut command, spec)?;
+        enter_folder(&mut command, spec)?;
 
         let begun = CancellationToken::new();
         let (failed, start_error) = oneshot::channel();
@@ -433,16 +447,16 @@ impl Process {
         })?;
 
         let mut id = [0; 4];
-        let ids = tokio::try_join!(held.read_exact(&mut id), reaper.id());
+        let ids = tokio::try_join!(paused_child.read_exact(&mut id), reaper.id());
         let (Ok((_, reaper_id)), Some(group)) = (ids, Pid::from_raw(i32::from_ne_bytes(id))) else {
-            drop((held, reaper));
+            drop((paused_child, reaper));
             return Err(start_error.await.unwrap_or_else(|_| io::Error::other("it ended before it began")));
         };
 
         if let Err(error) = program::descriptors::give_back(group) {
             program::passing!(warn, %error, "a task gets the worker's raised limit of open files");
         }
-        let watched = guard.watch(group);
+        let guarded_group = guard.watch(group);
         let roots = Roots { reaper: reaper_id, group: group.as_raw_nonzero().get() };
         let process = Process {
             group,
@@ -452,13 +466,13 @@ impl Process {
             begun,
             start_error,
             has_exited: false,
-            holds_group: true,
+            may_signal_group: true,
             _holds_reaper: holds_reaper,
         };
 
         // The write fails if the child has ended meanwhile. Its exit status then says why.
-        let _ = held.write_all(b"!").await;
-        Ok((process, output, watched))
+        let _ = paused_child.write_all(b"!").await;
+        Ok((process, output, guarded_group))
     }
 
     /// Waits until the child has ended; it stays a zombie.
@@ -471,7 +485,7 @@ impl Process {
             // The reaper was killed, so the child's exit can't be observed. Kill the group now, and never signal it
             // again, because its id may be reused.
             self.signal_group(Signal::KILL);
-            self.holds_group = false;
+            self.may_signal_group = false;
             self.descendants = Descendants::of(None);
         }
         self.has_exited = true;
@@ -557,7 +571,7 @@ impl Process {
 
     /// Signals the child's process group. It is not an error if the group has ended.
     fn signal_group(&self, signal: Signal) {
-        if self.holds_group {
+        if self.may_signal_group {
             let _ = kill_process_group(self.group, signal);
         }
     }
@@ -568,7 +582,7 @@ impl Process {
             return Err(io::Error::other("it did not end after SIGKILL"));
         }
 
-        self.holds_group = false;
+        self.may_signal_group = false;
         let killed = |_| io::Error::other("its parent process, holdfast-reaper, was killed");
         self.reaper.finish(verdict).await.map_err(killed)
     }

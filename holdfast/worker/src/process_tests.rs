@@ -90,8 +90,8 @@ async fn a_task_may_open_as_many_files_as_the_worker_was_started_to() {
 fn a_task_that_the_guard_does_not_know_yet_has_not_begun() {
     let folder = tempfile::tempdir().unwrap();
     let mark = folder.path().join("mark");
-    let mut command = command(&shell(&format!("echo begun > '{}'", mark.display()))).unwrap();
-    let mut held = hold(&mut command).unwrap();
+    let mut command = build_command(&shell(&format!("echo begun > '{}'", mark.display()))).unwrap();
+    let mut held = pause_before_program(&mut command).unwrap();
     held.set_nonblocking(false).unwrap();
     let starting = std::thread::spawn(move || command.spawn().map(|_| ()));
     held.read_exact(&mut [0; 4]).unwrap();

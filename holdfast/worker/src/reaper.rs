@@ -40,6 +40,8 @@ const POLL_MS: c_int = 50;
 /// The reaper kills its children this many times, [`KILL_PAUSE_MS`] apart. What is left then is stuck in the kernel.
 const KILL_ROUNDS: u32 = 500;
 const KILL_PAUSE_MS: c_int = 10;
+/// The pid with which `wait4` accepts any child.
+const ANY_CHILD: pid_t = -1;
 
 /// What becomes of the processes that are still below the reaper.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,10 +97,10 @@ fn fork_task(connection: c_int, adopts_orphans: bool) -> io::Result<()> {
     // SAFETY: the pointers are to live locals, and this process has only one thread.
     unsafe {
         // The reaper must outlast any signal that is meant for the worker or for the task.
-        let mut all = zeroed();
-        let mut before = zeroed();
-        libc::sigfillset(&mut all);
-        libc::sigprocmask(libc::SIG_SETMASK, &all, &mut before);
+        let mut all_signals = zeroed();
+        let mut previous_mask = zeroed();
+        libc::sigfillset(&mut all_signals);
+        libc::sigprocmask(libc::SIG_SETMASK, &all_signals, &mut previous_mask);
         libc::prctl(libc::PR_SET_CHILD_SUBREAPER, libc::c_ulong::from(adopts_orphans));
 
         match libc::fork() {
@@ -107,7 +109,7 @@ fn fork_task(connection: c_int, adopts_orphans: bool) -> io::Result<()> {
                 // Restore the default action of SIGTERM. Until its program begins, the child has the worker's signal
                 // handler, so SIGTERM would not end a start that blocks.
                 libc::signal(libc::SIGTERM, libc::SIG_DFL);
-                libc::sigprocmask(libc::SIG_SETMASK, &before, null_mut());
+                libc::sigprocmask(libc::SIG_SETMASK, &previous_mask, null_mut());
                 Ok(rustix::process::setpgid(None, None)?)
             }
             task => {
@@ -148,24 +150,24 @@ fn serve(task: pid_t) {
     }
 
     // Reap all remaining zombies. Otherwise the worker would take them for leftover processes in the task's group.
-    while reap(-1).is_some() {}
+    while reap(ANY_CHILD).is_some() {}
     send(&i64::from(status).to_be_bytes());
     send(&cpu_micros.to_be_bytes());
 }
 
-/// Reaps the orphans as they exit, and reports the exit of `task`.
+/// Reaps the orphans as they exit, and reports the exit of `task`. Returns when the worker sends its verdict.
 fn reap_until_verdict(task: pid_t) -> Verdict {
     // SAFETY: the pointers are to a live local.
-    let exits = unsafe {
+    let exit_signals = unsafe {
         let mut signals = zeroed();
         libc::sigemptyset(&mut signals);
         libc::sigaddset(&mut signals, libc::SIGCHLD);
         libc::signalfd(-1, &signals, libc::SFD_NONBLOCK)
     };
 
-    let mut has_exited = false;
+    let mut task_has_exited = false;
     loop {
-        if has_exited {
+        if task_has_exited {
             // Waiting for any child would always find the task's zombie, so each of the others is checked by its id.
             for_each_child(|child| {
                 if child != task {
@@ -173,25 +175,27 @@ fn reap_until_verdict(task: pid_t) -> Verdict {
                 }
             });
         }
-        while !has_exited && let Some(zombie @ 1..) = find_zombie(libc::P_ALL, 0) {
+        while !task_has_exited && let Some(zombie @ 1..) = find_zombie(libc::P_ALL, 0) {
             if zombie == task {
-                has_exited = true;
+                task_has_exited = true;
                 send(b"!");
             } else {
                 reap(zombie);
             }
         }
 
-        let mut awaited = [CONNECTION, exits].map(|fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 });
+        // Sleep until a child exits or the worker sends the verdict. A closed connection counts as `Kill`.
+        let mut awaited =
+            [CONNECTION, exit_signals].map(|fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 });
         let mut signal = [0_u8; size_of::<libc::signalfd_siginfo>()];
-        let mut word = Verdict::Kill as u8;
+        let mut verdict_byte = Verdict::Kill as u8;
         // SAFETY: the pointers are to live locals of the given lengths.
         unsafe {
-            libc::poll(awaited.as_mut_ptr(), 2, if exits < 0 { POLL_MS } else { -1 });
-            libc::read(exits, signal.as_mut_ptr().cast(), signal.len());
+            libc::poll(awaited.as_mut_ptr(), 2, if exit_signals < 0 { POLL_MS } else { -1 });
+            libc::read(exit_signals, signal.as_mut_ptr().cast(), signal.len());
             if awaited[0].revents != 0 {
-                libc::read(CONNECTION, (&raw mut word).cast(), 1);
-                return if word == Verdict::Keep as u8 { Verdict::Keep } else { Verdict::Kill };
+                libc::read(CONNECTION, (&raw mut verdict_byte).cast(), 1);
+                return if verdict_byte == Verdict::Keep as u8 { Verdict::Keep } else { Verdict::Kill };
             }
         }
     }
@@ -211,14 +215,15 @@ fn kill_children() {
 
         // SAFETY: without descriptors, it only sleeps.
         unsafe { libc::poll(null_mut(), 0, KILL_PAUSE_MS) };
-        while reap(-1).is_some() {}
+        while reap(ANY_CHILD).is_some() {}
     }
 }
 
 /// Calls `visit` for each child of the reaper. It takes candidate pids from `/proc`, and asks the kernel which of them
 /// are children.
 fn for_each_child(mut visit: impl FnMut(pid_t)) {
-    if find_zombie(libc::P_ALL, 0).is_none() {
+    let has_children = find_zombie(libc::P_ALL, 0).is_some();
+    if !has_children {
         return;
     }
     let Ok(folder) = rustix::fs::open(c"/proc", OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty()) else {
@@ -248,7 +253,7 @@ fn find_zombie(kind: libc::idtype_t, id: libc::id_t) -> Option<pid_t> {
     }
 }
 
-/// Reaps a child that has exited, or any such child for -1. Gives its status, and its processor time in microseconds.
+/// Reaps a child that has exited, or any such child for [`ANY_CHILD`]. Gives its status, and its processor time in microseconds.
 fn reap(child: pid_t) -> Option<(c_int, i64)> {
     let mut status = 0;
     // SAFETY: all zeros are a valid value of this C struct.

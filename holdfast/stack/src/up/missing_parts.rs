@@ -7,7 +7,8 @@ use crate::record::Record;
 use crate::{Error, data_dir, observability, wait};
 use std::net::TcpListener;
 
-/// Starts what a running stack lacks. False if nothing is missing, or if the options ask for another stack.
+/// Starts what a running stack lacks. Returns false if no stack runs, if nothing is missing, or if the options ask
+/// for another stack.
 pub(super) async fn start(options: &Options, binaries: &Binaries) -> Result<bool, Error> {
     let layout = &options.layout;
     let is_this_stack = |record: &Record| options.keep && !options.drill && record.layout == *layout;
@@ -17,6 +18,7 @@ pub(super) async fn start(options: &Options, binaries: &Binaries) -> Result<bool
         return Ok(false);
     }
 
+    // Read the record again under the lock, because another command may have changed it meanwhile.
     let _lock = data_dir::lock(&layout.data)?;
     let Some(record) = Record::read(&layout.data)? else { return Ok(false) };
     let options = Options {
@@ -28,12 +30,13 @@ pub(super) async fn start(options: &Options, binaries: &Binaries) -> Result<bool
 
     let mut stack = RunningStack { record, children: Vec::new() };
     let started = stack.start_missing(&options, &programs).await;
-    let was_missing = !stack.children.is_empty();
+    let has_started_any = !stack.children.is_empty();
     stack.children.drain(..).for_each(ChildProcess::detach);
-    started.map(|()| was_missing)
+    started.map(|()| has_started_any)
 }
 
 impl RunningStack {
+    /// Starts each program that does not run, and waits until those with an HTTP API answer.
     async fn start_missing(&mut self, options: &Options, programs: &Programs) -> Result<(), Error> {
         let layout = &options.layout;
         let http = wait::http();
@@ -44,6 +47,7 @@ impl RunningStack {
         let is_missing =
             |name: &str, port: u16| !is_running(name) && TcpListener::bind(("127.0.0.1", port)).is_ok();
 
+        // The name, the URL to poll and the log file of each program whose answer is awaited at the end.
         let mut awaited = Vec::new();
         for node in layout.node_places().iter().filter(|node| is_missing(&node.id, node.port)) {
             self.start_coordinator(node, programs)?;
@@ -53,14 +57,14 @@ impl RunningStack {
 
         if let Some(tools) = &programs.observability {
             observability::write_files(layout, options.recovery, None)?;
-            for start in
-                observability::starts(layout, tools).into_iter().filter(|start| !is_running(start.name))
+            for launch in
+                observability::starts(layout, tools).into_iter().filter(|launch| !is_running(launch.name))
             {
-                let log = layout.log_file(start.name);
-                let process = self.start(start.name, &start.program, &start.arguments, &log)?;
-                replace(&mut self.record.observability, process);
+                let log = layout.log_file(launch.name);
+                let process = self.spawn_child(launch.name, &launch.program, &launch.arguments, &log)?;
+                add_or_replace(&mut self.record.observability, process);
                 self.record.write()?;
-                self.await_answer(start.name, &start.ready_url, &http, ANSWER_LIMIT, &log).await?;
+                self.await_answer(launch.name, &launch.ready_url, &http, ANSWER_LIMIT, &log).await?;
             }
         }
 
@@ -81,14 +85,15 @@ impl RunningStack {
         // Wait only for the answers, and don't fail if a child exits. The recovery daemon may have started the same
         // coordinator first, in which case our child exits although the node runs.
         for (name, url, log) in awaited {
-            self.explain(wait::until(&name, READY_LIMIT, || wait::answers(&http, &url)).await, &log)?;
+            let answered = wait::until(&name, READY_LIMIT, || wait::answers(&http, &url)).await;
+            answered.map_err(|error| error.with_tail(&log))?;
         }
         Ok(())
     }
 }
 
 /// Adds `process` to the list, and removes any earlier process with the same name.
-pub(super) fn replace(processes: &mut Vec<ProcessRef>, process: ProcessRef) {
+pub(super) fn add_or_replace(processes: &mut Vec<ProcessRef>, process: ProcessRef) {
     processes.retain(|earlier| earlier.name != process.name);
     processes.push(process);
 }
