@@ -1,4 +1,6 @@
 //! This process's registration with the cluster: making it, renewing it, losing it to another process, and ending it.
+//!
+//! To *drain* is to take no new tasks, and to finish those that are running.
 
 use super::{Shutdown, WorkerConfig, conditions, random_part};
 use api::ErrorCode;
@@ -25,10 +27,13 @@ pub struct Registration {
     /// Counts the registrations. If several calls learn at once that the cluster does not know this worker, the count
     /// lets only the first of them register again.
     generation: AtomicU64,
+    /// Held while one caller registers again.
     registering: tokio::sync::Mutex<()>,
+    /// The interval that the cluster asked for at the last registration.
     heartbeat_interval_ms: AtomicU64,
-    drain_said: AtomicBool,
-    replaced_by: OnceLock<String>,
+    drain_was_announced: AtomicBool,
+    /// The cluster's error message, once another process has taken over this worker's id.
+    replacement_message: OnceLock<String>,
 }
 
 impl Registration {
@@ -42,21 +47,22 @@ impl Registration {
             generation: AtomicU64::new(0),
             registering: tokio::sync::Mutex::new(()),
             heartbeat_interval_ms: AtomicU64::new(HEARTBEAT_INTERVAL_MS),
-            drain_said: AtomicBool::new(false),
-            replaced_by: OnceLock::new(),
+            drain_was_announced: AtomicBool::new(false),
+            replacement_message: OnceLock::new(),
         }
     }
 
     /// The error message with which the cluster said that another process has taken over this worker's id.
-    pub fn replaced_by(&self) -> Option<&String> {
-        self.replaced_by.get()
+    pub fn replacement_message(&self) -> Option<&String> {
+        self.replacement_message.get()
     }
 
-    /// Whether [`Self::say_draining`] has called the cluster.
-    pub fn has_said_draining(&self) -> bool {
-        self.drain_said.load(Ordering::Relaxed)
+    /// Whether this process has tried to tell the cluster that it is draining.
+    pub fn has_announced_drain(&self) -> bool {
+        self.drain_was_announced.load(Ordering::Relaxed)
     }
 
+    /// Registers this worker with the cluster, and adopts the heartbeat interval in the answer.
     pub async fn register(&self) -> Result<Welcome, ClientError> {
         let mut labels = self.config.labels.clone();
         labels.entry(ID_LABEL.to_owned()).or_insert_with(|| self.config.worker_id.clone());
@@ -96,20 +102,20 @@ impl Registration {
 
         program::passing!(warn, "the coordinator does not know this worker; registering again");
         if let Err(error) = self.register().await
-            && !self.gives_way(&error)
+            && !self.shut_down_if_replaced(&error)
         {
             conditions::call_failed("register", &error);
         }
         if self.shutdown.drain.is_cancelled() {
-            self.say_draining(Vec::new(), false).await;
+            self.announce_drain().await;
         }
     }
 
-    /// If `error` says that another process now has this worker's id, shuts this worker down and returns true. Its
-    /// leases have ended, and their tasks run elsewhere.
-    pub fn gives_way(&self, error: &ClientError) -> bool {
+    /// If `error` says that another process now has this worker's id, shuts this worker down and returns true. This
+    /// worker's leases have ended, and their tasks run elsewhere.
+    pub fn shut_down_if_replaced(&self, error: &ClientError) -> bool {
         let replaced = error.code() == Some(ErrorCode::WorkerIdTaken);
-        if replaced && self.replaced_by.set(error.to_string()).is_ok() {
+        if replaced && self.replacement_message.set(error.to_string()).is_ok() {
             program::passing!(error, %error, "another process has replaced this worker; stopping its tasks");
             self.shutdown.kill.cancel();
             self.shutdown.drain.cancel();
@@ -117,6 +123,7 @@ impl Registration {
         replaced
     }
 
+    /// The API path of one of this worker's calls, such as `/api/workers/w1/lease` for `lease`.
     pub fn path(&self, call: &str) -> String {
         format!("/api/workers/{}/{call}", percent_encode(&self.config.worker_id))
     }
@@ -125,20 +132,46 @@ impl Registration {
         Duration::from_millis(self.heartbeat_interval_ms.load(Ordering::Relaxed))
     }
 
-    /// Tells the coordinator that this worker wants no new tasks. `hand_back` lists the leases whose tasks other
-    /// workers may get at once, and `stopped` says that this process is exiting.
+    /// Tells the coordinator that this worker wants no new tasks.
+    pub async fn announce_drain(&self) {
+        self.send_drain(Drain {
+            instance: Some(self.instance.clone()),
+            hand_back: Vec::new(),
+            stopped: false,
+        })
+        .await;
+    }
+
+    /// Tells the coordinator that this process is exiting.
+    pub async fn announce_exit(&self) {
+        self.send_drain(Drain {
+            instance: Some(self.instance.clone()),
+            hand_back: Vec::new(),
+            stopped: true,
+        })
+        .await;
+    }
+
+    /// Announces the drain, and gives up the leases with these tokens, so that other workers may get their tasks at
+    /// once. Returns whether the coordinator was told.
+    pub async fn hand_back_leases(&self, tokens: Vec<u64>) -> bool {
+        self.send_drain(Drain { instance: Some(self.instance.clone()), hand_back: tokens, stopped: false })
+            .await
+    }
+
+    /// Makes the drain call, unless another process has taken over this worker's id.
     ///
     /// Returns false if the coordinator was not told. That only causes a delay, until the leases expire or the
     /// coordinator notices the missing heartbeats.
-    pub async fn say_draining(&self, hand_back: Vec<u64>, stopped: bool) -> bool {
-        if self.replaced_by.get().is_some() {
+    async fn send_drain(&self, drain: Drain) -> bool {
+        if self.replacement_message.get().is_some() {
             return false;
         }
 
-        let client = self.client.with_deadline(if hand_back.is_empty() { DRAIN_LIMIT } else { CALL_LIMIT });
+        let client =
+            self.client.with_deadline(if drain.hand_back.is_empty() { DRAIN_LIMIT } else { CALL_LIMIT });
         let path = self.path("drain");
-        self.drain_said.store(true, Ordering::Relaxed);
-        let drain = Drain { instance: Some(self.instance.clone()), hand_back, stopped };
+        self.drain_was_announced.store(true, Ordering::Relaxed);
         let answer = client.post::<_, serde_json::Value>(&path, &drain, Repeat::Idempotent).await;
         answer
             .inspect_err(|error| program::passing!(warn, %error, "can't notify the coordinator of the drain"))

@@ -19,10 +19,11 @@ use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
 /// The time limit of one call. It is short, because a leader that hangs uses all of it.
-const TRY_LIMIT: Duration = Duration::from_secs(5);
+const DELIVERY_CALL_LIMIT: Duration = Duration::from_secs(5);
+/// The pause before results are sent again. It doubles up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-/// Results in one call.
+/// The most results in one call.
 const MAX_RESULTS: usize = 256;
 /// The most bytes of results per call, unless a single result is larger. A coordinator accepts 8 MiB.
 const MAX_BYTES: usize = 2 * 1024 * 1024;
@@ -31,73 +32,80 @@ const MAX_BYTES: usize = 2 * 1024 * 1024;
 #[derive(Debug)]
 struct PendingResult {
     report: FinishedAttempt,
-    /// Sends whether it was accepted. Closed once the attempt stops waiting.
+    /// Tells the attempt whether its result was accepted. The channel closes if the attempt stops waiting.
     settled: oneshot::Sender<bool>,
     /// True if a call with several results was refused, so that this one must be sent by itself.
-    alone: bool,
+    must_be_sent_alone: bool,
 }
 
 impl PendingResult {
     /// Replaces a result that the cluster will never accept with a failure that says so.
-    fn fail(&mut self, error: &dyn std::fmt::Display) {
+    fn replace_with_failure(&mut self, error: &dyn std::fmt::Display) {
         program::passing!(error, task_id = %self.report.task_id, %error, "the result was refused; reporting without its output");
         self.report.result = None;
         self.report.status = ReportedStatus::Failed;
         self.report.error = Some(format!("the coordinator refused the result: {error}"));
     }
 
+    /// Estimates the result's size in a call, with 256 bytes for its small fields.
     fn bytes(&self) -> usize {
         256 + self.report.result.as_ref().map_or(0, |json| json.get().len())
             + self.report.error.as_ref().map_or(0, String::len)
     }
 }
 
-/// The results that wait.
+/// The queue of results that wait to be delivered.
 #[derive(Debug, Default)]
 pub struct Reporter {
     queue: parking_lot::Mutex<VecDeque<PendingResult>>,
-    more: Notify,
+    result_queued: Notify,
 }
 
 impl Reporter {
+    /// Queues a result. The returned channel says whether the result was accepted.
     fn push(&self, report: FinishedAttempt) -> oneshot::Receiver<bool> {
         let (settled, outcome) = oneshot::channel();
-        self.queue.lock().push_back(PendingResult { report, settled, alone: false });
-        self.more.notify_one();
+        self.queue.lock().push_back(PendingResult { report, settled, must_be_sent_alone: false });
+        self.result_queued.notify_one();
         outcome
     }
 
-    /// The next results for one call; those that are no longer awaited are dropped.
-    fn next(&self) -> Vec<PendingResult> {
+    /// Takes the results for the next call from the queue. Drops the results for which no attempt waits any more.
+    fn take_batch(&self) -> Vec<PendingResult> {
         let mut queue = self.queue.lock();
         let mut bytes = 0;
-        let mut taken = Vec::new();
+        let mut batch = Vec::new();
         while let Some(first) = queue.front() {
             bytes += first.bytes();
             // A call ends at either limit, and before a result that must be sent alone. But it always takes one result.
-            let full = taken.len() >= MAX_RESULTS || bytes > MAX_BYTES || first.alone;
-            if full && !taken.is_empty() {
+            let needs_new_call = batch.len() >= MAX_RESULTS || bytes > MAX_BYTES || first.must_be_sent_alone;
+            if needs_new_call && !batch.is_empty() {
                 break;
             }
-            let waiting = queue.pop_front().filter(|waiting| !waiting.settled.is_closed());
-            let alone = waiting.as_ref().is_some_and(|waiting| waiting.alone);
-            taken.extend(waiting);
-            if alone {
+
+            let Some(pending) = queue.pop_front() else { break };
+            if pending.settled.is_closed() {
+                continue;
+            }
+            let is_sent_alone = pending.must_be_sent_alone;
+            batch.push(pending);
+            if is_sent_alone {
                 break;
             }
         }
-        taken
+        batch
     }
 
-    fn put_back(&self, waiting: Vec<PendingResult>) {
+    /// Returns results to the front of the queue, in their original order.
+    fn put_back(&self, batch: Vec<PendingResult>) {
         let mut queue = self.queue.lock();
-        for waiting in waiting.into_iter().rev() {
-            queue.push_front(waiting);
+        for pending in batch.into_iter().rev() {
+            queue.push_front(pending);
         }
     }
 
-    /// Delivers `report`; ends early when the lease is taken back or the worker is killed. True if
-    /// it was accepted.
+    /// Queues `report`, and waits until it is settled, the lease is taken back or the worker is killed. Returns whether
+    /// the coordinator has accepted the result.
     pub async fn deliver(
         &self,
         task_id: &str,
@@ -120,24 +128,24 @@ impl Reporter {
     pub async fn deliver_all(&self, registration: &Registration, end: &CancellationToken) {
         let mut pause = FIRST_PAUSE;
         loop {
-            let batch = self.next();
+            let batch = self.take_batch();
             if batch.is_empty() {
                 tokio::select! {
-                    () = self.more.notified() => continue,
+                    () = self.result_queued.notified() => continue,
                     () = end.cancelled() => return,
                 }
             }
 
-            let left = tokio::select! {
-                left = send(registration, batch) => left,
+            let unsettled = tokio::select! {
+                unsettled = send(registration, batch) => unsettled,
                 () = end.cancelled() => return,
             };
-            if left.is_empty() {
+            if unsettled.is_empty() {
                 pause = FIRST_PAUSE;
                 continue;
             }
 
-            self.put_back(left);
+            self.put_back(unsettled);
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 () = end.cancelled() => return,
@@ -150,11 +158,11 @@ impl Reporter {
 /// Sends a batch of results in one call. Returns those that must be sent again.
 async fn send(registration: &Registration, batch: Vec<PendingResult>) -> Vec<PendingResult> {
     let path = registration.path("results");
-    let client = registration.client.with_deadline(TRY_LIMIT);
+    let client = registration.client.with_deadline(DELIVERY_CALL_LIMIT);
     let generation = registration.generation();
     let body = ResultBatch {
         instance: Some(registration.instance.clone()),
-        results: batch.iter().map(|waiting| waiting.report.clone()).collect(),
+        results: batch.iter().map(|pending| pending.report.clone()).collect(),
     };
     let answer = client.post::<_, ResultVerdicts>(&path, &body, Repeat::Idempotent).await;
     drop(body);
@@ -166,31 +174,31 @@ async fn send(registration: &Registration, batch: Vec<PendingResult>) -> Vec<Pen
             conditions::call_refused("results", &why);
             return batch;
         }
-        Err(error) => return refused(registration, generation, batch, &error).await,
+        Err(error) => return handle_failed_call(registration, generation, batch, &error).await,
     };
 
-    let mut again = Vec::new();
-    for (mut waiting, verdict) in batch.into_iter().zip(verdicts) {
-        match judge(&mut waiting, verdict) {
-            Some(accepted) => drop(waiting.settled.send(accepted)),
-            None => again.push(waiting),
+    let mut unsettled = Vec::new();
+    for (mut pending, verdict) in batch.into_iter().zip(verdicts) {
+        match apply_verdict(&mut pending, verdict) {
+            Some(accepted) => drop(pending.settled.send(accepted)),
+            None => unsettled.push(pending),
         }
     }
-    if again.is_empty() {
+    if unsettled.is_empty() {
         conditions::call_succeeded("results");
     }
-    again
+    unsettled
 }
 
-/// Returns `Some(true)` if the result was accepted, and `Some(false)` if it is no longer needed. `None` means that
-/// it must be sent again, perhaps without the part that was refused.
-fn judge(waiting: &mut PendingResult, verdict: ResultVerdict) -> Option<bool> {
+/// Handles the coordinator's verdict on one result. Returns `Some(true)` if the result was accepted, `Some(false)` if it
+/// is not needed any more, and `None` if it must be sent again. An invalid result is first replaced with a failure.
+fn apply_verdict(pending: &mut PendingResult, verdict: ResultVerdict) -> Option<bool> {
     let Some(problem) = verdict.problem else { return Some(true) };
-    let task_id = &waiting.report.task_id;
-    let token = waiting.report.token;
+    let task_id = &pending.report.task_id;
+    let token = pending.report.token;
     match problem.code {
-        ErrorCode::Validation if waiting.report.result.is_some() => {
-            waiting.fail(&problem);
+        ErrorCode::Validation if pending.report.result.is_some() => {
+            pending.replace_with_failure(&problem);
             None
         }
         ErrorCode::StaleToken | ErrorCode::UnknownTask => {
@@ -205,13 +213,13 @@ fn judge(waiting: &mut PendingResult, verdict: ResultVerdict) -> Option<bool> {
 }
 
 /// Handles a call that was refused or lost as a whole. Returns the results to send again.
-async fn refused(
+async fn handle_failed_call(
     registration: &Registration,
     generation: u64,
     mut batch: Vec<PendingResult>,
     error: &ClientError,
 ) -> Vec<PendingResult> {
-    if registration.gives_way(error) {
+    if registration.shut_down_if_replaced(error) {
         return batch;
     }
 
@@ -221,12 +229,12 @@ async fn refused(
             if batch.len() > 1 =>
         {
             // One result may be to blame. Send each result alone to find out which.
-            batch.iter_mut().for_each(|waiting| waiting.alone = true);
+            batch.iter_mut().for_each(|pending| pending.must_be_sent_alone = true);
             return batch;
         }
         Some(ErrorCode::Validation | ErrorCode::MalformedJson | ErrorCode::BodyTooLarge) => {
-            for waiting in batch.iter_mut().filter(|waiting| waiting.report.result.is_some()) {
-                waiting.fail(error);
+            for pending in batch.iter_mut().filter(|pending| pending.report.result.is_some()) {
+                pending.replace_with_failure(error);
             }
         }
         _ => {}
@@ -245,12 +253,15 @@ mod tests {
         let at = "2026-01-02T03:04:05Z";
         let report = json!({"task_id": "t", "token": 1, "status": "completed", "result": 1, "started_at": at, "finished_at": at});
         let report = serde_json::from_str(&report.to_string()).unwrap();
-        let mut waiting = PendingResult { report, settled: oneshot::channel().0, alone: false };
+        let mut pending = PendingResult { report, settled: oneshot::channel().0, must_be_sent_alone: false };
         let problem = Some(api::Problem::new(ErrorCode::Validation, "not a batch"));
         assert_eq!(
-            judge(&mut waiting, ResultVerdict { task_id: "t".into(), token: 1, state: None, problem }),
+            apply_verdict(
+                &mut pending,
+                ResultVerdict { task_id: "t".into(), token: 1, state: None, problem }
+            ),
             None
         );
-        assert_eq!((waiting.report.status, waiting.report.result.is_none()), (ReportedStatus::Failed, true));
+        assert_eq!((pending.report.status, pending.report.result.is_none()), (ReportedStatus::Failed, true));
     }
 }

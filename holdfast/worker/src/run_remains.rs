@@ -21,38 +21,55 @@ use tokio_util::sync::CancellationToken;
 /// How long a paused runner waits for a batch. The limit is short, because the runner's fixtures may hold a lock that
 /// the tests in another slot are waiting for.
 const IDLE_LIMIT: Duration = Duration::from_secs(10);
-/// How often we check whether a batch of the run is here.
+/// How often the worker checks whether a batch of the run is running.
 const CHECK_INTERVAL_SECONDS: u64 = 5;
+/// The longest time for which a run's remains are kept without a batch, whatever the client asks for.
 const MAX_LINGER_SECONDS: u64 = 3600;
 /// The most process groups that are kept for one run. Later ones end with their batch.
 const MAX_LEFTOVERS: usize = 64;
 
-/// The remains of each run, by the session that its batches name.
+/// The remains of all runs on this worker.
 #[derive(Debug, Default)]
-pub struct Remains(Mutex<BTreeMap<String, Arc<RunRemains>>>);
+pub struct Remains {
+    /// The key is the run's name, which its batches give in their field `session`.
+    runs: Mutex<BTreeMap<String, Arc<RunRemains>>>,
+}
 
 /// The remains of one run. A batch holds a reference while it runs.
 #[derive(Debug, Default)]
 pub struct RunRemains {
-    /// By the id of the process.
-    paused: Mutex<BTreeMap<u64, Arc<Paused>>>,
+    /// The runners that have paused, by runner id. A runner that has ended stays here with its report.
+    paused: Mutex<BTreeMap<u64, Arc<PausedRunner>>>,
+    /// The processes that tests left running.
     leftovers: Mutex<Vec<Leftovers>>,
 }
 
-/// A runner after a batch.
+/// A runner that has paused after a batch. A background task ends it, unless the next batch takes it first.
 #[derive(Debug)]
-struct Paused {
+struct PausedRunner {
     slot: usize,
     /// `None` once the next batch has taken the runner, or the runner is being ended.
     process: Mutex<Option<RunnerProcess>>,
-    wake: CancellationToken,
+    /// Tells the background task to end the runner without waiting for [`IDLE_LIMIT`].
+    stop_waiting: CancellationToken,
+    /// Cancelled when the background task has finished.
     ended: CancellationToken,
+    /// The runner's final report, once the runner has ended.
     report: Mutex<Option<BatchReport>>,
 }
 
-impl Paused {
+/// A paused runner that occupies a slot.
+struct SlotOccupant {
+    /// The run to which the runner belongs.
+    owner: Arc<RunRemains>,
+    runner_id: u64,
+    paused: Arc<PausedRunner>,
+}
+
+impl PausedRunner {
+    /// Makes the background task finish, and waits for that. The task ends the runner unless a batch has taken it.
     async fn end(&self) {
-        self.wake.cancel();
+        self.stop_waiting.cancel();
         self.ended.cancelled().await;
     }
 }
@@ -60,7 +77,7 @@ impl Paused {
 impl Remains {
     /// The remains of a run. They are released when no batch of it has been here for `linger_seconds`.
     pub fn of_run(self: &Arc<Self>, name: &str, linger_seconds: u64) -> Arc<RunRemains> {
-        let mut runs = self.0.lock();
+        let mut runs = self.runs.lock();
         if let Some(run) = runs.get(name) {
             return Arc::clone(run);
         }
@@ -69,59 +86,70 @@ impl Remains {
         runs.insert(name.to_owned(), Arc::clone(&run));
 
         // The map holds one reference, so a count above one means that the run is in use, and zero that it is gone.
-        let all = Arc::clone(self);
+        let remains = Arc::clone(self);
         let name = name.to_owned();
-        let watched = Arc::downgrade(&run);
+        let weak_run = Arc::downgrade(&run);
         tokio::spawn(async move {
             let mut unused_seconds = 0;
-            while watched.strong_count() > 0 && unused_seconds <= linger_seconds.min(MAX_LINGER_SECONDS) {
+            while weak_run.strong_count() > 0 && unused_seconds <= linger_seconds.min(MAX_LINGER_SECONDS) {
                 tokio::time::sleep(Duration::from_secs(CHECK_INTERVAL_SECONDS)).await;
                 unused_seconds =
-                    if watched.strong_count() > 1 { 0 } else { unused_seconds + CHECK_INTERVAL_SECONDS };
+                    if weak_run.strong_count() > 1 { 0 } else { unused_seconds + CHECK_INTERVAL_SECONDS };
             }
-            if watched.strong_count() > 0 {
-                all.release(&name).await;
+            if weak_run.strong_count() > 0 {
+                remains.release(&name).await;
             }
         });
         run
     }
 
-    /// The runners that wait in a slot or are still ending there, each with its run and its id.
-    fn in_slot(&self, slot: usize) -> Vec<(Arc<RunRemains>, u64, Arc<Paused>)> {
-        let mut found = Vec::new();
-        for run in self.0.lock().values() {
-            let paused = run.paused.lock();
-            let here =
-                paused.iter().filter(|(_, paused)| paused.slot == slot && !paused.ended.is_cancelled());
-            found.extend(here.map(|(id, paused)| (Arc::clone(run), *id, Arc::clone(paused))));
+    /// The runners that wait in a slot or are still ending there.
+    fn occupants_of(&self, slot: usize) -> Vec<SlotOccupant> {
+        let mut occupants = Vec::new();
+        for run in self.runs.lock().values() {
+            let runners = run.paused.lock();
+            for (id, paused) in runners.iter() {
+                if paused.slot == slot && !paused.ended.is_cancelled() {
+                    occupants.push(SlotOccupant {
+                        owner: Arc::clone(run),
+                        runner_id: *id,
+                        paused: Arc::clone(paused),
+                    });
+                }
+            }
         }
-        found
+        occupants
     }
 
     /// Ranks a slot for a batch of `run`, where lower is better: 0 if a runner of this run waits there and can be
     /// reused, 1 if the slot is empty, and 2 if another run's runner would have to be ended.
     pub fn cost_of_slot(&self, slot: usize, run: &Arc<RunRemains>) -> u8 {
-        self.in_slot(slot).first().map_or(1, |(owner, ..)| if Arc::ptr_eq(owner, run) { 0 } else { 2 })
+        match self.occupants_of(slot).first() {
+            Some(occupant) if Arc::ptr_eq(&occupant.owner, run) => 0,
+            None => 1,
+            Some(_) => 2,
+        }
     }
 
     /// Returns the runner that waits in the slot, if it belongs to `run` and has not exited. Ends any other runner
     /// there.
     pub async fn take_slot(&self, slot: usize, run: Option<&Arc<RunRemains>>) -> Option<RunnerProcess> {
-        for (owner, id, paused) in self.in_slot(slot) {
-            let is_own = run.is_some_and(|run| Arc::ptr_eq(&owner, run));
-            let process = paused.process.lock().take_if(|process| is_own && !process.has_exited());
+        for SlotOccupant { owner, runner_id, paused } in self.occupants_of(slot) {
+            let belongs_to_run = run.is_some_and(|run| Arc::ptr_eq(&owner, run));
+            let process = paused.process.lock().take_if(|process| belongs_to_run && !process.has_exited());
             paused.end().await;
             if process.is_some() {
-                owner.paused.lock().remove(&id);
+                owner.paused.lock().remove(&runner_id);
                 return process;
             }
         }
         None
     }
 
-    /// Ends a runner if it still waits, and tells how it ended. None if this worker does not know it.
+    /// Ends a runner if it still waits, and returns its final report. Returns `None` if the runner is unknown or has
+    /// left no report.
     pub async fn end(&self, id: u64) -> Option<BatchReport> {
-        let paused = self.0.lock().values().find_map(|run| run.paused.lock().get(&id).cloned())?;
+        let paused = self.runs.lock().values().find_map(|run| run.paused.lock().get(&id).cloned())?;
         paused.end().await;
         paused.report.lock().clone()
     }
@@ -129,8 +157,8 @@ impl Remains {
     /// Ends a run's runners, and then its leftover processes, which the runners may need for their teardown. Keeps the
     /// runners' reports.
     pub async fn end_processes(&self, name: &str) {
-        let Some(run) = self.0.lock().get(name).cloned() else { return };
-        let paused: Vec<Arc<Paused>> = run.paused.lock().values().cloned().collect();
+        let Some(run) = self.runs.lock().get(name).cloned() else { return };
+        let paused: Vec<Arc<PausedRunner>> = run.paused.lock().values().cloned().collect();
         join_all(paused.iter().map(|paused| paused.end())).await;
 
         let leftovers = std::mem::take(&mut *run.leftovers.lock());
@@ -139,17 +167,17 @@ impl Remains {
 
     /// Whether some run has a runner here, or the report of one, or processes that its tests have left.
     pub fn has_processes(&self) -> bool {
-        self.0.lock().values().any(|run| !run.paused.lock().is_empty() || !run.leftovers.lock().is_empty())
+        self.runs.lock().values().any(|run| !run.paused.lock().is_empty() || !run.leftovers.lock().is_empty())
     }
 
     /// Ends the processes of a run, and forgets it.
     pub async fn release(&self, name: &str) {
         self.end_processes(name).await;
-        self.0.lock().remove(name);
+        self.runs.lock().remove(name);
     }
 
     pub async fn release_all(&self) {
-        let names: Vec<String> = self.0.lock().keys().cloned().collect();
+        let names: Vec<String> = self.runs.lock().keys().cloned().collect();
         join_all(names.iter().map(|name| self.release(name))).await;
     }
 }
@@ -159,18 +187,22 @@ impl RunRemains {
     /// whether the run has any leftovers.
     pub fn keep(&self, leftovers: Option<Leftovers>) -> bool {
         let mut kept = self.leftovers.lock();
-        let has_room = kept.len() < MAX_LEFTOVERS;
-        kept.extend(leftovers.filter(|_| has_room));
+        if kept.len() < MAX_LEFTOVERS {
+            kept.extend(leftovers);
+        } else {
+            drop(leftovers);
+        }
         !kept.is_empty()
     }
 
-    /// Lets a runner wait in its slot for the next batch.
+    /// Lets a runner wait in its slot for the next batch. Starts the background task that ends the runner after
+    /// [`IDLE_LIMIT`].
     pub fn pause(self: &Arc<Self>, process: RunnerProcess, slot: usize) {
         let Some(id) = process.id else { return };
-        let paused = Arc::new(Paused {
+        let paused = Arc::new(PausedRunner {
             slot,
             process: Mutex::new(Some(process)),
-            wake: CancellationToken::new(),
+            stop_waiting: CancellationToken::new(),
             ended: CancellationToken::new(),
             report: Mutex::default(),
         });
@@ -179,7 +211,7 @@ impl RunRemains {
         let run = Arc::clone(self);
         tokio::spawn(async move {
             let _ended = paused.ended.clone().drop_guard();
-            let _ = tokio::time::timeout(IDLE_LIMIT, paused.wake.cancelled()).await;
+            let _ = tokio::time::timeout(IDLE_LIMIT, paused.stop_waiting.cancelled()).await;
             let Some(process) = paused.process.lock().take() else { return };
             if let Some(turn) = process.end().await {
                 run.keep(turn.leftovers);

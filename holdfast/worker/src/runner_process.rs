@@ -27,7 +27,7 @@ use tokio::net::unix::pipe;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Bytes of a runner's output that are shown with missing verdicts.
+/// How much of a runner's output is shown to the user if some tests have no result.
 const SHOWN_BYTES: usize = 16 * 1024;
 /// How often we check whether a runner still makes progress.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,18 +43,31 @@ pub struct RunnerProcess {
     /// Set if the run has described its files. It keeps the temporary folders alive.
     pub workspace: Option<Arc<Workspace>>,
     runner: Runner,
-    /// Its current batch, or its last one.
+    /// The runner's current batch, or its last one.
     batch: Arc<TestBatch>,
     slot: u64,
-    running: AbortOnDropHandle<ProcessOutcome>,
+    /// Runs the process, and returns how it ended.
+    process_task: AbortOnDropHandle<ProcessOutcome>,
+    /// The signals with which the worker stops the process.
     stop: Stop,
     printed_bytes: Arc<AtomicU64>,
-    pipes: Option<(pipe::Receiver, pipe::Sender)>,
+    /// Set only if the runner stays between batches.
+    pipes: Option<Pipes>,
     /// When the runner started, in a form that can be compared with the modification times of files.
     started_at: SystemTime,
     /// Whether any batch of this runner has had a failure.
     has_failed: bool,
+    /// The folder through which the worker and the runner exchange batches and results.
     folder: TempDir,
+}
+
+/// The worker's ends of the named pipes of a runner that stays.
+#[derive(Debug)]
+struct Pipes {
+    /// The runner writes a byte here when it has paused.
+    paused: pipe::Receiver,
+    /// The worker writes a byte here to resume the runner.
+    resume: pipe::Sender,
 }
 
 /// The outcome of one batch, or of the runner's final teardown.
@@ -62,11 +75,14 @@ pub struct Turn {
     pub report: BatchReport,
     /// How the process ended, unless it ended well or has only paused.
     pub error: Option<String>,
+    /// What the process has used, such as `cpu_ms`.
     pub resources: Option<BTreeMap<String, u64>>,
+    /// The processes that the tests left running.
     pub leftovers: Option<Leftovers>,
 }
 
 impl RunnerProcess {
+    /// Starts the process that `spec` describes. Pass an `id` if the runner stays between batches.
     pub fn start(
         worker: &WorkerState,
         runner: Runner,
@@ -76,13 +92,13 @@ impl RunnerProcess {
         slot: u64,
         id: Option<u64>,
     ) -> io::Result<RunnerProcess> {
-        let pipes = id.map(|_| pipes(folder.path())).transpose()?;
+        let pipes = if id.is_some() { Some(make_pipes(folder.path())?) } else { None };
         let started_at = project_files::now();
         let guard = Arc::clone(&worker.guard);
         let printed_bytes = Arc::clone(&spec.printed_bytes);
         let stop = Stop { kill: worker.shutdown.kill.clone(), ..Stop::default() };
-        let stops = stop.clone();
-        let running = tokio::spawn(async move { process::run(&spec, &guard, &stops).await });
+        let process_stop = stop.clone();
+        let process_task = tokio::spawn(async move { process::run(&spec, &guard, &process_stop).await });
 
         Ok(RunnerProcess {
             id,
@@ -91,7 +107,7 @@ impl RunnerProcess {
             runner,
             batch,
             slot,
-            running: AbortOnDropHandle::new(running),
+            process_task: AbortOnDropHandle::new(process_task),
             stop,
             printed_bytes,
             pipes,
@@ -106,7 +122,7 @@ impl RunnerProcess {
     }
 
     pub fn has_exited(&self) -> bool {
-        self.running.is_finished()
+        self.process_task.is_finished()
     }
 
     /// Gives a process that has paused its next batch, and the variables of that batch's task.
@@ -117,28 +133,30 @@ impl RunnerProcess {
     ) -> io::Result<()> {
         self.runner.resume(&batch, self.folder.path(), self.slot, variables)?;
         self.batch = batch;
-        let (_, resume) = self.pipes.as_mut().ok_or_else(|| io::Error::other("it takes only one batch"))?;
-        resume.write_all(b".").await
+        let pipes = self.pipes.as_mut().ok_or_else(|| io::Error::other("it takes only one batch"))?;
+        pipes.resume.write_all(b".").await
     }
 
     /// Tells a paused runner to exit, by resuming it without tests, and waits for its final report. Returns `None` if
     /// the runner can't be resumed, or the worker is killed meanwhile.
     pub async fn end(mut self) -> Option<Turn> {
-        let last = TestBatch { tests: Vec::new(), places: Vec::new(), ..TestBatch::clone(&self.batch) };
-        self.resume(Arc::new(last), &BTreeMap::new()).await.ok()?;
+        let empty_batch =
+            TestBatch { tests: Vec::new(), places: Vec::new(), ..TestBatch::clone(&self.batch) };
+        self.resume(Arc::new(empty_batch), &BTreeMap::new()).await.ok()?;
         let limit_seconds = self.batch.stuck_after_seconds.unwrap_or(DEFAULT_STUCK_AFTER_SECONDS);
         let why = format!("stopped, since it did not end within {limit_seconds} s (--stuck-after-seconds)");
         self.wait((Duration::try_from_secs_f64(limit_seconds).ok()?, why), &CancellationToken::new()).await
     }
 
     /// Waits until the process has ended or paused. `limit` is how long that may take, and what to say if it takes
-    /// longer. None if it was stopped from outside.
+    /// longer. Returns `None` if the cluster has taken the lease back, or the worker is killed.
     pub async fn wait(&mut self, limit: (Duration, String), taken_back: &CancellationToken) -> Option<Turn> {
+        let (time_limit, overdue_message) = limit;
         let began = Instant::now();
         let silence_seconds = self.batch.stuck_after_seconds.unwrap_or(DEFAULT_STUCK_AFTER_SECONDS);
         let paused = async {
             match &mut self.pipes {
-                Some((paused, _)) => paused.read_u8().await,
+                Some(pipes) => pipes.paused.read_u8().await,
                 None => std::future::pending().await,
             }
         };
@@ -147,59 +165,62 @@ impl RunnerProcess {
         // back (`None`), or the runner has exceeded a limit (`Some` with the message).
         let why_stopped = tokio::select! {
             biased;
-            ran = &mut self.running => {
-                let ran = ran.ok().filter(|ran| !ran.stopped)?;
-                return self.read(Some(ran), None, began).await;
+            outcome = &mut self.process_task => {
+                let outcome = outcome.ok().filter(|outcome| !outcome.stopped)?;
+                return self.read_turn(Some(outcome), None, began).await;
             }
-            Ok(_) = paused => return self.read(None, None, began).await,
+            Ok(_) = paused => return self.read_turn(None, None, began).await,
             () = taken_back.cancelled() => None,
-            () = process::running_time(limit.0) => Some(limit.1),
-            () = stuck(&self.printed_bytes, self.folder.path(), silence_seconds) => {
+            () = process::running_time(time_limit) => Some(overdue_message),
+            () = wait_for_silence(&self.printed_bytes, self.folder.path(), silence_seconds) => {
                 Some(format!("stopped after {silence_seconds} s of silence (--stuck-after-seconds)"))
             }
         };
 
         let stop = if why_stopped.is_some() { &self.stop.overdue } else { &self.stop.cancel };
         stop.cancel();
-        let mut ran = (&mut self.running).await.ok()?;
+        let mut outcome = (&mut self.process_task).await.ok()?;
 
         // Stopping an overdue runner spares its detached processes for later batches. Kill them if the lease was taken
         // back during the grace period: the client then gets no report, so it would never ask to clean them up.
         if taken_back.is_cancelled()
-            && let Some(leftovers) = ran.leftovers.take()
+            && let Some(leftovers) = outcome.leftovers.take()
         {
             leftovers.end().await;
         }
 
         // A batch whose lease was taken back gets no report.
         let why_stopped = why_stopped?;
-        self.read(Some(ran), Some(why_stopped), began).await
+        self.read_turn(Some(outcome), Some(why_stopped), began).await
     }
 
-    /// Reads the verdicts. `ran` is none if the process has only paused.
-    async fn read(
+    /// Reads the tests' results from the runner's folder. `outcome` is `None` if the process has only paused.
+    /// `why_stopped` is set if the worker stopped the runner because of a time limit.
+    async fn read_turn(
         &mut self,
-        ran: Option<ProcessOutcome>,
+        outcome: Option<ProcessOutcome>,
         why_stopped: Option<String>,
         began: Instant,
     ) -> Option<Turn> {
-        let stays = ran.is_none();
+        let is_paused = outcome.is_none();
         let duration = began.elapsed();
-        let ran = ran.unwrap_or_else(|| ProcessOutcome { exit_code: Some(0), ..ProcessOutcome::default() });
-        let code = if why_stopped.is_some() { None } else { ran.exit_code };
-        let signal = if why_stopped.is_some() { None } else { ran.signal };
-        let error = why_stopped.or_else(|| attempt::bad_exit(&ran, None));
+        let outcome =
+            outcome.unwrap_or_else(|| ProcessOutcome { exit_code: Some(0), ..ProcessOutcome::default() });
+        // If the worker stopped the runner, the exit status says nothing about the tests.
+        let code = if why_stopped.is_some() { None } else { outcome.exit_code };
+        let signal = if why_stopped.is_some() { None } else { outcome.signal };
+        let error = why_stopped.or_else(|| attempt::bad_exit(&outcome, None));
         let text = error.clone().unwrap_or_else(|| "exit code 0".into());
-        let ended = RunnerExit { code, signal, text, output: end_of(&ran) };
+        let ended = RunnerExit { code, signal, text, output: shown_output(&outcome) };
 
         let runner = self.runner;
         let batch = Arc::clone(&self.batch);
         let folder = self.folder().to_owned();
-        let exited_after_failure = self.has_failed && !stays;
-        let since = self.started_at;
+        let exited_after_failure = self.has_failed && !is_paused;
+        let started_at = self.started_at;
         let view: View = self.workspace.as_ref().map(|workspace| workspace.view.clone()).unwrap_or_default();
         // This runs on a blocking thread, because a large report or project would delay the worker's heartbeats.
-        let read = move || {
+        let read_report = move || {
             let mut report = runner.read(&batch, &folder, &ended, &view);
             let BatchReport { result, supplement } = &mut report;
             let has_failed =
@@ -212,58 +233,58 @@ impl RunnerProcess {
             //   learn that even if every test passes.
             let cwd = Path::new(&batch.cwd);
             if has_failed || exited_after_failure || view.copy_with(cwd).is_some() {
-                supplement.changed = project_files::changed_in_view(cwd, &view, since);
+                supplement.changed = project_files::changed_in_view(cwd, &view, started_at);
             }
             (report, has_failed)
         };
-        let (mut report, has_failed) = tokio::task::spawn_blocking(read).await.ok()?;
+        let (mut report, has_failed) = tokio::task::spawn_blocking(read_report).await.ok()?;
 
         self.has_failed |= has_failed;
         report.set_duration(duration.as_secs_f64());
         report.supplement.process = self.id;
-        report.supplement.stays = stays;
+        report.supplement.stays = is_paused;
 
         // If the runner is a fork of a collection, our child is only a proxy for it. The processor time then comes from
         // a file.
         let cpu_ms_text = std::fs::read_to_string(self.folder().join("cpu_ms")).ok();
         let cpu_ms = cpu_ms_text.and_then(|text| text.trim().parse().ok());
         let resources = cpu_ms.map(|cpu_ms| BTreeMap::from([("cpu_ms".to_owned(), cpu_ms)]));
-        let resources = resources.or_else(|| attempt::resources(&ran));
-        Some(Turn { report, error, resources, leftovers: ran.leftovers })
+        let resources = resources.or_else(|| attempt::resources(&outcome));
+        Some(Turn { report, error, resources, leftovers: outcome.leftovers })
     }
 }
 
 /// Makes the pipes [`PAUSED`] and [`RESUME`]. Both ends of each stay open here, so that opening them never waits.
-fn pipes(folder: &Path) -> io::Result<(pipe::Receiver, pipe::Sender)> {
+fn make_pipes(folder: &Path) -> io::Result<Pipes> {
     let [paused, resume] = [PAUSED, RESUME].map(|name| folder.join(name));
     for file in [&paused, &resume] {
         rustix::fs::mknodat(rustix::fs::CWD, file, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0)?;
     }
     let mut options = pipe::OpenOptions::new();
     options.read_write(true);
-    Ok((options.open_receiver(paused)?, options.open_sender(resume)?))
+    Ok(Pipes { paused: options.open_receiver(paused)?, resume: options.open_sender(resume)? })
 }
 
 /// Returns when the runner has neither printed nor reported anything for `limit_seconds`.
-async fn stuck(printed_bytes: &AtomicU64, folder: &Path, limit_seconds: f64) {
-    let reported = || -> u64 {
+async fn wait_for_silence(printed_bytes: &AtomicU64, folder: &Path, limit_seconds: f64) {
+    let reported_bytes = || -> u64 {
         let files = std::fs::read_dir(folder).into_iter().flatten().flatten();
         files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
     };
 
     // Silence is counted in polls instead of by the clock: while the machine is suspended, no test can make progress.
-    let mut last = 0;
+    let mut previous_bytes = 0;
     let mut quiet = Duration::ZERO;
     while quiet.as_secs_f64() < limit_seconds {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let now = printed_bytes.load(Ordering::Relaxed) + reported();
-        quiet = if now == last { quiet + CHECK_INTERVAL } else { Duration::ZERO };
-        last = now;
+        let bytes = printed_bytes.load(Ordering::Relaxed) + reported_bytes();
+        quiet = if bytes == previous_bytes { quiet + CHECK_INTERVAL } else { Duration::ZERO };
+        previous_bytes = bytes;
     }
 }
 
 /// The runner's stderr, or its stdout if stderr is blank, shortened to [`SHOWN_BYTES`].
-fn end_of(ran: &ProcessOutcome) -> String {
-    let printed = if ran.stderr.trim().is_empty() { &ran.stdout } else { &ran.stderr };
+fn shown_output(outcome: &ProcessOutcome) -> String {
+    let printed = if outcome.stderr.trim().is_empty() { &outcome.stdout } else { &outcome.stderr };
     super::output::shorten(printed, SHOWN_BYTES).text
 }

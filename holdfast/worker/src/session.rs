@@ -1,4 +1,9 @@
 //! The worker's side of the protocol: register, lease, heartbeat, drain.
+//!
+//! A shutdown has two stages. In a *drain*, the worker takes no new tasks and finishes those that are running. In a
+//! *kill*, it ends the running tasks and hands their leases back.
+//!
+//! The outcome of each call goes to the module `conditions`, which reports lasting failures to the cluster.
 
 use super::lease_set::Admission;
 use super::registration::{CALL_LIMIT, Registration};
@@ -25,27 +30,27 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 /// How long a drain listens for leases that are on their way to us.
 const LAST_LEASES_LIMIT: Duration = Duration::from_secs(1);
 /// How often a drain checks whether it should give up on undelivered results.
-const FINISH_ROUND: Duration = Duration::from_millis(200);
+const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a killed worker waits for its processes to be gone.
 const KILL_LIMIT: Duration = Duration::from_secs(5);
 
-/// One worker at work.
+/// A worker's exchange with the cluster, from its registration until it exits.
 #[derive(Debug)]
 pub struct Session {
     registration: Registration,
     state: Arc<WorkerState>,
     /// False while heartbeats fail.
     is_connected: AtomicBool,
-    /// Wakes the lease call when the leader it waits at seems to be gone.
+    /// Interrupts the open lease call when a heartbeat fails, because the leader may be gone.
     leader_lost: Notify,
-    /// True while the coordinator wants it to take nothing new.
+    /// True while the coordinator wants this worker to take no new tasks.
     told_to_drain: AtomicBool,
-    /// Ends the heartbeat, last of all.
+    /// Cancelled when the session ends. It stops the heartbeats and the other background tasks.
     ended: CancellationToken,
 }
 
 impl Session {
-    /// A session that has not begun.
+    /// Creates a session without contacting the cluster.
     pub fn new(config: WorkerConfig, client: Client, shutdown: Shutdown) -> Arc<Session> {
         let session = Arc::new(Session {
             registration: Registration::new(config.clone(), client.clone(), shutdown.clone()),
@@ -69,11 +74,11 @@ impl Session {
         session
     }
 
-    /// Runs until it is stopped.
+    /// Registers, runs tasks until the shutdown begins, and then drains.
     pub async fn run(self: Arc<Self>) -> Result<(), WorkerError> {
         let _ended = self.ended.clone().drop_guard();
         tokio::spawn(self.ended.clone().run_until_cancelled_owned(self.clone().publish_conditions()));
-        self.first_registration().await?;
+        self.register_at_start().await?;
         if let Some(first_task_limit) = self.state.config.exit_when_done {
             let state = Arc::clone(&self.state);
             let watching = async move { done::drain_when_done(&state, first_task_limit).await };
@@ -81,23 +86,23 @@ impl Session {
         }
 
         let tracker = TaskTracker::new();
-        let heartbeats = tokio::spawn(self.clone().heartbeats());
-        let reports = tokio::spawn(self.clone().deliver_results());
+        let heartbeats = tokio::spawn(self.clone().send_heartbeats());
+        let deliveries = tokio::spawn(self.clone().deliver_results());
         self.take_leases(&tracker).await;
         let outcome = self.finish(&tracker).await;
 
         self.ended.cancel();
         // Both tasks end at once. If one has panicked, that was already printed.
         let _ = heartbeats.await;
-        let _ = reports.await;
-        if let Some(by) = self.registration.replaced_by() {
-            return Err(WorkerError::Replaced { by: by.clone() });
+        let _ = deliveries.await;
+        if let Some(message) = self.registration.replacement_message() {
+            return Err(WorkerError::Replaced { by: message.clone() });
         }
 
         // Tell the cluster that this process has stopped, so that the next process can use the worker id at once. Skip
         // the call if results could not be delivered, because then no coordinator is reachable.
         if !matches!(outcome, Err(WorkerError::Undelivered { .. })) {
-            self.registration.say_draining(Vec::new(), true).await;
+            self.registration.announce_exit().await;
         }
         outcome
     }
@@ -110,13 +115,13 @@ impl Session {
         self.state.reporter.deliver_all(&self.registration, &self.ended).await;
     }
 
-    /// Registers, however long it takes for a coordinator to be there.
-    async fn first_registration(&self) -> Result<(), WorkerError> {
+    /// Registers, and retries until that succeeds, the cluster refuses this worker for good, or the shutdown begins.
+    async fn register_at_start(&self) -> Result<(), WorkerError> {
         let mut pause = FIRST_PAUSE;
         loop {
             let error = tokio::select! {
                 answer = self.registration.register() => match answer {
-                    Ok(welcome) => return self.check_limit(&welcome).await,
+                    Ok(welcome) => return self.check_only_label_is_respected(&welcome).await,
                     Err(error) => error,
                 },
                 () = self.state.shutdown.drain.cancelled() => {
@@ -124,7 +129,7 @@ impl Session {
                 }
             };
 
-            if is_refusal(&error) {
+            if is_permanent_refusal(&error) {
                 return Err(WorkerError::Refused {
                     worker_id: self.state.config.worker_id.clone(),
                     source: error,
@@ -138,16 +143,16 @@ impl Session {
 
     /// Fails if this worker has `--only-label` and the leader is too old to respect it. Such a leader would give the
     /// worker anybody's tasks.
-    async fn check_limit(&self, welcome: &Welcome) -> Result<(), WorkerError> {
+    async fn check_only_label_is_respected(&self, welcome: &Welcome) -> Result<(), WorkerError> {
         if welcome.respects_only_label || !self.state.config.labels.contains_key(ONLY_LABEL) {
             return Ok(());
         }
-        self.registration.say_draining(Vec::new(), true).await;
+        self.registration.announce_exit().await;
         Err(WorkerError::LimitIgnored)
     }
 
     /// Tells the cluster at every interval that this worker is alive, and which leases it holds.
-    async fn heartbeats(self: Arc<Self>) {
+    async fn send_heartbeats(self: Arc<Self>) {
         loop {
             let interval = self.registration.heartbeat_interval();
             tokio::select! {
@@ -156,7 +161,7 @@ impl Session {
             }
 
             let generation = self.registration.generation();
-            let tests = self.state.running_tests();
+            let tests = self.state.task_activities();
             let body = {
                 let leases = self.state.leases.lock();
                 let tokens = leases.tokens().into_iter().chain(leases.reporting()).collect();
@@ -166,7 +171,8 @@ impl Session {
             let client =
                 self.registration.client.with_deadline(interval.clamp(Duration::from_secs(1), CALL_LIMIT));
             // The flag is a query parameter, because older nodes refuse an unknown field in the body.
-            let call = if self.state.is_preparing() { "heartbeat?preparing=true" } else { "heartbeat" };
+            let call =
+                if self.state.take_preparation_progress() { "heartbeat?preparing=true" } else { "heartbeat" };
             let path = self.registration.path(call);
             let answer = tokio::select! {
                 answer = client.post::<_, HeartbeatAnswer>(&path, &body, Repeat::Idempotent) => answer,
@@ -182,12 +188,12 @@ impl Session {
                         // long poll would take a while to succeed and clear its own condition.
                         ["lease", "results"].into_iter().for_each(conditions::call_succeeded);
                     }
-                    self.follow_orders(&answer.cancel, answer.draining);
+                    self.apply_cancellations_and_drain(&answer.cancel, answer.draining);
                 }
                 Err(error) if error.code() == Some(ErrorCode::UnknownWorker) => {
                     self.registration.register_again(generation).await;
                 }
-                Err(error) if self.registration.gives_way(&error) => return,
+                Err(error) if self.registration.shut_down_if_replaced(&error) => return,
                 Err(error) => {
                     conditions::call_failed("heartbeat", &error);
                     self.leader_lost.notify_waiters();
@@ -197,16 +203,16 @@ impl Session {
     }
 
     /// Stops the tasks whose leases the coordinator has cancelled, and notes whether it wants this worker to drain.
-    fn follow_orders(&self, cancel: &[u64], draining: bool) {
+    fn apply_cancellations_and_drain(&self, cancel: &[u64], draining: bool) {
         let mut leases = self.state.leases.lock();
         for token in cancel {
             if let Some(task_id) = leases.take_back(*token) {
                 tracing::info!(task_id, token, "the lease was revoked; stopping its task");
             }
         }
-        if self.told_to_drain.swap(draining, Ordering::Relaxed) != draining
-            && !self.state.shutdown.drain.is_cancelled()
-        {
+
+        let was_draining = self.told_to_drain.swap(draining, Ordering::Relaxed);
+        if was_draining != draining && !self.state.shutdown.drain.is_cancelled() {
             tracing::info!(draining, "the coordinator changed what this worker may take");
         }
     }
@@ -215,16 +221,17 @@ impl Session {
     /// cancellations arrive at once, and a task arrives as soon as a result has freed a slot.
     async fn take_leases(&self, tracker: &TaskTracker) {
         let mut pause = FIRST_PAUSE;
-        while self.may_ask().await {
+        while self.wait_until_leasing_is_allowed().await {
             let generation = self.registration.generation();
-            let poll = self.lease(LEASE_WAIT);
+            let poll = self.request_leases(LEASE_WAIT);
             tokio::pin!(poll);
+            // `answer` is `None` if the poll was abandoned.
             let answer = tokio::select! {
                 answer = &mut poll => Some(answer),
                 () = self.leader_lost.notified() => None,
-                () = self.state.freed.notified() => None,
+                () = self.state.slot_freed.notified() => None,
                 () = self.state.shutdown.drain.cancelled() => {
-                    self.registration.say_draining(Vec::new(), false).await;
+                    self.registration.announce_drain().await;
                     // The coordinator may have granted leases before it learned of the drain. This worker must run
                     // those tasks, so wait briefly for the open poll.
                     tokio::time::timeout(LAST_LEASES_LIMIT, poll).await.ok()
@@ -236,12 +243,12 @@ impl Session {
                 Some(Ok(answer)) => {
                     conditions::call_succeeded("lease");
                     pause = FIRST_PAUSE;
-                    self.accept(answer, tracker);
+                    self.accept_leases(answer, tracker);
                 }
                 Some(Err(error)) => {
                     if error.code() == Some(ErrorCode::UnknownWorker) {
                         self.registration.register_again(generation).await;
-                    } else if !self.registration.gives_way(&error) {
+                    } else if !self.registration.shut_down_if_replaced(&error) {
                         conditions::call_failed("lease", &error);
                     }
                     tokio::select! {
@@ -256,7 +263,7 @@ impl Session {
 
     /// Waits while the coordinator forbids this worker to take tasks. Returns true once the worker may ask for leases,
     /// or false if its own shutdown has begun.
-    async fn may_ask(&self) -> bool {
+    async fn wait_until_leasing_is_allowed(&self) -> bool {
         loop {
             if self.state.shutdown.drain.is_cancelled() {
                 return false;
@@ -272,7 +279,8 @@ impl Session {
         }
     }
 
-    async fn lease(&self, wait: Duration) -> Result<LeaseAnswer, ClientError> {
+    /// Makes one lease call, which waits up to `wait` for a task.
+    async fn request_leases(&self, wait: Duration) -> Result<LeaseAnswer, ClientError> {
         let body = {
             let leases = self.state.leases.lock();
             LeaseRequest {
@@ -291,18 +299,19 @@ impl Session {
             .await
     }
 
-    fn accept(&self, answer: LeaseAnswer, tracker: &TaskTracker) {
-        self.follow_orders(&answer.cancel, answer.draining);
+    fn accept_leases(&self, answer: LeaseAnswer, tracker: &TaskTracker) {
+        self.apply_cancellations_and_drain(&answer.cancel, answer.draining);
         for task in answer.tasks {
-            self.start(task, tracker);
+            self.start_task(task, tracker);
         }
     }
 
-    fn start(&self, task: LeasedTask, tracker: &TaskTracker) {
+    /// Starts a leased task, unless this worker already has it or has no free slot.
+    fn start_task(&self, task: LeasedTask, tracker: &TaskTracker) {
         let admission = self.state.leases.lock().admit(task.token, &task.task_id);
         match admission {
             Admission::Run(taken_back) => {
-                self.state.task_begins();
+                self.state.count_task_start();
                 tracker.spawn(attempt::carry_out(self.state.clone(), task, taken_back));
             }
             Admission::Known => {
@@ -314,11 +323,12 @@ impl Session {
         }
     }
 
-    /// Waits for the work to end and its results to be delivered, within bounds.
+    /// Waits until the running tasks have ended and their results are delivered. Gives up if the worker is killed, or if
+    /// results are still undelivered `drain_report_limit` after the last task process has ended.
     async fn finish(&self, tracker: &TaskTracker) -> Result<(), WorkerError> {
         tracker.close();
-        if !self.registration.has_said_draining() {
-            self.registration.say_draining(Vec::new(), false).await;
+        if !self.registration.has_announced_drain() {
+            self.registration.announce_drain().await;
         }
         tracing::info!(worker_id = %self.state.config.worker_id, tasks = self.state.leases.lock().len(), "draining");
 
@@ -326,44 +336,44 @@ impl Session {
         // time during which the worker is paused, and can't deliver results, does not count.
         let mut idle = Duration::ZERO;
         loop {
-            let kill = tokio::select! {
+            let is_killed = tokio::select! {
                 () = tracker.wait() => {
                     self.state.remains.release_all().await;
-                    return self.hand_back().await;
+                    return self.hand_back_killed_tasks().await;
                 }
                 () = self.state.shutdown.kill.cancelled() => true,
-                () = tokio::time::sleep(FINISH_ROUND) => false,
+                () = tokio::time::sleep(DRAIN_CHECK_INTERVAL) => false,
             };
-            if kill {
+            if is_killed {
                 // Let the attempts kill their own processes first, since they see the kill too. An attempt can find
                 // detached descendants only while its process group exists, so the guard kills the groups last.
                 let _ = tokio::time::timeout(KILL_LIMIT, tracker.wait()).await;
                 self.state.guard.kill_all();
-                return self.hand_back().await;
+                return self.hand_back_killed_tasks().await;
             }
 
-            idle = if self.state.guard.is_idle() { idle + FINISH_ROUND } else { Duration::ZERO };
+            idle = if self.state.guard.is_idle() { idle + DRAIN_CHECK_INTERVAL } else { Duration::ZERO };
             if idle > self.state.config.drain_report_limit {
                 let (tokens, tasks) = self.state.undelivered_leases();
-                self.registration.say_draining(tokens, false).await;
+                self.registration.hand_back_leases(tokens).await;
                 return Err(WorkerError::Undelivered { tasks, waited_seconds: idle.as_secs() });
             }
         }
     }
 
     /// Hands back the attempts that the kill ended, for other workers.
-    async fn hand_back(&self) -> Result<(), WorkerError> {
+    async fn hand_back_killed_tasks(&self) -> Result<(), WorkerError> {
         let (tokens, tasks) = self.state.undelivered_leases();
         if tasks.is_empty() {
             return Ok(());
         }
-        let handed_back = self.registration.say_draining(tokens, false).await;
+        let handed_back = self.registration.hand_back_leases(tokens).await;
         Err(WorkerError::Killed { tasks, handed_back })
     }
 }
 
 /// Whether the cluster has refused a call for a reason that a retry will not change.
-fn is_refusal(error: &ClientError) -> bool {
+fn is_permanent_refusal(error: &ClientError) -> bool {
     use ErrorCode::*;
     matches!(
         error.code(),

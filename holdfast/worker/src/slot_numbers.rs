@@ -6,15 +6,20 @@ use parking_lot::Mutex;
 use runners::BatchContext;
 use std::sync::Arc;
 
-/// For each slot that was used, the fencing token of its first batch. A running batch holds a clone.
+/// The slots of this worker that batches have used so far.
 #[derive(Debug, Default)]
-pub struct SlotNumbers(Mutex<Vec<Arc<u64>>>);
+pub struct SlotNumbers {
+    /// For each slot, the fencing token of its first batch. A running batch holds a clone of the `Arc`, so a slot is
+    /// free if its reference count is 1.
+    first_tokens: Mutex<Vec<Arc<u64>>>,
+}
 
 /// A number that is taken until this is dropped.
 pub struct SlotNumber {
     pub number: u64,
     /// Which of this worker's slots it is, counted from 0.
     pub index: usize,
+    /// Keeps the slot taken.
     _slot: Arc<u64>,
 }
 
@@ -31,16 +36,17 @@ impl SlotNumbers {
         token: u64,
         cost: impl Fn(usize) -> u8,
     ) -> SlotNumber {
-        let mut slots = self.0.lock();
-        let free = (0..slots.len()).filter(|at| Arc::strong_count(&slots[*at]) == 1);
-        let free = free.min_by_key(|at| cost(*at)).unwrap_or(slots.len());
-        if free == slots.len() {
-            slots.push(Arc::new(token));
+        let mut first_tokens = self.first_tokens.lock();
+        let free_slots =
+            (0..first_tokens.len()).filter(|index| Arc::strong_count(&first_tokens[*index]) == 1);
+        let index = free_slots.min_by_key(|index| cost(*index)).unwrap_or(first_tokens.len());
+        if index == first_tokens.len() {
+            first_tokens.push(Arc::new(token));
         }
 
-        let given = context.slots.get(worker_id).and_then(|range| range.clone().nth(free));
-        let number = given.unwrap_or(context.slot_count.saturating_add(*slots[free]));
-        SlotNumber { number, index: free, _slot: Arc::clone(&slots[free]) }
+        let number_from_client = context.slots.get(worker_id).and_then(|range| range.clone().nth(index));
+        let number = number_from_client.unwrap_or(context.slot_count.saturating_add(*first_tokens[index]));
+        SlotNumber { number, index, _slot: Arc::clone(&first_tokens[index]) }
     }
 }
 

@@ -1,4 +1,7 @@
 //! What the attempts of a worker share with each other and with its session.
+//!
+//! An *attempt* is one execution of a task on this worker. The maps here identify it by its lease's fencing *token*.
+//! The *lease call* is the long poll in which the session offers its free slots to the coordinator.
 
 use super::collections::Collections;
 use super::guard::Guard;
@@ -25,19 +28,19 @@ pub struct WorkerState {
     pub shutdown: Shutdown,
     /// Ends the tasks' processes should the worker be killed.
     pub guard: Arc<Guard>,
-    /// Runners that have collected a suite.
+    /// The runner processes that have loaded a test suite, and fork for each batch.
     pub collections: Arc<Collections>,
-    /// What runs have left here between their batches.
+    /// The processes that runs keep on this worker between their batches.
     pub remains: Arc<Remains>,
-    /// The files in which runs work.
+    /// The folders in which the runs' tasks work.
     pub workspaces: Arc<Workspaces>,
-    /// The worker ids that running batches of pytest have.
+    /// The numbers behind pytest's worker ids, such as `gw0`.
     pub slot_numbers: SlotNumbers,
     pub metrics: TaskMetrics,
     pub leases: Mutex<LeaseSet>,
     /// Wakes the lease call when a slot was freed that the coordinator can't know of.
-    pub freed: Notify,
-    /// Takes results to be delivered.
+    pub slot_freed: Notify,
+    /// The queue of results that wait to be delivered.
     pub reporter: Reporter,
     /// The ids of the tasks that [`Shutdown::kill`] interrupted, by token. They are no longer in `leases`, but must
     /// still be handed back to the cluster.
@@ -46,6 +49,7 @@ pub struct WorkerState {
     batches: Mutex<BTreeMap<u64, RunningBatch>>,
     /// Tasks that wait for their files, by token.
     preparing: Mutex<BTreeMap<u64, Arc<Progress>>>,
+    /// How many tasks this process has started.
     tasks_begun: AtomicU64,
 }
 
@@ -66,7 +70,7 @@ impl Drop for Preparing<'_> {
 pub struct RunningBatch {
     pub runner: Runner,
     pub batch: Arc<TestBatch>,
-    /// Where the runner writes what it does.
+    /// The folder in which the runner records its progress.
     pub folder: PathBuf,
 }
 
@@ -87,7 +91,7 @@ impl WorkerState {
             slot_numbers: SlotNumbers::default(),
             metrics: TaskMetrics::new(&config.meter),
             leases: Mutex::new(LeaseSet::new(slots)),
-            freed: Notify::new(),
+            slot_freed: Notify::new(),
             reporter: Reporter::default(),
             unfinished: Mutex::default(),
             batches: Mutex::default(),
@@ -102,7 +106,7 @@ impl WorkerState {
     pub fn release(&self, token: u64, accepted: bool) {
         self.leases.lock().release(token);
         if !accepted {
-            self.freed.notify_waiters();
+            self.slot_freed.notify_waiters();
         }
     }
 
@@ -127,18 +131,18 @@ impl WorkerState {
     }
 
     /// Records that a task is waiting for its files, until the returned value is dropped.
-    pub fn prepares(&self, token: u64, progress: Arc<Progress>) -> Preparing<'_> {
+    pub fn mark_as_preparing(&self, token: u64, progress: Arc<Progress>) -> Preparing<'_> {
         self.preparing.lock().insert(token, progress);
         Preparing { worker: self, token }
     }
 
-    /// Whether a preparation has made progress since this was asked last.
-    pub fn is_preparing(&self) -> bool {
-        // `has_moved` also resets its counter, so it must be called on every entry. `any` would stop early.
-        self.preparing.lock().values().filter(|progress| progress.has_moved()).count() > 0
+    /// Returns whether any task has made progress with its files since the last call of this function.
+    pub fn take_preparation_progress(&self) -> bool {
+        // `take_progress` also updates a counter, so it must be called on every entry. `any` would stop early.
+        self.preparing.lock().values().filter(|progress| progress.take_progress()).count() > 0
     }
 
-    pub fn task_begins(&self) {
+    pub fn count_task_start(&self) {
         self.tasks_begun.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -147,21 +151,21 @@ impl WorkerState {
     }
 
     /// What each task is doing, by token: the name of its running test, or the progress of preparing its files.
-    pub fn running_tests(&self) -> BTreeMap<u64, String> {
+    pub fn task_activities(&self) -> BTreeMap<u64, String> {
         let batches = self.batches.lock();
-        let running = |(token, running): (&u64, &RunningBatch)| {
+        let running_test = |(token, running): (&u64, &RunningBatch)| {
             Some((*token, running.runner.running(&running.batch, &running.folder)?))
         };
         let preparing = self.preparing.lock();
         let progress = preparing.iter().map(|(token, progress)| (*token, progress.describe()));
-        batches.iter().filter_map(running).chain(progress).collect()
+        batches.iter().filter_map(running_test).chain(progress).collect()
     }
 
     /// The tokens and task ids of all leases without a delivered result. They include the attempts that a kill has
     /// already ended, as well as the leases that are still held.
     pub fn undelivered_leases(&self) -> (Vec<u64>, Vec<String>) {
-        let mut left = self.unfinished.lock().clone();
-        left.extend(self.leases.lock().tasks());
-        left.into_iter().unzip()
+        let mut tasks = self.unfinished.lock().clone();
+        tasks.extend(self.leases.lock().tasks());
+        tasks.into_iter().unzip()
     }
 }

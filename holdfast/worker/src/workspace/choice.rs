@@ -1,4 +1,7 @@
 //! Decides for each root of a run whether the worker uses its own folder or a copy, and explains differences.
+//!
+//! A *root* is one of the client's folders, such as the project or its virtual environment. The worker's *own folder*
+//! is whatever it has at the root's path. A *copy* is a private folder with the files that the client sends.
 
 use super::Suite;
 use crate::process;
@@ -13,42 +16,45 @@ use trees::{Files, Role, Root};
 pub enum Source {
     /// The worker's own folder, which has the client's files.
     Own,
+    /// A private folder that the worker fills with the client's files.
     Copy,
     /// Whatever environment the worker has in place of the client's.
     Substitute,
 }
 
-/// Chooses the source of each root. `own` says how the worker's own folder for each root compares with the client's.
+/// Chooses the source of each root. `own_folders` says how the worker's own folder for each root compares with the client's.
 /// `cannot_copy_environment` means that the client's environment is known not to work here.
 pub fn sources(
     files: &Files,
-    own: &[OwnFolder],
+    own_folders: &[OwnFolder],
     suite: Option<&Suite>,
     cannot_copy_environment: bool,
 ) -> Vec<Source> {
-    let is_workers_own = suite.is_some_and(|suite| suite.context.environment.is_workers_own);
-    let trusts_unlisted = files.trusts_unlisted || own.contains(&OwnFolder::Shared);
+    let wants_workers_environment = suite.is_some_and(|suite| suite.context.environment.is_workers_own);
+    // A folder can't be compared if the client has not listed its files. Such a folder is used only if the client allows
+    // that, or if the worker shares another folder with the client.
+    let trusts_unlisted = files.trusts_unlisted || own_folders.contains(&OwnFolder::Shared);
 
     let mut sources = Vec::new();
-    for (summary, own) in files.roots.iter().zip(own) {
+    for (summary, own_folder) in files.roots.iter().zip(own_folders) {
         let root = &summary.root;
-        let is_right = match own {
+        let own_folder_is_usable = match own_folder {
             OwnFolder::Shared | OwnFolder::Equal(_) => true,
             OwnFolder::NotCompared => trusts_unlisted,
             OwnFolder::Different | OwnFolder::Absent => false,
         };
         // A copy of an outer root hides the worker's own folders inside it. Outer roots come first, so their sources
         // are already chosen.
-        let mut outer = files.roots.iter().zip(&sources);
-        let is_hidden =
-            outer.any(|(outer, source)| *source == Source::Copy && root.path.starts_with(&outer.root.path));
+        let mut earlier_roots = files.roots.iter().zip(&sources);
+        let is_hidden = earlier_roots
+            .any(|(outer, source)| *source == Source::Copy && root.path.starts_with(&outer.root.path));
         // A root that has a substitute uses it if a copy would not work, or if the client sends no files.
         let must_substitute =
             has_substitute(root, suite) && (cannot_copy_environment || files.tree.is_none());
 
-        sources.push(if is_workers_own && root.role == Role::Environment {
+        sources.push(if wants_workers_environment && root.role == Role::Environment {
             Source::Substitute
-        } else if is_right && !is_hidden {
+        } else if own_folder_is_usable && !is_hidden {
             Source::Own
         } else if must_substitute {
             Source::Substitute
@@ -76,7 +82,12 @@ pub fn has_substitute(root: &Root, suite: Option<&Suite>) -> bool {
 }
 
 /// Says how the worker's own folder differs from the client's.
-pub fn difference(files: &Files, summary: &RootSummary, own: &OwnFolder, suite: Option<&Suite>) -> String {
+pub fn difference(
+    files: &Files,
+    summary: &RootSummary,
+    own_folder: &OwnFolder,
+    suite: Option<&Suite>,
+) -> String {
     let root = &summary.root;
     let path = root.path.display();
     let hint = match root.role {
@@ -84,7 +95,7 @@ pub fn difference(files: &Files, summary: &RootSummary, own: &OwnFolder, suite: 
         Role::Programs => "; it needs the programs that were built where the run was started",
         Role::Project | Role::Source => "",
     };
-    let contents = match (own, &summary.contents) {
+    let contents = match (own_folder, &summary.contents) {
         (OwnFolder::Different, Some(contents)) => contents,
         (OwnFolder::NotCompared, _) => return format!("its {path} can't be compared with yours"),
         _ => {
@@ -93,10 +104,11 @@ pub fn difference(files: &Files, summary: &RootSummary, own: &OwnFolder, suite: 
         }
     };
 
+    // Give the most precise explanation that is available: git's, a file that differs, or the newest file.
     if root.role == Role::Project
         && let Some(suite) = suite
         && checkout::of(&root.path).is_some()
-        && let Some(seen_by_git) = what_git_sees(suite)
+        && let Some(seen_by_git) = difference_in_git(suite)
     {
         return seen_by_git;
     }
@@ -109,7 +121,13 @@ pub fn difference(files: &Files, summary: &RootSummary, own: &OwnFolder, suite: 
 }
 
 /// The difference in commit, submodules or edits, if the client's project is a checkout.
-pub fn what_git_sees(suite: &Suite) -> Option<String> {
+pub fn difference_in_git(suite: &Suite) -> Option<String> {
     let fingerprints = suite.context.fingerprints.as_ref();
-    checkout::difference(Path::new(&suite.batch.cwd), suite.batch.checkout.as_ref()?, fingerprints, true)
+    let is_first_check_of_run = true;
+    checkout::difference(
+        Path::new(&suite.batch.cwd),
+        suite.batch.checkout.as_ref()?,
+        fingerprints,
+        is_first_check_of_run,
+    )
 }

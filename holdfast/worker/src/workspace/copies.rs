@@ -3,6 +3,9 @@
 //!
 //! A mount namespace shows a copy at that path. If the worker can't create namespaces, the copy is stored at the path
 //! itself.
+//!
+//! A *root* is one of the client's folders, such as the project or its virtual environment. The worker's *own folder*
+//! is whatever it has at the root's path. A *copy* is a private folder with the files that the client sends.
 
 use super::choice::Source;
 use super::fetch::Fetcher;
@@ -19,7 +22,7 @@ use trees::cache::{Cache, CacheError, Copy, Placement};
 use trees::namespace::{Namespace, NamespaceError, Plan};
 use trees::{Files, Index, Role};
 
-/// Why there are no copies.
+/// Why the worker could not make the copies.
 pub enum CopyError {
     /// There are no namespaces, and a copy can't be put at its real path either.
     NoPlace {
@@ -27,100 +30,111 @@ pub enum CopyError {
         occupied: Option<usize>,
         why: String,
     },
+    /// Any other failure, with its message.
     Other(String),
 }
 
-/// Copies each root whose source is [`Source::Copy`].
+/// Copies each root whose source is [`Source::Copy`]. Returns the workspace, and the read lock that keeps other runs
+/// from taking its copies.
 pub async fn make(
-    all: &Workspaces,
+    workspaces: &Workspaces,
     run: &Arc<RunFiles>,
     request: &Request<'_>,
     sources: &[Source],
 ) -> Result<(Workspace, OwnedRwLockReadGuard<()>), CopyError> {
-    let Some(cache) = all.cache.clone() else {
-        return Err(other("this worker has no folder for its copies: start it with --cache-dir"));
+    let Some(cache) = workspaces.cache.clone() else {
+        return Err(other_error("this worker has no folder for its copies: start it with --cache-dir"));
     };
-    let no_namespace = why_no_namespace(all).await?;
+    let no_namespace = why_no_namespace(workspaces).await?;
     let placement = if no_namespace.is_some() { Placement::InPlace } else { Placement::InCache };
     let positions: Vec<usize> =
         (0..sources.len()).filter(|position| sources[*position] == Source::Copy).collect();
 
-    let claimed = claim(all, run, &cache, &request.files, &positions, placement).await?;
-    let (copies, user) = claimed.map_err(|error| explain(error, &request.files, no_namespace))?;
+    let claimed = claim(workspaces, run, &cache, &request.files, &positions, placement).await?;
+    let (copies, files_lock) =
+        claimed.map_err(|error| explain_claim_error(error, &request.files, no_namespace))?;
 
-    // The blocking thread owns the read lock `user`. So if this task is stopped, the run's next task waits until the
+    // The blocking thread owns the read lock `files_lock`. So if this task is stopped, the run's next task waits until the
     // thread has stopped writing.
-    let fetcher = Fetcher::new(all.client.clone(), request);
+    let fetcher = Fetcher::new(workspaces.client.clone(), request);
     let _stops_fetching = fetcher.stop_on_drop();
     let files = Arc::clone(&request.files);
     let sources = sources.to_vec();
     let run = Arc::clone(run);
     let work = move || {
-        update(&copies, &positions, &files, &fetcher, &run)?;
+        update_copies(&copies, &positions, &files, &fetcher, &run)?;
 
-        let mut workspace = Workspace::of(&run, &files, PreparedFiles::Copy);
+        let mut workspace = Workspace::on_own_file_system(&run, &files, PreparedFiles::Copy);
         workspace.view.copies = copies.iter().map(|copy| (copy.root().to_owned(), copy.files())).collect();
         if placement == Placement::InCache {
             show_in_namespace(&mut workspace, &copies, &cache, &files, &sources)?;
         }
-        Ok((workspace, user))
+        Ok((workspace, files_lock))
     };
-    spawn_blocking(work).await.map_err(other)?
+    spawn_blocking(work).await.map_err(other_error)?
 }
 
 /// Returns why this worker can't create a namespace, or `None` if it can. Only success is cached, because an operator
 /// may allow namespaces while the worker runs.
-async fn why_no_namespace(all: &Workspaces) -> Result<Option<NamespaceError>, CopyError> {
-    if all.has_namespaces.get().is_some() {
+async fn why_no_namespace(workspaces: &Workspaces) -> Result<Option<NamespaceError>, CopyError> {
+    if workspaces.has_namespaces.get().is_some() {
         return Ok(None);
     }
-    let refusal = spawn_blocking(|| Namespace::make(&Plan::default())).await.map_err(other)?.err();
+    let refusal = spawn_blocking(|| Namespace::make(&Plan::default())).await.map_err(other_error)?.err();
     if refusal.is_none() {
-        let _ = all.has_namespaces.set(());
+        let _ = workspaces.has_namespaces.set(());
     }
     Ok(refusal)
 }
 
 /// Claims a copy for each root in `positions`. If other runs occupy the cache space or the path, evicts them, the least
 /// recently used run first. An eviction waits for that run's current tasks to end.
+///
+/// `positions` are indices into `files.roots`. The inner error is the cache's refusal, and the outer error means that
+/// the blocking thread has failed.
 async fn claim(
-    all: &Workspaces,
+    workspaces: &Workspaces,
     run: &Arc<RunFiles>,
     cache: &Cache,
     files: &Arc<Files>,
     positions: &[usize],
     placement: Placement,
 ) -> Result<Result<(Vec<Arc<Copy>>, OwnedRwLockReadGuard<()>), CacheError>, CopyError> {
-    let _only_claim = all.claiming.lock().await;
+    let _only_claim = workspaces.claiming.lock().await;
     loop {
         let cache = cache.clone();
         let roots: Vec<_> = positions.iter().map(|position| files.roots[*position].clone()).collect();
-        let claim = move || cache.claim(&Vec::from_iter(&roots), placement);
-        let error = match spawn_blocking(claim).await.map_err(other)? {
+        let try_claim = move || cache.claim(&Vec::from_iter(&roots), placement);
+        let error = match spawn_blocking(try_claim).await.map_err(other_error)? {
             Ok(copies) => {
-                let user = Arc::clone(&run.users).read_owned().await;
+                let files_lock = Arc::clone(&run.users).read_owned().await;
                 let copies: Vec<Arc<Copy>> = copies.into_iter().map(Arc::new).collect();
                 run.copies.lock().clone_from(&copies);
-                return Ok(Ok((copies, user)));
+                return Ok(Ok((copies, files_lock)));
             }
             Err(error) => error,
         };
 
-        let is_in_the_way = |other: &&Arc<RunFiles>| match &error {
-            CacheError::InUse { .. } => !other.copies.lock().is_empty(),
-            CacheError::PlaceInUse(path) => other.copies.lock().iter().any(|copy| copy.root() == path),
+        let is_in_the_way = |other_run: &&Arc<RunFiles>| match &error {
+            CacheError::InUse { .. } => !other_run.copies.lock().is_empty(),
+            CacheError::PlaceInUse(path) => other_run.copies.lock().iter().any(|copy| copy.root() == path),
             _ => false,
         };
-        let others: Vec<Arc<RunFiles>> = all.runs.lock().values().filter(is_in_the_way).cloned().collect();
-        let Some(quietest) = others.iter().min_by_key(|other| *other.last_used.lock()) else {
+        let runs_in_the_way: Vec<Arc<RunFiles>> =
+            workspaces.runs.lock().values().filter(is_in_the_way).cloned().collect();
+        let Some(least_recently_used) =
+            runs_in_the_way.iter().min_by_key(|other_run| *other_run.last_used.lock())
+        else {
             return Ok(Err(error));
         };
-        all.give_up_files(quietest).await;
+        workspaces.give_up_files(least_recently_used).await;
     }
 }
 
-fn explain(error: CacheError, files: &Files, no_namespace: Option<NamespaceError>) -> CopyError {
-    let Some(no_namespace) = no_namespace else { return other(error) };
+/// Converts the cache's refusal. It becomes [`CopyError::NoPlace`] if the worker can't create a namespace, and a root's
+/// own path is occupied or can't be written.
+fn explain_claim_error(error: CacheError, files: &Files, no_namespace: Option<NamespaceError>) -> CopyError {
+    let Some(no_namespace) = no_namespace else { return other_error(error) };
     let position_of = |path: &PathBuf| files.roots.iter().position(|summary| summary.root.path == *path);
     match &error {
         CacheError::Occupied(path) => CopyError::NoPlace {
@@ -134,26 +148,27 @@ fn explain(error: CacheError, files: &Files, no_namespace: Option<NamespaceError
                  worker may write to"
             ),
         },
-        _ => other(error),
+        _ => other_error(error),
     }
 }
 
 /// Makes each copy match the client's files, and fetches the pieces that this needs.
-fn update(
+fn update_copies(
     copies: &[Arc<Copy>],
     positions: &[usize],
     files: &Files,
     fetcher: &Fetcher,
     run: &RunFiles,
 ) -> Result<(), CopyError> {
-    let tree = files.tree.ok_or_else(|| other("the files were not sent"))?;
-    let index = fetcher.content(tree).map_err(other)?;
-    let pieces = Index::pieces_by_root(&index, files.roots.len()).map_err(other)?;
+    let tree = files.tree.ok_or_else(|| other_error("the files were not sent"))?;
+    let index = fetcher.content(tree).map_err(other_error)?;
+    let pieces = Index::pieces_by_root(&index, files.roots.len()).map_err(other_error)?;
 
     let fetch = |id| fetcher.content(id);
     for (copy, &position) in copies.iter().zip(positions) {
         let summary = &files.roots[position];
-        copy.update(files, summary, &pieces[position], &fetch, &run.progress.written_bytes).map_err(other)?;
+        copy.update(files, summary, &pieces[position], &fetch, &run.progress.written_bytes)
+            .map_err(other_error)?;
     }
     Ok(())
 }
@@ -189,13 +204,14 @@ fn show_in_namespace(
     }
     workspace.view.copies.sort();
 
-    let scratch = TempDir::with_prefix("holdfast-run-").map_err(other)?;
+    // Create the namespace, with a temporary folder that stays visible inside it.
+    let scratch = TempDir::with_prefix("holdfast-run-").map_err(other_error)?;
     let roots = files.roots.iter().map(|summary| &summary.root);
     let single_files = roots.filter(|root| root.role == Role::Source && root.names_its_files());
     let plan = Plan {
         merged: single_files.map(|root| root.path.clone()).collect(),
         binds: workspace.view.copies.iter().map(|(root, copy)| (copy.clone(), root.clone())).collect(),
-        covers: copies[0].fresh_covers().map_err(other)?,
+        covers: copies[0].fresh_covers().map_err(other_error)?,
         keep: std::env::var_os("HOME")
             .map(PathBuf::from)
             .into_iter()
@@ -203,11 +219,11 @@ fn show_in_namespace(
             .collect(),
         hide: Some(cache.copies_folder()),
     };
-    workspace.namespace = Some(Arc::new(Namespace::make(&plan).map_err(other)?));
+    workspace.namespace = Some(Arc::new(Namespace::make(&plan).map_err(other_error)?));
     workspace.scratch = Some(scratch);
     Ok(())
 }
 
-fn other(cause: impl Display) -> CopyError {
+fn other_error(cause: impl Display) -> CopyError {
     CopyError::Other(cause.to_string())
 }

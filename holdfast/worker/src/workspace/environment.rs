@@ -1,5 +1,8 @@
 //! Finds the runner in a workspace, and checks that its environment (interpreter, packages or built programs) is
 //! equivalent to the client's.
+//!
+//! A *substitute* is an environment of the worker that takes the place of the client's. The files are *shared* if the
+//! worker sees the very folder that the client uses.
 
 use super::choice::Source;
 use super::{Request, Suite, Workspace};
@@ -18,16 +21,16 @@ const DESCRIBE_LIMIT: Duration = Duration::from_secs(120);
 
 /// Returns why the client's environment can't run on this machine, if that can be known without trying it.
 pub fn why_incompatible(suite: &Suite) -> Option<String> {
-    let clients = &suite.context.environment;
-    if clients.architecture != std::env::consts::ARCH {
+    let client_environment = &suite.context.environment;
+    if client_environment.architecture != std::env::consts::ARCH {
         return Some(format!(
             "yours is for {}, and its processor is {}",
-            clients.architecture,
+            client_environment.architecture,
             std::env::consts::ARCH
         ));
     }
 
-    if let Some(python) = &clients.python
+    if let Some(python) = &client_environment.python
         && let Some(library) = python.system_library.as_ref().filter(|library| !library.exists())
     {
         let folder = library.parent().unwrap_or(library).display();
@@ -38,8 +41,8 @@ pub fn why_incompatible(suite: &Suite) -> Option<String> {
     }
 
     // An older glibc rules out the client's programs only if this worker has nextest to build its own.
-    let (major, minor) = clients.prebuilt.as_ref()?.glibc?;
-    let has_older_glibc = glibc_version().is_some_and(|own| own < (major, minor));
+    let (major, minor) = client_environment.prebuilt.as_ref()?.glibc?;
+    let has_older_glibc = glibc_version().is_some_and(|version| version < (major, minor));
     let installed = Runner::installed(std::env::var_os("PATH").as_deref());
     let can_build = installed.iter().any(|(runner, _)| *runner == Runner::Nextest);
     (has_older_glibc && can_build)
@@ -54,14 +57,16 @@ pub async fn check(
     suite: &Suite,
     sources: &[Source],
 ) -> Result<(), String> {
-    let clients = &suite.context.environment;
+    let client_environment = &suite.context.environment;
     let is_shared = workspace.files == PreparedFiles::Shared;
     let uses_substitute = sources.contains(&Source::Substitute);
-    if suite.runner == Runner::Cargo && clients.architecture != std::env::consts::ARCH {
-        return Err(format!("the test programs were built for {}", clients.architecture));
+    if suite.runner == Runner::Cargo && client_environment.architecture != std::env::consts::ARCH {
+        return Err(format!("the test programs were built for {}", client_environment.architecture));
     }
+
+    // Use the programs that the client has built, unless the worker shares its folder or has a substitute for them.
     if !is_shared && !uses_substitute {
-        workspace.view.prebuilt.clone_from(&clients.prebuilt);
+        workspace.view.prebuilt.clone_from(&client_environment.prebuilt);
     }
 
     // If nextest builds in a copy, keep the build output inside that copy. Copies of different branches appear at the
@@ -73,33 +78,37 @@ pub async fn check(
         workspace.variables.insert("CARGO_TARGET_DIR".into(), project.join("target").display().to_string());
     }
 
+    // If the runner is `bin/NAME` in a Python virtual environment, name that environment in `VIRTUAL_ENV`.
     workspace.program = find_runner(workspace, request, suite)?;
-    let home = workspace.program.parent().and_then(Path::parent);
-    if let Some(home) = home.filter(|home| workspace.view.locate(&home.join("pyvenv.cfg")).is_file()) {
-        workspace.variables.insert("VIRTUAL_ENV".into(), home.display().to_string());
+    let virtual_env = workspace.program.parent().and_then(Path::parent);
+    if let Some(virtual_env) =
+        virtual_env.filter(|virtual_env| workspace.view.locate(&virtual_env.join("pyvenv.cfg")).is_file())
+    {
+        workspace.variables.insert("VIRTUAL_ENV".into(), virtual_env.display().to_string());
     }
 
     // Skip the comparison of packages if the environment is the client's own, or if the user has passed
     // `--workers-environment`.
     let has_environment = request.files.roots.iter().any(|summary| summary.root.role == Role::Environment);
     let is_known_equal = is_shared && has_environment && !uses_substitute;
-    if is_known_equal || clients.is_workers_own {
+    if is_known_equal || client_environment.is_workers_own {
         return Ok(());
     }
 
-    let Some(python) = &clients.python else { return Ok(()) };
-    let own = describe(workspace, request, suite, python).await?;
-    let warnings = python.compare(&own).map_err(|conflict| {
+    let Some(python) = &client_environment.python else { return Ok(()) };
+    let worker_python = describe_python(workspace, request, suite, python).await?;
+    let warnings = python.compare(&worker_python).map_err(|conflict| {
         format!("{conflict}: install the same there, or pass --workers-environment to accept what the workers have")
     })?;
     workspace.notes.extend(warnings);
     Ok(())
 }
 
+/// Returns the path of the runner's program, as the tests see it.
 fn find_runner(workspace: &Workspace, request: &Request<'_>, suite: &Suite) -> Result<PathBuf, String> {
-    let named = Path::new(&suite.batch.program);
+    let client_program = Path::new(&suite.batch.program);
     if workspace.view.prebuilt.is_some() {
-        return Ok(named.to_owned());
+        return Ok(client_program.to_owned());
     }
 
     // The client's shell may have found a shim, such as pyenv's, which is not among the sent files. If the real script
@@ -108,7 +117,7 @@ fn find_runner(workspace: &Workspace, request: &Request<'_>, suite: &Suite) -> R
         |program: &Path| request.files.roots.iter().any(|summary| program.starts_with(&summary.root.path));
     if let Some(python) = &suite.context.environment.python
         && workspace.files != PreparedFiles::Shared
-        && !is_sent(named)
+        && !is_sent(client_program)
         && is_sent(&python.program)
         && program::is_program(&workspace.view.locate(&python.program))
     {
@@ -118,15 +127,15 @@ fn find_runner(workspace: &Workspace, request: &Request<'_>, suite: &Suite) -> R
 }
 
 /// Starts pytest in the workspace, only to learn which packages and modules it sees.
-async fn describe(
+async fn describe_python(
     workspace: &Workspace,
     request: &Request<'_>,
     suite: &Suite,
-    clients: &Python,
+    client_python: &Python,
 ) -> Result<Python, String> {
     let folder = tempfile::TempDir::with_prefix_in("holdfast-describe-", workspace.temporary_folder());
     let folder = folder.map_err(|error| format!("can't make a temporary folder: {error}"))?;
-    let start = python::describe(&suite.batch, &workspace.program, clients, folder.path());
+    let start = python::describe(&suite.batch, &workspace.program, client_python, folder.path());
     let start = start.map_err(|error| format!("can't prepare pytest: {error}"))?;
 
     let mut variables: BTreeMap<String, String> = workspace.variables.clone();
@@ -134,12 +143,13 @@ async fn describe(
     let spec =
         attempt::process_of(request.task, start.command, Some(suite.batch.cwd.clone()), variables, None)?;
     let spec = Spec { timeout: DESCRIBE_LIMIT, namespace: workspace.namespace.clone(), ..spec };
-    let ran = process::run(&spec, &request.worker.guard, &Stop::default()).await;
+    let outcome = process::run(&spec, &request.worker.guard, &Stop::default()).await;
 
     python::described(folder.path()).ok_or_else(|| {
-        let last_words = ran.stderr.lines().rfind(|line| !line.trim().is_empty()).map(str::to_owned);
-        let why =
-            last_words.or_else(|| attempt::bad_exit(&ran, None)).unwrap_or_else(|| "it said nothing".into());
+        let last_error_line = outcome.stderr.lines().rfind(|line| !line.trim().is_empty()).map(str::to_owned);
+        let why = last_error_line
+            .or_else(|| attempt::bad_exit(&outcome, None))
+            .unwrap_or_else(|| "it said nothing".into());
         format!("{} does not start there: {why}", workspace.program.display())
     })
 }

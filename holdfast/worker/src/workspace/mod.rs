@@ -60,7 +60,9 @@ pub struct Workspaces {
     client: client::Client,
     /// None if the worker has no folder that it can write to.
     cache: Option<Cache>,
+    /// The runner processes that have loaded a test suite. They must end before their files are given up.
     collections: Arc<Collections>,
+    /// The processes that runs keep between their batches. They too must end before their files are given up.
     remains: Arc<Remains>,
     runs: Mutex<BTreeMap<String, Arc<RunFiles>>>,
     /// Held while one run claims copies, and perhaps takes them from others.
@@ -75,7 +77,7 @@ struct RunFiles {
     name: String,
     /// The result of the last preparation. It is locked while a new one is under way.
     prepared: tokio::sync::Mutex<Option<LastPreparation>>,
-    /// Read-locked by whatever works in the files. Write-locked to give them up.
+    /// Each task or preparation that uses the files holds a read lock. Giving up the files takes the write lock.
     users: Arc<RwLock<()>>,
     copies: Mutex<Vec<Arc<Copy>>>,
     /// Grows whenever the files are given up, which outdates the workspace.
@@ -84,34 +86,45 @@ struct RunFiles {
     last_used: Mutex<Instant>,
 }
 
-/// The files that a run has described last, and what came of preparing them.
-type LastPreparation = (Arc<Files>, Result<Arc<Workspace>, PrepareError>);
+/// The latest attempt to prepare a run's workspace.
+#[derive(Debug)]
+struct LastPreparation {
+    /// The client's description of the files that were prepared.
+    files: Arc<Files>,
+    outcome: Result<Arc<Workspace>, PrepareError>,
+}
 
 /// How far the preparation of a run is.
 #[derive(Debug, Default)]
 pub struct Progress {
     /// Bytes of the worker's own files that were compared.
     read_bytes: AtomicU64,
+    /// Bytes that were written to copies.
     written_bytes: AtomicU64,
-    /// The sum of both at the last heartbeat.
+    /// The sum of `read_bytes` and `written_bytes` at the last heartbeat.
     reported_bytes: AtomicU64,
 }
 
 /// The files of a run, ready for its tasks.
 #[derive(Debug)]
 pub struct Workspace {
+    /// Whether the tests use the client's folders, the worker's own folders or copies.
     pub files: PreparedFiles,
+    /// Says where the worker finds the files that the tests see at the paths of the client.
     pub view: View,
     /// None if the tests see the worker's own file system.
     pub namespace: Option<Arc<Namespace>>,
     /// The runner, as the tests see it.
     pub program: PathBuf,
+    /// The environment variables that the tests need in this workspace.
     pub variables: BTreeMap<String, String>,
     /// What the user should know, each as a sentence that follows the worker's name.
     pub notes: Vec<String>,
     /// A temporary folder that is visible in the namespace, even if that covers `/tmp`.
     scratch: Option<TempDir>,
+    /// The value of [`RunFiles::generation`] when this workspace was prepared.
     generation: u64,
+    /// Notices changes in the worker's own folders.
     own_files: OwnFiles,
 }
 
@@ -120,7 +133,7 @@ pub struct Workspace {
 pub struct InUse {
     pub workspace: Arc<Workspace>,
     run: Arc<RunFiles>,
-    _user: OwnedRwLockReadGuard<()>,
+    _files_lock: OwnedRwLockReadGuard<()>,
 }
 
 impl Workspaces {
@@ -143,12 +156,12 @@ impl Workspaces {
 
     /// Returns the workspace for a task, after preparing it if need be. None if the task was stopped meanwhile.
     pub async fn enter(self: &Arc<Self>, request: &Request<'_>) -> Option<Result<InUse, PrepareError>> {
-        if let Err(blocked) = await_own_folders(request).await? {
+        if let Err(blocked) = check_own_folders_respond(request).await? {
             return Some(Err(PrepareError::Failed(blocked)));
         }
 
-        let run = self.of_run(&request.files.run, request.linger);
-        let _shown = request.worker.prepares(request.task.token, Arc::clone(&run.progress));
+        let run = self.find_or_create_run(&request.files.run, request.linger);
+        let _preparing = request.worker.mark_as_preparing(request.task.token, Arc::clone(&run.progress));
         tokio::select! {
             biased;
             () = request.taken_back.cancelled() => None,
@@ -157,6 +170,7 @@ impl Workspaces {
         }
     }
 
+    /// Uses the run's workspace if it is still valid, and prepares a new one otherwise.
     async fn enter_or_prepare(
         &self,
         run: &Arc<RunFiles>,
@@ -165,29 +179,37 @@ impl Workspaces {
         let mut prepared = run.prepared.lock().await;
         // Reuse the last preparation only if it was for the same description of the files. A client sends a new
         // description if the files change while it lists the tests.
-        match prepared.as_ref().filter(|(files, _)| *files == request.files) {
-            Some((_, Ok(workspace))) => {
-                if let Some(in_use) = run.enter(workspace).await {
-                    return Ok(in_use);
+        if let Some(last) = prepared.as_ref()
+            && last.files == request.files
+        {
+            match &last.outcome {
+                Ok(workspace) => {
+                    if let Some(in_use) = run.enter(workspace).await {
+                        return Ok(in_use);
+                    }
                 }
+                Err(refusal @ PrepareError::Refused(_)) => return Err(refusal.clone()),
+                Err(PrepareError::Failed(_)) => {}
             }
-            Some((_, Err(refusal @ PrepareError::Refused(_)))) => return Err(refusal.clone()),
-            Some((_, Err(PrepareError::Failed(_)))) | None => {}
         }
 
         *prepared = None;
         self.give_up_files(run).await;
-        let outcome = prepare::workspace(self, run, request).await;
+        let outcome = prepare::prepare_workspace(self, run, request).await;
         *run.last_used.lock() = Instant::now();
         match outcome {
-            Ok((workspace, user)) => {
+            Ok((workspace, files_lock)) => {
                 let workspace = Arc::new(workspace);
-                *prepared = Some((Arc::clone(&request.files), Ok(Arc::clone(&workspace))));
-                Ok(InUse { workspace, run: Arc::clone(run), _user: user })
+                *prepared = Some(LastPreparation {
+                    files: Arc::clone(&request.files),
+                    outcome: Ok(Arc::clone(&workspace)),
+                });
+                Ok(InUse { workspace, run: Arc::clone(run), _files_lock: files_lock })
             }
             Err(error) => {
                 self.give_up_files(run).await;
-                *prepared = Some((Arc::clone(&request.files), Err(error.clone())));
+                *prepared =
+                    Some(LastPreparation { files: Arc::clone(&request.files), outcome: Err(error.clone()) });
                 Err(error)
             }
         }
@@ -202,13 +224,16 @@ impl Workspaces {
 
     /// Whether a run may still send tasks that would use its files here.
     pub fn has_open_run(&self) -> bool {
-        let is_refused =
-            |run: &RunFiles| run.prepared.try_lock().is_ok_and(|it| matches!(*it, Some((_, Err(_)))));
-        self.runs.lock().values().any(|run| !is_refused(run))
+        let has_failed = |run: &RunFiles| {
+            run.prepared
+                .try_lock()
+                .is_ok_and(|last| matches!(*last, Some(LastPreparation { outcome: Err(_), .. })))
+        };
+        self.runs.lock().values().any(|run| !has_failed(run))
     }
 
     /// Returns a run's entry, and creates it if necessary. The entry is freed when no task has used it for `linger`.
-    fn of_run(self: &Arc<Self>, name: &str, linger: Duration) -> Arc<RunFiles> {
+    fn find_or_create_run(self: &Arc<Self>, name: &str, linger: Duration) -> Arc<RunFiles> {
         let mut runs = self.runs.lock();
         if let Some(run) = runs.get(name) {
             *run.last_used.lock() = Instant::now();
@@ -226,15 +251,15 @@ impl Workspaces {
         });
         runs.insert(name.to_owned(), Arc::clone(&run));
 
-        let all = Arc::clone(self);
-        let watched = Arc::downgrade(&run);
+        let workspaces = Arc::clone(self);
+        let weak_run = Arc::downgrade(&run);
         tokio::spawn(async move {
             loop {
                 tokio::time::sleep(CHECK_INTERVAL).await;
-                let Some(run) = watched.upgrade() else { return };
+                let Some(run) = weak_run.upgrade() else { return };
                 let is_unused = run.prepared.try_lock().is_ok() && run.users.try_write().is_ok();
                 if is_unused && run.last_used.lock().elapsed() > linger {
-                    return all.release(&run.name).await;
+                    return workspaces.release(&run.name).await;
                 }
             }
         });
@@ -243,7 +268,7 @@ impl Workspaces {
 
     /// Waits for the tasks that use a run's files, ends the processes that they have left, and frees its copies.
     async fn give_up_files(&self, run: &RunFiles) {
-        let _alone = run.users.write().await;
+        let _write_lock = run.users.write().await;
         let generation = run.generation.fetch_add(1, Ordering::AcqRel);
         self.collections.end(&collection_name(&run.name, generation)).await;
         self.remains.end_processes(&run.name).await;
@@ -256,27 +281,29 @@ impl RunFiles {
     /// were given up, changed or deleted.
     async fn enter(self: &Arc<Self>, workspace: &Arc<Workspace>) -> Option<InUse> {
         // The write lock is free only if no other task of the run is using the files.
-        let (user, is_between_tasks) = match Arc::clone(&self.users).try_write_owned() {
-            Ok(alone) => (alone.downgrade(), true),
+        let (files_lock, is_between_tasks) = match Arc::clone(&self.users).try_write_owned() {
+            Ok(write_lock) => (write_lock.downgrade(), true),
             Err(_) => (Arc::clone(&self.users).read_owned().await, false),
         };
         if workspace.generation != self.generation.load(Ordering::Acquire) {
             return None;
         }
 
-        let in_use = InUse { workspace: Arc::clone(workspace), run: Arc::clone(self), _user: user };
+        let in_use =
+            InUse { workspace: Arc::clone(workspace), run: Arc::clone(self), _files_lock: files_lock };
         let workspace = Arc::clone(workspace);
         let copies = self.copies.lock().clone();
         let is_intact = move || {
-            workspace.own_files.suit_next_task(is_between_tasks) && copies.iter().all(|copy| copy.is_there())
+            workspace.own_files.are_usable_for_next_task(is_between_tasks)
+                && copies.iter().all(|copy| copy.is_there())
         };
         spawn_blocking(is_intact).await.unwrap_or(false).then_some(in_use)
     }
 }
 
 impl InUse {
-    /// The name of this workspace's collection. The name includes the generation, so that a new workspace never uses a
-    /// runner that loaded the suite from the previous files.
+    /// The name of this workspace's collection, the runner process that has loaded the test suite. The name includes
+    /// the generation, so that a new workspace never uses a runner that loaded the suite from the previous files.
     pub fn collection_name(&self) -> String {
         collection_name(&self.run.name, self.workspace.generation)
     }
@@ -316,8 +343,8 @@ impl Workspace {
 }
 
 impl Progress {
-    /// Whether anything was read or written since this was asked last.
-    pub fn has_moved(&self) -> bool {
+    /// Returns whether anything was read or written since the last call of this function.
+    pub fn take_progress(&self) -> bool {
         let bytes = self.read_bytes.load(Ordering::Relaxed) + self.written_bytes.load(Ordering::Relaxed);
         self.reported_bytes.swap(bytes, Ordering::Relaxed) != bytes
     }
@@ -328,17 +355,19 @@ impl Progress {
     }
 }
 
-/// Fails if the worker's own folder at the path of a root hangs. Whether it exists does not matter yet.
-async fn await_own_folders(request: &Request<'_>) -> Option<Result<(), String>> {
+/// Fails if the worker's own folder at the path of a root hangs. Whether it exists does not matter yet. Returns
+/// `None` if the task was stopped meanwhile.
+async fn check_own_folders_respond(request: &Request<'_>) -> Option<Result<(), String>> {
     let Request { worker, task, taken_back, files, .. } = request;
     for summary in &files.roots {
         let folder = &summary.root.path;
         let inside = folder.join(".");
-        let look = move || drop(inside.metadata());
-        let seen =
-            blocked_start::look_into(worker, folder, attempt::timeout_of(task), taken_back, look).await?;
-        if seen.is_err() {
-            return Some(seen);
+        let read_metadata = move || drop(inside.metadata());
+        let access =
+            blocked_start::look_into(worker, folder, attempt::timeout_of(task), taken_back, read_metadata)
+                .await?;
+        if access.is_err() {
+            return Some(access);
         }
     }
     Some(Ok(()))

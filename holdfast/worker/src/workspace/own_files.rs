@@ -12,26 +12,29 @@ use std::sync::{Arc, OnceLock};
 use trees::compare::{self, OwnFolder, Stamps};
 use trees::{Files, Role, Root};
 
+/// The extensions of the files that count as code.
 const CODE_EXTENSIONS: [&str; 18] = [
     "c", "cjs", "cpp", "go", "h", "java", "js", "jsx", "mjs", "php", "py", "rb", "rs", "sh", "so", "ts",
     "tsx", "vue",
 ];
 
+/// Watches the files that a run uses in the worker's own folders.
 #[derive(Debug)]
 pub struct OwnFiles {
+    /// The client's description of the run's files.
     files: Arc<Files>,
     /// The last known metadata of each watched file, which shows whether the file was written since.
     stamps: Mutex<Stamps>,
-    /// The project's folder and its commit, if it is an own checkout.
+    /// The project's folder and its commit, if the run uses a git checkout of the worker.
     commit: Option<(PathBuf, String)>,
     /// Says what has changed, once the files are known to be no longer the client's.
-    replaced: OnceLock<String>,
+    replacement: OnceLock<String>,
 }
 
 impl OwnFiles {
     /// Creates a watcher without any roots.
-    pub fn of(files: Arc<Files>) -> OwnFiles {
-        OwnFiles { files, stamps: Mutex::default(), commit: None, replaced: OnceLock::new() }
+    pub fn new(files: Arc<Files>) -> OwnFiles {
+        OwnFiles { files, stamps: Mutex::default(), commit: None, replacement: OnceLock::new() }
     }
 
     /// Watches a root whose files had these stamps when they were compared.
@@ -42,10 +45,11 @@ impl OwnFiles {
         }
     }
 
-    /// Whether the next task may use the files without a new comparison with the client's.
-    pub fn suit_next_task(&self, is_between_tasks: bool) -> bool {
+    /// Whether the next task may use the files without a new comparison with the client's. `is_between_tasks` says that
+    /// no task of the run is running, so that a change can't come from the tests.
+    pub fn are_usable_for_next_task(&self, is_between_tasks: bool) -> bool {
         let was_changed = is_between_tasks && !self.stamps.lock().take_changes().is_empty();
-        !was_changed && self.replaced.get().is_none()
+        !was_changed && self.replacement.get().is_none()
     }
 
     /// Fails if the task that has just ended may have tested other code than the client's.
@@ -53,11 +57,12 @@ impl OwnFiles {
         // The lock is held until the end, so that a task which ends at the same time gets the same answer.
         let mut stamps = self.stamps.lock();
         if let Some(why) = self.why_replaced(&stamps.take_changes()) {
-            let _ = self.replaced.set(why);
+            let _ = self.replacement.set(why);
         }
-        self.replaced.get().cloned().map_or(Ok(()), Err)
+        self.replacement.get().cloned().map_or(Ok(()), Err)
     }
 
+    /// Returns why the `changed` files mean that the worker has other code than the client, or `None` if they don't.
     fn why_replaced(&self, changed: &[PathBuf]) -> Option<String> {
         if !changed.is_empty()
             && let Some((folder, commit)) = &self.commit
@@ -72,16 +77,18 @@ impl OwnFiles {
         // If a code file was written, compare its root with the client's again before failing. A generator may have
         // written the same content.
         for summary in &self.files.roots {
-            let is_its_code = |file: &&PathBuf| is_code(file) && self.root_of(file) == Some(&summary.root);
-            let Some(file) = changed.iter().find(is_its_code) else { continue };
-            let now = compare::own_folder(&self.files, summary, None, &AtomicU64::new(0));
-            if !matches!(now, OwnFolder::Equal(_)) {
+            let is_code_of_root =
+                |file: &&PathBuf| is_code(file) && self.root_of(file) == Some(&summary.root);
+            let Some(file) = changed.iter().find(is_code_of_root) else { continue };
+            let comparison = compare::own_folder(&self.files, summary, None, &AtomicU64::new(0));
+            if !matches!(comparison, OwnFolder::Equal(_)) {
                 return Some(format!("{} was changed on this worker while the task ran", file.display()));
             }
         }
         None
     }
 
+    /// The innermost of the run's folders that contains `file`.
     fn root_of(&self, file: &Path) -> Option<&Root> {
         self.files.roots.iter().map(|summary| &summary.root).rfind(|root| file.starts_with(&root.path))
     }

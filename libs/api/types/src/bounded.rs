@@ -58,13 +58,13 @@ fn cut(json: &mut Value, most_items: usize) {
 pub(crate) fn list<'de, const LIMIT: usize, T: Deserialize<'de>, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {
-    deserializer.deserialize_seq(Items::<LIMIT, T>(PhantomData))
+    deserializer.deserialize_seq(BoundedListVisitor::<LIMIT, T>(PhantomData))
 }
 
 /// The visitor for [`list`].
-struct Items<const LIMIT: usize, T>(PhantomData<T>);
+struct BoundedListVisitor<const LIMIT: usize, T>(PhantomData<T>);
 
-impl<'de, const LIMIT: usize, T: Deserialize<'de>> Visitor<'de> for Items<LIMIT, T> {
+impl<'de, const LIMIT: usize, T: Deserialize<'de>> Visitor<'de> for BoundedListVisitor<LIMIT, T> {
     type Value = Vec<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

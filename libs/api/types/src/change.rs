@@ -94,12 +94,12 @@ impl Change {
 
     /// Creates a change without a value before or after. Cuts `place` and `subject` to one short line each.
     pub fn new(at: Timestamp, kind: ChangeKind, place: &str, subject: &str) -> Change {
-        Change { at, kind, place: short(place), subject: short(subject), before: None, after: None }
+        Change { at, kind, place: short_line(place), subject: short_line(subject), before: None, after: None }
     }
 
     /// Sets the values before and after the change, which must not be secret.
     pub fn with_values(self, before: Option<&str>, after: Option<&str>) -> Change {
-        Change { before: before.map(short), after: after.map(short), ..self }
+        Change { before: before.map(short_line), after: after.map(short_line), ..self }
     }
 
     /// Returns a copy in which every text is cut to one short line. Use it on a change that another program has sent.
@@ -147,7 +147,7 @@ pub fn thin_out<T>(entries: &mut Vec<T>, most: usize, kind_of: impl Fn(&T) -> Ch
     }
 }
 
-fn short(text: &str) -> String {
+fn short_line(text: &str) -> String {
     one_line(text, MAX_CHANGE_CHARS)
 }
 

@@ -43,8 +43,8 @@ impl Drill {
     ///
     /// A `deadlock` drill also accounts for a crash, because the frozen process may be killed.
     pub fn explains(&self, kind: &str, nodes: &[String]) -> bool {
-        let is_its_kind = kind == self.kind || (self.kind == "deadlock" && kind == "process_crash");
-        is_its_kind && matches!(nodes, [node] if *node == self.node)
+        let kind_matches = kind == self.kind || (self.kind == "deadlock" && kind == "process_crash");
+        kind_matches && matches!(nodes, [node] if *node == self.node)
     }
 
     /// Returns the subject of the check in which a daemon reports how far the test alert got on `path`.

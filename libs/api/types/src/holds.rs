@@ -74,20 +74,32 @@ impl Holds {
             self.pause.clone_from(&other.pause);
         }
 
-        // Keep only the newest take-over of each incident. The sort groups them by incident, with the newest first.
-        let all = &mut self.take_overs;
-        all.extend(other.take_overs.iter().cloned());
-        all.sort_by(|a, b| (&a.kind, &a.nodes, Reverse(a)).cmp(&(&b.kind, &b.nodes, Reverse(b))));
-        all.dedup_by(|a, b| (&a.kind, &a.nodes) == (&b.kind, &b.nodes));
+        self.take_overs.extend(other.take_overs.iter().cloned());
+        self.keep_newest_take_over_of_each_incident();
+        self.drop_oldest_take_overs();
+    }
 
-        // Drop the oldest take-overs that exceed the limit. Up to half of the room is reserved for the pauses of single
-        // nodes, because a pause lasts while many incidents come and go.
-        all.sort_by(|a, b| b.cmp(a));
-        let pauses: Vec<_> =
-            all.extract_if(.., |take_over| take_over.kind == NODE_PAUSE).take(MAX_TAKE_OVERS / 2).collect();
-        all.truncate(MAX_TAKE_OVERS - pauses.len());
-        all.extend(pauses);
-        all.sort_by(|a, b| b.cmp(a));
+    fn keep_newest_take_over_of_each_incident(&mut self) {
+        // The sort groups the take-overs by incident, with the newest first. `dedup_by` keeps the first of each group.
+        self.take_overs.sort_by(|a, b| (&a.kind, &a.nodes, Reverse(a)).cmp(&(&b.kind, &b.nodes, Reverse(b))));
+        self.take_overs.dedup_by(|a, b| (&a.kind, &a.nodes) == (&b.kind, &b.nodes));
+    }
+
+    /// Drops the oldest take-overs that exceed [`MAX_TAKE_OVERS`], and sorts the rest with the newest first.
+    ///
+    /// Up to half of the room is reserved for the pauses of single nodes, because a pause lasts while many incidents
+    /// come and go.
+    fn drop_oldest_take_overs(&mut self) {
+        let take_overs = &mut self.take_overs;
+        take_overs.sort_by(|a, b| b.cmp(a));
+        let node_pauses: Vec<_> = take_overs
+            .extract_if(.., |take_over| take_over.kind == NODE_PAUSE)
+            .take(MAX_TAKE_OVERS / 2)
+            .collect();
+
+        take_overs.truncate(MAX_TAKE_OVERS - node_pauses.len());
+        take_overs.extend(node_pauses);
+        take_overs.sort_by(|a, b| b.cmp(a));
     }
 
     /// Whether `other` has nothing that is newer than these holds.

@@ -23,8 +23,8 @@ pub fn program(metric: &Metric) -> &'static str {
 
 /// Returns the text of `docs/metrics.md`.
 pub fn page() -> String {
-    let mut text = BEGIN.to_owned();
-    for (program, title) in [
+    let mut text = INTRODUCTION.to_owned();
+    for (exporter, title) in [
         ("all", "Every program"),
         ("coordinator", "Coordinator (`prometheus_port`)"),
         ("monitor", "Monitor"),
@@ -35,12 +35,12 @@ pub fn page() -> String {
             "\n## {title}\n\n| name | type | unit | labels | meaning |\n|---|---|---|---|---|\n"
         ));
         for metric in ALL {
-            if self::program(metric) == program {
+            if program(metric) == exporter {
                 text.push_str(&row(metric));
             }
         }
     }
-    text.push_str(END);
+    text.push_str(LAST_SECTION);
     text
 }
 
@@ -65,7 +65,7 @@ fn row(metric: &Metric) -> String {
     )
 }
 
-const BEGIN: &str = "\
+const INTRODUCTION: &str = "\
 # Metrics
 
 Each program serves Prometheus metrics at `GET /metrics`: a coordinator on `prometheus_port`, the monitor and the recovery
@@ -79,7 +79,7 @@ first use. Only the leader reports
 `holdfast_peer_lag`, and `holdfast_tls_certificate_end_timestamp_seconds` needs TLS.
 ";
 
-const END: &str = "
+const LAST_SECTION: &str = "
 ## Other series
 
 A coordinator also exports the metrics of its log engine (`raft_engine_…`, described by their help text) and

@@ -21,6 +21,7 @@ fn forbidden_kind(c: char) -> Option<&'static str> {
         '\u{206a}'..='\u{206f}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}' => {
             Some("an invisible character")
         }
+        // Unicode's noncharacters: the last two code points of each plane, and one further block.
         c if (c as u32) & 0xfffe == 0xfffe || ('\u{fdd0}'..='\u{fdef}').contains(&c) => {
             Some("what is no character of Unicode")
         }
@@ -116,7 +117,7 @@ fn escape_sequence_length(text: &str) -> usize {
         }
         // A command such as a link or a window title. It ends with a bell, or with an escape character and a backslash.
         Some(b']') => match text.find(['\u{7}', '\u{1b}']) {
-            Some(end) if bytes[end] == 7 => end + 1,
+            Some(end) if bytes[end] == b'\x07' => end + 1,
             Some(end) if bytes.get(end + 1) == Some(&b'\\') => end + 2,
             _ => 0,
         },

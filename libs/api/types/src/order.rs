@@ -108,6 +108,7 @@ impl Change {
         let without_query = path.split('?').next()?;
         let mut segments = without_query.strip_prefix("/api/")?.split('/');
         match (segments.next()?, segments.next(), segments.next()) {
+            // These POST requests need no order. The condition applies to all three patterns.
             ("probe" | "auth" | "backup", ..)
             | ("admin", Some("check_in" | "conditions" | "drill"), _)
             | (_, _, Some("heartbeat" | "lease" | "result" | "results" | "attend" | "conditions"))

@@ -49,7 +49,9 @@ impl Latency {
             return None;
         }
         let pairs = self.buckets.iter().zip(&earlier.buckets);
-        let buckets = pairs.map(|(now, then)| now.checked_sub(*then)).collect::<Option<Vec<u64>>>()?;
+        let buckets = pairs
+            .map(|(count, earlier_count)| count.checked_sub(*earlier_count))
+            .collect::<Option<Vec<u64>>>()?;
         Some(Latency { sum_seconds: (self.sum_seconds - earlier.sum_seconds).max(0.0), buckets })
     }
 
@@ -66,16 +68,16 @@ impl Latency {
 
         // Find the bucket in which the running count reaches the wanted rank, and interpolate within that bucket.
         let rank = q.clamp(0.0, 1.0) * count as f64;
-        let mut below = 0.0;
+        let mut in_lower_buckets = 0.0;
         for (bucket, in_bucket) in self.buckets.iter().enumerate().filter(|(_, n)| **n > 0) {
             let in_bucket = *in_bucket as f64;
-            if below + in_bucket >= rank {
+            if in_lower_buckets + in_bucket >= rank {
                 let lower = if bucket == 0 { 0.0 } else { LATENCY[bucket - 1] };
                 let Some(upper) = LATENCY.get(bucket) else { return Some(lower) };
-                let share_of_bucket = ((rank - below) / in_bucket).clamp(0.0, 1.0);
+                let share_of_bucket = ((rank - in_lower_buckets) / in_bucket).clamp(0.0, 1.0);
                 return Some(lower + (upper - lower) * share_of_bucket);
             }
-            below += in_bucket;
+            in_lower_buckets += in_bucket;
         }
         LATENCY.last().copied()
     }
