@@ -3,6 +3,9 @@
 //! Current releases compare all files before a worker tests its own folder (see the crate `trees`). Earlier releases
 //! compare only the git state. So a client still sends the git state for older workers, and a worker still checks it
 //! for older clients.
+//!
+//! The git state has two parts. A [`Checkout`] holds the commit and the hashes of the first changed files. The
+//! [`fingerprints`] cover the remaining changed files and the submodules.
 
 use api::run::Checkout;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,13 +17,13 @@ use xxhash_rust::xxh3::xxh3_64;
 /// How many changed files are compared one by one. Any further files share one fingerprint.
 const MAX_CHANGES: usize = 64;
 /// How many differing files a message names.
-const SHOWN: usize = 3;
+const SHOWN_FILES: usize = 3;
 /// How many characters of a commit hash a message shows.
-const SHORT: usize = 10;
+const SHOWN_COMMIT_CHARACTERS: usize = 10;
 
 /// Runs git and returns its standard output. Returns `None` if git fails or is not installed.
 ///
-/// Git is output to trust every folder, because in CI a checkout often belongs to another user. That adds no risk, since
+/// Git is configured to trust every folder, because in CI a checkout often belongs to another user. That adds no risk, since
 /// the checkout's tests are run anyway.
 pub fn git(cwd: &Path, arguments: &[&str]) -> Option<String> {
     let mut git = Command::new("git");
@@ -31,8 +34,8 @@ pub fn git(cwd: &Path, arguments: &[&str]) -> Option<String> {
     }
 
     // The project's git config can name programs for git to start. So turn off fsmonitor, and withhold our secrets.
-    let own = ["-c", "safe.directory=*", "-c", "core.fsmonitor=false"];
-    crate::secrets::withhold(&mut git).args(own).args(arguments).current_dir(cwd);
+    let overrides = ["-c", "safe.directory=*", "-c", "core.fsmonitor=false"];
+    crate::secrets::withhold(&mut git).args(overrides).args(arguments).current_dir(cwd);
     let output = git.stdin(Stdio::null()).stderr(Stdio::null()).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -66,24 +69,26 @@ pub fn work_tree(cwd: &Path) -> Option<&Path> {
 
 /// The checkout that `cwd` is in, if it is in one.
 pub fn of(cwd: &Path) -> Option<Checkout> {
-    with_changes(cwd, &changed(work_tree(cwd).unwrap_or(cwd))?)
+    checkout_with_changes(cwd, &changed_files(work_tree(cwd).unwrap_or(cwd))?)
 }
 
-/// Both [`of`] and [`fingerprints`], for which git then looks at every file only once.
+/// Returns the results of both [`of`] and [`fingerprints`], but asks git for the changed files only once.
 pub fn with_fingerprints(cwd: &Path) -> (Option<Checkout>, Option<BTreeMap<String, String>>) {
-    let Some(changes) = changed(work_tree(cwd).unwrap_or(cwd)) else { return (None, None) };
-    (with_changes(cwd, &changes), fingerprints_of(cwd, &changes))
+    let Some(changes) = changed_files(work_tree(cwd).unwrap_or(cwd)) else { return (None, None) };
+    (checkout_with_changes(cwd, &changes), fingerprints_of(cwd, &changes))
 }
 
-fn with_changes(cwd: &Path, changes: &[String]) -> Option<Checkout> {
+/// Describes the checkout around `cwd`, with the hashes of the first [`MAX_CHANGES`] files in `changes`.
+fn checkout_with_changes(cwd: &Path, changes: &[String]) -> Option<Checkout> {
     let output = git(cwd, &["rev-parse", "--show-toplevel", "--absolute-git-dir", "HEAD"])?;
     let mut lines = output.lines();
     let tree = Path::new(lines.next()?);
-    let folder = Path::new(lines.next()?);
+    let git_folder = Path::new(lines.next()?);
     let commit = lines.next()?;
 
-    let changes = hashes(tree, changes.chunks(MAX_CHANGES).next().unwrap_or_default())?;
-    Some(Checkout { commit: commit.to_owned(), changes, place: place_of(folder)? })
+    let first_changes = &changes[..changes.len().min(MAX_CHANGES)];
+    let changes = hashes(tree, first_changes)?;
+    Some(Checkout { commit: commit.to_owned(), changes, place: folder_identity(git_folder)? })
 }
 
 /// The branch that is checked out; none if HEAD is detached.
@@ -105,13 +110,13 @@ pub fn uncommitted(cwd: &Path) -> Vec<PathBuf> {
 
 /// Identifies a checkout by the inode and modification time of its `HEAD` file. Equal values mean that the client and
 /// the worker use the very same folder.
-fn place_of(git_folder: &Path) -> Option<String> {
+fn folder_identity(git_folder: &Path) -> Option<String> {
     let head = git_folder.join("HEAD").metadata().ok()?;
     Some(format!("{}-{}.{:09}", head.ino(), head.mtime(), head.mtime_nsec()))
 }
 
 /// Tracked files that are not as committed.
-fn changed(tree: &Path) -> Option<Vec<String>> {
+fn changed_files(tree: &Path) -> Option<Vec<String>> {
     let names = git(tree, &["diff", "--name-only", "--no-renames", "-z", "HEAD", "--"])?;
     Some(names.split_terminator('\0').map(str::to_owned).collect())
 }
@@ -119,9 +124,9 @@ fn changed(tree: &Path) -> Option<Vec<String>> {
 /// The hash of each file's content, or an empty one if the file is gone.
 fn hashes(tree: &Path, names: &[String]) -> Option<BTreeMap<String, String>> {
     let mut all: BTreeMap<_, _> = names.iter().map(|name| (name.clone(), String::new())).collect();
-    let there: Vec<&str> =
+    let existing: Vec<&str> =
         names.iter().map(String::as_str).filter(|name| tree.join(name).is_file()).collect();
-    for names in there.chunks(MAX_CHANGES) {
+    for names in existing.chunks(MAX_CHANGES) {
         let hashes = git(tree, &[&["hash-object", "--"], names].concat())?;
         all.extend(
             names.iter().zip(hashes.lines()).map(|(name, hash)| ((*name).to_owned(), hash.to_owned())),
@@ -134,9 +139,10 @@ fn hashes(tree: &Path, names: &[String]) -> Option<BTreeMap<String, String>> {
 /// `ignore` setting), and the changed files beyond the first 64. Each key is a description for messages, such as
 /// "submodule vendor/x".
 pub fn fingerprints(cwd: &Path) -> Option<BTreeMap<String, String>> {
-    fingerprints_of(cwd, &changed(work_tree(cwd)?)?)
+    fingerprints_of(cwd, &changed_files(work_tree(cwd)?)?)
 }
 
+/// Computes the [`fingerprints`], given the changed files of the top work tree.
 fn fingerprints_of(cwd: &Path, changes: &[String]) -> Option<BTreeMap<String, String>> {
     let top = work_tree(cwd)?;
     let mut all = BTreeMap::new();
@@ -157,7 +163,7 @@ fn fingerprints_of(cwd: &Path, changes: &[String]) -> Option<BTreeMap<String, St
         let links = index.split('\0').filter_map(|entry| entry.strip_prefix("160000 ")?.split_once('\t'));
         for module in links.map(|(_, path)| tree.join(path)).filter(|module| module.join(".git").exists()) {
             let name = format!("submodule {}", module.strip_prefix(top).ok()?.display());
-            let edits = changed(&module)?;
+            let edits = changed_files(&module)?;
             if !edits.is_empty() {
                 all.insert(format!("a file in {name}"), digest(&module, &edits)?);
             }
@@ -171,15 +177,15 @@ fn fingerprints_of(cwd: &Path, changes: &[String]) -> Option<BTreeMap<String, St
 /// Describes how the worker's files at `cwd` differ from the client's files, or why they can't be compared. Returns
 /// `None` if they match. `theirs` are the client's [`fingerprints`].
 ///
-/// Tests may change tracked files, so changes that only the worker has count only in the `first` check of a run.
+/// Tests may change tracked files. So a change that only the worker has is a difference only in the run's first check.
 pub fn difference(
     cwd: &Path,
     client: &Checkout,
     theirs: Option<&BTreeMap<String, String>>,
-    first: bool,
+    is_first_check: bool,
 ) -> Option<String> {
     // The client's own folder needs no comparison, and so no git.
-    if work_tree(cwd).and_then(|tree| place_of(&tree.join(".git"))).as_ref() == Some(&client.place) {
+    if work_tree(cwd).and_then(|tree| folder_identity(&tree.join(".git"))).as_ref() == Some(&client.place) {
         return None;
     }
 
@@ -191,20 +197,24 @@ pub fn difference(
     if here.place == client.place {
         return None;
     }
-    other_files(cwd, &here, client, first).or_else(|| {
+    checkout_difference(cwd, &here, client, is_first_check).or_else(|| {
         let theirs = theirs?;
-        fingerprints(cwd).map_or(Some(unknown), |ours| other_fingerprint(&ours, theirs, first))
+        fingerprints(cwd).map_or(Some(unknown), |ours| fingerprint_difference(&ours, theirs, is_first_check))
     })
 }
 
-fn other_fingerprint(
+/// Describes one fingerprint that differs between the worker (`ours`) and the client (`theirs`).
+fn fingerprint_difference(
     ours: &BTreeMap<String, String>,
     theirs: &BTreeMap<String, String>,
-    first: bool,
+    is_first_check: bool,
 ) -> Option<String> {
     let is_module = |what: &str| what.starts_with("submodule ");
-    let own = ours.keys().filter(|what| first && !is_module(what));
-    let what = theirs.keys().rev().chain(own).find(|what| ours.get(*what) != theirs.get(*what))?;
+    // All of the client's fingerprints are compared. The first check also looks for changed files that only the worker
+    // has. The reverse order puts a submodule before the files in it.
+    let worker_keys = ours.keys().filter(|what| is_first_check && !is_module(what));
+    let what = theirs.keys().rev().chain(worker_keys).find(|what| ours.get(*what) != theirs.get(*what))?;
+
     if is_module(what) && !ours.contains_key(what) {
         Some(format!("{what} is empty: run `git submodule update --init --recursive` on this worker"))
     } else {
@@ -212,9 +222,15 @@ fn other_fingerprint(
     }
 }
 
-fn other_files(cwd: &Path, here: &Checkout, client: &Checkout, first: bool) -> Option<String> {
+/// Describes how the commit or the changed files differ between the worker (`here`) and the client.
+fn checkout_difference(
+    cwd: &Path,
+    here: &Checkout,
+    client: &Checkout,
+    is_first_check: bool,
+) -> Option<String> {
     if here.commit != client.commit {
-        let short = |commit: &str| commit.chars().take(SHORT).collect::<String>();
+        let short = |commit: &str| commit.chars().take(SHOWN_COMMIT_CHARACTERS).collect::<String>();
         return Some(format!(
             "{} is at commit {} on this worker, and at {} where the run was started",
             cwd.display(),
@@ -224,15 +240,15 @@ fn other_files(cwd: &Path, here: &Checkout, client: &Checkout, first: bool) -> O
     }
 
     let mut files: BTreeSet<&String> = client.changes.keys().collect();
-    if first {
+    if is_first_check {
         files.extend(here.changes.keys());
     }
     let differ = files.into_iter().filter(|file| here.changes.get(*file) != client.changes.get(*file));
     let mut differ: Vec<&str> = differ.map(String::as_str).collect();
 
-    let more = differ.len().saturating_sub(SHOWN);
-    differ.truncate(SHOWN);
-    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    let not_shown = differ.len().saturating_sub(SHOWN_FILES);
+    differ.truncate(SHOWN_FILES);
+    let more = if not_shown > 0 { format!(" and {not_shown} more") } else { String::new() };
     (!differ.is_empty()).then(|| {
         format!(
             "these files in {} are not as where the run was started: {}{more}",

@@ -31,9 +31,9 @@ const TESTS: &str = "{tests}";
 /// The placeholder for an empty folder that belongs to the batch.
 const BATCH: &str = "{batch}";
 /// An empty file whose modification time marks the start of the batch.
-const BEGAN: &str = "began";
+const START_MARKER: &str = "began";
 /// Where reports are looked for if `--report` says nothing.
-const REPORTS: &str = "{batch}/**/*.xml";
+const DEFAULT_REPORTS: &str = "{batch}/**/*.xml";
 /// The separators between a test's class and its name.
 const SEPARATORS: [&str; 6] = ["::", ": ", ".", " ", "#", "/"];
 /// Options that only print information, and so would always pass as a test. They are refused as test names even after
@@ -41,12 +41,13 @@ const SEPARATORS: [&str; 6] = ["::", ": ", ".", " ", "#", "/"];
 const INFO_OPTIONS: [&str; 7] = ["--version", "-version", "-V", "--help", "-help", "-h", "--list"];
 /// Exit codes that say nothing about the tests: a wrong command line, as when the command takes only one test, or a
 /// missing program.
-const MISUSED: [i32; 3] = [2, 126, 127];
-/// Bytes of one report that are read.
+const MISUSE_CODES: [i32; 3] = [2, 126, 127];
+/// The size of the largest report that is read.
 const MAX_REPORT_BYTES: u64 = 64 * 1024 * 1024;
-/// Reports of one batch that are read.
+/// The most reports that one batch may have.
 const MAX_REPORTS: usize = 10_000;
 
+/// The values of `--list`, `--run` and each `--report`.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Options {
     list: String,
@@ -93,7 +94,7 @@ fn options(arguments: &[String]) -> Result<Options, String> {
     }
 
     if options.reports.is_empty() {
-        options.reports.push(REPORTS.to_owned());
+        options.reports.push(DEFAULT_REPORTS.to_owned());
     }
     Ok(options)
 }
@@ -106,6 +107,7 @@ pub fn list(shell: &Path, arguments: &[String], cwd: &Path) -> Result<Listing, L
     let listed = |place: String| ListedTest { test: plain(&place, &cwd).to_owned(), place };
     let tests: Vec<ListedTest> = lines.into_iter().map(listed).collect();
 
+    // A name that begins with a dash is safe only if `--run` has `--` before every `{tests}`.
     let ends_options = !options.run.replace(&format!(" -- {TESTS}"), "").contains(TESTS);
     let is_option = |name: &str| INFO_OPTIONS.contains(&name) || (name.starts_with('-') && !ends_options);
     if let Some(option) = tests.iter().find(|listed| is_option(&listed.place)) {
@@ -150,7 +152,7 @@ fn is_serial_vitest(run: &str, cwd: &Path) -> bool {
 }
 
 /// The entries of the list that this batch runs, each once. A test that is rerun is represented by its file.
-fn listed(batch: &TestBatch) -> Vec<&str> {
+fn entries_of(batch: &TestBatch) -> Vec<&str> {
     let names = if batch.places.len() == batch.tests.len() { &batch.places } else { &batch.tests };
     let mut seen = HashSet::new();
     names.iter().map(String::as_str).filter(|name| seen.insert(*name)).collect()
@@ -167,9 +169,9 @@ pub fn start(batch: &TestBatch, shell: &Path, folder: &Path) -> io::Result<Start
     let options = options(&batch.arguments).map_err(io::Error::other)?;
     let line =
         ::program::shell::fill(&options.run.replace(TESTS, "\"$@\""), BATCH, &folder.to_string_lossy());
-    std::fs::write(folder.join(BEGAN), "")?;
+    std::fs::write(folder.join(START_MARKER), "")?;
     let mut command = vec![shell.display().to_string(), "-c".into(), line, "holdfast".into()];
-    command.extend(listed(&BatchContext::widen(batch)).into_iter().map(str::to_owned));
+    command.extend(entries_of(&BatchContext::widen(batch)).into_iter().map(str::to_owned));
     Ok(Start { command, env: environment(batch) })
 }
 
@@ -181,38 +183,46 @@ pub fn read(
     view: &View,
     supplement: &mut Supplement,
 ) -> BatchResult {
-    let whole = BatchContext::widen(batch);
-    let mut found = BatchReports::new(batch, &whole);
-    let (report_error, may_hide_failure) = found.take_all(folder, view, supplement);
+    let widened = BatchContext::widen(batch);
+    let mut found = BatchReports::new(batch, &widened);
+    let ReadErrors { report_error, may_hide_failure } = found.read_reports(folder, view, supplement);
     let how =
         format!("{} {}", if ended.code.is_some() { "ended with" } else { "did not finish:" }, ended.text);
 
     // A sign of failure that no failed test accounts for.
-    let unexplained = match &found.unmatched_failure {
-        _ if !found.failures.is_empty() => None,
-        Some(failure) => Some(format!("the report has a failure that belongs to no listed test: {failure}")),
-        None if ended.code == Some(0) && may_hide_failure => report_error.clone(),
-        None if ended.code == Some(0) => None,
-        None => Some(format!("{NO_TEST_FAILED} the command {how}")),
+    let has_failure = !found.failures.is_empty();
+    let unexplained = if has_failure {
+        None
+    } else if let Some(failure) = &found.unmatched_failure {
+        Some(format!("the report has a failure that belongs to no listed test: {failure}"))
+    } else if ended.code != Some(0) {
+        Some(format!("{NO_TEST_FAILED} the command {how}"))
+    } else if may_hide_failure {
+        report_error.clone()
+    } else {
+        None
     };
 
     // True if the batch wrote a report, and that report has no passed case apart from those that got a verdict.
     let has_no_pass = found.has_own_report && !found.has_unmatched_pass;
     let is_new = is_new_failure(batch);
-    let new_failure =
-        found.failures.iter().find(|(test, of)| is_new(test) && is_new(of)).map(|(test, _)| test.clone());
-    let has_failure = !found.failures.is_empty();
+    let new_failure = found
+        .failures
+        .iter()
+        .find(|(test, entry)| is_new(test) && is_new(entry))
+        .map(|(test, _)| test.clone());
     let mut tests = found.verdicts(supplement);
 
     let mut runner_failure = None;
-    let mut why = format!("no report speaks of it, and the command {how}");
+    let mut why_missing = format!("no report speaks of it, and the command {how}");
     if ended.code.is_some_and(|code| RunnerExit::NOT_THERE.contains(&code))
         && let Some(last_line) = ended.output.lines().rfind(|line| !line.trim().is_empty())
     {
         // That is where the shell names the program which the worker lacks.
-        why = format!("{why}: {}", api::name::one_line(last_line, 200));
+        why_missing = format!("{why_missing}: {}", api::name::one_line(last_line, 200));
     }
 
+    // Decide what the command's exit adds to the reports. The first case that applies counts.
     match (&batch.tests[..], unexplained) {
         // The batch asks for no verdicts. Its tests have passed one by one, and ran together again only to check the
         // exit code.
@@ -225,23 +235,19 @@ pub fn read(
             runner_failure = Some(format!("{}: the command {how}", crate::RUNNER_FAILED));
         }
         // One test ran alone and has no verdict from a report, so the exit code decides, with the exceptions below.
-        ([only], unexplained) if tests.is_empty() => match report_error.clone().or(unexplained) {
-            _ if ended.code != Some(0) => {
-                let output =
-                    report_error.iter().fold(ended.output.clone(), |output, why| format!("{output}\n{why}"));
+        ([only], unexplained) if tests.is_empty() => {
+            if ended.code != Some(0) {
+                let output = match &report_error {
+                    Some(error) => format!("{}\n{error}", ended.output),
+                    None => ended.output.clone(),
+                };
                 tests.extend(RunnerExit { output, ..ended.clone() }.verdict(only));
+            } else if let Some(error) = report_error.clone().or(unexplained) {
+                tests.push(ended.error(only, error));
+            } else {
+                tests.extend(verdict_after_clean_exit(batch, only, ended, has_no_pass));
             }
-            Some(why) => tests.push(ended.error(only, why)),
-            // The test gets no verdict. Exit code 0 shows only that the entry passed, and not that a test which is
-            // missing from the report ran at all.
-            None if is_part_of_file(batch, only) || (batch.again.is_some() && has_no_pass) => {}
-            None if has_no_pass => tests.push(TestResult {
-                outcome: TestOutcome::Skipped,
-                output: None,
-                ..ended.error(only, "its report has no test that ran".to_owned())
-            }),
-            None => tests.extend(ended.verdict(only)),
-        },
+        }
         // In a rerun (`again`), an unexplained failure counts as a failure of the runner.
         (_, Some(unexplained)) if batch.again.is_some() => runner_failure = Some(unexplained),
         // A command can fail although its tests pass, for instance while it cleans up. Only one entry ran, so that
@@ -256,22 +262,44 @@ pub fn read(
         // again alone.
         (_, Some(unexplained)) if !tests.is_empty() => {
             supplement.joint_failure = Some(unexplained.clone());
-            why = unexplained;
+            why_missing = unexplained;
             tests.clear();
         }
         // Record the failure for the entries together, unless the exit code only says that the command was misused.
-        (_, unexplained) if ended.code.is_some_and(|code| code != 0 && !MISUSED.contains(&code)) => {
+        (_, unexplained) if ended.code.is_some_and(|code| code != 0 && !MISUSE_CODES.contains(&code)) => {
             supplement.joint_failure = unexplained;
         }
         _ => {}
     }
 
     if let Some(report_error) = report_error {
-        why = format!("{why}; {report_error}");
+        why_missing = format!("{why_missing}; {report_error}");
     }
-    let mut result = settle(batch, tests, &why);
+    let mut result = settle(batch, tests, &why_missing);
     account_for_exit(batch, &mut result, new_failure, runner_failure, supplement);
     result
+}
+
+/// The verdict on a test that ran alone and is in no report, after the command has exited with code 0. `has_no_pass`
+/// says that the batch wrote a report in which no case passed.
+fn verdict_after_clean_exit(
+    batch: &TestBatch,
+    test: &str,
+    ended: &RunnerExit,
+    has_no_pass: bool,
+) -> Option<TestResult> {
+    // Exit code 0 shows only that the entry passed, and not that a test which is missing from the report ran at all.
+    if is_part_of_file(batch, test) || (batch.again.is_some() && has_no_pass) {
+        return None;
+    }
+    if has_no_pass {
+        return Some(TestResult {
+            outcome: TestOutcome::Skipped,
+            output: None,
+            ..ended.error(test, "its report has no test that ran".to_owned())
+        });
+    }
+    ended.verdict(test)
 }
 
 /// Whether a signal ended the command. A shell says so with 128 and the signal's number.
@@ -279,6 +307,7 @@ fn is_signalled(ended: &RunnerExit) -> bool {
     ended.code.map_or(ended.signal.is_some(), |code| (129..160).contains(&code))
 }
 
+/// Whether `test` names a test inside one of the batch's entries, as `a.test.js::adds` does.
 fn is_part_of_file(batch: &TestBatch, test: &str) -> bool {
     batch
         .places
@@ -297,7 +326,7 @@ fn read_file(file: &Path) -> io::Result<JunitReport> {
 fn reports(batch: &TestBatch, folder: &Path, view: &View) -> BTreeSet<PathBuf> {
     let Ok(options) = options(&batch.arguments) else { return BTreeSet::new() };
     let modified = |file: &Path| file.metadata().and_then(|found| found.modified()).ok();
-    let began = modified(&folder.join(BEGAN));
+    let began = modified(&folder.join(START_MARKER));
     let patterns = options.reports.iter().map(|pattern| {
         let pattern = pattern.replace(BATCH, &glob::Pattern::escape(&folder.to_string_lossy()));
         view.locate(&Path::new(&batch.cwd).join(pattern)).display().to_string()
@@ -310,24 +339,34 @@ fn reports(batch: &TestBatch, folder: &Path, view: &View) -> BTreeSet<PathBuf> {
         .collect()
 }
 
+/// What went wrong while a batch's reports were read.
+struct ReadErrors {
+    /// The first reason why the reports could not be read completely.
+    report_error: Option<String>,
+    /// Whether the unread part may hold a failure of this batch.
+    may_hide_failure: bool,
+}
+
 /// What the reports say of a batch.
 struct BatchReports<'a> {
     batch: &'a TestBatch,
     /// The entries that the command ran.
-    listed: HashSet<&'a str>,
+    entries: HashSet<&'a str>,
     /// The tests and entries for which the batch wants a verdict.
     asked: HashSet<&'a str>,
     /// Adds a number to a test's name if an earlier test has the same name.
     names: Numbering,
-    /// The name without its number, for each test that runs again.
+    /// For each test that runs again, its name without the number.
     repeated: HashMap<String, String>,
-    /// A verdict other than a pass, by the name without its number.
+    /// For each name without a number, the first verdict that is not a pass.
     not_passed: HashMap<String, TestResult>,
+    /// The verdicts so far.
     tests: MergedResults,
     /// Entries that appear in a report which could not be read to its end. Some of their tests may be missing.
     incomplete: HashSet<&'a str>,
     /// All failed tests, each with its entry. This includes tests for which the batch wants no verdict.
     failures: Vec<(String, &'a str)>,
+    /// Whether the batch's folder holds a JUnit report.
     has_own_report: bool,
     /// A failed case in the batch's own reports that matches nothing in the list.
     unmatched_failure: Option<String>,
@@ -336,11 +375,11 @@ struct BatchReports<'a> {
 }
 
 impl<'a> BatchReports<'a> {
-    /// `whole` has every test that the command ran.
-    fn new(batch: &'a TestBatch, whole: &'a TestBatch) -> BatchReports<'a> {
+    /// `widened` is `batch` with every test that the command ran.
+    fn new(batch: &'a TestBatch, widened: &'a TestBatch) -> BatchReports<'a> {
         BatchReports {
             batch,
-            listed: listed(whole).into_iter().map(|name| plain(name, &batch.cwd)).collect(),
+            entries: entries_of(widened).into_iter().map(|name| plain(name, &batch.cwd)).collect(),
             asked: batch.tests.iter().map(String::as_str).collect(),
             names: Numbering::default(),
             repeated: HashMap::new(),
@@ -356,26 +395,24 @@ impl<'a> BatchReports<'a> {
 
     /// Returns the test name for a case, and the entry that the case belongs to. `None` if the case matches no entry.
     fn identify(&self, case: &ReportedCase) -> Option<(String, &'a str)> {
-        let listed = |name: &String| {
-            self.listed.get(plain(name, &self.batch.cwd)).copied().filter(|name| !name.is_empty())
+        let entry_named = |name: &String| {
+            self.entries.get(plain(name, &self.batch.cwd)).copied().filter(|name| !name.is_empty())
         };
         let ReportedCase { class, name, details, .. } = case;
+
+        // The entry may be the test itself, listed with or without its class.
         let joined = SEPARATORS.map(|between| format!("{class}{between}{name}"));
-        if let Some(own) = joined.iter().chain([name]).find_map(listed) {
-            return Some((own.to_owned(), own));
+        if let Some(entry) = joined.iter().chain([name]).find_map(entry_named) {
+            return Some((entry.to_owned(), entry));
         }
-        let of = [&details.file, class, &details.suite].into_iter().find_map(listed)?;
-        Some((name_of(&Case { of: of.to_owned(), class: class.clone() }, name), of))
+
+        // Otherwise the entry is the file, the class or the suite that contains the test.
+        let entry = [&details.file, class, &details.suite].into_iter().find_map(entry_named)?;
+        Some((name_of(&Case { of: entry.to_owned(), class: class.clone() }, name), entry))
     }
 
-    /// Reads all of the batch's reports. Returns why a report is unreadable, if one is, and whether that may hide a
-    /// failure of this batch.
-    fn take_all(
-        &mut self,
-        folder: &Path,
-        view: &View,
-        supplement: &mut Supplement,
-    ) -> (Option<String>, bool) {
+    /// Reads all of the batch's reports, and adds their cases.
+    fn read_reports(&mut self, folder: &Path, view: &View, supplement: &mut Supplement) -> ReadErrors {
         let files = reports(self.batch, folder, view);
         let mut report_error =
             (files.len() > MAX_REPORTS).then(|| format!("there are more than {MAX_REPORTS} reports"));
@@ -391,18 +428,18 @@ impl<'a> BatchReports<'a> {
                     format!("the report {} can't be read to its end: {why}", file.display())
                 });
             }
-            self.take(report, is_own, supplement);
+            self.add_report(report, is_own, supplement);
         }
-        (report_error, may_hide_failure)
+        ReadErrors { report_error, may_hide_failure }
     }
 
-    /// Takes the test cases of one report.
-    fn take(&mut self, report: JunitReport, is_own: bool, supplement: &mut Supplement) {
+    /// Adds the test cases of one report.
+    fn add_report(&mut self, report: JunitReport, is_own: bool, supplement: &mut Supplement) {
         self.has_own_report |= is_own && report.is_junit;
         supplement.suites.extend(report.suites);
         let is_rerun = self.batch.again.is_some();
         for case in report.cases {
-            let Some((name, of)) = self.identify(&case) else {
+            let Some((name, entry)) = self.identify(&case) else {
                 self.has_unmatched_pass |= is_own && case.outcome.is_none();
                 if is_own && case.is_bad() {
                     self.unmatched_failure = Some(shown(&format!("{}: {}", case.name, case.reason())));
@@ -411,24 +448,25 @@ impl<'a> BatchReports<'a> {
             };
 
             let test = self.names.unique(&name);
-            self.failures.extend(case.is_bad().then(|| (test.clone(), of)));
-            if self.asked.contains(test.as_str()) && (is_rerun || !self.asked.contains(of)) {
+            self.failures.extend(case.is_bad().then(|| (test.clone(), entry)));
+            if self.asked.contains(test.as_str()) && (is_rerun || !self.asked.contains(entry)) {
                 self.repeated.insert(test.clone(), name.clone());
             }
             if case.outcome.is_some() {
-                self.not_passed.entry(name).or_insert_with(|| verdict(&case, String::new(), of));
+                self.not_passed.entry(name).or_insert_with(|| verdict(&case, String::new(), entry));
             }
 
-            let verdict = verdict(&case, test.clone(), of);
+            // Keep the verdict if the batch asks for the test, or for its whole entry.
+            let verdict = verdict(&case, test.clone(), entry);
             if self.asked.contains(test.as_str()) {
                 self.tests.add(verdict);
-            } else if self.asked.contains(of) {
+            } else if self.asked.contains(entry) {
                 if report.error.is_some() {
-                    self.incomplete.insert(of);
+                    self.incomplete.insert(entry);
                 }
                 // A file is rerun as a whole only if it had one verdict for all of its tests, so it gets one verdict
                 // again.
-                self.tests.add(if is_rerun { as_part_of(verdict, of) } else { verdict });
+                self.tests.add(if is_rerun { as_part_of(verdict, entry) } else { verdict });
             } else {
                 self.has_unmatched_pass |= !is_rerun && case.outcome.is_none();
                 continue;
@@ -459,6 +497,8 @@ impl<'a> BatchReports<'a> {
             test.asked_as(|name| asked.contains(name)).is_some_and(|name| !incomplete.contains(name))
         });
 
+        // A single entry can't be split over batches, so it gets more room. If its verdicts still don't fit, `fit` merges
+        // them, and the supplement keeps the separate ones.
         let is_alone = asked.len() == 1;
         let limit = if is_alone { MAX_RESULT_BYTES * 5 / 6 } else { MAX_RESULT_BYTES / 2 };
         if is_alone && tests.iter().map(bare_bytes).sum::<usize>() > limit {
@@ -512,15 +552,16 @@ fn fit(tests: Vec<TestResult>, is_alone: bool, limit: usize) -> Vec<TestResult> 
 #[derive(Default)]
 struct MergedResults {
     tests: Vec<TestResult>,
-    places: HashMap<String, usize>,
+    /// The index in `tests` of each name.
+    positions: HashMap<String, usize>,
 }
 
 impl MergedResults {
     fn add(&mut self, test: TestResult) {
-        match self.places.get(&test.test) {
-            Some(at) => worst(&mut self.tests[*at], test),
+        match self.positions.get(&test.test) {
+            Some(at) => merge_verdict(&mut self.tests[*at], test),
             None => {
-                self.places.insert(test.test.clone(), self.tests.len());
+                self.positions.insert(test.test.clone(), self.tests.len());
                 self.tests.push(test);
             }
         }
@@ -530,13 +571,18 @@ impl MergedResults {
 /// The full name of a test that belongs to `case.of`. It includes the class if that adds information.
 fn name_of(case: &Case, name: &str) -> String {
     let Case { of, class } = case;
-    if says_more(case, name) { format!("{of}::{class}::{name}") } else { format!("{of}::{name}") }
+    if class_adds_information(case, name) {
+        format!("{of}::{class}::{name}")
+    } else {
+        format!("{of}::{name}")
+    }
 }
 
-fn says_more(case: &Case, name: &str) -> bool {
+fn class_adds_information(case: &Case, name: &str) -> bool {
     !case.class.is_empty() && case.class != name && case.class != case.of
 }
 
+/// Turns a reported case into the verdict on `test`, which belongs to the entry `of`.
 fn verdict(case: &ReportedCase, test: String, of: &str) -> TestResult {
     let has_failed = case.is_bad() || case.details.was_rerun;
     TestResult {
@@ -550,7 +596,7 @@ fn verdict(case: &ReportedCase, test: String, of: &str) -> TestResult {
 }
 
 /// Merges `other` into `test`. The worse outcome wins, and a pass wins over a skip.
-fn worst(test: &mut TestResult, other: TestResult) {
+fn merge_verdict(test: &mut TestResult, other: TestResult) {
     let weight = |outcome| match outcome {
         TestOutcome::Skipped => 0,
         TestOutcome::Passed => 1,
@@ -574,7 +620,7 @@ fn worst(test: &mut TestResult, other: TestResult) {
 /// The class and the name of a test in its runner's report. A test that is in no report keeps its listed name.
 pub fn junit_names(test: &str, case: Option<&Case>) -> (String, String) {
     let Some(case) = case else { return ("command".to_owned(), test.to_owned()) };
-    let within = |name: &str, outer: &str| {
+    let without_prefix = |name: &str, outer: &str| {
         if outer.is_empty() {
             return None;
         }
@@ -582,13 +628,14 @@ pub fn junit_names(test: &str, case: Option<&Case>) -> (String, String) {
         SEPARATORS.into_iter().find_map(|between| rest.strip_prefix(between)).map(str::to_owned)
     };
 
+    // Undo `name_of`: take the entry off the front of the name, and then the class.
     let name = if test == case.of {
         test.to_owned()
     } else {
-        within(test, &case.of).unwrap_or_else(|| test.to_owned())
+        without_prefix(test, &case.of).unwrap_or_else(|| test.to_owned())
     };
-    let has_class = test == case.of || says_more(case, &name);
-    let name = if has_class { within(&name, &case.class).unwrap_or(name) } else { name };
+    let has_class = test == case.of || class_adds_information(case, &name);
+    let name = if has_class { without_prefix(&name, &case.class).unwrap_or(name) } else { name };
     (case.class.clone(), name)
 }
 

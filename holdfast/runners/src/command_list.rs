@@ -33,10 +33,11 @@ pub fn lines(shell: &mut Command, list: &str) -> Result<Vec<String>, ListError> 
     parse(&stdout).map_err(refused)
 }
 
+/// Splits the output into test names. The error completes the sentence "--list prints ...".
 fn parse(output: &[u8]) -> Result<Vec<String>, String> {
     let text = program::input::decode_lossy(output).map_err(|e| format!("text that can't be read ({e})"))?;
-    let end = if text.contains('\n') { '\n' } else { '\r' };
-    let lines = text.split(end).map(str::trim_end).filter(|line| !line.is_empty());
+    let line_end = if text.contains('\n') { '\n' } else { '\r' };
+    let lines = text.split(line_end).map(str::trim_end).filter(|line| !line.is_empty());
     let check = |(at, line): (usize, &str)| match line {
         _ if at == MAX_TESTS => Err(format!("more than {MAX_TESTS} tests")),
         _ if line.contains('\0') => Err(format!("a NUL byte in {:?}", shown(line))),
@@ -53,7 +54,7 @@ fn bounded_output(command: &mut Command) -> io::Result<Option<Output>> {
     let pipes = [child.stdout.take().map(OwnedFd::from), child.stderr.take().map(OwnedFd::from)];
 
     // Each pipe has its own thread, so that the command never blocks on the pipe that is not being read.
-    let (sender, ended) = mpsc::channel();
+    let (sender, finished_pipes) = mpsc::channel();
     for (at, pipe) in pipes.into_iter().flatten().enumerate() {
         let sender = sender.clone();
         let mut bytes = Vec::new();
@@ -63,7 +64,7 @@ fn bounded_output(command: &mut Command) -> io::Result<Option<Output>> {
     drop(sender);
 
     let mut streams = [Vec::new(), Vec::new()];
-    for (at, bytes) in ended {
+    for (at, bytes) in finished_pipes {
         streams[at] = bytes?;
         if streams[at].len() > MAX_OUTPUT_BYTES {
             child.kill()?;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+/// The environment variable that carries the context.
 pub(crate) const VARIABLE: &str = "HOLDFAST_BATCH";
 
 /// The context of one batch. It is empty if the client is an older one.
@@ -30,7 +31,7 @@ pub struct BatchContext {
     pub whole_group: Vec<ListedTest>,
     /// The tests in `whole_group` that are known to fail.
     pub failed: Vec<String>,
-    /// The identity and the group of each test that runs, as in a [`crate::Listing`].
+    /// For each test that runs, its entries in [`crate::Listing::identities`] and [`crate::Listing::groups`].
     pub traits: Vec<(String, Option<usize>)>,
     /// Whether no other batch of the run executes at the same time, so that the runner may schedule the tests as its
     /// configuration says.
@@ -40,6 +41,7 @@ pub struct BatchContext {
     /// How long a worker keeps the processes that tests left running, counted from the run's last batch. An
     /// [`Errand::Release`] ends them earlier. With 0, the processes end with their batch.
     pub linger_seconds: u64,
+    /// What the worker is to do, if the batch has no tests.
     pub errand: Option<Errand>,
     /// What a worker checks before it uses an environment.
     pub environment: Environment,

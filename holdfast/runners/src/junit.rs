@@ -23,12 +23,15 @@ pub struct ReportedCase {
     pub seconds: f64,
     /// None if it passed.
     pub outcome: Option<TestOutcome>,
+    /// The `message` attribute of the element that says why the case did not pass.
     pub message: String,
+    /// The text inside that element, such as a stack trace.
     pub text: String,
     pub details: TestDetails,
 }
 
 impl ReportedCase {
+    /// Whether the case failed or had an error.
     pub fn is_bad(&self) -> bool {
         self.outcome.is_some_and(TestOutcome::is_bad)
     }
@@ -54,6 +57,7 @@ impl ReportedCase {
 #[derive(Debug, Default)]
 pub struct JunitReport {
     pub cases: Vec<ReportedCase>,
+    /// The properties of each suite, by the suite's name.
     pub suites: BTreeMap<String, Properties>,
     /// Whether the file is a JUnit report at all. It may be other XML, such as a coverage report in the same folder.
     pub is_junit: bool,
@@ -61,6 +65,7 @@ pub struct JunitReport {
     pub error: Option<String>,
 }
 
+/// Parses a report. After an error, the result holds the error and the cases before it.
 pub fn parse(bytes: &[u8]) -> JunitReport {
     let mut parser = Parser::default();
     parser.report.error =
@@ -73,9 +78,13 @@ pub fn parse(bytes: &[u8]) -> JunitReport {
 #[derive(Clone, Copy, PartialEq)]
 enum Part {
     Nothing,
+    /// The text of a failure, an error or a skip.
     Text,
+    /// The case's standard output.
     Out,
+    /// The case's standard error.
     Err,
+    /// The value of the case's latest property.
     Property,
 }
 
@@ -90,6 +99,7 @@ struct Parser {
     case: Option<(ReportedCase, usize)>,
     /// The name of the last suite whose `failures` or `errors` attribute is above zero.
     failed_suite: Option<String>,
+    /// The bytes that count towards [`MAX_COPIED_BYTES`] so far.
     copied_bytes: usize,
 }
 
@@ -114,11 +124,13 @@ impl Parser {
                     }
                 }
                 Event::End(element) => self.close(element.local_name().as_ref()),
-                Event::Text(text) => self.add(&text),
-                Event::CData(text) => self.add(&text),
+                Event::Text(text) => self.append_text(&text),
+                Event::CData(text) => self.append_text(&text),
                 Event::GeneralRef(name) => {
                     let character = name.resolve_char_ref().ok().flatten().map(String::from);
-                    self.add(character.as_deref().or(resolve_predefined_entity(&name)).unwrap_or_default());
+                    self.append_text(
+                        character.as_deref().or(resolve_predefined_entity(&name)).unwrap_or_default(),
+                    );
                 }
                 Event::Eof if self.parts.is_empty() => return Ok(()),
                 Event::Eof => return Err("it ends in the middle".to_owned()),
@@ -147,18 +159,19 @@ impl Parser {
 
     /// Handles a start tag. Returns the part of the open case that the element's text belongs to.
     fn open(&mut self, element: &BytesStart<'_>) -> Part {
-        let of = |name: &str| attribute(element, name);
+        let attr = |name: &str| attribute(element, name);
         let local_name = element.local_name();
         let tag: &str = local_name.as_ref();
         self.report.is_junit |= matches!(tag, "testsuites" | "testsuite" | "testcase");
 
-        let counts = |key| of(key).parse::<u64>().is_ok_and(|count| count > 0);
+        let counts = |key| attr(key).parse::<u64>().is_ok_and(|count| count > 0);
         if matches!(tag, "testsuites" | "testsuite") && (counts("failures") || counts("errors")) {
-            self.failed_suite = Some(shorten(&of("name"), MAX_SUITE_BYTES, char::len_utf8));
+            self.failed_suite = Some(shorten(&attr("name"), MAX_SUITE_BYTES, char::len_utf8));
         }
 
         if tag == "testsuite" {
-            let [name, file] = ["name", "file"].map(|key| shorten(&of(key), MAX_SUITE_BYTES, char::len_utf8));
+            let [name, file] =
+                ["name", "file"].map(|key| shorten(&attr(key), MAX_SUITE_BYTES, char::len_utf8));
             // A suite that names no file inherits the file of the suite around it.
             let outer = if file.is_empty() { self.suites.last().map(|(_, file)| file.clone()) } else { None };
             self.copied_bytes += outer.as_ref().map_or(0, String::len);
@@ -170,13 +183,13 @@ impl Parser {
         if self.case.is_none() && matches!(tag, "testcase" | "failure" | "error") {
             let (suite, suite_file) = self.suites.last().cloned().unwrap_or_default();
             self.copied_bytes += suite.len() + suite_file.len();
-            let file = Some(of("file")).filter(|file| !file.is_empty()).unwrap_or(suite_file);
+            let file = Some(attr("file")).filter(|file| !file.is_empty()).unwrap_or(suite_file);
             let case = ReportedCase {
-                class: of("classname"),
-                name: if tag == "testcase" { of("name") } else { suite.clone() },
-                seconds: seconds(&of("time")),
-                outcome: outcome_of_status(&of("status")),
-                details: TestDetails { suite, file, line: of("line"), ..TestDetails::default() },
+                class: attr("classname"),
+                name: if tag == "testcase" { attr("name") } else { suite.clone() },
+                seconds: seconds(&attr("time")),
+                outcome: outcome_of_status(&attr("status")),
+                details: TestDetails { suite, file, line: attr("line"), ..TestDetails::default() },
                 ..ReportedCase::default()
             };
             self.case = Some((case, self.parts.len()));
@@ -185,11 +198,12 @@ impl Parser {
         // Outside of a case, only the properties of a suite remain of interest.
         let Some((case, _)) = &mut self.case else {
             if let ("property", Some((suite, _))) = (tag, self.suites.last()) {
-                self.report.suites.entry(suite.clone()).or_default().push((of("name"), of("value")));
+                self.report.suites.entry(suite.clone()).or_default().push((attr("name"), attr("value")));
             }
             return Part::Nothing;
         };
 
+        // Inside a case, an element either gives an outcome, or only decides where its text goes.
         let outcome = match tag {
             "failure" => Some(TestOutcome::Failed),
             "error" => Some(TestOutcome::Error),
@@ -202,8 +216,8 @@ impl Parser {
             "system-out" => return Part::Out,
             "system-err" => return Part::Err,
             "property" => {
-                case.details.properties.push((of("name"), of("value")));
-                return if of("value").is_empty() { Part::Property } else { Part::Nothing };
+                case.details.properties.push((attr("name"), attr("value")));
+                return if attr("value").is_empty() { Part::Property } else { Part::Nothing };
             }
             _ => return Part::Nothing,
         };
@@ -213,14 +227,15 @@ impl Parser {
         // stays and the message is only appended.
         let has_reason = !case.message.is_empty() || !case.text.is_empty();
         if case.is_bad() && (has_reason || outcome == Some(TestOutcome::Skipped)) {
-            case.text.push_str(&format!("\n{}\n", of("message")));
+            case.text.push_str(&format!("\n{}\n", attr("message")));
         } else {
             case.outcome = outcome;
-            case.message = of("message");
+            case.message = attr("message");
         }
         Part::Text
     }
 
+    /// Handles an end tag. The end of a case's element completes the case.
     fn close(&mut self, tag: &str) {
         self.parts.pop();
         if tag == "testsuite" {
@@ -234,7 +249,8 @@ impl Parser {
         }
     }
 
-    fn add(&mut self, text: &str) {
+    /// Appends `text` to the part of the open case that the innermost element belongs to.
+    fn append_text(&mut self, text: &str) {
         let Some((case, _)) = &mut self.case else { return };
         match (self.parts.last(), case.details.properties.last_mut()) {
             (Some(Part::Text), _) => case.text.push_str(text),

@@ -9,7 +9,8 @@
 //! is forked from that process ([`Runner::start_in`]). If the suite sets up something once per process, a batch's
 //! process does not end, but continues with the next batch of its slot ([`Runner::resume`]).
 //!
-//! A test's *place* is what contains the test: its file for pytest, and its test program for cargo.
+//! A test's *place* is what contains the test: its file for pytest, and its test program for cargo. A *verdict* is
+//! the result of one test. A *lane* is a set of tests whose batches never run at the same time.
 //!
 //! Invariant: a test that has no verdict is never taken for one that passed.
 
@@ -116,8 +117,9 @@ pub struct Listing {
     pub has_session_setup: bool,
     /// Files and folders that the runner writes its reports to, as absolute paths or patterns.
     pub outputs: Vec<PathBuf>,
-    /// A key for each test whose name may mean another test in a batch's process, as with a parametrized pytest test
-    /// whose parameters come in varying order. The batch finds such a test by its key instead of its name.
+    /// A stable key for each test whose name is not stable. For example, the name of a parametrized pytest test may
+    /// mean another test in each process, if its parameters come in varying order. A batch finds such a test by its
+    /// key.
     pub identities: HashMap<String, String>,
     /// The old and the current name of each test that Holdfast version 7f9347b named differently. Stored runs may have
     /// the old name.
@@ -247,7 +249,7 @@ pub struct RunnerExit {
 }
 
 impl RunnerExit {
-    /// The shell's codes for a command that it can't execute or find.
+    /// The shell's exit codes for a command that it can't execute or find.
     const NOT_THERE: [i32; 2] = [126, 127];
 
     /// Derives the verdict on a process's only test from the exit code. Returns `None` if the shell could not find or
@@ -311,11 +313,11 @@ impl Runner {
 
     /// The runners that this machine has outside of any project.
     pub fn installed(path: Option<&std::ffi::OsStr>) -> Vec<(Runner, PathBuf)> {
-        let is_there =
+        let locate =
             |(runner, name): (Runner, &str)| Some((runner, program::of_shell(name, Path::new("/"), path)?));
         let named =
             [(Runner::Pytest, "pytest"), (Runner::Nextest, "cargo-nextest"), (Runner::Cargo, "cargo")];
-        named.into_iter().filter_map(is_there).collect()
+        named.into_iter().filter_map(locate).collect()
     }
 
     /// Lists the tests that the request selects, each under a unique name. For pytest, this also returns the
@@ -326,7 +328,8 @@ impl Runner {
         let folder = folder.map_err(|e| ListError::Usage(format!("can't make a temporary folder: {e}")))?;
         let mut listing = match self {
             Runner::Pytest => {
-                return Controller::start(request, folder).map(|(listing, alive)| (listing, Some(alive)));
+                return Controller::start(request, folder)
+                    .map(|(listing, controller)| (listing, Some(controller)));
             }
             Runner::Nextest => nextest::list(request),
             Runner::Cargo => cargo::list(request, folder.path()),
@@ -407,7 +410,7 @@ impl Runner {
         pytest::resume(batch, folder, slot, variables)
     }
 
-    /// The test that runs now, as far as the runner says it; `folder` is that of [`Runner::start`].
+    /// Returns the test that is running, if the runner reveals that. `folder` is the one given to [`Runner::start`].
     pub fn running(self, batch: &TestBatch, folder: &Path) -> Option<String> {
         match (self, &batch.tests[..]) {
             // If the batch has one test, that test is running. A rerun (`again`) is an exception, because it may also
@@ -437,7 +440,8 @@ impl Runner {
         BatchReport { result, supplement }
     }
 
-    /// The names that a test has in the runner's own JUnit file: class and test. `case` is that of its verdict.
+    /// Returns the class and the name that a test has in the runner's own JUnit file. `case` comes from the test's
+    /// verdict.
     pub fn junit_names(self, test: &str, case: Option<&Case>) -> (String, String) {
         match self {
             Runner::Pytest => pytest::junit_names(test),
@@ -450,8 +454,8 @@ impl Runner {
 /// Returns the environment variables for a batch's runner. `PATH` has the folders of the user's shell first, and then
 /// the worker's folders.
 fn environment(batch: &TestBatch) -> BTreeMap<String, String> {
-    let own = std::env::var("PATH").ok();
-    let paths = batch.env.get("PATH").into_iter().chain(&own).flat_map(|path| path.split(':'));
+    let worker_path = std::env::var("PATH").ok();
+    let paths = batch.env.get("PATH").into_iter().chain(&worker_path).flat_map(|path| path.split(':'));
     let mut seen = HashSet::new();
     let path: Vec<&str> = paths.filter(|folder| seen.insert(*folder)).collect();
 
@@ -491,11 +495,16 @@ fn unset_variables(batch: &TestBatch, result: &BatchResult) -> BTreeSet<String> 
     let failures = || result.tests.iter().filter(|test| test.outcome.is_bad());
     let texts = result.error.iter().chain(failures().flat_map(|test| &test.message));
     let texts = texts.chain([&result.output]).chain(failures().flat_map(|test| &test.output));
+
+    let looks_like_variable = |word: &str| {
+        (2..100).contains(&word.len())
+            && word.starts_with(|c: char| c.is_ascii_uppercase())
+            && !word.contains(|c: char| c.is_ascii_lowercase())
+    };
     let mut seen = HashSet::new();
     texts
         .flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'))
-        .filter(|word| (2..100).contains(&word.len()) && word.starts_with(|c: char| c.is_ascii_uppercase()))
-        .filter(|word| !word.contains(|c: char| c.is_ascii_lowercase()) && seen.insert(*word))
+        .filter(|word| looks_like_variable(word) && seen.insert(*word))
         .filter(|word| !batch.env.contains_key(*word) && std::env::var_os(word).is_none())
         .take(MAX_UNSET)
         .map(str::to_owned)

@@ -1,4 +1,7 @@
 //! What a suite needs on a worker besides its project, and where a worker keeps all that.
+//!
+//! The *tree* of a run is the set of files that the client offers to its workers. It consists of *roots*: folders such
+//! as the project or a virtual environment.
 
 use crate::python::Python;
 use serde::{Deserialize, Serialize};

@@ -19,6 +19,7 @@ pub struct Profile {
 }
 
 impl Profile {
+    /// Reads the profile that the request selects. Returns an empty profile if the configuration can't be read.
     pub fn of(request: &ListRequest) -> Profile {
         Profile::read(request).unwrap_or_default()
     }
@@ -36,9 +37,9 @@ impl Profile {
         let config = read_toml(&file)?;
 
         let get = |keys: &[&str]| keys.iter().try_fold(&config, |table, key| table.get(key));
-        let of_shell = request.variable("NEXTEST_PROFILE");
+        let from_environment = request.variable("NEXTEST_PROFILE");
         let given = option(arguments, "--profile").or(option(arguments, "-P"));
-        let name = given.or(of_shell.as_deref()).unwrap_or("default");
+        let name = given.or(from_environment.as_deref()).unwrap_or("default");
         let names = std::iter::successors(Some(name), |name| get(&["profile", name, "inherits"])?.as_str());
         let names = names.take(MAX_INHERITANCE).chain(["default"]);
 
@@ -50,6 +51,7 @@ impl Profile {
         })
     }
 
+    /// The value at the path `keys`, from this profile or else from the nearest profile that it inherits from.
     pub fn setting(&self, keys: &[&str]) -> Option<&Value> {
         self.lineage.iter().find_map(|profile| keys.iter().try_fold(profile, |table, key| table.get(key)))
     }
@@ -67,9 +69,10 @@ impl Profile {
 
 /// The value in `--name value`, `--name=value` or `-Nvalue`.
 pub fn option<'a>(arguments: &'a [String], name: &str) -> Option<&'a str> {
-    let mut own = arguments.iter().take_while(|argument| *argument != "--").enumerate();
-    own.find_map(|(at, argument)| match argument.strip_prefix(name)? {
+    let mut options = arguments.iter().take_while(|argument| *argument != "--").enumerate();
+    let is_short_option = name.len() == 2;
+    options.find_map(|(at, argument)| match argument.strip_prefix(name)? {
         "" => arguments.get(at + 1).map(String::as_str),
-        rest => rest.strip_prefix('=').or((name.len() == 2).then_some(rest)),
+        rest => rest.strip_prefix('=').or(is_short_option.then_some(rest)),
     })
 }

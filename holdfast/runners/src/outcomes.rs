@@ -14,7 +14,7 @@ use api::run::{BatchResult, TestBatch, TestResult};
 use std::collections::{HashMap, HashSet};
 
 /// Stands between the name of the first test that did not run, and the reason.
-const FIRST: &str = " first: ";
+const REASON_SEPARATOR: &str = " first: ";
 /// Characters of a test's name in a message.
 const SHOWN_CHARACTERS: usize = 200;
 
@@ -24,11 +24,11 @@ pub fn settle(batch: &TestBatch, reported: Vec<TestResult>, why: &str) -> BatchR
     let asked: HashSet<&str> = batch.tests.iter().map(String::as_str).collect();
     let mut positions: HashMap<String, usize> = HashMap::new();
     let mut tests: Vec<TestResult> = Vec::new();
-    let mut others: Vec<String> = Vec::new();
+    let mut unrequested: Vec<String> = Vec::new();
     let mut answered: HashSet<&str> = HashSet::new();
     for result in reported {
         let Some(name) = result.asked_as(|name| asked.contains(name)) else {
-            others.push(result.test);
+            unrequested.push(result.test);
             continue;
         };
         answered.extend(asked.get(name));
@@ -43,15 +43,15 @@ pub fn settle(batch: &TestBatch, reported: Vec<TestResult>, why: &str) -> BatchR
     let mut missing = batch.tests.iter().filter(|test| !answered.contains(test.as_str()));
     let error = missing.next().map(|first| {
         let count = missing.count() + 1;
-        let of = batch.tests.len();
+        let total = batch.tests.len();
         let first = shown(first);
-        let other = others.first().map(|other| {
+        let other = unrequested.first().map(|other| {
             format!(
                 "; instead it reported {}, for instance: names that change with each start can't be distributed",
                 shown(other)
             )
         });
-        format!("{count} of {of} tests did not run, {first}{FIRST}{why}{}", other.unwrap_or_default())
+        format!("{count} of {total} tests did not run, {first}{REASON_SEPARATOR}{why}{}", other.unwrap_or_default())
     });
 
     for test in &mut tests {
@@ -67,7 +67,7 @@ pub fn settle(batch: &TestBatch, reported: Vec<TestResult>, why: &str) -> BatchR
 /// Extracts the reason from the error that `settle` builds for tests that did not run. Other errors are returned
 /// unchanged.
 pub fn cause(error: &str) -> &str {
-    error.split_once(FIRST).map_or(error, |(_, why)| why)
+    error.split_once(REASON_SEPARATOR).map_or(error, |(_, why)| why)
 }
 
 /// Shortens a name so that it fits into a message.
@@ -147,17 +147,21 @@ pub fn account_for_exit(
 
 /// Makes duplicate test names distinct: `a`, `a #2`, `a #3`.
 #[derive(Default)]
-pub struct Numbering(HashMap<String, usize>);
+pub struct Numbering {
+    /// Every name that was given out, with the highest number that was tried for it.
+    counts: HashMap<String, usize>,
+}
 
 impl Numbering {
+    /// Returns `name` if it is still free, and otherwise `name` with the next free number.
     pub fn unique(&mut self, name: &str) -> String {
         let mut unique = name.to_owned();
-        while self.0.contains_key(&unique) {
-            let count = self.0.entry(name.to_owned()).or_default();
+        while self.counts.contains_key(&unique) {
+            let count = self.counts.entry(name.to_owned()).or_default();
             *count += 1;
             unique = format!("{name} #{count}");
         }
-        self.0.insert(unique.clone(), 1);
+        self.counts.insert(unique.clone(), 1);
         unique
     }
 }

@@ -15,22 +15,26 @@ pub fn is_bare(line: &str, placeholder: &str) -> bool {
     for (at, c) in line.char_indices() {
         let rest = &line[at..];
         let within = open.last().copied();
-        let is_text = is_escaped || at < document_end;
-        if rest.starts_with(placeholder) && (is_text || matches!(within, Some('\'' | '"' | '\n'))) {
+        let is_literal = is_escaped || at < document_end;
+        if rest.starts_with(placeholder) && (is_literal || matches!(within, Some('\'' | '"' | '\n'))) {
             return false;
         }
 
         is_escaped = false;
         match (within, c) {
-            _ if is_text => {}
+            // An escaped character, or one in a here-document, has no special meaning.
+            _ if is_literal => {}
             (Some(end), _) if end == c => drop(open.pop()),
+            // Nothing opens inside single quotes or a comment.
             (Some('\'' | '\n'), _) => {}
             (_, '\\') => is_escaped = true,
             (_, '`') => open.push(c),
             (_, '(') if previous == '$' || within != Some('"') => open.push(')'),
+            // Inside double quotes, only the three cases above are special.
             (Some('"'), _) => {}
             (_, '\'' | '"') => open.push(c),
             (_, '#') if previous.is_whitespace() || previous == ';' => open.push('\n'),
+            // `<<WORD` announces a here-document, whose body begins after the next newline.
             (_, '<') if previous == '<' => {
                 delimiter =
                     rest.split(|c: char| !c.is_alphanumeric() && c != '_').find(|word| !word.is_empty());
@@ -43,7 +47,7 @@ pub fn is_bare(line: &str, placeholder: &str) -> bool {
             }
             _ => {}
         }
-        previous = if is_text { '\\' } else { c };
+        previous = if is_literal { '\\' } else { c };
     }
     true
 }

@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 /// Where a project keeps its own programs.
-const OWN: [&str; 3] = [".venv/bin", "venv/bin", "node_modules/.bin"];
+const PROJECT_FOLDERS: [&str; 3] = [".venv/bin", "venv/bin", "node_modules/.bin"];
 
 /// Finds the program `name` as a shell in `cwd` would, or else in the project's own folders, such as `.venv/bin`.
 ///
@@ -33,6 +33,8 @@ pub fn on_worker(runner: Runner, batch: &TestBatch, view: &View) -> Result<PathB
     })
 }
 
+/// Finds the program `named` at that path, else in the project's folders, else in `path`. The result is a path as the
+/// tests see it, and `view` says where the worker keeps that file.
 fn in_view(named: &str, cwd: &Path, path: Option<&OsStr>, view: &View) -> Option<PathBuf> {
     let named = Path::new(named);
     let name = named.file_name()?.to_str()?;
@@ -55,6 +57,7 @@ pub fn environment(program: &Path, path: Option<&OsStr>) -> BTreeMap<String, Str
     env
 }
 
+/// The paths at which a shell in `cwd` looks for `name`, if `path` is its PATH.
 fn in_path(name: &str, cwd: &Path, path: Option<&OsStr>) -> impl Iterator<Item = PathBuf> {
     path.into_iter().flat_map(std::env::split_paths).map(move |folder| cwd.join(folder).join(name))
 }
@@ -62,7 +65,7 @@ fn in_path(name: &str, cwd: &Path, path: Option<&OsStr>) -> impl Iterator<Item =
 /// The paths at which the project may keep the program `name`. They go from `cwd` upwards, because a suite may be
 /// started in a subfolder of its project.
 fn of_project(name: &str, cwd: &Path) -> impl Iterator<Item = PathBuf> {
-    cwd.ancestors().flat_map(move |at| OWN.map(|own| at.join(own).join(name)))
+    cwd.ancestors().flat_map(move |at| PROJECT_FOLDERS.map(|folder| at.join(folder).join(name)))
 }
 
 /// Whether this is a file that can be executed.

@@ -17,7 +17,7 @@ pub const MAX_CHANGES: usize = 200;
 /// The most entries that are looked at. A larger project counts as changed.
 const MAX_ENTRIES: usize = 1_000_000;
 /// Folders in which tools keep their own state.
-const OF_TOOLS: [&str; 9] = [
+const TOOL_FOLDERS: [&str; 9] = [
     ".git",
     ".holdfast",
     ".hypothesis",
@@ -29,7 +29,7 @@ const OF_TOOLS: [&str; 9] = [
     "cache",
 ];
 /// Files that mark their folder as a cache or a virtual environment.
-const MARKS: [&str; 2] = ["CACHEDIR.TAG", "pyvenv.cfg"];
+const MARKER_FILES: [&str; 2] = ["CACHEDIR.TAG", "pyvenv.cfg"];
 const OUTPUT_ENDINGS: [&str; 5] = [".log", ".pyc", ".profraw", ".gcda", ".tsbuildinfo"];
 
 /// Returns the timestamp that a file would get if it were written now. File timestamps lag behind the system clock by
@@ -52,37 +52,40 @@ pub fn changed_in_view(cwd: &Path, view: &View, since: SystemTime) -> Vec<PathBu
     changed.iter().map(|file| root.join(file.strip_prefix(copy).unwrap_or(file))).collect()
 }
 
+/// Returns up to [`MAX_CHANGES`] paths below `root` that changed since `since`, sorted.
 fn changed_below(root: &Path, since: SystemTime) -> Vec<PathBuf> {
     // In a repository, git says which files are ignored, because it also knows which files it tracks in spite of a
     // pattern. Elsewhere, the walk below applies the ignore patterns itself.
     let is_repository = root.join(".git").exists();
     let mut ignored = ignored_in(root);
     let is_recent = |path: &Path| path.symlink_metadata().is_ok_and(|found| changed_at(&found) >= since);
-    let mut changed = if is_repository { listed(root, &["ls-files", "-z", "--deleted"]) } else { Vec::new() };
+    let mut changed =
+        if is_repository { paths_from_git(root, &["ls-files", "-z", "--deleted"]) } else { Vec::new() };
     // A deleted file has no timestamp, so it counts if the nearest folder above it that still exists has changed.
     changed.retain(|file| file.ancestors().find(|folder| folder.exists()).is_some_and(is_recent));
 
     let mut folders = vec![(root.to_owned(), Ignores::default())];
-    let mut seen = 0;
+    let mut entry_count = 0;
     while changed.len() < MAX_CHANGES
-        && let Some((folder, above)) = folders.pop()
+        && let Some((folder, outer_patterns)) = folders.pop()
     {
         let entries: Vec<_> = std::fs::read_dir(&folder).into_iter().flatten().flatten().collect();
-        let has = |name: &str| folder != root && entries.iter().any(|entry| entry.file_name() == name);
-        seen += entries.len();
+        let subfolder_has =
+            |name: &str| folder != root && entries.iter().any(|entry| entry.file_name() == name);
+        entry_count += entries.len();
         // Give up on a project that is too large, and skip a cache or a virtual environment. A nested repository has
         // its own ignored files. A new empty folder is a change itself, because it has no file that would show it.
-        if seen > MAX_ENTRIES {
+        if entry_count > MAX_ENTRIES {
             return vec![root.to_owned()];
-        } else if MARKS.into_iter().any(has) {
+        } else if MARKER_FILES.into_iter().any(subfolder_has) {
             continue;
-        } else if has(".git") {
+        } else if subfolder_has(".git") {
             ignored.extend(ignored_in(&folder));
         } else if entries.is_empty() && folder.metadata().is_ok_and(|found| created_at(&found) >= since) {
             changed.push(folder.clone());
         }
 
-        let patterns = if is_repository { above } else { above.within(&folder) };
+        let patterns = if is_repository { outer_patterns } else { outer_patterns.within(&folder) };
         for entry in entries {
             let path = entry.path();
             let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
@@ -115,10 +118,12 @@ pub fn written_by_pipeline() -> Vec<PathBuf> {
         |folder: PathBuf| std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let group_of = |process: &Path| {
         let status = std::fs::read_to_string(process.join("stat")).ok()?;
-        status.rsplit_once(") ")?.1.split(' ').nth(2).map(str::to_owned)
+        // The program's name is followed by the state, the parent and the process group.
+        let (_, after_name) = status.rsplit_once(") ")?;
+        after_name.split(' ').nth(2).map(str::to_owned)
     };
-    let own = group_of(Path::new("/proc/self"));
-    let pipeline = entries("/proc".into()).filter(|process| group_of(process) == own);
+    let own_group = group_of(Path::new("/proc/self"));
+    let pipeline = entries("/proc".into()).filter(|process| group_of(process) == own_group);
     let open = pipeline.flat_map(|process| entries(process.join("fd")));
     // A link in `/proc/PID/fd` has the write bit if the file was opened for writing.
     let written = open.filter(|link| link.symlink_metadata().is_ok_and(|found| found.mode() & 0o200 != 0));
@@ -133,7 +138,7 @@ fn is_by_product(name: &str, is_folder: bool) -> bool {
     }
 
     if is_folder {
-        OF_TOOLS.contains(&name)
+        TOOL_FOLDERS.contains(&name)
     } else {
         name.starts_with(".coverage") || OUTPUT_ENDINGS.iter().any(|ending| name.ends_with(ending))
     }
@@ -144,12 +149,12 @@ fn ignored_in(root: &Path) -> HashSet<PathBuf> {
     if !root.join(".git").exists() {
         return HashSet::new();
     }
-    listed(root, &["ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory"])
+    paths_from_git(root, &["ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory"])
         .into_iter()
         .collect()
 }
 
-fn listed(root: &Path, arguments: &[&str]) -> Vec<PathBuf> {
+fn paths_from_git(root: &Path, arguments: &[&str]) -> Vec<PathBuf> {
     git(root, arguments).unwrap_or_default().split_terminator('\0').map(|name| root.join(name)).collect()
 }
 

@@ -3,6 +3,8 @@
 //!
 //! pytest itself describes its environment, through our plugin. That way shims, wrappers and `.pth` files are all
 //! taken into account, as in the real run.
+//!
+//! A *root* is a folder that the client offers to its workers.
 
 use crate::needs::{Environment, Needs};
 use crate::{ListRequest, Start, pytest};
@@ -14,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use trees::{Role, Root, Rules, Selection};
 
-const DESCRIPTION: &str = "environment.json";
+const DESCRIPTION_FILE: &str = "environment.json";
 /// Packages that are not compared: every environment has its own versions of them, and tests hardly ever use them.
 const INSTALLERS: [&str; 4] = ["pip", "setuptools", "uv", "wheel"];
 /// The parts of an interpreter's folder that tests don't need. In conda's, `pkgs` and `envs` hold other environments.
@@ -23,7 +25,7 @@ const NOT_NEEDED: [&str; 7] =
 /// What belongs to a virtual environment itself.
 const ENVIRONMENT_PARTS: [&str; 6] = ["bin", "include", "lib", "lib64", "pyvenv.cfg", "share"];
 /// The most packages that one warning names.
-const SHOWN: usize = 3;
+const SHOWN_PACKAGES: usize = 3;
 
 /// What two environments are compared by.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +50,7 @@ struct Description {
     virtual_environment: Option<PathBuf>,
     /// The interpreter's folder under each of its names. Empty if it is the system's.
     interpreters: Vec<PathBuf>,
+    /// Whether the packages in the interpreter's own `site-packages` are in use.
     uses_interpreters_packages: bool,
     /// Other folders with installed packages or their metadata.
     installed: Vec<PathBuf>,
@@ -81,24 +84,26 @@ pub fn describe(batch: &TestBatch, program: &Path, clients: &Python, folder: &Pa
     pytest::describe_on_worker(batch, program, clients.modules.keys().collect(), folder)
 }
 
+/// Reads the description that the process from [`describe`] has written into `folder`.
 pub fn described(folder: &Path) -> Option<Python> {
     read(folder).map(|description| description.python)
 }
 
 fn read(folder: &Path) -> Option<Description> {
-    serde_json::from_slice(&std::fs::read(folder.join(DESCRIPTION)).ok()?).ok()
+    serde_json::from_slice(&std::fs::read(folder.join(DESCRIPTION_FILE)).ok()?).ok()
 }
 
 impl Description {
+    /// Returns the roots that make up this environment, and the patterns of files in them that are left out.
     fn needs(self, project: &Path) -> Needs {
-        let whole = |path: &PathBuf| {
+        let environment_root = |path: &PathBuf| {
             // After `python -m venv ~/work`, the environment's folder also holds the user's other projects.
             let parts = Selection::Named(ENVIRONMENT_PARTS.map(PathBuf::from).into());
             let selection = if project.starts_with(path) { parts } else { Selection::Everything };
             Root::new(path, Role::Environment, selection)
         };
         let environments = self.virtual_environment.iter().chain(&self.interpreters).chain(&self.installed);
-        let mut roots: Vec<Root> = environments.map(whole).collect();
+        let mut roots: Vec<Root> = environments.map(environment_root).collect();
 
         // A source folder needs its own root if it lies outside the project and outside every earlier source folder. A
         // folder inside one of those is sent with it, and needs its own root only if git ignores it there.
@@ -134,9 +139,9 @@ impl Description {
 
 impl Python {
     /// Compares a worker's environment with this one, the client's. Returns warnings about smaller differences.
-    pub fn compare(&self, own: &Python) -> Result<Vec<String>, Conflict> {
+    pub fn compare(&self, worker: &Python) -> Result<Vec<String>, Conflict> {
         for (name, clients) in &self.modules {
-            if let Some(own) = own.modules.get(name).filter(|own| *own != clients) {
+            if let Some(own) = worker.modules.get(name).filter(|own| *own != clients) {
                 return Err(Conflict::OtherInstall {
                     name: name.clone(),
                     own: own.clone(),
@@ -145,7 +150,7 @@ impl Python {
             }
         }
         for (name, clients) in self.compared_packages() {
-            if let Some(own) = own.packages.get(name).filter(|own| *own != clients) {
+            if let Some(own) = worker.packages.get(name).filter(|own| *own != clients) {
                 return Err(Conflict::OtherVersion {
                     name: name.clone(),
                     own: own.clone(),
@@ -155,13 +160,14 @@ impl Python {
         }
 
         let mut warnings = Vec::new();
-        if own.version != self.version {
-            warnings.push(format!("has Python {}, and the run has {}", own.version, self.version));
+        if worker.version != self.version {
+            warnings.push(format!("has Python {}, and the run has {}", worker.version, self.version));
         }
-        warnings
-            .extend(self.packages_lacking_in(own).map(|names| format!("lacks the Python packages {names}")));
         warnings.extend(
-            own.packages_lacking_in(self).map(|names| format!("also has the Python packages {names}")),
+            self.packages_lacking_in(worker).map(|names| format!("lacks the Python packages {names}")),
+        );
+        warnings.extend(
+            worker.packages_lacking_in(self).map(|names| format!("also has the Python packages {names}")),
         );
         Ok(warnings)
     }
@@ -170,13 +176,16 @@ impl Python {
         self.packages.iter().filter(|(name, _)| !INSTALLERS.contains(&name.as_str()))
     }
 
+    /// Names, for a warning, the packages that this environment has and `other` lacks.
     fn packages_lacking_in(&self, other: &Python) -> Option<String> {
         let names = self.compared_packages().map(|(name, _)| name.as_str());
         let lacking: Vec<&str> = names.filter(|name| !other.packages.contains_key(*name)).collect();
         match lacking.len() {
             0 => None,
-            1..=SHOWN => Some(lacking.join(", ")),
-            count => Some(format!("{} and {} more", lacking[..SHOWN].join(", "), count - SHOWN)),
+            1..=SHOWN_PACKAGES => Some(lacking.join(", ")),
+            count => {
+                Some(format!("{} and {} more", lacking[..SHOWN_PACKAGES].join(", "), count - SHOWN_PACKAGES))
+            }
         }
     }
 }

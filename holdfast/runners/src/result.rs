@@ -19,9 +19,12 @@ use std::path::PathBuf;
 pub(crate) const MAX_RESULT_BYTES: usize = 508 * 1024;
 /// The longest output of one test.
 pub(crate) const MAX_TEXT_BYTES: usize = 64 * 1024;
-/// The room for the plain texts of a batch, which the cluster's history shows. `start` bytes are reserved for them
-/// before the supplement is packed, and they never get more than `end` bytes.
-const PLAIN_TEXT_BYTES: std::ops::Range<usize> = 32 * 1024..224 * 1024;
+/// The room that is reserved for a batch's plain texts before the supplement is packed. The cluster's history shows
+/// these texts.
+const RESERVED_PLAIN_TEXT_BYTES: usize = 32 * 1024;
+/// The most room that a batch's plain texts get.
+const MAX_PLAIN_TEXT_BYTES: usize = 224 * 1024;
+/// The largest JSON of a supplement before compression.
 const MAX_UNPACKED_BYTES: usize = 64 * 1024 * 1024;
 /// By how much a test's duration may exceed that of its batch. Runners round durations, some to whole seconds.
 const ROUNDING_SECONDS: f64 = 1.0;
@@ -40,9 +43,11 @@ pub struct TestDetails {
     pub line: String,
     /// The properties that it recorded.
     pub properties: Properties,
+    /// The test's standard output.
     pub out: String,
+    /// The test's standard error.
     pub err: String,
-    /// Whether the runner itself ran it again after a failure.
+    /// Whether the runner itself ran the test again after a failure.
     pub was_rerun: bool,
 }
 
@@ -102,6 +107,7 @@ pub struct Preparation {
     pub wants_release: bool,
 }
 
+/// Which files a worker tests, or why it has none to test.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PreparedFiles {
@@ -126,6 +132,7 @@ pub struct BatchReport {
     pub supplement: Supplement,
 }
 
+/// A [`BatchReport`] as it is sent: the supplement is compressed, and encoded in Base64.
 #[derive(Serialize, Deserialize)]
 struct WireResult {
     #[serde(flatten)]
@@ -163,13 +170,13 @@ impl BatchReport {
 
         // The plain texts may be shortened below, so the supplement gets the verdicts too. Compressed, more of the
         // texts fit.
-        if text_bytes > PLAIN_TEXT_BYTES.start && supplement.verdicts.is_empty() {
+        if text_bytes > RESERVED_PLAIN_TEXT_BYTES && supplement.verdicts.is_empty() {
             supplement.verdicts.clone_from(&result.tests);
         }
-        let supplement = supplement.pack(room.saturating_sub(text_bytes.min(PLAIN_TEXT_BYTES.start)));
-        let left = room.saturating_sub(supplement.len()).min(PLAIN_TEXT_BYTES.end);
-        cut(texts(&mut result.tests), fair_share(sizes, left));
-        to_raw_value(&WireResult { result, supplement })
+        let packed = supplement.pack(room.saturating_sub(text_bytes.min(RESERVED_PLAIN_TEXT_BYTES)));
+        let text_room = room.saturating_sub(packed.len()).min(MAX_PLAIN_TEXT_BYTES);
+        cut(texts(&mut result.tests), fair_share(sizes, text_room));
+        to_raw_value(&WireResult { result, supplement: packed })
     }
 
     /// Reads a task's result. Without a readable supplement, the plain verdicts still count.
@@ -204,6 +211,7 @@ impl Supplement {
             .unwrap_or_default()
     }
 
+    /// Returns the compressed supplement in Base64, or `None` if that takes `room` bytes or more.
     fn compress(&self, room: usize) -> Option<String> {
         let json = serde_json::to_vec(self).ok().filter(|json| json.len() <= MAX_UNPACKED_BYTES)?;
         let mut packed = Vec::new();
@@ -222,14 +230,17 @@ impl Supplement {
     }
 }
 
+/// The messages and outputs of `tests`.
 fn texts(tests: &mut [TestResult]) -> impl Iterator<Item = &mut String> {
     tests.iter_mut().flat_map(|test| [&mut test.message, &mut test.output]).flatten()
 }
 
+/// Shortens each text to at most `limit` bytes of JSON.
 fn cut<'a>(texts: impl Iterator<Item = &'a mut String>, limit: usize) {
     texts.for_each(|text| *text = shorten(text, limit, json_bytes));
 }
 
+/// How many bytes a character takes in a JSON string.
 fn json_bytes(c: char) -> usize {
     match c {
         '"' | '\\' | '\n' | '\r' | '\t' | '\u{8}' | '\u{c}' => 2,

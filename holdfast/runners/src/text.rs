@@ -19,7 +19,8 @@ pub fn fair_share(mut sizes: Vec<usize>, mut budget: usize) -> usize {
 
 /// Removes the middle of `text` if it is larger than `limit`. `size` measures a character in the target format.
 pub fn shorten(text: &str, limit: usize, size: fn(char) -> usize) -> String {
-    let fitting = |chars: &mut dyn Iterator<Item = char>, limit: usize| -> usize {
+    // The UTF-8 length of the leading characters of `chars` that fit into `limit`.
+    let fitting_bytes = |chars: &mut dyn Iterator<Item = char>, limit: usize| -> usize {
         let mut used = 0;
         let fits = |c: &char| {
             used += size(*c);
@@ -27,13 +28,13 @@ pub fn shorten(text: &str, limit: usize, size: fn(char) -> usize) -> String {
         };
         chars.take_while(fits).map(char::len_utf8).sum()
     };
-    if fitting(&mut text.chars(), limit) == text.len() {
+    if fitting_bytes(&mut text.chars(), limit) == text.len() {
         return text.to_owned();
     }
 
     let Some(room) = limit.checked_sub(CUT.chars().map(size).sum()) else { return String::new() };
-    let head = fitting(&mut text.chars(), room / 2);
-    let tail = fitting(&mut text.chars().rev(), room / 2);
+    let head = fitting_bytes(&mut text.chars(), room / 2);
+    let tail = fitting_bytes(&mut text.chars().rev(), room / 2);
     format!("{}{CUT}{}", &text[..head], &text[text.len() - tail..])
 }
 

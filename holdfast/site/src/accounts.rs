@@ -17,20 +17,23 @@ pub struct Account {
 }
 
 /// The services that leave the shared account: their unit, their user, and the readers of their files.
-const SEPARATE: [(Service, &str, &str, Readers); 2] = [
+const SEPARATED_SERVICES: [(Service, &str, &str, Readers); 2] = [
     (Service::Monitor, "holdfast-monitor.service", "holdfast-monitor", Readers::Monitor),
     (Service::Backup, "holdfast-backup.service", "holdfast", Readers::Backup),
 ];
-const DROP_INS: &str = "/etc/systemd/system/";
+const DROP_IN_FOLDER: &str = "/etc/systemd/system/";
 
 /// The groups that [`separate`] needs on the host. The package creates them.
 pub fn groups() -> [&'static str; 2] {
-    SEPARATE.map(|(.., readers)| readers.group_and_mode().0)
+    SEPARATED_SERVICES.map(|(.., readers)| {
+        let (group, _) = readers.group_and_mode();
+        group
+    })
 }
 
 /// Makes the files of the monitor and of the backup unreadable for the other services, and adds the drop-ins.
 pub fn separate(bundle: &mut Bundle) {
-    for (service, unit, user, readers) in SEPARATE {
+    for (service, unit, user, readers) in SEPARATED_SERVICES {
         let Some(files) = bundle.services.get_mut(&service) else { continue };
         for file in files.iter_mut().filter(|file| file.readers == Readers::Holdfast) {
             file.readers = readers;
@@ -38,14 +41,14 @@ pub fn separate(bundle: &mut Bundle) {
 
         let (group, _) = readers.group_and_mode();
         let drop_in = format!("# Written by `holdfast site`.\n[Service]\nUser={user}\nGroup={group}\n");
-        let path = format!("{DROP_INS}{unit}.d/holdfast-site.conf");
+        let path = format!("{DROP_IN_FOLDER}{unit}.d/holdfast-site.conf");
         files.push(File::new(path, Readers::Everybody, drop_in).needs(Action::Restart));
     }
 }
 
 /// Whether systemd has to read its units again after a change of this file.
 pub fn is_drop_in(path: &str) -> bool {
-    path.starts_with(DROP_INS)
+    path.starts_with(DROP_IN_FOLDER)
 }
 
 /// The account of the service that reads this config. None for root.

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The services and files of one host.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bundle {
@@ -52,6 +53,7 @@ impl Service {
         }
     }
 
+    /// The path of the service's main config file.
     pub fn config(self) -> &'static str {
         match self {
             Service::Node => "/etc/holdfast/node.json",
@@ -147,12 +149,13 @@ impl Readers {
     }
 }
 
+/// A file that a host is to have.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct File {
     pub path: String,
     pub readers: Readers,
-    /// What makes a new content take effect.
+    /// The action that makes a change of the content take effect.
     pub needs: Action,
     pub content: String,
 }
@@ -162,6 +165,7 @@ impl File {
         File { path: path.into(), readers, needs: Action::Update, content: content.into() }
     }
 
+    /// Returns the file with `needs` as the action that a change of it requires.
     pub(crate) fn needs(self, needs: Action) -> File {
         File { needs, ..self }
     }

@@ -1,4 +1,7 @@
 //! PURE. What a bundle would change on a host, or why the host must not take it.
+//!
+//! A *bundle* holds the services and files that a site gives one host. Each change of the site begins a new *revision*.
+//! The host's *record* says which revision and which files it has installed.
 
 use crate::bundle::{Action, Bundle, File, Service};
 use crate::{DATA_DIR, RECORD, digest};
@@ -31,10 +34,12 @@ pub struct Record {
 }
 
 impl Record {
+    /// Whether the site wrote this content to `path`.
     pub fn wrote(&self, path: &str, content: &[u8]) -> bool {
         self.digests.get(path).is_some_and(|known| known.contains(&digest(content)))
     }
 
+    /// Whether the host has services that were installed under another host name than the bundle's.
     fn has_other_name(&self, bundle: &Bundle) -> bool {
         self.host != bundle.host && !self.services.is_empty()
     }
@@ -58,7 +63,7 @@ impl Record {
     }
 }
 
-/// A host, as far as a bundle concerns it.
+/// The present state of a host, which a bundle is compared with.
 #[derive(Default)]
 pub struct Host {
     pub record: Option<Record>,
@@ -132,6 +137,7 @@ impl Findings {
     }
 }
 
+/// What a bundle would change about one service.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Change {
     pub action: Action,
@@ -145,6 +151,7 @@ const WITHOUT_PROMETHEUS: &str = "set \"prometheus\": false in site.json. So tha
     \"webhook\" to the pager's URL and \"webhook-format\" to \"alertmanager\" in receivers.json. See \"Your own Prometheus \
     and Grafana\" in the manual";
 
+/// Why a host must not take a bundle.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error(
@@ -222,12 +229,13 @@ impl Host {
             Some(record) if !bundle.revisions.contains(&record.revision) => return Err(Refusal::Stale),
             _ => {}
         }
-        if let hours @ MAX_SKEW_HOURS.. = bundle.issued_s.saturating_sub(self.now_s) / 3600 {
-            return Err(Refusal::Clock(hours));
+        let hours_ahead = bundle.issued_s.saturating_sub(self.now_s) / 3600;
+        if hours_ahead >= MAX_SKEW_HOURS {
+            return Err(Refusal::Clock(hours_ahead));
         }
 
         let installed = BTreeSet::from_iter(record.iter().flat_map(|record| record.services.keys().copied()));
-        let cluster_id = self.cluster_id(bundle, installed.contains(&Service::Node))?;
+        let cluster_id = self.checked_cluster_id(bundle, installed.contains(&Service::Node))?;
 
         let mut changes = BTreeMap::new();
         let mut edited = BTreeSet::new();
@@ -249,6 +257,7 @@ impl Host {
         let unwanted = installed.into_iter().filter(|service| !bundle.services.contains_key(service));
         changes.extend(unwanted.map(|service| (service, Change { action: Action::Stop, files: Vec::new() })));
 
+        // A host without a record counts as up to date only if the bundle changes nothing on it.
         let has_revision =
             record.map_or(changes.is_empty(), |record| Some(&record.revision) == bundle.revisions.last());
         Ok(Findings {
@@ -300,6 +309,7 @@ impl Host {
         Ok(())
     }
 
+    /// Returns the first sign that somebody else uses this Prometheus or Alertmanager.
     fn sign_of_use(&self, service: Service) -> Option<SignOfUse> {
         let mut configs = service.displaced_config().into_iter().chain(service.flags_file());
         if let Some(path) = configs.find(|path| self.is_edited(path)) {
@@ -326,13 +336,13 @@ impl Host {
 
     /// Returns the id of the cluster whose data the host has, if any. Fails if the bundle's node must not run on that
     /// data. `has_our_node` says whether this site has installed a node on the host.
-    fn cluster_id(&self, bundle: &Bundle, has_our_node: bool) -> Result<Option<String>, Refusal> {
+    fn checked_cluster_id(&self, bundle: &Bundle, has_our_node: bool) -> Result<Option<String>, Refusal> {
         if !bundle.services.contains_key(&Service::Node) {
             return Ok(None);
         }
-        let Some(found) = &self.identity else { return Ok(None) };
+        let Some(identity) = &self.identity else { return Ok(None) };
 
-        let whose = match (&found.cluster_id, &bundle.cluster_id, &found.node_id) {
+        let whose = match (&identity.cluster_id, &bundle.cluster_id, &identity.node_id) {
             (Some(found), Some(ours), _) if found != ours => format!("another cluster, {found}"),
             // The site knows no cluster yet, and did not install the node that wrote this data.
             (Some(found), None, _) if !has_our_node => format!("another cluster, {found}"),
@@ -341,7 +351,7 @@ impl Host {
             (None, None, Some(_)) if has_our_node => return Ok(None),
             (_, _, Some(node)) if *node != bundle.host => format!("another node, {node:?}"),
             (None, _, None) if !has_our_node => "an unknown cluster".to_owned(),
-            _ => return Ok(found.cluster_id.clone()),
+            _ => return Ok(identity.cluster_id.clone()),
         };
         Err(Refusal::OtherData(whose))
     }
@@ -363,20 +373,21 @@ impl Host {
             return Err(Refusal::PortTaken(port, service));
         }
 
-        let needs = |file: &File| match self.files.get(&file.path) {
+        // Each file, and each property of the unit, may need an action. The strongest of them covers all others.
+        let action_for_file = |file: &File| match self.files.get(&file.path) {
             Some(old) if self.has_content(file) => (!old.has_access).then_some(Action::Update),
             Some(old) if file.path == Service::Node.config() && can_reload(&old.content, &file.content) => {
                 Some(Action::Reload)
             }
             _ => Some(file.needs),
         };
-        let of_unit = [
+        let unit_actions = [
             (!unit.is_enabled).then_some(Action::Update),
             unit.is_outdated.then_some(Action::Restart),
             (!unit.is_active).then_some(Action::Start),
             pending.map(|action| action.min(Action::Restart)),
         ];
-        let action = files.iter().map(needs).chain(of_unit).flatten().max();
+        let action = files.iter().map(action_for_file).chain(unit_actions).flatten().max();
 
         // If the node still waits for its cluster to form, any action beyond an update becomes `Start`. Such a node
         // serves nothing, so it needs no careful restart, and it reads its peers only when it starts.
@@ -385,7 +396,11 @@ impl Host {
         let action =
             action.map(|action| if is_waiting && action > Action::Update { Action::Start } else { action });
 
-        let files = files.iter().filter(|file| needs(file).is_some()).map(|file| file.path.clone()).collect();
+        let files = files
+            .iter()
+            .filter(|file| action_for_file(file).is_some())
+            .map(|file| file.path.clone())
+            .collect();
         Ok(action.map(|action| Change { action, files }))
     }
 }

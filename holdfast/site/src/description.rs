@@ -29,8 +29,11 @@ pub struct Description {
     pub zones: BTreeMap<String, String>,
     /// The options of `holdfast worker`, by host. A worker without an entry gets `--slots auto`.
     pub worker_arguments: BTreeMap<String, String>,
+    /// Keys that are added to every node's config.
     pub node_config: Map<String, Value>,
+    /// Keys that are added to every recovery daemon's config.
     pub recovery_config: Map<String, Value>,
+    /// Keys that are added to the monitor's config.
     pub monitor_config: Map<String, Value>,
     /// A certificate for the monitor's host that the team already has. Without it, the site issues one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -123,6 +126,7 @@ impl Description {
         check_host(self.monitor_name())
             .map_err(|why| Error::Invalid(format!("`monitor_certificate.name`: {why}")))?;
 
+        // A setting for a host must name a host that has the role which the setting is for.
         for (key, by_host, list, hosts) in [
             ("zones", &self.zones, "nodes", &self.nodes),
             ("worker_arguments", &self.worker_arguments, "workers", &self.workers),
@@ -141,6 +145,7 @@ impl Description {
 }
 
 impl Receivers {
+    /// Alertmanager's receivers, each with its name.
     pub(crate) fn of_alertmanager(&self) -> [(&'static str, &Value); 3] {
         [
             ("people", &self.people),
@@ -181,6 +186,7 @@ impl Receivers {
     }
 }
 
+/// Whether `text` begins with a letter or digit, and has only letters, digits and the characters in `signs`.
 fn is_word(text: &str, signs: &str) -> bool {
     text.starts_with(|c: char| c.is_ascii_alphanumeric())
         && text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c))

@@ -32,7 +32,7 @@ pub struct State {
     /// A random id for each change of the description, the receivers or the keys. If two copies of the folder are
     /// changed independently, their lists differ, which lets a host refuse the stale copy.
     pub(crate) revisions: Vec<String>,
-    /// The digest of the last revision.
+    /// The digest of the site's content at the last revision. A different digest begins a new revision.
     content: String,
     pub cluster_id: Option<String>,
     /// The hosts that may have files of this site.
@@ -81,9 +81,9 @@ impl Site {
             content += &json_text(&(&self.state.users, &self.team_certificate));
         }
 
-        let content = digest(content);
-        if content != self.state.content {
-            self.state.content = content;
+        let content_digest = digest(content);
+        if content_digest != self.state.content {
+            self.state.content = content_digest;
             self.state.revisions.push(random());
         }
         Ok(())
@@ -138,6 +138,7 @@ impl Folder {
 
     /// Reads the site in the folder at `path`, and refreshes it in memory.
     pub fn open(path: &Path, now_s: u64) -> Result<(Folder, Site), Error> {
+        // The operator may name the folder's site.json instead of the folder.
         let path = if path.ends_with(DESCRIPTION) { &path.with_file_name(".") } else { path };
         if !path.join(DESCRIPTION).exists() {
             return Err(Error::Invalid(format!(
@@ -180,6 +181,7 @@ impl Folder {
         Ok(Folder { path, _lock: lock })
     }
 
+    /// Reads and checks a file that the operator edits. Even a warning about a key is an error.
     fn read<T: DeserializeOwned>(&self, name: &str, check: fn(&T) -> Result<(), Error>) -> Result<T, Error> {
         let path = self.path.join(name);
         let invalid = |why: String| Error::Invalid(format!("{}: {why}", path.display()));
@@ -226,6 +228,7 @@ impl Folder {
         self.write(name, &site.profile("admin.token")).map(|()| self.path.join(name))
     }
 
+    /// Replaces the file `name` in the folder, unless it has this text already.
     fn write(&self, name: &str, text: &str) -> Result<(), Error> {
         let path = self.path.join(name);
         if std::fs::read(&path).is_ok_and(|old| old == text.as_bytes()) {

@@ -1,4 +1,5 @@
 //! PURE. Finds typing errors in a receiver's integrations without Alertmanager, which the operator's machine may lack.
+//! An *integration* is one way in which Alertmanager delivers alerts, such as `slack_configs`.
 //!
 //! Every release of Alertmanager adds keys. So an unknown key is an error only if it is nearly a known one. `amtool` on
 //! the monitor's host checks the rest, also before anything changes.
@@ -44,7 +45,7 @@ const KEYS: [(&str, &str); 8] = [
 /// A key that is this many letters away from a known one counts as a typing error.
 const MAX_TYPO_LETTERS: usize = 2;
 
-/// The error names keys only, because the values are secrets.
+/// Checks the names and keys of one receiver's integrations. The error quotes no values, because they are secrets.
 pub(crate) fn check(integrations: &Map<String, Value>) -> Result<(), String> {
     for (name, entries) in integrations {
         check_spelling(name, INTEGRATIONS)?;
@@ -64,6 +65,7 @@ pub(crate) fn check(integrations: &Map<String, Value>) -> Result<(), String> {
     Ok(())
 }
 
+/// Fails if `key` is nearly, but not exactly, one of the words in `known`.
 fn check_spelling(key: &str, known: &str) -> Result<(), String> {
     let distances = known.split_whitespace().map(|name| (strsim::damerau_levenshtein(key, name), name));
     match distances.min() {

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokens::{Caller, Tokens};
 
+/// How long a certificate or token is valid.
 const LIFE_S: u64 = 365 * DAY_S;
 /// A certificate or token is replaced once it has less than this left.
 const RENEWAL_S: u64 = 120 * DAY_S;
@@ -57,7 +58,8 @@ impl<T> Ring<T> {
         std::iter::once(&self.used).chain(&self.other)
     }
 
-    fn enter(&mut self, phase: Phase, fresh: T) {
+    /// Takes one step of a rotation. Only `Add` uses the `fresh` key.
+    fn apply_phase(&mut self, phase: Phase, fresh: T) {
         match phase {
             Phase::Add => self.other = Some(fresh),
             Phase::Use => self.other.iter_mut().for_each(|other| std::mem::swap(other, &mut self.used)),
@@ -117,18 +119,23 @@ struct Credential {
     text: String,
     /// The digest of the key that signed it.
     signer: String,
+    /// When the credential expires, in seconds since the Unix epoch.
     end_s: u64,
 }
 
+/// All secrets of a site, and the credentials that were issued with them.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Keys {
+    /// The secret that signs tokens.
     pub(crate) tokens: Ring<String>,
+    /// The secret by which the nodes know each other.
     pub(crate) cluster: Ring<String>,
     /// The nodes' authority. Whoever has a certificate from it counts as a node.
     pub(crate) nodes_ca: Ring<Authority>,
     pub(crate) monitor_ca: Ring<Authority>,
     pub(crate) passwords: Passwords,
+    /// The credentials, by a name such as `node.pem@HOST` or `worker@HOST`.
     issued: BTreeMap<String, Credential>,
 }
 
@@ -160,13 +167,13 @@ impl Keys {
         };
 
         match kind {
-            Kind::TokenSecret => self.tokens.enter(phase, secret()),
-            Kind::ClusterSecret => self.cluster.enter(phase, secret()),
+            Kind::TokenSecret => self.tokens.apply_phase(phase, secret()),
+            Kind::ClusterSecret => self.cluster.apply_phase(phase, secret()),
             Kind::Ca => {
-                self.nodes_ca.enter(phase, Authority::for_nodes(now_s)?);
-                self.monitor_ca.enter(phase, Authority::for_monitor(monitor, now_s)?);
+                self.nodes_ca.apply_phase(phase, Authority::for_nodes(now_s)?);
+                self.monitor_ca.apply_phase(phase, Authority::for_monitor(monitor, now_s)?);
             }
-            Kind::MonitorCa => self.monitor_ca.enter(phase, Authority::for_monitor(monitor, now_s)?),
+            Kind::MonitorCa => self.monitor_ca.apply_phase(phase, Authority::for_monitor(monitor, now_s)?),
             Kind::Passwords => self.passwords = Passwords::new()?,
         }
         Ok(phase)
@@ -192,7 +199,7 @@ impl Keys {
         // ahead.
         let acceptable_expiry = now_s + RENEWAL_S..now_s + LIFE_S + DAY_S / 2;
         let mut issued = BTreeMap::new();
-        let mut keep = |name: String, key: &str, issue: &dyn Fn(&str) -> Result<String, Error>| {
+        let mut keep_or_issue = |name: String, key: &str, issue: &dyn Fn(&str) -> Result<String, Error>| {
             let id = random();
             let signer = digest(key);
             let credential = match self.issued.get(&name) {
@@ -212,7 +219,9 @@ impl Keys {
         let servers = site.nodes.iter().map(|host| ("node.pem", host, &self.nodes_ca.used));
         for (file, host, authority) in servers.chain([("monitor.pem", &site.monitor, &self.monitor_ca.used)])
         {
-            keep(format!("{file}@{host}"), &authority.key, &|_| authority.issue(host, now_s, LIFE_S))?;
+            keep_or_issue(format!("{file}@{host}"), &authority.key, &|_| {
+                authority.issue(host, now_s, LIFE_S)
+            })?;
         }
 
         let callers = [
@@ -226,23 +235,23 @@ impl Keys {
         for (name, place, role) in callers.into_iter().chain(daemons).chain(workers) {
             let worker_id = (role == Role::Worker).then(|| place.clone());
             let caller = Caller { subject: format!("{name}@{place}"), role, worker_id };
-            keep(caller.subject.clone(), &self.tokens.used, &|id| {
+            keep_or_issue(caller.subject.clone(), &self.tokens.used, &|id| {
                 self.sign(&caller, Duration::from_secs(LIFE_S), now_s, id)
             })?;
         }
 
-        let is_of_host = |name: &str| {
-            ["monitor@", "backup@", "recovery@", "worker@"].iter().any(|it| name.starts_with(it))
+        let previous = std::mem::replace(&mut self.issued, issued);
+        let has_lost_role = |name: &str| {
+            let is_host_token =
+                ["monitor@", "backup@", "recovery@", "worker@"].iter().any(|it| name.starts_with(it));
+            is_host_token && !self.issued.contains_key(name)
         };
-        let old = std::mem::replace(&mut self.issued, issued).into_iter();
-        Ok(old
-            .filter(|(name, token)| {
-                revoked.contains(&token.id) || (is_of_host(name) && !self.issued.contains_key(name))
-            })
-            .map(|(_, token)| token.id)
-            .collect())
+        let retired =
+            previous.into_iter().filter(|(name, token)| revoked.contains(&token.id) || has_lost_role(name));
+        Ok(retired.map(|(_, token)| token.id).collect())
     }
 
+    /// When the newest credential was issued, in seconds since the Unix epoch.
     pub(crate) fn last_issue_s(&self) -> u64 {
         self.issued
             .values()
@@ -271,11 +280,11 @@ impl Keys {
     /// also use the certificate that was issued for that host.
     pub fn are_in_force(&self, host: Option<&str>, answer: &serde_json::Value) -> bool {
         use crate::certificates::ids;
-        let of =
+        let key_ids =
             |ring: &Ring<String>| Vec::from_iter(ring.all().map(|secret| tokens::key_id(secret.as_bytes())));
         let lists = [
-            ("token", of(&self.tokens)),
-            ("cluster", of(&self.cluster)),
+            ("token", key_ids(&self.tokens)),
+            ("cluster", key_ids(&self.cluster)),
             ("authorities", ids(&self.nodes_ca.text())),
         ];
 

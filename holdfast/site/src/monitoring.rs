@@ -12,6 +12,7 @@ use std::path::Path;
 const FOLDER: &str = "/etc/prometheus/holdfast/";
 const DASHBOARDS: &str = include_str!("../../../dashboards/provisioning/dashboards.yml");
 
+/// The path of `name` in the folder that holds the site's files for Prometheus and Alertmanager.
 fn etc(name: &str) -> String {
     format!("{FOLDER}{name}")
 }
@@ -30,13 +31,14 @@ fn secured(mut settings: Value, authority: &str, token: Option<&str>) -> Value {
 }
 
 impl Site {
+    /// The files of Prometheus.
     pub(crate) fn prometheus(&self) -> Vec<File> {
         let site = &self.description;
         let keys = &self.state.keys;
         let mut config = json!({
             "global": {"scrape_interval": "5s", "evaluation_interval": "5s"},
             "rule_files": configs::RULES.map(|(name, _)| etc(&format!("rules/{name}"))),
-            "scrape_configs": self.jobs(),
+            "scrape_configs": self.scrape_jobs(),
         });
         let mut files = vec![
             file("nodes-ca.pem", keys.nodes_ca.text()),
@@ -57,16 +59,18 @@ impl Site {
 
         files.push(file("prometheus.yml", json_text(&config)).needs(Reload));
         // Keep the metrics a little longer than the 30 days that the error budget covers.
-        files.extend(self.server(Service::Prometheus, "--storage.tsdb.retention.time=32d"));
+        files.extend(self.server_files(Service::Prometheus, "--storage.tsdb.retention.time=32d"));
         files
     }
 
-    fn jobs(&self) -> [Value; 3] {
+    /// The jobs for the nodes, the daemons and the monitor. Prometheus asks the monitor for the addresses of the first
+    /// two.
+    fn scrape_jobs(&self) -> [Value; 3] {
         let site = &self.description;
-        let at_monitor = |settings| secured(settings, "monitor-ca.pem", Some("monitor.password"));
-        let discovered = |name: &str, list: &str, token| {
+        let with_monitor_access = |settings| secured(settings, "monitor-ca.pem", Some("monitor.password"));
+        let discovered_job = |name: &str, list: &str, token| {
             let url = format!("{}/api/targets/{list}?cluster={}", self.monitor_url(), site.name);
-            let source = at_monitor(json!({"url": url, "refresh_interval": "10s"}));
+            let source = with_monitor_access(json!({"url": url, "refresh_interval": "10s"}));
             secured(
                 json!({"job_name": name, "honor_labels": true, "http_sd_configs": [source]}),
                 "nodes-ca.pem",
@@ -76,14 +80,15 @@ impl Site {
 
         let monitor = json!({"targets": [format!("{}:{MONITOR_PORT}", site.monitor_name())], "labels": {"cluster": site.name}});
         [
-            discovered("holdfast-coordinator", "nodes", Some("nodes.token")),
-            discovered("holdfast-recovery", "daemons", None),
-            at_monitor(
+            discovered_job("holdfast-coordinator", "nodes", Some("nodes.token")),
+            discovered_job("holdfast-recovery", "daemons", None),
+            with_monitor_access(
                 json!({"job_name": "holdfast-monitor", "honor_labels": true, "scheme": "https", "static_configs": [monitor]}),
             ),
         ]
     }
 
+    /// The files of Alertmanager.
     pub(crate) fn alertmanager(&self) -> Vec<File> {
         let keys = &self.state.keys;
         let config = configs::alertmanager(|name| {
@@ -102,12 +107,12 @@ impl Site {
             file("alertmanager.yml", config).needs(Reload),
         ];
         // The empty address turns off Alertmanager's gossip port, which would accept silences without a login.
-        files.extend(self.server(Service::Alertmanager, "--cluster.listen-address="));
+        files.extend(self.server_files(Service::Alertmanager, "--cluster.listen-address="));
         files
     }
 
     /// The files that make Debian's unit use the site's config, serve TLS and ask for a login.
-    fn server(&self, service: Service, flag: &str) -> Vec<File> {
+    fn server_files(&self, service: Service, flag: &str) -> Vec<File> {
         let host = self.description.monitor_name();
         let keys = &self.state.keys;
         if !self.description.prometheus {

@@ -2,6 +2,8 @@
 //!
 //! Only connections from or to a service that is about to be installed are tried. A fault between running services is
 //! left to the monitor, because a failed check would keep the operator from applying the change that fixes the fault.
+//!
+//! In this module, `hosts` maps each host's name to its [`Findings`]: what the site would change on that host.
 
 use crate::bundle::{ALERTMANAGER_PORT, DAEMON_PORT, METRICS_PORT, MONITOR_PORT, NODE_PORT, Service};
 use crate::compare::Findings;
@@ -26,9 +28,9 @@ const CALLS: [(Service, Service, u16); 10] = [
 /// Where a connection leads.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Target {
-    /// As the description lists it.
+    /// The host's name in site.json.
     pub host: String,
-    /// The name that callers use for it.
+    /// The name that callers use for the host.
     pub name: String,
     pub port: u16,
 }
@@ -84,12 +86,14 @@ pub fn between_hosts(
     site: &Description,
     hosts: &BTreeMap<String, Findings>,
 ) -> BTreeMap<String, BTreeSet<Target>> {
-    let asked = |service| hosts_of(site, service).iter().filter(|host| hosts.contains_key(*host));
+    let unskipped_hosts = |service| hosts_of(site, service).iter().filter(|host| hosts.contains_key(*host));
 
     let mut connections = BTreeMap::<_, BTreeSet<_>>::new();
     for (caller, callee, port) in CALLS {
-        for from in asked(caller) {
-            for to in asked(callee).filter(|to| is_new(hosts, from, caller) || is_new(hosts, to, callee)) {
+        for from in unskipped_hosts(caller) {
+            for to in
+                unskipped_hosts(callee).filter(|to| is_new(hosts, from, caller) || is_new(hosts, to, callee))
+            {
                 connections.entry(from.clone()).or_default().insert(target(site, to, callee, port));
             }
         }

@@ -11,6 +11,7 @@ use api::cluster::Member;
 use stack::layout::MAX_NODES;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// One thing that is done on a host, or about its node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     Install(Service, Action),
@@ -21,6 +22,7 @@ pub enum Step {
     RemoveMember,
 }
 
+/// Why the changes must not be applied.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("{0}: site.json no longer lists it{1}. Put it back, or add `--remove {0}`")]
@@ -44,7 +46,7 @@ pub enum Refusal {
 }
 
 /// Returns the steps in order, each with its host. `members` is empty if no leader answers. Skipped hosts are missing
-/// from `hosts`.
+/// from `hosts`. `remove` has the hosts of `--remove`, and `is_new_cluster` is `--new-cluster`.
 pub fn plan(
     site: &Site,
     hosts: &BTreeMap<String, Findings>,
@@ -52,15 +54,16 @@ pub fn plan(
     remove: &[String],
     is_new_cluster: bool,
 ) -> Result<Vec<(String, Step)>, Refusal> {
-    let action = |host: &String, service| Some(hosts.get(host)?.changes.get(&service)?.action);
+    let action_of = |host: &String, service| Some(hosts.get(host)?.changes.get(&service)?.action);
     let member = |host: &String| members.iter().find(|member| member.node_id == *host);
     let nodes = &site.description.nodes;
-    let stopping = hosts.keys().filter(|host| action(host, Service::Node) == Some(Action::Stop));
+    let stopping = hosts.keys().filter(|host| action_of(host, Service::Node) == Some(Action::Stop));
     let unlisted = members.iter().map(|member| &member.node_id).filter(|id| !nodes.contains(id));
     let leaving = BTreeSet::from_iter(stopping.chain(unlisted));
 
+    // Refuse a plan that would found an empty cluster by mistake, or that can't remove or add its nodes safely.
     let has_data = has_data(hosts)?;
-    let known = site
+    let known_cluster_id = site
         .state
         .cluster_id
         .iter()
@@ -68,13 +71,13 @@ pub fn plan(
         .next();
     if !has_data
         && !is_new_cluster
-        && let Some(id) = known
+        && let Some(id) = known_cluster_id
     {
         return Err(Refusal::NoData(id.clone()));
     }
     check_removals(site, &leaving, remove)?;
-    let lacks_leader = members.is_empty() && has_data && !is_new_cluster;
-    if lacks_leader && let Some(host) = remove.first() {
+    let has_lost_leader = members.is_empty() && has_data && !is_new_cluster;
+    if has_lost_leader && let Some(host) = remove.first() {
         return Err(Refusal::NoLeader(host.clone()));
     }
     let leaving_voters = leaving.iter().filter(|host| member(host).is_some_and(|it| it.voter)).count();
@@ -83,27 +86,28 @@ pub fn plan(
     }
 
     let install =
-        |host: &String, service| Some((host.clone(), Step::Install(service, action(host, service)?)));
-    let mut nodes = Vec::from_iter(nodes.iter().filter(|host| hosts.contains_key(*host)));
-    nodes.sort_by_key(|host| member(host).is_some_and(|member| member.leader));
+        |host: &String, service| Some((host.clone(), Step::Install(service, action_of(host, service)?)));
+    let mut staying = Vec::from_iter(nodes.iter().filter(|host| hosts.contains_key(*host)));
+    staying.sort_by_key(|host| member(host).is_some_and(|member| member.leader));
 
     // The nodes' steps come in three stages, with the leader last in each: first the steps that need no waiting, then
     // `joins`, then `restarts`.
+    let has_leader = !members.is_empty();
     let mut steps = Vec::new();
     let mut joins = Vec::new();
     let mut restarts = Vec::new();
-    for host in nodes {
-        let action = action(host, Service::Node);
+    for host in staying {
+        let action = action_of(host, Service::Node);
         let step = install(host, Service::Node);
         match action {
             // Without a leader, every node gets its credentials before any node is restarted. The cluster may be unable
             // to elect a leader until all nodes have started and have their new certificates.
-            Some(Action::Restart) if members.is_empty() => {
+            Some(Action::Restart) if !has_leader => {
                 steps.push((host.clone(), Step::WriteCredentials));
                 restarts.extend(step);
             }
-            Some(Action::Start) if !members.is_empty() => joins.extend(step),
-            Some(Action::Reload | Action::Restart) if !members.is_empty() => restarts.extend(step),
+            Some(Action::Start) if has_leader => joins.extend(step),
+            Some(Action::Reload | Action::Restart) if has_leader => restarts.extend(step),
             _ => steps.extend(step),
         }
         // Wait for the vote of a node that is started, and of a node that does not vote yet. A node that is restarted

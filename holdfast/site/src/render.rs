@@ -18,6 +18,7 @@ use std::path::Path;
 /// The user as which programs call Prometheus and Alertmanager.
 pub(crate) const PROGRAMS_USER: &str = "holdfast";
 
+/// The path of `name` in the folder that holds the site's credentials on a host.
 fn etc(name: &str) -> String {
     format!("/etc/holdfast/site/{name}")
 }
@@ -33,10 +34,12 @@ impl Site {
         let site = &self.description;
         let mut services = BTreeMap::new();
         if site.nodes.iter().any(|node| node == host) {
-            services.extend([(Service::Node, self.node(host)?), (Service::Recovery, self.daemon()?)]);
+            services
+                .extend([(Service::Node, self.node_files(host)?), (Service::Recovery, self.daemon_files()?)]);
         }
         if site.monitor == host {
-            services.extend([(Service::Monitor, self.monitor()?), (Service::Backup, self.backup())]);
+            services
+                .extend([(Service::Monitor, self.monitor_files()?), (Service::Backup, self.backup_files())]);
             if site.prometheus {
                 services.extend([
                     (Service::Prometheus, self.prometheus()),
@@ -45,7 +48,7 @@ impl Site {
             }
         }
         if site.workers.iter().any(|worker| worker == host) {
-            services.insert(Service::Worker, self.worker(host));
+            services.insert(Service::Worker, self.worker_files(host));
         }
 
         Ok(Bundle {
@@ -122,18 +125,18 @@ impl Site {
         File::new(etc("nodes-ca.pem"), Everybody, self.state.keys.nodes_ca.text())
     }
 
-    fn node(&self, host: &str) -> Result<Vec<File>, Error> {
+    fn node_files(&self, host: &str) -> Result<Vec<File>, Error> {
         let site = &self.description;
         let keys = &self.state.keys;
         let base = configs::node(&member(host), site.nodes.iter().map(|host| member(host)), METRICS_PORT);
-        let own = json!({
+        let site_keys = json!({
             "enable_auth": true,
             "auth_users": self.auth_users(),
             "jwt_keyring_file": etc("token.keyring"),
             "cluster_keyring_file": etc("cluster.keyring"),
             "zone": site.zones.get(host),
         });
-        let config = config([base, own, tls("node.pem")], "node_config", &site.node_config)?;
+        let config = merged_config([base, site_keys, tls("node.pem")], "node_config", &site.node_config)?;
 
         Ok(vec![
             self.nodes_ca(),
@@ -147,7 +150,7 @@ impl Site {
         ])
     }
 
-    fn daemon(&self) -> Result<Vec<File>, Error> {
+    fn daemon_files(&self) -> Result<Vec<File>, Error> {
         let site = &self.description;
         let keys = &self.state.keys;
         let nodes = Vec::from_iter(site.nodes.iter().map(|host| member(host)));
@@ -166,14 +169,15 @@ impl Site {
         }
         alerts["cluster_view"] = json!(self.monitor_url());
 
-        let own = json!({
+        let site_keys = json!({
             "token_file": etc("recovery.token"),
             "webhook_token_file": etc("daemons.password"),
             "monitor_token_file": etc("to-monitor.password"),
             "monitor_ca_path": etc("monitor-ca.pem"),
             "alerts": alerts,
         });
-        let config = config([base, own, tls("node.pem")], "recovery_config", &site.recovery_config)?;
+        let config =
+            merged_config([base, site_keys, tls("node.pem")], "recovery_config", &site.recovery_config)?;
 
         Ok(vec![
             File::new(etc("monitor-ca.pem"), Everybody, self.monitor_authorities()),
@@ -183,10 +187,10 @@ impl Site {
         ])
     }
 
-    fn monitor(&self) -> Result<Vec<File>, Error> {
+    fn monitor_files(&self) -> Result<Vec<File>, Error> {
         let site = &self.description;
         let keys = &self.state.keys;
-        let own = json!({
+        let site_keys = json!({
             "nodes": self.urls(NODE_PORT),
             "output_dir": "/var/lib/holdfast/monitor",
             "listen": format!("0.0.0.0:{MONITOR_PORT}"),
@@ -197,7 +201,7 @@ impl Site {
             "access_token_file": etc("monitor.password"),
             "host_names": site.monitor_certificate.as_ref().map(|_| [site.monitor_name()]),
         });
-        let config = config([own, tls("monitor.pem")], "monitor_config", &site.monitor_config)?;
+        let config = merged_config([site_keys, tls("monitor.pem")], "monitor_config", &site.monitor_config)?;
 
         Ok(vec![
             self.nodes_ca(),
@@ -235,7 +239,7 @@ impl Site {
         text
     }
 
-    fn backup(&self) -> Vec<File> {
+    fn backup_files(&self) -> Vec<File> {
         let token = self.state.keys.credential("backup", &self.description.monitor);
         let variables = self.variables(&[("HOLDFAST_TOKEN_FILE", &etc("backup.token"))]);
         // A restart takes a backup, which shows that the new token works.
@@ -245,7 +249,7 @@ impl Site {
         ]
     }
 
-    fn worker(&self, host: &str) -> Vec<File> {
+    fn worker_files(&self, host: &str) -> Vec<File> {
         let arguments = self.description.worker_arguments.get(host).map_or("--slots auto", String::as_str);
         let token = self.state.keys.credential("worker", host);
         let variables = self.variables(&[("HOLDFAST_TOKEN", token), ("WORKER_ARGUMENTS", arguments)]);
@@ -254,11 +258,11 @@ impl Site {
 
     /// Renders an environment file for a client of the cluster. The values are quoted as JSON strings, which systemd
     /// reads correctly as long as a value has only one line.
-    fn variables(&self, own: &[(&str, &str)]) -> String {
+    fn variables(&self, extra: &[(&str, &str)]) -> String {
         let nodes = self.urls(NODE_PORT).join(",");
         let authority = etc("nodes-ca.pem");
         let common = [("HOLDFAST_COORDINATORS", nodes.as_str()), ("HOLDFAST_CA", &authority)];
-        common.iter().chain(own).map(|(name, value)| format!("{name}={}\n", json!(value))).collect()
+        common.iter().chain(extra).map(|(name, value)| format!("{name}={}\n", json!(value))).collect()
     }
 }
 
@@ -267,12 +271,14 @@ pub fn variable(file: &str, name: &str) -> Option<String> {
     file.lines().find_map(|line| serde_json::from_str(line.strip_prefix(name)?.strip_prefix('=')?).ok())
 }
 
+/// The config keys that turn TLS on. `file` holds both the certificate and its key.
 fn tls(file: &str) -> Value {
     json!({"enable_tls": true, "cert_path": etc(file), "key_path": etc(file), "ca_path": etc("nodes-ca.pem")})
 }
 
-/// The text of a config that has the site's `parts` and the operator's `additions`, which stand under `key`.
-fn config(
+/// Merges the site's `parts` and the operator's `additions` into the text of one config. `key` is the name of the
+/// additions in site.json, for errors.
+fn merged_config(
     parts: impl IntoIterator<Item = Value>,
     key: &str,
     additions: &Map<String, Value>,

@@ -59,6 +59,8 @@ impl TeamCertificate {
     }
 }
 
+/// Checks that `key` belongs to `chain`, and that a client which trusts `authority` would accept the chain for the host
+/// `name`. All three are PEM texts. An expired certificate is not an error.
 pub(crate) fn verify(
     chain: &str,
     key: &str,

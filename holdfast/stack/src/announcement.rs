@@ -12,15 +12,16 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub struct Announcement {
     pub drill: Drill,
     nodes: Vec<Client>,
+    /// The task that repeats the announcement. Dropping the set stops the task.
     repeating: JoinSet<()>,
 }
 
 impl Announcement {
-    /// Announces a drill of this `kind` on `node` at each of the `nodes`.
+    /// Announces to all `nodes` that the person `by` causes a fault of this `kind` on the node with the id `node`.
     pub async fn begin(nodes: Vec<Client>, kind: &str, node: &str, by: String) -> Announcement {
         let id = format!("{:08x}", rand::random::<u32>());
         let drill = Drill { id, kind: kind.into(), node: node.into(), by, is_over: false };
-        tell(&nodes, &drill).await;
+        send_to_all(&nodes, &drill).await;
 
         let mut repeating = JoinSet::new();
         let listeners = nodes.clone();
@@ -28,7 +29,7 @@ impl Announcement {
         repeating.spawn(async move {
             loop {
                 tokio::time::sleep(INTERVAL).await;
-                tell(&listeners, &repeated).await;
+                send_to_all(&listeners, &repeated).await;
             }
         });
         Announcement { drill, nodes, repeating }
@@ -37,13 +38,13 @@ impl Announcement {
     /// Withdraws the announcement, so that the next fault counts as a real one.
     pub async fn end(self) {
         drop(self.repeating);
-        tell(&self.nodes, &Drill { is_over: true, ..self.drill }).await;
+        send_to_all(&self.nodes, &Drill { is_over: true, ..self.drill }).await;
     }
 }
 
 /// Sends `drill` to every node. Failures are ignored: it is enough that one node knows of the drill, and the drill may
 /// have stopped a node.
-async fn tell(nodes: &[Client], drill: &Drill) {
+async fn send_to_all(nodes: &[Client], drill: &Drill) {
     let calls = nodes.iter().map(|node| {
         let node = node.with_deadline(INTERVAL);
         let drill = drill.clone();

@@ -4,6 +4,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::path::Path;
 
+/// The name and the text of each of Prometheus's rule files.
 pub const RULES: [(&str, &str); 6] = [
     ("availability.yml", include_str!("../../../alerts/rules/availability.yml")),
     ("faults.yml", include_str!("../../../alerts/rules/faults.yml")),
@@ -13,6 +14,7 @@ pub const RULES: [(&str, &str); 6] = [
     ("work.yml", include_str!("../../../alerts/rules/work.yml")),
 ];
 pub(crate) const ALERTMANAGER: &str = include_str!("../../../alerts/alertmanager.yml");
+/// The template for Alertmanager's messages.
 pub const TEMPLATE: &str = include_str!("../../../alerts/holdfast.tmpl");
 
 /// A node, as a daemon's config lists it.

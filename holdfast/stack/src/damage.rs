@@ -19,7 +19,9 @@ pub fn flip(path: &Path) -> std::io::Result<()> {
     let length = written(path)?;
     let mut byte = [0];
     let from = if length > SMALL_FILE_BYTES { HEADER_BYTES } else { length / 4 };
-    for at in (from..length).step_by((length / 10_000).clamp(101, BLOCK_BYTES) as usize) {
+    // Aim for about 10,000 damaged bytes, and at least one in every block.
+    let interval = (length / 10_000).clamp(101, BLOCK_BYTES) as usize;
+    for at in (from..length).step_by(interval) {
         file.read_exact_at(&mut byte, at)?;
         file.write_all_at(&[byte[0] ^ 0x11], at)?;
     }

@@ -1,4 +1,6 @@
 //! The folder of a local stack: it belongs to one stack, and only that stack's files are ever deleted from it.
+//!
+//! A start leaves a [`Record`] of its layout and processes in the folder. A folder with files but no record is not ours.
 
 use crate::Error;
 use crate::layout::{Layout, MAX_NODES};
@@ -55,7 +57,7 @@ pub(crate) fn prepare(layout: &Layout, keep: bool) -> Result<FolderLock, Error> 
             return Err(Error::KeptDiffers { data: data.clone(), nodes });
         }
         Some(_) if keep => say!("continuing with the data in {}", data.display()),
-        Some(_) => clear(layout)?,
+        Some(_) => delete_last_start(layout)?,
         None if content(data).next().is_some() => return Err(Error::ForeignFolder { data: data.clone() }),
         None => {}
     }
@@ -64,10 +66,10 @@ pub(crate) fn prepare(layout: &Layout, keep: bool) -> Result<FolderLock, Error> 
     Ok(lock)
 }
 
-fn clear(layout: &Layout) -> Result<(), Error> {
+fn delete_last_start(layout: &Layout) -> Result<(), Error> {
     say!("deleting the data of the last start in {}", layout.data.display());
     say!("no copy is kept, so only a backup can bring it back; other files in that folder stay");
-    for path in own_files(layout) {
+    for path in files_of_last_start(layout) {
         let removed =
             if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
         removed.map_err(Error::io(format!("delete {}", path.display())))?;
@@ -81,14 +83,14 @@ pub fn deleted_by_fresh_start(layout: &Layout) -> Result<Vec<PathBuf>, Error> {
     layout.check()?;
     refuse_twin(data)?;
     match Record::read(data)? {
-        Some(_) => Ok(own_files(layout)),
+        Some(_) => Ok(files_of_last_start(layout)),
         None if content(data).next().is_some() => Err(Error::ForeignFolder { data: data.clone() }),
         None => Ok(Vec::new()),
     }
 }
 
 /// The files and folders that an earlier start has left.
-fn own_files(layout: &Layout) -> Vec<PathBuf> {
+fn files_of_last_start(layout: &Layout) -> Vec<PathBuf> {
     let nodes = Layout { nodes: MAX_NODES, ..layout.clone() }.node_places();
     let others = ["logs", "monitor", "observability", "recovery"].map(|name| layout.data.join(name));
     nodes

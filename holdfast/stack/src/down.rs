@@ -19,10 +19,10 @@ const SUPERVISOR_GRACE: Duration = Duration::from_secs(60);
 /// is returned.
 pub fn end_all(record: &mut Record) -> Result<Vec<ProcessRef>, Error> {
     let mut ended = Vec::new();
-    let mut failure = None;
+    let mut first_error = None;
     let mut end_group = |group: Vec<ProcessRef>| match end(&group, TERM_GRACE) {
         Ok(gone) => ended.extend(gone),
-        Err(error) => failure = failure.take().or(Some(error)),
+        Err(error) => first_error = first_error.take().or(Some(error)),
     };
 
     end_group(record.recovery.take().into_iter().collect());
@@ -37,7 +37,7 @@ pub fn end_all(record: &mut Record) -> Result<Vec<ProcessRef>, Error> {
     record.supervisor = None;
     record.write()?;
     crate::registry::remove(&record.layout);
-    match failure {
+    match first_error {
         None => Ok(ended),
         Some(error) => Err(error),
     }

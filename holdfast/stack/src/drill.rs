@@ -31,6 +31,7 @@ const WRITE_DEADLINE: Duration = Duration::from_secs(1);
 const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 /// Writes that must be acknowledged before the fault, and again after the repair.
 const WRITES_AROUND: u64 = 10;
+/// How long the drill waits for a healthy stack, for its writes, or for the monitor's incident.
 const HEALTH_LIMIT: Duration = Duration::from_secs(30);
 /// How long the drill waits for the answer to `verify`. If the check takes longer, the node continues it, and the
 /// result shows in the node's reports.
@@ -73,6 +74,7 @@ pub struct DrillReport {
     detected_seconds: Option<f64>,
     detected_as: Option<&'static str>,
     repaired_seconds: Option<f64>,
+    /// The repair steps that the recovery daemon took.
     steps: Vec<String>,
     /// Why the fault was not repaired.
     failure: Option<String>,
@@ -117,6 +119,7 @@ impl std::fmt::Display for DrillReport {
     }
 }
 
+/// The monitor's answer to `/api/history/incidents`.
 #[derive(Deserialize)]
 struct Incidents {
     incidents: Vec<Incident>,
@@ -132,11 +135,13 @@ struct Incident {
 }
 
 /// The process that the drill attacks. Dropping this sends SIGCONT, so that an interrupted drill leaves nothing frozen.
-struct Victim(ProcessRef);
+struct Victim {
+    process: ProcessRef,
+}
 
 impl Drop for Victim {
     fn drop(&mut self) {
-        self.0.signal(Signal::CONT);
+        self.process.signal(Signal::CONT);
     }
 }
 
@@ -155,43 +160,46 @@ pub async fn run(data: &Path, fault: Fault) -> Result<DrillReport, Error> {
     drill.await_earlier_work().await?;
 
     let unfit = |error| Error::Setting(format!("no failure was caused: {error}; see: holdfast repair plan"));
-    let leader = wait::until("a healthy stack", HEALTH_LIMIT, || drill.calm_leader()).await.map_err(unfit)?;
+    let leader = wait::until("a healthy stack", HEALTH_LIMIT, || drill.leader_without_incident())
+        .await
+        .map_err(unfit)?;
     let process = record.running_coordinators().into_iter().find(|process| process.name == leader.id);
-    let victim = Victim(
-        process
-            .ok_or_else(|| Error::Setting(format!("{} is not a process of this stack", leader.address())))?,
-    );
+    let process = process
+        .ok_or_else(|| Error::Setting(format!("{} is not a process of this stack", leader.address())))?;
+    let victim = Victim { process };
 
     let addresses: Vec<String> = record.layout.node_places().iter().map(NodePlace::address).collect();
     let writers = Writers::with_deadline(WRITE_DEADLINE, &addresses, 1, WRITE_INTERVAL, noop)
         .map_err(Error::client("start the load"))?;
-    more_writes(&writers).await?;
+    await_more_writes(&writers).await?;
 
     let nodes = addresses.iter().flat_map(|address| Client::new([address.clone()])).collect();
     let announcement = Announcement::begin(nodes, fault.kind(), &leader.id, "a local user".into()).await;
-    let began = drill.cause(&leader, &victim).await?;
+    let began = drill.cause_fault(&leader, &victim).await?;
     let repaired = drill.await_repair(&leader, began).await;
     drop(victim);
 
-    let resumed = more_writes(&writers).await;
+    let resumed = await_more_writes(&writers).await;
+    // The present ends the last gap between writes, in case the writes never resumed.
     let mut moments = writers.moments();
     moments.push(Instant::now());
     let acknowledged = writers.finish().await.acknowledged;
 
-    let records = drill.audit(&leader, began).await.unwrap_or_default();
-    let seen = records.iter().find(|record| record.kind == fault.kind());
+    let audit_records = drill.audit(&leader, began).await.unwrap_or_default();
+    let daemon_detection = audit_records.iter().find(|entry| entry.kind == fault.kind());
     let incident = drill.settled_incident(&leader, began, repaired.is_ok()).await;
     announcement.end().await;
 
     // Use the time at which the incident was detected, unless that was before the drill began. That happens when the
     // fault follows an earlier one so closely that the monitor continues the earlier incident. Then use the incident's
     // end.
-    let found_at = incident
+    let monitor_detected_at = incident
         .iter()
         .flat_map(|one| [Some(one.detected_at), one.ended_at])
         .flatten()
         .find(|at| *at >= began);
-    let detected = seen.and_then(AuditRecord::time).into_iter().chain(found_at).min();
+    // The fault counts as detected as soon as either the daemon or the monitor has noticed it.
+    let detected = daemon_detection.and_then(AuditRecord::time).into_iter().chain(monitor_detected_at).min();
     let incident_url = incident.map(|one| record.layout.monitor_url(&format!("/incidents/{}", one.id)));
     let seconds = |at: Timestamp| at.duration_since(began).as_secs_f64();
 
@@ -201,7 +209,7 @@ pub async fn run(data: &Path, fault: Fault) -> Result<DrillReport, Error> {
         detected_seconds: detected.map(seconds),
         detected_as: detected.map(|_| fault.kind()),
         repaired_seconds: repaired.as_ref().ok().copied().map(seconds),
-        steps: steps_in(&records),
+        steps: steps_in(&audit_records),
         failure: repaired.err().or(resumed.err()).map(|error| error.to_string()),
         seconds_without_writes: moments
             .windows(2)
@@ -228,6 +236,7 @@ fn steps_in(records: &[AuditRecord]) -> Vec<String> {
     steps
 }
 
+/// Returns the record of the stack that runs from `data`. Fails if that stack can't detect and repair `fault`.
 fn suitable_stack(data: &Path, fault: Fault) -> Result<Record, Error> {
     let Some(record) = Record::read(data)?.filter(|record| !record.running().is_empty()) else {
         return Err(Error::Setting(format!(
@@ -272,7 +281,7 @@ impl Drill<'_> {
     }
 
     /// Returns the leader if the stack is healthy and the monitor has no open incident of this kind about it.
-    async fn calm_leader(&self) -> Result<NodePlace, String> {
+    async fn leader_without_incident(&self) -> Result<NodePlace, String> {
         let leader = self.healthy_leader().await?;
         match self.incident(&leader, Timestamp::now()).await.ok() {
             Some(_) => Err(format!("the monitor reports {}", self.fault.kind())),
@@ -310,6 +319,7 @@ impl Drill<'_> {
             }
         }
 
+        // A plan's `standing` says how far the daemon is with that repair.
         let is_repair = |plan: &Plan| plan.standing == "allowed" || plan.standing == "verifying";
         if let Some(plan) = self.plans().await?.into_iter().find(is_repair) {
             return Err(format!("a repair is under way: {}", plan.why));
@@ -323,9 +333,10 @@ impl Drill<'_> {
     }
 
     /// Causes the fault, and returns the time at which it began.
-    async fn cause(&self, node: &NodePlace, Victim(process): &Victim) -> Result<Timestamp, Error> {
-        let announce =
-            |what: &str| progress(&format!("drill: {what} the leader, {} (pid {})", node.id, process.pid));
+    async fn cause_fault(&self, node: &NodePlace, Victim { process }: &Victim) -> Result<Timestamp, Error> {
+        let announce = |what: &str| {
+            print_progress(&format!("drill: {what} the leader, {} (pid {})", node.id, process.pid))
+        };
         let signal = |signal| {
             let now = Timestamp::now();
             process
@@ -422,12 +433,12 @@ impl Drill<'_> {
                 )));
             }
 
-            let Err(last) = self.healthy_leader().await else { return Ok(Timestamp::now()) };
+            let Err(why_unhealthy) = self.healthy_leader().await else { return Ok(Timestamp::now()) };
             progress.show(&self.long_work().await?.join("; "));
             if progress.unchanged_for() >= REPAIR_LIMIT {
                 let what = "progress of the repair".to_owned();
                 let waited_s = REPAIR_LIMIT.as_secs_f64();
-                return Err(Error::TimedOut { what, waited_s, last, tail: Vec::new() });
+                return Err(Error::TimedOut { what, waited_s, last: why_unhealthy, tail: Vec::new() });
             }
         }
     }
@@ -435,13 +446,14 @@ impl Drill<'_> {
     /// Waits while long work, such as a migration, makes progress.
     async fn await_earlier_work(&self) -> Result<(), Error> {
         let mut progress = Progress::default();
-        while let work @ [_, ..] = &self.long_work().await?[..]
-            && progress.unchanged_for() < HEALTH_LIMIT
-        {
+        loop {
+            let work = self.long_work().await?;
+            if work.is_empty() || progress.unchanged_for() >= HEALTH_LIMIT {
+                return Ok(());
+            }
             progress.show(&work.join("; "));
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Ok(())
     }
 
     /// Returns one sentence of progress for each long job on a node, such as a migration. Fails if a node's history is
@@ -479,12 +491,13 @@ fn noop(_number: u64) -> NewTask {
     }
 }
 
-fn progress(text: &str) {
+fn print_progress(text: &str) {
     use std::io::Write;
     let _ = writeln!(std::io::stderr(), "{text}");
 }
 
-async fn more_writes(writers: &Writers) -> Result<(), Error> {
+/// Waits until [`WRITES_AROUND`] more writes have been acknowledged.
+async fn await_more_writes(writers: &Writers) -> Result<(), Error> {
     let wanted = writers.acknowledged() + WRITES_AROUND;
     wait::until("the cluster to accept writes", HEALTH_LIMIT, || async {
         let count = writers.acknowledged();

@@ -103,6 +103,7 @@ impl Layout {
         Ok(())
     }
 
+    /// The id, ports and paths of every node.
     pub fn node_places(&self) -> Vec<NodePlace> {
         (0..self.nodes)
             .map(|i| {
@@ -158,7 +159,8 @@ impl Layout {
         self.data.join("logs").join(format!("{name}.log"))
     }
 
-    /// Every port with what it is for.
+    /// Every port with what it is for. `recovery` adds the daemon's port, and `observability` adds those of Prometheus
+    /// and Alertmanager.
     pub fn ports(&self, recovery: bool, observability: bool) -> Vec<(u16, String)> {
         let mut ports = Vec::new();
         for node in self.node_places() {

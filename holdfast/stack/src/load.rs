@@ -25,11 +25,13 @@ pub struct WriteOutcomes {
     pub refused: Vec<(String, String)>,
 }
 
+/// A group of running writers. Dropping it stops them.
 pub struct Writers {
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
+    /// When each acknowledgement came.
     moments: Arc<Mutex<Vec<Instant>>>,
-    tasks: Vec<JoinHandle<WriteOutcomes>>,
+    handles: Vec<JoinHandle<WriteOutcomes>>,
 }
 
 impl Writers {
@@ -59,16 +61,16 @@ impl Writers {
         let moments = Arc::new(Mutex::new(Vec::new()));
         let make = Arc::new(make);
         // The ids get a random prefix, so that they differ from those of earlier writers on the same cluster.
-        let start = rand::random::<u32>();
+        let prefix = rand::random::<u32>();
 
-        let mut tasks = Vec::new();
+        let mut handles = Vec::new();
         for writer in 0..count {
             let client = Client::new(addresses.to_vec())?.with_deadline(deadline);
             let stop = stop.clone();
             let acknowledged = acknowledged.clone();
             let make = make.clone();
             let moments = moments.clone();
-            tasks.push(tokio::spawn(async move {
+            handles.push(tokio::spawn(async move {
                 let mut outcomes = WriteOutcomes::default();
                 let mut tick = tokio::time::interval(pace);
                 tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -78,7 +80,7 @@ impl Writers {
                         break;
                     }
 
-                    let id = format!("w{start:08x}-{writer}-{number}");
+                    let id = format!("w{prefix:08x}-{writer}-{number}");
                     let task = NewTask { task_id: Some(id.clone()), ..make(number) };
                     if outcomes.hear(id, client.post("/api/tasks", &task, Repeat::Never).await) {
                         acknowledged.fetch_add(1, Ordering::Relaxed);
@@ -90,7 +92,7 @@ impl Writers {
                 outcomes
             }));
         }
-        Ok(Writers { stop, acknowledged, moments, tasks })
+        Ok(Writers { stop, acknowledged, moments, handles })
     }
 
     /// How many submissions were acknowledged so far.
@@ -114,8 +116,8 @@ impl Writers {
     pub async fn finish(mut self) -> WriteOutcomes {
         self.stop.store(true, Ordering::Relaxed);
         let mut all = WriteOutcomes::default();
-        for task in self.tasks.drain(..) {
-            if let Ok(outcomes) = task.await {
+        for handle in self.handles.drain(..) {
+            if let Ok(outcomes) = handle.await {
                 all.acknowledged.extend(outcomes.acknowledged);
                 all.unknown.extend(outcomes.unknown);
                 all.refused.extend(outcomes.refused);

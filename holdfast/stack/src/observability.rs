@@ -2,6 +2,9 @@
 //!
 //! The rules, the routes and the scrape config are the shipped ones, with the same labels as in production. Only
 //! addresses and paths are replaced (targets, receivers and the token file) and, without a pager, the intervals.
+//!
+//! In this module, `recovery` says whether the stack has a recovery daemon. `pager` is the local port, if any, that
+//! receives the alerts for people.
 
 use crate::Error;
 use crate::configs::{self, RULES, TEMPLATE};
@@ -10,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 const PROMETHEUS: &str = include_str!("../../../deploy/prometheus.yml");
 
+/// The paths of the two programs.
 #[derive(Debug, Clone)]
 pub struct Tools {
     prometheus: PathBuf,
@@ -138,43 +142,45 @@ pub fn starts(layout: &Layout, tools: &Tools) -> [Start; 2] {
     ]
 }
 
-/// How many targets Prometheus has.
+/// How many targets Prometheus has: the nodes, the monitor and, if there is one, the recovery daemon.
 pub fn target_count(layout: &Layout, recovery: bool) -> usize {
     layout.nodes + 1 + usize::from(recovery)
 }
 
+/// The shipped prometheus.yml with this stack's addresses. Fails if a text that must be replaced is missing from it.
 fn prometheus_config(layout: &Layout, recovery: bool, pager: Option<u16>) -> Result<String, Error> {
-    let here = |port: u16| format!("127.0.0.1:{port}");
-    let nodes: Vec<String> = layout.node_places().iter().map(|node| here(node.prometheus_port)).collect();
+    let local_address = |port: u16| format!("127.0.0.1:{port}");
+    let nodes: Vec<String> =
+        layout.node_places().iter().map(|node| local_address(node.prometheus_port)).collect();
 
     // The ports are known, so Prometheus need not wait for the monitor to find them.
-    let found = |list: &str| {
+    let discovery_of = |list: &str| {
         format!(
             "http_sd_configs:\n      - url: http://127.0.0.1:8090/api/targets/{list}?cluster=holdfast\n        \
              refresh_interval: 15s"
         )
     };
-    let listed = |targets: String| {
+    let static_targets = |targets: String| {
         format!("static_configs:\n      - labels:\n          cluster: holdfast\n        targets: [{targets}]")
     };
-    let found_nodes = found("nodes");
-    let found_daemons = found("daemons");
+    let node_discovery = discovery_of("nodes");
+    let daemon_discovery = discovery_of("daemons");
     let interval = if pager.is_some() { "_interval: 5s" } else { "_interval: 1s" };
     let replaced = [
-        (found_nodes.as_str(), listed(nodes.join(", "))),
-        (found_daemons.as_str(), listed(here(layout.recovery_port()))),
+        (node_discovery.as_str(), static_targets(nodes.join(", "))),
+        (daemon_discovery.as_str(), static_targets(local_address(layout.recovery_port()))),
         ("../alerts/rules/", "rules/".to_owned()),
-        ("'127.0.0.1:9093'", format!("'{}'", here(layout.alertmanager_port()))),
-        ("'127.0.0.1:8090'", format!("'{}'", here(layout.monitor_port()))),
+        ("'127.0.0.1:9093'", format!("'{}'", local_address(layout.alertmanager_port()))),
+        ("'127.0.0.1:8090'", format!("'{}'", local_address(layout.monitor_port()))),
         ("_interval: 5s", interval.to_owned()),
     ];
 
     let mut text = PROMETHEUS.to_owned();
-    for (shipped, own) in replaced {
+    for (shipped, replacement) in replaced {
         if !text.contains(shipped) {
             return Err(Error::Setting(format!("the shipped prometheus.yml has no {shipped:?} any more")));
         }
-        text = text.replace(shipped, &own);
+        text = text.replace(shipped, &replacement);
     }
     if !recovery && let Some(at) = text.find("\n  - job_name: holdfast-recovery") {
         text.truncate(at + 1);

@@ -16,7 +16,8 @@ struct Message {
     out_dir: Option<PathBuf>,
 }
 
-/// The files that are loaded by `programs`. `messages` is cargo's JSON output, one message per line.
+/// Returns `programs` together with the files that they may load or start. `messages` is cargo's JSON output, one
+/// message per line.
 pub fn by(programs: &[ProgramInvocation], messages: &str) -> Built {
     let mut built = Built::default();
     for invocation in programs {

@@ -43,21 +43,22 @@ pub fn add(
 
     // The lane `ALONE` gets the tests of each rule that requires every thread or has a setup script. To find those
     // tests, nextest lists the suite again with the rules' filters.
-    let heavy = profile.rules("overrides").filter(|rule| rule.get("threads-required").is_some_and(takes_all));
+    let exclusive =
+        profile.rules("overrides").filter(|rule| rule.get("threads-required").is_some_and(takes_all));
     let scripted = profile.rules("scripts").filter(|rule| rule.get("setup").is_some());
-    let filters = heavy.chain(scripted).map(|rule| rule.get("filter").and_then(Value::as_str));
-    let mut narrowed: Vec<String> =
+    let filters = exclusive.chain(scripted).map(|rule| rule.get("filter").and_then(Value::as_str));
+    let mut filtered_arguments: Vec<String> =
         filters.map(|filter| format!("--filterset={}", filter.unwrap_or("all()"))).collect();
     let mut matching = BTreeMap::new();
-    if !narrowed.is_empty() {
-        narrowed.extend(without(arguments, &[("-E", 1), ("--filterset", 1), ("--partition", 1)]));
-        matching = suites(request, &narrowed)?;
+    if !filtered_arguments.is_empty() {
+        filtered_arguments.extend(without(arguments, &[("-E", 1), ("--filterset", 1), ("--partition", 1)]));
+        matching = suites(request, &filtered_arguments)?;
     }
     // `ALONE` also gets all tests of a program that contains the name of the slot variable, and so may read it.
-    let is_numbered = |(id, suite): &(&String, &Suite)| {
+    let may_read_slot = |(id, suite): &(&String, &Suite)| {
         suite.tests(id).next().is_some() && mentions(&suite.binary_path, GLOBAL_SLOT)
     };
-    let alone = matching.iter().chain(binaries.iter().filter(is_numbered));
+    let alone = matching.iter().chain(binaries.iter().filter(may_read_slot));
     listing.lanes.extend(alone.flat_map(|(id, suite)| suite.tests(id)).map(|listed| (listed.test, ALONE)));
     Ok(())
 }
@@ -65,11 +66,11 @@ pub fn add(
 /// How many tests may run at once, if the run says so with a number.
 fn threads(request: &ListRequest, profile: &Profile) -> Option<i64> {
     let given = option(&request.arguments, "-j").or(option(&request.arguments, "--test-threads"));
-    match given.map(str::to_owned).or_else(|| request.variable("NEXTEST_TEST_THREADS")) {
-        Some(threads) => threads.parse().ok(),
-        None => profile.setting(&["test-threads"])?.as_integer(),
-    }
-    .filter(|threads| *threads > 0)
+    let threads: i64 = match given.map(str::to_owned).or_else(|| request.variable("NEXTEST_TEST_THREADS")) {
+        Some(text) => text.parse().ok()?,
+        None => profile.setting(&["test-threads"])?.as_integer()?,
+    };
+    (threads > 0).then_some(threads)
 }
 
 /// Each test in the output of `show-config test-groups`, with the number of its group. Binaries are indented by six

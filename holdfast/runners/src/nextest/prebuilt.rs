@@ -16,7 +16,7 @@ use std::process::{Command, Stdio};
 
 const NEXTEST: &str = "cargo-nextest";
 /// Options that say what cargo builds, with their number of values. nextest refuses them when nothing is built.
-const OF_THE_BUILD: [(&str, usize); 38] = [
+const BUILD_OPTIONS: [(&str, usize); 38] = [
     ("-p", 1),
     ("--package", 1),
     ("--workspace", 0),
@@ -88,7 +88,7 @@ pub fn arguments(prebuilt: &Prebuilt, given: &[String]) -> Vec<String> {
         format!("--binaries-metadata={}", prebuilt.binaries_metadata.display()),
         format!("--cargo-metadata={}", prebuilt.cargo_metadata.display()),
     ];
-    arguments.extend(without(given, &OF_THE_BUILD));
+    arguments.extend(without(given, &BUILD_OPTIONS));
     arguments
 }
 
@@ -115,6 +115,7 @@ fn built_by(binaries: &Value, target: &Path) -> Built {
     built
 }
 
+/// Returns the output of `cargo metadata` for the request's `--target`, or else for `platform`.
 fn cargo_metadata(request: &ListRequest, platform: Option<&str>) -> io::Result<Vec<u8>> {
     let mut cargo = Command::new(&request.program);
     // Listing the tests has fetched whatever this needs.
@@ -134,11 +135,12 @@ fn cargo_metadata(request: &ListRequest, platform: Option<&str>) -> io::Result<V
 fn copy_nextest(request: &ListRequest, target: &Path) -> io::Result<PathBuf> {
     let in_path = program::of_shell(NEXTEST, &request.cwd, std::env::var_os("PATH").as_deref());
     let original = in_path.unwrap_or_else(|| request.program.with_file_name(NEXTEST));
-    let found = original.metadata()?;
+    let original_metadata = original.metadata()?;
     let folder = target.join(OWN_FOLDER);
     let copy = folder.join(NEXTEST);
-    let is_current =
-        |copy: std::fs::Metadata| copy.len() == found.len() && copy.modified().ok() == found.modified().ok();
+    let is_current = |copy: std::fs::Metadata| {
+        copy.len() == original_metadata.len() && copy.modified().ok() == original_metadata.modified().ok()
+    };
     if copy.metadata().is_ok_and(is_current) {
         return Ok(copy);
     }
@@ -146,7 +148,7 @@ fn copy_nextest(request: &ListRequest, target: &Path) -> io::Result<PathBuf> {
     std::fs::create_dir_all(&folder)?;
     let draft = tempfile::NamedTempFile::new_in(&folder)?;
     std::fs::copy(&original, draft.path())?;
-    draft.as_file().set_modified(found.modified()?)?;
+    draft.as_file().set_modified(original_metadata.modified()?)?;
     draft.persist(&copy)?;
     Ok(copy)
 }

@@ -18,10 +18,11 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-const COVERAGE: &str =
+/// The note for a detached run that measures coverage, where no controller remains to combine the measurements.
+const COVERAGE_REMARK: &str =
     "each batch measures its coverage; afterwards, `coverage combine .` joins it for `coverage report`";
 /// Options with which pytest runs no test.
-const ONLY_TELL: [&str; 9] =
+const INFO_OPTIONS: [&str; 9] =
     ["--collect-only", "--collectonly", "--co", "--fixtures", "--markers", "--version", "-V", "--help", "-h"];
 /// How long a client that ends early waits for the controller, which otherwise finishes its cleanup alone.
 const EXIT_LIMIT: Duration = Duration::from_millis(700);
@@ -30,21 +31,32 @@ const EXIT_LIMIT: Duration = Duration::from_millis(700);
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum ControllerEvent {
+    /// pytest has begun to collect this file.
     Collecting(String),
+    /// Something could not be collected.
     Broken(CollectionError),
+    /// A whole file is skipped: its place, and the reason.
     Skipped(String, String),
+    /// The collection is complete.
     Listed(Collection),
+    /// A test's name and its details.
     Details(String, TestDetails),
+    /// The name and the value of a property of the whole suite.
     Property(String, String),
+    /// Records of this kind were too large to be sent to the controller.
     Lost(String),
+    /// The replay has ended. The value becomes [`Conclusion::is_complete`].
     Replayed(bool),
 }
 
+/// The collected tests and pytest's settings. Most fields become the fields of the same name in [`Listing`].
 #[derive(Deserialize)]
 struct Collection {
     tests: Vec<CollectedTest>,
+    /// Becomes [`Controller::for_batches`].
     run: String,
     max_failures: usize,
+    /// Whether the run measures coverage.
     covers: bool,
     junit: Option<PathBuf>,
     writes_junit: bool,
@@ -63,6 +75,7 @@ struct CollectedTest {
     group: Option<usize>,
 }
 
+/// A handle on the running controller process.
 #[derive(Debug)]
 pub struct Controller {
     child: Child,
@@ -71,7 +84,7 @@ pub struct Controller {
     /// the run.
     messages: Option<mpsc::Sender<Value>>,
     writes_junit: bool,
-    /// For [`crate::BatchContext::from_controller`].
+    /// What the controller passes on to every batch, in [`crate::BatchContext::from_controller`].
     pub for_batches: String,
 }
 
@@ -84,7 +97,9 @@ pub struct Conclusion {
     pub is_complete: bool,
     /// Whether it wrote [`Listing::junit`].
     pub wrote_junit: bool,
+    /// The controller's standard output.
     pub out: String,
+    /// The controller's standard error.
     pub err: String,
     /// Details by test name.
     pub details: Vec<(String, TestDetails)>,
@@ -100,27 +115,29 @@ impl Controller {
 
     /// Starts the controller, and waits until it has listed the tests.
     pub(crate) fn start(request: &ListRequest, folder: TempDir) -> Result<(Listing, Controller), ListError> {
-        if let Some(option) = request.arguments.iter().find(|given| ONLY_TELL.contains(&given.as_str())) {
+        if let Some(option) = request.arguments.iter().find(|given| INFO_OPTIONS.contains(&given.as_str())) {
             return Err(ListError::Usage(format!("{option} runs no test: give it to pytest itself")));
         }
 
         let program = || request.program.display().to_string();
         let failed = |source| ListError::Start { program: program(), source };
-        let mut journal = BufReader::new(File::create_new(folder.path().join(REPORT)).map_err(failed)?);
+        let mut journal_reader =
+            BufReader::new(File::create_new(folder.path().join(REPORT)).map_err(failed)?);
         let mut controller = Controller::spawn(request, folder).map_err(failed)?;
 
         // Follow the journal while the controller writes it. An incomplete line stays in `line` until its rest comes.
         let mut listing = Listing::default();
         let mut line = Vec::new();
         loop {
-            journal.read_until(b'\n', &mut line).map_err(failed)?;
+            journal_reader.read_until(b'\n', &mut line).map_err(failed)?;
             if line.ends_with(b"\n") {
                 match serde_json::from_slice(&std::mem::take(&mut line)).map_err(|e| failed(e.into()))? {
                     ControllerEvent::Broken(broken) => listing.broken.push(broken),
                     ControllerEvent::Skipped(place, reason) => listing.skipped.push((place, reason)),
                     ControllerEvent::Listed(collection) => {
-                        listing.remark = (collection.covers && request.is_detached).then_some(COVERAGE);
-                        return Ok((controller.complete(listing, collection), controller));
+                        listing.remark =
+                            (collection.covers && request.is_detached).then_some(COVERAGE_REMARK);
+                        return Ok((controller.apply_collection(listing, collection), controller));
                     }
                     _ => {}
                 }
@@ -128,12 +145,11 @@ impl Controller {
                 controller.conclusion().map_err(failed)?
             {
                 // The controller has exited without a listing. The file that it was collecting is the likely cause.
-                let last_file = super::journal(controller.folder.path()).into_iter().rev().find_map(
-                    |event| match event {
+                let last_file =
+                    journal(controller.folder.path()).into_iter().rev().find_map(|event| match event {
                         ControllerEvent::Collecting(file) => Some(file),
                         _ => None,
-                    },
-                );
+                    });
                 let place =
                     last_file.map(|file| format!("the last file that it began to collect: {file:?}\n"));
                 let output = place.unwrap_or_default() + &end_of((out + &err).as_bytes());
@@ -179,7 +195,8 @@ impl Controller {
         })
     }
 
-    fn complete(&mut self, mut listing: Listing, collection: Collection) -> Listing {
+    /// Stores the settings that the controller needs later, and returns `listing` with the rest of `collection` added.
+    fn apply_collection(&mut self, mut listing: Listing, collection: Collection) -> Listing {
         let Collection {
             tests, run, max_failures, junit, writes_junit, suite, class_prefix, outputs, ..
         } = collection;
