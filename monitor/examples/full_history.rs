@@ -74,7 +74,7 @@ async fn salvage(path: &Path, now: Timestamp) -> anyhow::Result<()> {
         let history = History::open(Some(path), &Settings::default())?;
         let _ = history.log_lines(lines_with("in no line", now)).await;
         history.close();
-        anyhow::Ok(history.standing())
+        anyhow::Ok(history.status())
     });
     let status = salvaged.await?;
     println!("{}", status.salvage.or(status.error).unwrap_or("the search did not read that sector".into()));
@@ -146,8 +146,8 @@ fn fill(path: &Path, now: Timestamp, scale: f64) -> anyhow::Result<u64> {
 }
 
 async fn ask_for_charts(history: &History, now: Timestamp) -> anyhow::Result<()> {
-    let standing = history.standing();
-    println!("{} series, {} rows, {} MiB", standing.series, standing.rows, standing.file_bytes >> 20);
+    let status = history.status();
+    println!("{} series, {} rows, {} MiB", status.series, status.rows, status.file_bytes >> 20);
     let questions: [(&str, &[&str], i64, u64); 7] = [
         ("400 days, one metric of all nodes", &["writes"], 400 * 86_400, 600),
         ("a week, one metric of all nodes", &["writes"], WEEK_SECONDS, 600),

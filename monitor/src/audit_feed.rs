@@ -1,8 +1,7 @@
 //! IO: polls every recovery daemon for its audit records, its plans and its status. The requests carry no token.
 //!
 //! The [`Directory`] lists the daemons to poll, each as a [`Contact`]. A daemon is either named in the config, or is
-//! discovered from its check-ins at the nodes. A [`Reading`] is the result of one poll. The answer of a daemon's
-//! `/api/health` is called its *standing*.
+//! discovered from its check-ins at the nodes. A [`Reading`] is the result of one poll.
 
 use crate::config::MonitorConfig;
 use crate::daemon::{AuditFeed, Daemon, Reading};
@@ -41,7 +40,7 @@ pub(crate) async fn follow(shared: Arc<Shared>, config: MonitorConfig) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let Some(model) = shared.seen() else {
+        let Some(model) = shared.latest_model() else {
             // The monitor's first round has not ended yet, so try again soon.
             ticks.reset_after(INTERVAL / 40);
             continue;
@@ -83,7 +82,7 @@ async fn poll_all(
 ) -> AuditFeed {
     let last_reading = |url: &str| previous.iter().find(|reading| reading.contact.url == url);
     let answered = |url: &str| last_reading(url).is_some_and(|reading| reading.failure.is_none());
-    directory.learn(view, answered);
+    directory.update_from_round(view, answered);
     let polls = directory.daemons.iter().map(|contact| poll(http, contact, last_reading(&contact.url)));
     let readings = futures_util::future::join_all(polls).await;
 
@@ -94,7 +93,7 @@ async fn poll_all(
             contact.id.clone_from(&health.id);
         }
     }
-    directory.learn(view, answered);
+    directory.update_from_round(view, answered);
     let distinct = readings.into_iter().filter_map(|reading| {
         let contact = directory.daemons.iter().find(|contact| contact.url == reading.contact.url)?.clone();
         Some(Reading { contact, ..reading })
@@ -108,13 +107,13 @@ async fn poll_all(
 async fn poll(http: &reqwest::Client, contact: &Contact, last: Option<&Reading>) -> Reading {
     let new_reading = Reading { contact: contact.clone(), at: Timestamp::now(), ..Reading::default() };
     let has_expected_id = |daemon: &Daemon| {
-        daemon.standing.as_ref().is_ok_and(|health| health.id.is_empty() || health.id == contact.id)
+        daemon.health.as_ref().is_ok_and(|health| health.id.is_empty() || health.id == contact.id)
     };
     let why = match tokio::time::timeout(TIMEOUT, fetch(http, &contact.url)).await {
         Ok(Ok(daemon)) if contact.is_configured || has_expected_id(&daemon) => {
             return Reading { answers: Some(daemon.into()), ..new_reading };
         }
-        Ok(Ok(daemon)) => daemon.standing.err().unwrap_or_else(|| "another daemon has that port".into()),
+        Ok(Ok(daemon)) => daemon.health.err().unwrap_or_else(|| "another daemon has that port".into()),
         Ok(Err(why)) => why,
         Err(_) => format!("timed out after {} s", TIMEOUT.as_secs()),
     };
@@ -138,7 +137,7 @@ async fn fetch(http: &reqwest::Client, url: &str) -> Result<Daemon, String> {
         records: newest_records(&audit?),
         plans: plans
             .map(|value| array_items(&value, "plans").take(MAX_PLANS).filter_map(parse_plan).collect()),
-        standing: health.and_then(parse_health),
+        health: health.and_then(parse_health),
     })
 }
 

@@ -25,14 +25,14 @@ pub struct ChangeLog {
 
 impl ChangeLog {
     /// Adds the entries that were read back from history.
-    pub fn recall(&mut self, stored: impl IntoIterator<Item = TimelineEntry>) {
+    pub fn add_stored(&mut self, stored: impl IntoIterator<Item = TimelineEntry>) {
         for entry in stored {
             self.add(entry);
         }
     }
 
     /// Adds the changes that a round reports, and returns the entries that history does not have yet.
-    pub fn take(&mut self, known: &KnownChanges) -> Vec<TimelineEntry> {
+    pub fn add_reported(&mut self, known: &KnownChanges) -> Vec<TimelineEntry> {
         if self.last_reported == *known {
             return Vec::new();
         }
@@ -114,27 +114,29 @@ fn contains_change(entries: &[TimelineEntry], entry: &TimelineEntry) -> bool {
 mod tests {
     use super::*;
     use api::change::ReportedChange;
-    use triage::changes::Heard;
+    use triage::changes::ChangeReport;
 
     fn heard(age_ms: u64) -> KnownChanges {
         let change = Change::new(Timestamp::UNIX_EPOCH, ChangeKind::Reboot, "n1", "host");
         let mut known = KnownChanges::default();
         let changes = [ReportedChange::new(change, age_ms)];
-        known
-            .hear(Heard { from: "n1", age_ms: 0, changes: &changes }, Timestamp::from_second(9_000).unwrap());
+        known.add_report(
+            ChangeReport { from: "n1", age_ms: 0, changes: &changes },
+            Timestamp::from_second(9_000).unwrap(),
+        );
         known
     }
 
     #[test]
     fn a_change_is_stored_once_and_stands_once_in_a_timeline() {
         let mut log = ChangeLog::default();
-        let stored = log.take(&heard(1_000));
+        let stored = log.add_reported(&heard(1_000));
         assert_eq!(Vec::from_iter(stored.iter().map(|entry| entry.text.as_str())), ["The host of n1 booted"]);
-        assert_eq!(log.take(&heard(1_000)), []);
+        assert_eq!(log.add_reported(&heard(1_000)), []);
 
         let mut after_restart = ChangeLog::default();
-        after_restart.recall(stored.clone());
-        assert_eq!(after_restart.take(&heard(1_400)), []);
+        after_restart.add_stored(stored.clone());
+        assert_eq!(after_restart.add_reported(&heard(1_400)), []);
 
         let changes = Vec::from_iter(heard(1_000).iter().cloned());
         for mut timeline in [Vec::new(), stored.clone()] {

@@ -33,7 +33,7 @@ pub(crate) struct ClockWatch {
 
 impl ClockWatch {
     /// By how much the monitor's clock was set since the last call, if by at least `MIN_REPORTED_STEP`.
-    pub(crate) fn step(&mut self, now: Timestamp, uptime: Duration) -> Option<SignedDuration> {
+    pub(crate) fn detect_step(&mut self, now: Timestamp, uptime: Duration) -> Option<SignedDuration> {
         let start = now.checked_sub(uptime).ok()?;
         let previous_start = self.start_by_own_clock.replace(start)?;
         let step = start.duration_since(previous_start);
@@ -42,7 +42,7 @@ impl ClockWatch {
 
     /// The believed time. Its limit comes from the uptime and not from the monitor's wall clock, because a wrong time
     /// server may mislead the nodes and the monitor alike.
-    pub(crate) fn believed(&mut self, nodes_time: Timestamp, uptime: Duration) -> Option<Timestamp> {
+    pub(crate) fn believed_time(&mut self, nodes_time: Timestamp, uptime: Duration) -> Option<Timestamp> {
         let start = *self.start_by_nodes_clock.get_or_insert(nodes_time.checked_sub(uptime).ok()?);
         let uptime_with_drift = uptime + uptime / DRIFT_ONE_IN;
         let latest_plausible = start.checked_add(uptime_with_drift).ok()?.checked_add(BELIEVED_LEAD).ok()?;
@@ -64,7 +64,7 @@ mod tests {
     fn a_step_of_the_clock_is_noticed_once() {
         let mut watch = ClockWatch::default();
         let mut step =
-            |wall, uptime| watch.step(at(wall), Duration::from_secs(uptime)).map(|it| it.as_secs());
+            |wall, uptime| watch.detect_step(at(wall), Duration::from_secs(uptime)).map(|it| it.as_secs());
 
         assert_eq!(step(0, 0), None);
         assert_eq!(step(61, 60), None, "a late round");
@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn a_jump_of_all_clocks_makes_no_measurement_old() {
         let mut watch = ClockWatch::default();
-        let mut believed = |wall, uptime| watch.believed(at(wall), Duration::from_secs(uptime));
+        let mut believed = |wall, uptime| watch.believed_time(at(wall), Duration::from_secs(uptime));
 
         assert_eq!(believed(0, 0), Some(at(0)));
         assert_eq!(believed(YEAR + 1_000, 1_000), Some(at(1_301)));

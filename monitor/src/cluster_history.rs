@@ -57,7 +57,7 @@ impl ClusterHistory {
     ///
     /// `last_round(Some(time))` must return the time of the last round before `time`, and `last_round(None)` the time
     /// of the last round of all.
-    pub fn recall_reigns(
+    pub fn restore_reigns(
         &mut self,
         events: &[PastEvent],
         last_round: impl Fn(Option<Timestamp>) -> Option<Timestamp>,
@@ -96,7 +96,7 @@ impl ClusterHistory {
     }
 
     /// Updates the reigns and the silent nodes from a round.
-    pub fn take(&mut self, round: &Round) {
+    pub fn record_round(&mut self, round: &Round) {
         self.update_reigns(&round.view);
         self.update_silent_nodes(&round.view);
     }
@@ -146,7 +146,7 @@ impl ClusterHistory {
     }
 
     /// A silent node as it last reported; none if it reports now, or never did.
-    pub fn last_of(&self, node: &NodeView) -> Option<&NodeView> {
+    pub fn last_known_state(&self, node: &NodeView) -> Option<&NodeView> {
         self.last_known.get(&node.address)
     }
 }
@@ -192,7 +192,7 @@ mod tests {
         let mut cluster_history = ClusterHistory::default();
         for second in 0..3 {
             let (reports, at) = refused(second);
-            cluster_history.take(&observer.take(&reports, at));
+            cluster_history.record_round(&observer.observe_reports(&reports, at));
         }
         assert_eq!(cluster_history.reigns.len(), 1);
         assert_eq!(cluster_history.reigns[0].who, LeaderIdentity::Unseen);
@@ -239,7 +239,7 @@ mod tests {
             Timestamp::from_second(1_790_000_000 + second).ok()
         };
         let mut cluster_history = ClusterHistory::default();
-        cluster_history.recall_reigns(&events, last_round);
+        cluster_history.restore_reigns(&events, last_round);
         let mut known = vec![
             ("node-2 7".to_owned(), 0, 50),
             ("nobody".to_owned(), 50, 52),
@@ -255,7 +255,7 @@ mod tests {
         // This run begins, and no node answers yet.
         let mut observer = Observer::new(Limits::default(), 1.0);
         let (reports, at) = refused(300);
-        cluster_history.take(&observer.take(&reports, at));
+        cluster_history.record_round(&observer.observe_reports(&reports, at));
         known.push(("unseen".to_owned(), 260, 300));
         known.push(("unseen".to_owned(), 300, 300));
         let merged: Vec<_> = spans(&cluster_history);

@@ -17,13 +17,13 @@ pub struct Daemon {
     /// What the daemon would do now, or why that is unknown.
     pub plans: Result<Vec<Plan>, String>,
     /// The daemon's health, or why that is unknown.
-    pub standing: Result<DaemonHealth, String>,
+    pub health: Result<DaemonHealth, String>,
 }
 
 impl Daemon {
     /// What the daemon knows of the nodes' processes, unless it has halted.
     pub fn host_facts(&self) -> Vec<HostFact> {
-        let is_working = self.standing.as_ref().is_ok_and(|health| health.halted.is_none());
+        let is_working = self.health.as_ref().is_ok_and(|health| health.halted.is_none());
         if !is_working {
             return Vec::new();
         }
@@ -46,7 +46,7 @@ impl Daemon {
     /// claims even while no node answers. The claims in check-ins, by contrast, reach it only through the nodes.
     pub fn claims(&self) -> Vec<Claim> {
         let claim = |plan: &Plan| {
-            Some(Claim::naming(
+            Some(Claim::identifying(
                 Source::Plan,
                 plan.incident.as_ref(),
                 Subject::parse(plan.cause.as_ref()?, &plan.nodes)?,
@@ -68,10 +68,10 @@ mod tests {
         let (nodes, evidence) = (vec!["node-1".into()], vec!["docker: box1 is exited".into()]);
         let plan = Plan { cause: Some("crashed".into()), nodes, evidence, ..Plan::default() };
         let daemon =
-            Daemon { records: Vec::new(), plans: Ok(vec![plan]), standing: Ok(DaemonHealth::default()) };
+            Daemon { records: Vec::new(), plans: Ok(vec![plan]), health: Ok(DaemonHealth::default()) };
         let (mut observer, mut answers) =
             (Observer::new(Default::default(), 1.0), Answers::healthy(1, 1, 7, 0.0));
-        observer.take(&answers.0, reports::after(0.0));
+        observer.observe_reports(&answers.0, reports::after(0.0));
         let failure = Some(api::probe::Phase::Resolve.failed("no such name"));
         answers.fail(1, ScrapeFailure::unresolved("dns error")).0[0].probe =
             Some(Probe { failure, is_repeated: true, ..Probe::default() });

@@ -77,7 +77,7 @@ impl Directory {
     }
 
     /// Updates the directory from one round. `is_answering` tells whether the daemon at a URL responds.
-    pub fn learn(&mut self, view: &ClusterView, is_answering: impl Fn(&str) -> bool) {
+    pub fn update_from_round(&mut self, view: &ClusterView, is_answering: impl Fn(&str) -> bool) {
         let mut check_ins = view.daemons();
         // Apply the oldest check-in first, so that the later of two daemons at one address replaces the earlier.
         check_ins.sort_by_key(|(_, age_ms)| std::cmp::Reverse(*age_ms));
@@ -174,7 +174,7 @@ mod tests {
         bend: impl FnOnce(&mut Answers),
     ) -> Option<String> {
         let (view, _) = scene.round(bend);
-        directory.learn(&view, |_| false);
+        directory.update_from_round(&view, |_| false);
         let urls = directory.node_urls(&view)?.into_iter().chain(directory.daemon_urls(&view)?);
         Some(Vec::from_iter(urls).join(" ").replace("//127.0.0.1:", ""))
     }

@@ -3,8 +3,8 @@
 //! The handlers in this file answer from the last round or from history. Only the pages of tasks, workers and log lines
 //! (`view`) make the monitor send requests to a node, and those requests are limited.
 //!
-//! `shared.seen()` returns the result of the last round. `shared.gate` checks logins, and `shared.hub` sends updates to
-//! the open pages.
+//! `shared.latest_model()` returns the result of the last round. `shared.gate` checks logins, and `shared.hub` sends
+//! updates to the open pages.
 
 pub(crate) mod history;
 mod login;
@@ -154,7 +154,7 @@ struct ClusterAnswer<'a> {
 }
 
 async fn cluster(State(shared): State<Arc<Shared>>) -> Response {
-    match shared.seen() {
+    match shared.latest_model() {
         Some(model) => Json(ClusterAnswer { view: &model.view, monitor: &model.own }).into_response(),
         None => refuse(&no_round_yet()),
     }
@@ -162,8 +162,8 @@ async fn cluster(State(shared): State<Arc<Shared>>) -> Response {
 
 /// Tells a probe, which needs no login, whether this monitor works. The answer says nothing about the cluster.
 async fn health(State(shared): State<Arc<Shared>>) -> Response {
-    let since_last_round = shared.silence();
-    let has_own_troubles = shared.seen().is_some_and(|model| !model.own.troubles.is_empty());
+    let since_last_round = shared.time_since_last_round();
+    let has_own_troubles = shared.latest_model().is_some_and(|model| !model.own.troubles.is_empty());
     let (code, status) = if since_last_round > LONGEST_ROUND + shared.interval {
         (StatusCode::SERVICE_UNAVAILABLE, HealthStatus::Failing)
     } else if has_own_troubles {
@@ -181,7 +181,7 @@ async fn health(State(shared): State<Arc<Shared>>) -> Response {
 
 /// Answers with the findings of the last round.
 async fn anomalies(State(shared): State<Arc<Shared>>) -> Response {
-    let Some(model) = shared.seen() else { return refuse(&no_round_yet()) };
+    let Some(model) = shared.latest_model() else { return refuse(&no_round_yet()) };
     let PageModel { view, findings, .. } = model.as_ref();
     let answer = serde_json::json!({ "round": view.round, "at": view.at, "anomalies": findings });
     Json(answer).into_response()
@@ -189,7 +189,7 @@ async fn anomalies(State(shared): State<Arc<Shared>>) -> Response {
 
 /// Answers with the verdict of the last round, its open incidents, and the service's last 24 hours.
 async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
-    let Some(model) = shared.seen() else { return refuse(&no_round_yet()) };
+    let Some(model) = shared.latest_model() else { return refuse(&no_round_yet()) };
     let ClusterView { round, at, service, cluster_ids, nodes, .. } = model.view.as_ref();
 
     let with_start = |incident: &triage::Incident| {
@@ -207,7 +207,7 @@ async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
     Json(serde_json::json!({
         "round": round,
         "at": at,
-        "age_ms": shared.silence().as_millis() as u64,
+        "age_ms": shared.time_since_last_round().as_millis() as u64,
         "cluster_ids": cluster_ids,
         "addresses": nodes.iter().map(|node| &node.address).collect::<Vec<_>>(),
         "service": service,
@@ -238,7 +238,7 @@ async fn stream(
     Query(query): Query<StreamQuery>,
     headers: HeaderMap,
 ) -> Response {
-    let Some(stream_slot) = shared.hub.enter() else {
+    let Some(stream_slot) = shared.hub.take_slot() else {
         let full = Problem::new(ErrorCode::Overloaded, "too many open event streams");
         return (StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "5")], refuse(&full))
             .into_response();
@@ -265,7 +265,7 @@ async fn stream(
         }
     };
 
-    if let (WatchedPage::Node(name), Some(model)) = (&watched, shared.seen()) {
+    if let (WatchedPage::Node(name), Some(model)) = (&watched, shared.latest_model()) {
         shared.hub.offer_node(name, || pages::draw_node(&model, name));
     }
     let events = shared.hub.watch(stream_slot, watched, last_id, end);

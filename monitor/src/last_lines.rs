@@ -38,7 +38,7 @@ struct NodeLogTail {
 
 impl LastLines {
     /// The lines of a node that are at least as severe as `level`, oldest first.
-    pub fn of(&self, address: &str, level: &str) -> Vec<LogLine> {
+    pub fn lines_of(&self, address: &str, level: &str) -> Vec<LogLine> {
         let rank = |level: &str| LEVELS.iter().position(|known| *known == level);
         let is_wanted = |line: &&LogLine| rank(&line.level) <= rank(level);
         let tails = self.0.lock();
@@ -95,7 +95,7 @@ pub(crate) async fn follow(shared: Arc<Shared>) {
             _ = ticks.tick() => {}
         }
 
-        let Some(model) = shared.seen() else { continue };
+        let Some(model) = shared.latest_model() else { continue };
         shared.last_lines.retain(|address| model.view.node_at(address).is_some());
         let requests = model.view.reporting().take(MAX_NODES).map(|(node, report)| {
             let boot_nonce = report.status.boot_nonce.as_str();
@@ -103,7 +103,7 @@ pub(crate) async fn follow(shared: Arc<Shared>) {
             async move {
                 let next = shared.last_lines.next(&node.address, boot_nonce);
                 let ask =
-                    |path: String| async move { shared.asker.ask(node, &path, ANSWER_BYTES).await.ok() };
+                    |path: String| async move { shared.reader.ask(node, &path, ANSWER_BYTES).await.ok() };
                 // A node that does not answer now is asked again shortly.
                 if let Some(lines) = fetch_newest(next, ask).await {
                     shared.last_lines.append(&node.address, boot_nonce, lines);
@@ -163,12 +163,12 @@ mod tests {
         last.append("a", "boot-1", told(2, &[(1, "INFO"), (2, "ERROR")]));
         assert_eq!((last.next("a", "boot-1"), last.next("a", "boot-2")), (Some(2), None));
         last.append("a", "boot-2", told(1, &[(1, "WARN")]));
-        let seqs = |level| last.of("a", level).iter().map(|line| line.seq).collect::<Vec<_>>();
+        let seqs = |level| last.lines_of("a", level).iter().map(|line| line.seq).collect::<Vec<_>>();
         assert_eq!((seqs("INFO"), seqs("WARN"), seqs("ERROR")), (vec![1, 2, 1], vec![2, 1], vec![2]));
         let many: Vec<(u64, &str)> = (2..500).map(|seq| (seq, "INFO")).collect();
         last.append("a", "boot-2", told(500, &many));
-        assert_eq!(last.of("a", "INFO").len(), KEPT_LINES);
+        assert_eq!(last.lines_of("a", "INFO").len(), KEPT_LINES);
         last.retain(|_| false);
-        assert!(last.of("a", "INFO").is_empty());
+        assert!(last.lines_of("a", "INFO").is_empty());
     }
 }

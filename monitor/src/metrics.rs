@@ -145,7 +145,7 @@ impl MonitorMetrics {
     }
 
     /// Updates the metrics from one round.
-    pub fn take(
+    pub fn record_round(
         &self,
         reports: &[NodeReport],
         round: &Round,
@@ -314,7 +314,7 @@ mod tests {
             if seconds > 2.0 {
                 answers.kill(3);
             }
-            observer.take(&answers.0, reports::after(seconds))
+            observer.observe_reports(&answers.0, reports::after(seconds))
         });
         let mut round = rounds.collect::<Vec<_>>().pop().unwrap();
         round.findings[0].evidence = vec!["it said @Channel".into()];

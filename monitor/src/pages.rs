@@ -155,7 +155,7 @@ pub fn cluster_page(model: &PageModel, range: Range, extras: &ClusterPageExtras)
         runs: runs::newest(model, extras.runs.as_deref()),
         charts: charts::charts(model, Subject::Cluster, range, &extras.past),
         nodes: table::nodes(model),
-        findings: findings::now(model),
+        findings: findings::current(model),
         topology: topology::topology(model),
         recovery: daemon::recovery(model),
         protection: protection::line(model),
@@ -230,7 +230,7 @@ pub fn draw(model: &PageModel, watched: &BTreeSet<String>) -> RenderedParts {
         ("day", incidents::day(model).render()),
         ("verdict", verdict(model).render()),
         ("nodes", table::nodes(model).render()),
-        ("findings", findings::now(model).render()),
+        ("findings", findings::current(model).render()),
         ("links", links::links(view).render()),
     ];
     let cluster = parts.into_iter().filter_map(|(id, text)| Some((id, text.ok()?))).collect();
@@ -287,7 +287,7 @@ fn frame(model: &PageModel, title: &str, here: NavSection, stream: String) -> Fr
 }
 
 /// The frame of a page that polls for updates.
-fn polled(model: &PageModel, title: &str, here: NavSection) -> Frame {
+fn polling_frame(model: &PageModel, title: &str, here: NavSection) -> Frame {
     let mut frame = frame(model, title, here, PLAIN_STREAM.into());
     frame.poll_seconds = POLL_SECONDS;
     frame

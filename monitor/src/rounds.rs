@@ -14,7 +14,7 @@ use crate::cluster_history::{self, ClusterHistory};
 use crate::config::MonitorConfig;
 use crate::discovery::sources::{NodesFile, NodesName, resolve};
 use crate::discovery::{Seeds, SourceState};
-use crate::history::sample::{OwnFigures, Sampler, above_info};
+use crate::history::sample::{OwnFigures, Sampler, count_above_info};
 use crate::history::{FindingEnd, FindingStart, HistoryError, Record};
 use crate::incidents::{Changes, Inputs, Recorder};
 use crate::journal::Journal;
@@ -68,7 +68,7 @@ impl Discovery {
     async fn refresh_seeds(&mut self) -> Vec<Change> {
         let mut changes = Vec::new();
         if let Some(file) = &mut self.file
-            && let Some(outcome) = file.changed().await
+            && let Some(outcome) = file.read_if_changed().await
         {
             if let Err(why) = &outcome
                 && !self.seeds.sources().iter().any(|source| source.error.as_ref() == Some(why))
@@ -83,7 +83,7 @@ impl Discovery {
         }
 
         if let Some(dns_name) = &mut self.dns_name
-            && let Some(outcome) = dns_name.due().await
+            && let Some(outcome) = dns_name.resolve_if_due().await
         {
             let name = dns_name.name().to_owned();
             changes.extend(self.seeds.set("dns", &name, outcome));
@@ -107,7 +107,7 @@ impl Discovery {
         } else {
             tokio::join!(resolve(&unlisted_members), resolve(&silent_seeds))
         };
-        self.roster.learn(view, cluster_id, |address| {
+        self.roster.update_members(view, cluster_id, |address| {
             resolved_members.get(address).is_some_and(|of_member| {
                 resolved_seeds.values().flatten().any(|of_seed| of_member.contains(of_seed))
             })
@@ -133,7 +133,7 @@ pub(crate) async fn run(
 ) -> Infallible {
     let known = journal.as_ref().and_then(Journal::known_cluster);
     let new_observer =
-        |known| Observer::new(config.limits.clone(), config.interval.as_secs_f64()).knowing(known);
+        |known| Observer::new(config.limits.clone(), config.interval.as_secs_f64()).with_known_cluster(known);
     let mut observer = new_observer(known);
     let monitor_started = Instant::now();
     let mut clocks = ClockWatch::default();
@@ -161,12 +161,12 @@ pub(crate) async fn run(
         let mut roster_changes = discovery.refresh_seeds().await;
         scraper.watch(discovery.roster.targets());
         let mut reports = scraper.round().await;
-        roster_changes.extend(discovery.roster.settle(&mut reports));
+        roster_changes.extend(discovery.roster.apply_moves_and_filter_answers(&mut reports));
         let input = observer_input(shared, config, &scraper, &recorder, reports);
 
         // When the wall clock jumps, the observer starts over, as after a restart. It measures durations by the rounds'
         // timestamps, so a jump forward would look like a long stall, and a jump back would prolong every wait.
-        if let Some(step) = clocks.step(input.at, monitor_started.elapsed()) {
+        if let Some(step) = clocks.detect_step(input.at, monitor_started.elapsed()) {
             program::passing!(
                 warn,
                 seconds = step.as_secs(),
@@ -195,7 +195,7 @@ pub(crate) async fn run(
         // Store the round.
         let took = round_started.elapsed();
         let mut incident_changes = record_incidents(shared, &mut recorder, &round);
-        incident_changes.entries.extend(cluster_history.changes.take(&round.view.changes));
+        incident_changes.entries.extend(cluster_history.changes.add_reported(&round.view.changes));
         let cluster_at = time_for_retention(&mut clocks, &round.view, monitor_started.elapsed());
         shared.history.record(Record {
             cluster_at,
@@ -211,7 +211,7 @@ pub(crate) async fn run(
             rounds,
             dropped_rounds,
             process: process_meter.measure_if_due(),
-            history: shared.history.standing(),
+            history: shared.history.status(),
             sources: discovery.sources(),
             troubles: Vec::new(),
         }
@@ -219,9 +219,9 @@ pub(crate) async fn run(
 
         // Publish the round to the metrics and the pages.
         let records = recorder.records();
-        shared.metrics.take(&input.reports, &round, &own, &records);
-        cluster_history.take(&round);
-        shared.show(PageModel {
+        shared.metrics.record_round(&input.reports, &round, &own, &records);
+        cluster_history.record_round(&round);
+        shared.publish_round(PageModel {
             cluster_name: config.cluster_name.clone(),
             view: round.view,
             findings: round.findings,
@@ -263,7 +263,7 @@ fn observer_input(
     // These statements reach the observer without passing through a node: the monitor's own, and the daemons'.
     let mut direct = Stated::default();
     direct.statements.extend(program::condition::statement(Program::Monitor, ""));
-    if let Some(daemon_state) = daemon.and_then(|daemon| daemon.standing.as_ref().ok()) {
+    if let Some(daemon_state) = daemon.and_then(|daemon| daemon.health.as_ref().ok()) {
         direct.statements.extend(daemon_state.statements.iter().cloned());
     }
     direct.bound();
@@ -289,10 +289,10 @@ async fn load_earlier_runs(
     let from = now.checked_sub(SignedDuration::from_hours(LOADED_HOURS)).unwrap_or(now);
     let stored = shared
         .history
-        .recall_incidents(now)
+        .load_recorder_state(now)
         .await
         .inspect_err(|error| program::passing!(warn, %error, "earlier incidents can't be read"));
-    let mut recorder = Recorder::recall(
+    let mut recorder = Recorder::restore(
         stored.unwrap_or_default(),
         SignedDuration::from_secs_f64(shared.interval.as_secs_f64()),
         now,
@@ -306,7 +306,7 @@ async fn load_earlier_runs(
         program::passing!(warn, %error, "who led before is not known");
     }
     match shared.history.changes(from, Timestamp::MAX, change_log::MAX_KEPT).await {
-        Ok(changes) => cluster_history.changes.recall(changes),
+        Ok(changes) => cluster_history.changes.add_stored(changes),
         Err(error) => program::passing!(warn, %error, "earlier changes can't be read"),
     }
     (cluster_history, recorder)
@@ -331,7 +331,7 @@ async fn load_reigns(
         last_rounds.insert(Some(at), shared.history.last_round(Some(at)).await?);
     }
 
-    cluster_history.recall_reigns(&events, |before| last_rounds.get(&before).copied().flatten());
+    cluster_history.restore_reigns(&events, |before| last_rounds.get(&before).copied().flatten());
     Ok(())
 }
 
@@ -352,7 +352,7 @@ fn roster_event(change: &Change, at: Timestamp) -> Event {
 /// While such a jump keeps old measurements from being deleted, this function raises a condition.
 fn time_for_retention(clocks: &mut ClockWatch, view: &ClusterView, uptime: Duration) -> Option<Timestamp> {
     let nodes_time = view.time_of_most_nodes()?;
-    let plausible_time = clocks.believed(nodes_time, uptime)?;
+    let plausible_time = clocks.believed_time(nodes_time, uptime)?;
 
     let suspended = Reason::RetentionSuspended.about("measurements");
     if let Some(days) = days_of_jump(nodes_time, plausible_time) {
@@ -384,7 +384,7 @@ fn history_record(
     Record {
         at,
         cluster_at: None,
-        samples: sampling.take(&round.view, above_info(&round.findings), own),
+        samples: sampling.sample_round(&round.view, count_above_info(&round.findings), own),
         events: round.events.clone(),
         incidents,
         begun: round.begun.iter().map(|finding| FindingStart { finding: finding.clone(), at }).collect(),
@@ -399,9 +399,9 @@ fn record_incidents(shared: &Shared, recorder: &mut Recorder, round: &Round) -> 
     let inputs = Inputs {
         daemon: daemon.as_ref(),
         lines: shared.last_lines.take_fresh(&round.view),
-        actions: shared.actions.take_done(),
+        actions: shared.actions.take_timeline_entries(),
         divergences: std::mem::take(&mut shared.divergences.lock()),
         runs: runs.as_ref().map_or(&[], |page| &page.runs),
     };
-    recorder.take(round, inputs)
+    recorder.record_round(round, inputs)
 }

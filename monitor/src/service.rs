@@ -77,7 +77,7 @@ pub struct Service {
     /// Fetches the nodes' reports in each round.
     scraper: Scraper,
     /// Fetches the data for a page from the nodes.
-    asker: CoordinatorReader,
+    reader: CoordinatorReader,
     /// Writes the files in the output directory. `None` if there is no such directory.
     journal: Option<Journal>,
     history: History,
@@ -97,7 +97,7 @@ impl Service {
 
         let access = client::http::Access::from_flags(config.token_file.as_deref(), config.ca.as_deref())
             .map_err(ScraperError::from)?;
-        let asker = CoordinatorReader::new(access.clone(), config.secure)?;
+        let reader = CoordinatorReader::new(access.clone(), config.secure)?;
         let scraper = Scraper::with_access(config.nodes.clone(), config.timeout, access, config.secure)?;
 
         let journal = config.output_dir.as_deref().map(Journal::open).transpose()?;
@@ -126,7 +126,7 @@ impl Service {
         if !address.ip().is_loopback() && gate.is_open() {
             program::passing!(warn, %address, "anyone who can reach this port can read every page: set `enable_auth`, or listen on 127.0.0.1");
         }
-        Ok(Service { config, listener, scraper, asker, journal, history, gate, tls })
+        Ok(Service { config, listener, scraper, reader, journal, history, gate, tls })
     }
 
     pub fn address(&self) -> Result<SocketAddr, ServiceError> {
@@ -135,10 +135,10 @@ impl Service {
 
     /// Watches the cluster and serves the pages until `end` is cancelled.
     pub async fn run(self, end: CancellationToken) -> Result<(), ServiceError> {
-        let Service { config, listener, scraper, asker, mut journal, history, gate, tls } = self;
+        let Service { config, listener, scraper, reader, mut journal, history, gate, tls } = self;
         let began = jiff::Timestamp::now();
         let actions = crate::actions::Actions::new(&config)?;
-        let shared = Shared::new(&config, history.clone(), gate, asker, actions, end.clone())?;
+        let shared = Shared::new(&config, history.clone(), gate, reader, actions, end.clone())?;
         shared.metrics.show_links(&config.links);
         if let Some(tls) = &tls {
             shared.metrics.show_certificate(tls.clone());

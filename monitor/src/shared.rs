@@ -36,7 +36,7 @@ pub struct Shared {
     /// Cancelled when the monitor shuts down.
     pub end: CancellationToken,
     /// Fetches the data for a page from the nodes.
-    pub asker: CoordinatorReader,
+    pub reader: CoordinatorReader,
     /// The last list of the newest runs that a node returned. The overview keeps showing it when no node answers.
     pub newest_runs: RwLock<Option<Arc<RunPage>>>,
     /// The newest lines of the nodes' logs.
@@ -60,7 +60,7 @@ impl Shared {
         config: &MonitorConfig,
         history: History,
         gate: Gate,
-        asker: CoordinatorReader,
+        reader: CoordinatorReader,
         actions: crate::actions::Actions,
         end: CancellationToken,
     ) -> Result<Arc<Self>, MetricsError> {
@@ -74,7 +74,7 @@ impl Shared {
             gate,
             metrics: MonitorMetrics::new()?,
             end,
-            asker,
+            reader,
             newest_runs: RwLock::default(),
             last_lines: LastLines::default(),
             actions,
@@ -87,7 +87,7 @@ impl Shared {
     }
 
     /// The result of the latest round. `None` until the first round has ended.
-    pub fn seen(&self) -> Option<Arc<PageModel>> {
+    pub fn latest_model(&self) -> Option<Arc<PageModel>> {
         self.latest_model.read().clone()
     }
 
@@ -99,13 +99,13 @@ impl Shared {
         limit: usize,
     ) -> Result<Vec<IncidentRecord>, HistoryError> {
         let stored = self.history.incidents(from, to, limit).await?;
-        let model = self.seen();
+        let model = self.latest_model();
         let recent = model.as_ref().map_or(&[][..], |model| &model.records[..]);
         Ok(listing::newest(stored, recent, from..to, limit))
     }
 
     /// The time since the last round ended, or since the start if none has.
-    pub fn silence(&self) -> Duration {
+    pub fn time_since_last_round(&self) -> Duration {
         self.last_round_at.read().elapsed()
     }
 
@@ -120,7 +120,7 @@ impl Shared {
     }
 
     /// Publishes a round to the metrics, the event streams and the request handlers.
-    pub fn show(&self, model: PageModel) {
+    pub fn publish_round(&self, model: PageModel) {
         self.metrics.show_verdict(&model);
         self.hub.publish(pages::draw(&model, &self.hub.watched_nodes()));
         *self.latest_model.write() = Some(Arc::new(model));

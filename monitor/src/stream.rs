@@ -194,7 +194,7 @@ impl Hub {
     }
 
     /// Takes a slot for one more stream, if one is free.
-    pub fn enter(self: &Arc<Self>) -> Option<StreamSlot> {
+    pub fn take_slot(self: &Arc<Self>) -> Option<StreamSlot> {
         let taken = self.streams.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |open| {
             (open < MAX_STREAMS).then_some(open + 1)
         });

@@ -158,7 +158,7 @@ async fn work(arguments: Arguments) -> anyhow::Result<u8> {
     let clock = Clock::start();
     let dir = &loaded.config.recovery_dir;
     let (audit, _instance_lock) = if arguments.dry_run {
-        (Audit::look(dir)?, None)
+        (Audit::open_read_only(dir)?, None)
     } else {
         let instance_lock = take_instance_lock(dir)?;
         // Create the folder for the nodes' logs early, because the disk may be full when a node must be started. If this

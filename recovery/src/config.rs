@@ -544,7 +544,7 @@ mod tests {
         assert!(rule.enabled);
         assert_eq!((rule.confirmations_rounds, rule.cooldown_ms, loaded.policy.max_attempts), (2, 60_000, 5));
         assert!(FaultKind::ALL.iter().all(|kind| loaded.policy.rule(*kind).enabled) && loaded.policy.backup);
-        let waits = |spec: &Option<ProcessSpec>| spec.as_ref().is_some_and(|spec| spec.only_if_here);
+        let waits = |spec: &Option<ProcessSpec>| spec.as_ref().is_some_and(|spec| spec.may_be_on_other_host);
         assert!(loaded.actuators.values().all(waits), "their data may come to be here");
         assert!(
             loaded.warnings.iter().any(|w| w.starts_with("node-1: no actuator yet")),
@@ -625,7 +625,7 @@ mod tests {
         assert_eq!(spec.log_file, dir.path().join("logs/n1.log"));
         // A name that can't be resolved yet may turn out to be this host's.
         let loaded = load(&file("n1", "no-such-host.invalid", &data_dir)).unwrap();
-        assert!(loaded.actuators["n1"].as_ref().unwrap().only_if_here);
+        assert!(loaded.actuators["n1"].as_ref().unwrap().may_be_on_other_host);
         let warnings = loaded.warnings.join("; ");
         assert!(warnings.contains("no-such-host.invalid:1 can't be resolved"), "{warnings}");
         // 192.0.2.0/24 belongs to documentation: no host has it.

@@ -157,7 +157,7 @@ impl Driver {
         let actuators = Actuators::new(&loaded.actuators, &loaded.config.recovery_dir, !options.dry_run)
             .with_engines(loaded.engines.clone());
         let mut observer = Observer::new(&loaded.config, actuators.clone(), options.interval)?;
-        observer.detector.memory.recall_maintenance(audit.history().maintenance);
+        observer.detector.memory.restore_maintenance(audit.history().maintenance);
         let executor = Executor::new(&loaded.config, actuators.clone())?;
         let tracker = Tracker::restore(audit.history());
 
@@ -416,7 +416,7 @@ impl Driver {
         Reason::RepairHalted.about("").set(message, "Free space in `recovery_dir`, or make it writable.");
         if halted.is_some() {
             for plan in decision.start.drain(..) {
-                self.tracker.step_ended(&plan.id);
+                self.tracker.drop_repair(&plan.id);
             }
         }
         let since_ms = self.halted_since_ms.unwrap_or_else(|| self.clock.now_ms());
@@ -454,7 +454,7 @@ impl Driver {
         }));
         sender::leave_halt_to_disk(&mut alerts, |node| self.actuators.shares_disk_with(node));
         if observation.reports().next().is_none() {
-            sender::keep_to_own_host(&mut alerts, &self.actuators.guarded());
+            sender::keep_to_own_host(&mut alerts, &self.actuators.startable_nodes());
         }
 
         let mut published = self.shared.published.write();
@@ -480,7 +480,7 @@ impl Driver {
     /// starts at once.
     fn follow_members(&mut self, observation: &Observation) -> bool {
         let Some(cluster_id) = &self.audit.history().cluster_id else { return false };
-        let has_missed = self.observer.members.learn(&observation.cluster, cluster_id);
+        let has_missed = self.observer.members.update_from_round(&observation.cluster, cluster_id);
         if has_missed {
             self.shared.wake.notify_one();
         }
@@ -493,7 +493,7 @@ impl Driver {
     /// What this daemon tells the other daemons about itself.
     fn own_state(&self) -> DaemonState {
         DaemonState {
-            guards: self.actuators.guarded(),
+            guards: self.actuators.startable_nodes(),
             token_expires_at: self.observer.token_expires_at(),
             limits: self.changed_limits.clone(),
             ..DaemonState::default()
@@ -562,7 +562,7 @@ impl Driver {
             let cluster = observation.cluster.clone();
             self.running.spawn(async move {
                 let scope = IncidentScope::new(incident.as_ref().unwrap_or(&plan.id), span.as_ref());
-                let result = scope.run(executor.take(&step, &authority, &sources, &cluster)).await;
+                let result = scope.run(executor.carry_out(&step, &authority, &sources, &cluster)).await;
                 if let (Some(span), Err(error)) = (&mut span, &result) {
                     span.fail(error.to_string());
                 }
@@ -574,7 +574,7 @@ impl Driver {
     /// Passes the result of a step to the tracker, and writes it to the audit.
     fn record_step_result(&mut self, ended: Result<StepResult, tokio::task::JoinError>) {
         let Ok(StepResult { plan, step, result }) = ended else { return };
-        if let Some(record) = self.tracker.take_answer(&plan, &step, result, self.clock.now())
+        if let Some(record) = self.tracker.handle_step_result(&plan, &step, result, self.clock.now())
             && let Err(e) = self.write_all(&[record])
         {
             program::passing!(error, error = %e, "an outcome can't be written yet");
@@ -612,7 +612,7 @@ impl Driver {
         self.audit.write(record.clone())?;
         self.shared.metrics.count_record(&record);
         self.traces.log(&record, || log(&record));
-        self.traces.take(&record, self.audit.history());
+        self.traces.add_record(&record, self.audit.history());
 
         let mut published = self.shared.published.write();
         published.brake = self.audit.history().brake.clone();

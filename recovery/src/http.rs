@@ -475,7 +475,7 @@ async fn alertmanager(State(api): State<Api>, bytes: Bytes) -> Response {
         return refuse(ErrorCode::Validation, why);
     }
     api.note_watchdog(&webhook);
-    webhook.alerts.iter().for_each(|alert| api.shared.test_alert.hear(&alert.labels));
+    webhook.alerts.iter().for_each(|alert| api.shared.test_alert.on_alert_received(&alert.labels));
     let new_alerts = api.remember_and_count_new_alerts(&webhook);
     if new_alerts > 0 {
         api.shared.wake.notify_one();

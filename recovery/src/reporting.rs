@@ -45,7 +45,7 @@ pub fn report(ledger: &mut Ledger, round: &Round<'_>, decision: &mut Decision) -
     };
     let (planned_findings, _proofs) = findings_of(observation, history);
     let findings = [planned_findings, observation.notices.clone()].concat();
-    let incidents = ledger.take(&observation.cluster, &findings, &accounts).incidents;
+    let incidents = ledger.update(&observation.cluster, &findings, &accounts).incidents;
     assign_incidents(ledger, round, &accounts.claims, decision);
 
     let asks_for_operator =
@@ -123,7 +123,7 @@ fn claim(plan: &PlanView, history: &IncidentHistory) -> Claim {
         state,
         evidence: plan.evidence.clone(),
         instruction: if plan.instruction.is_empty() { &plan.why } else { &plan.instruction }.clone(),
-        ..Claim::naming(Source::Plan, history.incident_of(&plan.id), subject(plan))
+        ..Claim::identifying(Source::Plan, history.incident_of(&plan.id), subject(plan))
     }
 }
 

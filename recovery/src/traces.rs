@@ -74,7 +74,7 @@ impl RepairTraces {
     }
 
     /// Adds a written record to its trace, and ends the traces of incidents that are no longer open.
-    pub(crate) fn take(&mut self, record: &Record, history: &IncidentHistory) {
+    pub(crate) fn add_record(&mut self, record: &Record, history: &IncidentHistory) {
         let event = match record.phase {
             Phase::Seen => self.child_span(&record.id, "recovery.detected"),
             Phase::NeedsPerson => self.child_span(&record.id, "recovery.needs_operator"),

@@ -112,7 +112,7 @@ impl Answers {
 /// Runs the detectors on one simulated round after another.
 pub struct Scene {
     /// The number of nodes in the cluster.
-    pub of: usize,
+    pub node_count: usize,
     /// The number of the node that leads.
     pub leader: usize,
     pub term: u64,
@@ -131,7 +131,7 @@ impl Scene {
     /// A cluster of `node_count` nodes, led by node-2 in term 7.
     pub fn new(node_count: usize) -> Self {
         Scene {
-            of: node_count,
+            node_count,
             leader: 2,
             term: 7,
             interval_seconds: 1.0,
@@ -146,11 +146,11 @@ impl Scene {
     pub fn round(&mut self, change: impl FnOnce(&mut Answers)) -> (ClusterView, Vec<Finding>) {
         self.round += 1;
         let seconds = self.round as f64 * self.interval_seconds;
-        let mut answers = Answers::healthy(self.of, self.leader, self.term, seconds);
+        let mut answers = Answers::healthy(self.node_count, self.leader, self.term, seconds);
         change(&mut answers);
         let view = ClusterView::join(&answers.0, &self.memory, self.round, reports::after(seconds));
-        self.memory.learn(&view);
-        self.memory.learn_cluster(&view);
+        self.memory.record_round(&view);
+        self.memory.record_cluster_identity(&view);
         let findings = detect_all(&view, &self.window, &self.limits);
         self.window.push(&view);
         (view, findings)

@@ -87,7 +87,7 @@ impl Detector {
     }
 
     /// Joins a round's input into a view, and runs the detectors on it. The view is also remembered for later rounds.
-    pub fn see(&mut self, input: &Input) -> (ClusterView, Vec<Finding>) {
+    pub fn detect(&mut self, input: &Input) -> (ClusterView, Vec<Finding>) {
         self.round += 1;
         self.memory.note_host_facts(&input.accounts.host_facts, input.at);
 
@@ -96,12 +96,12 @@ impl Detector {
         view.daemon_error.clone_from(&input.daemon_error);
         view.token_expires_at = input.token_expires_at;
         view.own_statements.clone_from(&input.own_statements);
-        view.hear_daemons(input.daemons.iter().cloned());
-        self.changes.take(&view);
+        view.add_daemon_facts(input.daemons.iter().cloned());
+        self.changes.add_round(&view);
         view.changes = self.changes.clone();
 
         let findings = detect_all(&view, &self.window, &self.limits);
-        self.memory.learn(&view);
+        self.memory.record_round(&view);
         self.window.push(&view);
         (view, findings)
     }
@@ -131,7 +131,7 @@ impl Observer {
     }
 
     /// Tells the observer which cluster it watched before its restart.
-    pub fn knowing(mut self, cluster: Option<KnownCluster>) -> Self {
+    pub fn with_known_cluster(mut self, cluster: Option<KnownCluster>) -> Self {
         self.detector.memory.set_cluster(cluster);
         self
     }
@@ -148,15 +148,15 @@ impl Observer {
     }
 
     /// Calls [`Observer::observe`] with an input that has only the nodes' answers.
-    pub fn take(&mut self, reports: &[NodeReport], at: Timestamp) -> Round {
+    pub fn observe_reports(&mut self, reports: &[NodeReport], at: Timestamp) -> Round {
         self.observe(&Input { at, reports: reports.to_vec(), ..Input::default() })
     }
 
     /// Judges one round: runs the detectors, updates the incidents, and lists what has changed since the last round.
     pub fn observe(&mut self, input: &Input) -> Round {
         let at = input.at;
-        let (mut view, mut found) = self.detector.see(input);
-        self.detector.memory.learn_cluster(&view);
+        let (mut view, mut found) = self.detector.detect(input);
+        self.detector.memory.record_cluster_identity(&view);
 
         if self.ledger.role() == Role::Command {
             // A command has no configured limits, so it takes those of a running daemon and reports no difference.
@@ -173,7 +173,7 @@ impl Observer {
         }
 
         let before = self.ledger.recent_findings();
-        let Update { incidents, closed, reopened } = self.ledger.take(&view, &found, &input.accounts);
+        let Update { incidents, closed, reopened } = self.ledger.update(&view, &found, &input.accounts);
         let after = self.ledger.recent_findings();
 
         // The view's advice and findings come from the incidents. Add them before the view becomes immutable.

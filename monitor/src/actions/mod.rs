@@ -72,7 +72,7 @@ pub struct Actions {
     configured_daemon: Option<ConfiguredDaemon>,
     /// Each operator with the hash of the session's secret, the newest first.
     sessions: Mutex<VecDeque<([u8; 32], Operator)>>,
-    /// The entries for the orders that were sent, until [`Actions::take_done`] collects them.
+    /// The entries for the orders that were sent, until [`Actions::take_timeline_entries`] collects them.
     new_timeline_entries: Mutex<Vec<TimelineEntry>>,
 }
 
@@ -121,7 +121,7 @@ impl Actions {
     }
 
     /// The timeline entries for the orders that were sent since the last call.
-    pub fn take_done(&self) -> Vec<TimelineEntry> {
+    pub fn take_timeline_entries(&self) -> Vec<TimelineEntry> {
         std::mem::take(&mut self.new_timeline_entries.lock())
     }
 
@@ -204,7 +204,7 @@ impl Actions {
     /// Sends an order and records it. Returns the result as a message for the operator.
     pub(crate) async fn carry_out(&self, order: &Order, operator: &Operator) -> Result<String, String> {
         if operator.is_logged_in()
-            && let Some(why) = order.distrust()
+            && let Some(why) = order.reason_to_withhold_token()
         {
             return Err(why);
         }
@@ -384,9 +384,7 @@ fn nodes_ask_for_tokens(model: &PageModel) -> bool {
 
 /// Whether the daemon says in its status that it requires a token.
 fn daemon_asks_for_token(model: &PageModel) -> bool {
-    model
-        .daemon()
-        .is_some_and(|daemon| daemon.standing.as_ref().is_ok_and(|standing| standing.requires_token))
+    model.daemon().is_some_and(|daemon| daemon.health.as_ref().is_ok_and(|health| health.requires_token))
 }
 
 #[cfg(test)]

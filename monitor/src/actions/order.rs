@@ -60,7 +60,7 @@ impl Order {
     }
 
     /// Says why the recipient may not get an operator's token, or none if it may.
-    pub(crate) fn distrust(&self) -> Option<String> {
+    pub(crate) fn reason_to_withhold_token(&self) -> Option<String> {
         let Recipient::Daemon(daemon) = &self.recipient else { return None };
         (!daemon.takes_tokens()).then(|| {
             format!(

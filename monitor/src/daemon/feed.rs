@@ -33,16 +33,16 @@ pub struct Reading {
 
 impl Reading {
     /// The daemon's answers, unless the daemon is silent.
-    pub fn present(&self) -> Option<&Daemon> {
+    pub fn current_answers(&self) -> Option<&Daemon> {
         if self.failure.is_none() { self.answers.as_deref() } else { None }
     }
 
     pub fn health(&self) -> Option<&DaemonHealth> {
-        self.present()?.standing.as_ref().ok()
+        self.current_answers()?.health.as_ref().ok()
     }
 
     fn plans(&self) -> impl Iterator<Item = &Plan> {
-        self.present().into_iter().flat_map(|daemon| daemon.plans.iter().flatten())
+        self.current_answers().into_iter().flat_map(|daemon| daemon.plans.iter().flatten())
     }
 
     fn records(&self) -> impl Iterator<Item = &AuditRecord> {
@@ -65,7 +65,7 @@ pub struct AuditFeed {
 
 impl AuditFeed {
     pub fn new(readings: Vec<Reading>) -> Self {
-        let any_answers = readings.iter().any(|reading| reading.present().is_some());
+        let any_answers = readings.iter().any(|reading| reading.current_answers().is_some());
         AuditFeed { joined: any_answers.then(|| join(&readings)), readings }
     }
 
@@ -82,7 +82,7 @@ impl AuditFeed {
     /// The facts that each daemon has last told the monitor itself. They are known while no node answers, too.
     pub fn heard_daemons(&self, now: Timestamp) -> Vec<HeardDaemon> {
         let heard = |reading: &Reading| {
-            let health = reading.answers.as_ref()?.standing.as_ref().ok()?;
+            let health = reading.answers.as_ref()?.health.as_ref().ok()?;
             let age_ms = u64::try_from(now.duration_since(reading.at).as_millis()).unwrap_or(0);
             Some(HeardDaemon::new(health.id.clone(), age_ms, health.facts.clone()?))
         };
@@ -202,7 +202,7 @@ fn join(readings: &[Reading]) -> Daemon {
     Daemon {
         records,
         plans,
-        standing: joined_health(readings).ok_or_else(|| "no daemon gave its status".into()),
+        health: joined_health(readings).ok_or_else(|| "no daemon gave its status".into()),
     }
 }
 
@@ -245,7 +245,7 @@ mod tests {
         let daemon = Daemon {
             records: [30, 10].map(seen).iter().map(AuditRecord::read).collect(),
             plans: Ok(vec![Plan { id: format!("{node}30"), nodes: vec!["b".into()], ..Plan::default() }]),
-            standing: Ok(DaemonHealth { nodes_reporting: 1, ..DaemonHealth::default() }),
+            health: Ok(DaemonHealth { nodes_reporting: 1, ..DaemonHealth::default() }),
         };
         let contact =
             Contact { url: format!("http://{node}:1"), guards: vec![node.into()], ..Contact::default() };
@@ -293,7 +293,7 @@ mod tests {
     fn the_facts_of_a_daemon_grow_old_while_it_is_silent() {
         let health =
             DaemonHealth { id: "d1".into(), facts: Some(Default::default()), ..DaemonHealth::default() };
-        let answers = Daemon { records: Vec::new(), plans: Ok(Vec::new()), standing: Ok(health) };
+        let answers = Daemon { records: Vec::new(), plans: Ok(Vec::new()), health: Ok(health) };
         let reading =
             Reading { answers: Some(answers.into()), failure: Some("refused".into()), ..Reading::default() };
 

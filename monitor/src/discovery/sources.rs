@@ -36,7 +36,7 @@ impl NodesFile {
     }
 
     /// The file's addresses, or none if it has not changed since it was last read.
-    pub async fn changed(&mut self) -> Option<Result<Vec<String>, String>> {
+    pub async fn read_if_changed(&mut self) -> Option<Result<Vec<String>, String>> {
         let metadata = match tokio::fs::metadata(&self.path).await {
             Ok(metadata) => metadata,
             Err(error) => {
@@ -114,7 +114,7 @@ impl NodesName {
     }
 
     /// Resolves the name, or returns none if the next lookup is not due yet.
-    pub async fn due(&mut self) -> Option<Result<Vec<String>, String>> {
+    pub async fn resolve_if_due(&mut self) -> Option<Result<Vec<String>, String>> {
         if self.last_lookup.is_some_and(|at| at.elapsed() < LOOKUP_INTERVAL) {
             return None;
         }
@@ -174,21 +174,22 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "a:1\n").unwrap();
         let mut nodes = NodesFile::new(file.path().to_owned(), false);
-        assert_eq!(nodes.changed().await, Some(Ok(vec!["a:1".to_owned()])));
-        assert_eq!(nodes.changed().await, None);
+        assert_eq!(nodes.read_if_changed().await, Some(Ok(vec!["a:1".to_owned()])));
+        assert_eq!(nodes.read_if_changed().await, None);
         std::fs::write(file.path(), "a:1\nb:2\n").unwrap();
-        assert_eq!(nodes.changed().await, Some(Ok(vec!["a:1".to_owned(), "b:2".to_owned()])));
+        assert_eq!(nodes.read_if_changed().await, Some(Ok(vec!["a:1".to_owned(), "b:2".to_owned()])));
         file.close().unwrap();
-        assert!(nodes.changed().await.unwrap().unwrap_err().contains("No such file"));
+        assert!(nodes.read_if_changed().await.unwrap().unwrap_err().contains("No such file"));
     }
 
     #[tokio::test]
     async fn a_name_gives_every_address_it_has() {
         let mut name = NodesName::new("localhost:8080".into());
-        let found = name.due().await.unwrap().unwrap();
+        let found = name.resolve_if_due().await.unwrap().unwrap();
         assert!(found.contains(&"127.0.0.1:8080".to_owned()), "{found:?}");
-        assert!(name.due().await.is_none());
-        let error = NodesName::new("no-such-host.invalid:1".into()).due().await.unwrap().unwrap_err();
+        assert!(name.resolve_if_due().await.is_none());
+        let error =
+            NodesName::new("no-such-host.invalid:1".into()).resolve_if_due().await.unwrap().unwrap_err();
         assert!(error.contains("no-such-host.invalid"), "{error}");
         let resolved = resolve(&["localhost:1".into(), "127.0.0.1:1".into()]).await;
         assert!(resolved["localhost:1"].iter().any(|at| resolved["127.0.0.1:1"].contains(at)));
@@ -199,7 +200,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "\u{feff}[::1]:1\r\nb:2\r\n").unwrap();
         assert_eq!(
-            NodesFile::new(file.path().into(), false).changed().await.unwrap().unwrap(),
+            NodesFile::new(file.path().into(), false).read_if_changed().await.unwrap().unwrap(),
             ["[::1]:1", "b:2"]
         );
     }

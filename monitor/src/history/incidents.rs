@@ -240,7 +240,7 @@ pub(super) fn timeline(
 
 impl History {
     /// The stored state from which the incident recorder continues after a restart.
-    pub async fn recall_incidents(&self, now: Timestamp) -> Result<Changes, HistoryError> {
+    pub async fn load_recorder_state(&self, now: Timestamp) -> Result<Changes, HistoryError> {
         self.with_reader(QUERY_TIMEOUT, move |connection| {
             let sql = format!("SELECT incident, value FROM timeline ORDER BY at_ms DESC LIMIT {MAX_ENTRIES}");
             let rows: Vec<(Option<String>, String)> = connection

@@ -493,7 +493,7 @@ impl History {
     }
 
     /// The size and the health of history.
-    pub fn standing(&self) -> HistoryStatus {
+    pub fn status(&self) -> HistoryStatus {
         let shared = &self.shared;
         // The writer clears the error last. Reading it first keeps an empty, just reopened file from looking healthy.
         let error = shared.moved_file_warning().or_else(|| shared.error.lock().clone());

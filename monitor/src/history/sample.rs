@@ -74,8 +74,8 @@ pub struct Sampler {
 }
 
 impl Sampler {
-    /// Returns the samples of one round, and keeps its totals for the next. `findings` is the count of [`above_info`].
-    pub fn take(&mut self, view: &ClusterView, findings: usize, own: OwnFigures) -> Vec<Sample> {
+    /// Returns the samples of one round, and keeps its totals for the next. `findings` is the count of [`count_above_info`].
+    pub fn sample_round(&mut self, view: &ClusterView, findings: usize, own: OwnFigures) -> Vec<Sample> {
         let mut out = Samples { list: Vec::with_capacity(32 * view.nodes.len() + 16) };
         for node in &view.nodes {
             let name = node.name();
@@ -239,7 +239,7 @@ fn read_totals(report: &Report) -> Totals {
 }
 
 /// The number of findings that are more severe than info, which is the value of the metric `findings`.
-pub fn above_info(findings: &[triage::Finding]) -> usize {
+pub fn count_above_info(findings: &[triage::Finding]) -> usize {
     findings.iter().filter(|finding| finding.severity > Severity::Info).count()
 }
 
@@ -271,13 +271,13 @@ mod tests {
     fn counters_become_rates_between_two_reports_of_one_process() {
         let mut sampling = Sampler::default();
         let own = OwnFigures::default();
-        let first = sampling.take(&round(1.0, |_| {}), 0, own);
+        let first = sampling.sample_round(&round(1.0, |_| {}), 0, own);
         assert_eq!(value(&first, &metric::WRITES, Some("node-1")), None);
-        let second = sampling.take(&round(3.0, |_| {}), 0, own);
+        let second = sampling.sample_round(&round(3.0, |_| {}), 0, own);
         assert_eq!(value(&second, &metric::WRITES, Some("node-1")), Some(Value::Number(200.0)));
         let Some(Value::Number(p99)) = value(&second, &metric::COMMIT_P99, Some("node-2")) else { panic!() };
         assert!((1.0..=2.5).contains(&p99), "{p99}");
-        let third = sampling.take(
+        let third = sampling.sample_round(
             &round(4.0, |a| {
                 let report = a.report(1);
                 report.status.boot_nonce = "another".into();
@@ -294,8 +294,8 @@ mod tests {
     fn what_a_round_does_not_show_leaves_a_gap() {
         let mut sampling = Sampler::default();
         let own = OwnFigures { round_ms: 3.0, late_ms: 0.5 };
-        sampling.take(&round(1.0, |_| {}), 0, own);
-        let samples = sampling.take(
+        sampling.sample_round(&round(1.0, |_| {}), 0, own);
+        let samples = sampling.sample_round(
             &round(2.0, |a| {
                 a.kill(2);
             }),
@@ -308,7 +308,7 @@ mod tests {
         assert_eq!(value(&samples, &metric::REPORTING, None), Some(Value::Number(2.0)));
         assert_eq!(value(&samples, &metric::FINDINGS, None), Some(Value::Number(2.0)));
         assert_eq!(value(&samples, &metric::LATE, None), Some(Value::Number(0.5)));
-        let silent = sampling.take(
+        let silent = sampling.sample_round(
             &round(3.0, |a| {
                 a.fail(1, ScrapeFailure::Refused)
                     .fail(2, ScrapeFailure::Refused)
@@ -323,8 +323,8 @@ mod tests {
     #[test]
     fn every_metric_of_a_round_is_there_and_replicas_are_not_added_up() {
         let mut sampling = Sampler::default();
-        sampling.take(&round(1.0, |_| {}), 0, OwnFigures::default());
-        let samples = sampling.take(
+        sampling.sample_round(&round(1.0, |_| {}), 0, OwnFigures::default());
+        let samples = sampling.sample_round(
             &round(2.0, |a| {
                 for n in 1..=3 {
                     a.report(n).db.details.insert("lag_entries".into(), 5.into());

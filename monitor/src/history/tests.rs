@@ -51,7 +51,7 @@ fn finding() -> Finding {
 /// Waits until all that was handed over is written.
 fn settle(history: &History, rounds: u64) {
     let began = std::time::Instant::now();
-    while history.standing().rounds_written < rounds {
+    while history.status().rounds_written < rounds {
         assert!(began.elapsed() < Duration::from_secs(30), "waited 30 s for {rounds} rounds to be written");
         std::thread::sleep(Duration::from_millis(5));
     }
@@ -59,7 +59,7 @@ fn settle(history: &History, rounds: u64) {
 
 /// One sample for each second of the range, whose value is that second.
 fn fill(history: &History, seconds: std::ops::Range<i64>) {
-    let before = history.standing().rounds_written;
+    let before = history.status().rounds_written;
     let count = (seconds.end - seconds.start) as u64;
     for (n, second) in seconds.enumerate() {
         let samples = vec![
@@ -206,7 +206,7 @@ async fn a_damaged_file_is_put_aside_and_another_program_s_is_refused() {
     bytes[..64].fill(0xa5);
     std::fs::write(&path, &bytes).unwrap();
     let history = History::open(Some(&path), &Settings::default()).unwrap();
-    let aside = history.standing().put_aside.unwrap();
+    let aside = history.status().put_aside.unwrap();
     assert_eq!(std::fs::read(aside).unwrap(), bytes);
     fill(&history, 0..5);
     history.close();
@@ -285,7 +285,7 @@ fn a_history_without_a_round_closes_in_peace() {
     for _ in 0..2 {
         let history = History::open(Some(&path), &Settings::default()).unwrap();
         history.close();
-        assert_eq!((history.standing().rounds_lost, history.standing().error), (0, None));
+        assert_eq!((history.status().rounds_lost, history.status().error), (0, None));
     }
 }
 
@@ -298,11 +298,11 @@ fn a_file_that_a_failed_checkpoint_invalidated_is_opened_again_and_has_each_roun
     let fail_next_commit = "SET checkpoint_threshold = '1B'; SET debug_checkpoint_abort = 'before_header'";
     history.shared.reader.lock().as_ref().unwrap().execute_batch(fail_next_commit).unwrap();
     let (mut rounds, mut has_failed) = (3, false);
-    while !has_failed || history.standing().error.is_some() {
-        assert!(rounds < 300, "{:?}", history.standing());
+    while !has_failed || history.status().error.is_some() {
+        assert!(rounds < 300, "{:?}", history.status());
         history.record(record(after(rounds), vec![sample(&metric::PENDING, None, 1.0)]));
         std::thread::sleep(Duration::from_millis(100));
-        (rounds, has_failed) = (rounds + 1, has_failed || history.standing().error.is_some());
+        (rounds, has_failed) = (rounds + 1, has_failed || history.status().error.is_some());
     }
     history.close();
     let sql = format!("SELECT count(*) FROM {} WHERE at_ms >= {}", tier::table(0), after(3).as_millisecond());

@@ -95,7 +95,7 @@ async fn history(
 
 /// The metrics that can be queried, and the status of history.
 async fn metrics(State(shared): State<Arc<Shared>>) -> Response {
-    let status = shared.history.standing();
+    let status = shared.history.status();
     Json(serde_json::json!({ "metrics": metric::ALL, "history": status })).into_response()
 }
 

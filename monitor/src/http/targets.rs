@@ -55,7 +55,7 @@ fn answer(shared: &Shared, list_urls: ListUrls, Labels { cluster }: &Labels) -> 
     // While the members are unknown, answer with an error. Prometheus then keeps its targets, whereas an empty list
     // would make it drop them.
     let known_urls =
-        shared.seen().and_then(|model| list_urls(shared.directory.read().as_ref()?, &model.view));
+        shared.latest_model().and_then(|model| list_urls(shared.directory.read().as_ref()?, &model.view));
     let Some(urls) = known_urls else {
         return refuse(&Problem::new(ErrorCode::Unavailable, "the monitor has not learned the members yet"));
     };

@@ -85,7 +85,7 @@ fn page(status: StatusCode, page: &impl Template) -> Response {
 
 /// A page that has only a message.
 pub(crate) fn message(shared: &Shared, status: StatusCode, heading: &str, text: &str) -> Response {
-    let model = shared.seen();
+    let model = shared.latest_model();
     let mut answer = page(status, &pages::message_page(model.as_deref(), shared.interval, heading, text));
     if status == StatusCode::SERVICE_UNAVAILABLE {
         // Make the browser reload the page after 3 seconds, because the missing data may have arrived by then.
@@ -96,7 +96,7 @@ pub(crate) fn message(shared: &Shared, status: StatusCode, heading: &str, text: 
 
 /// The model of the last round, or an error page if the first round has not ended yet.
 fn last_round(shared: &Shared) -> Result<Arc<PageModel>, Box<Response>> {
-    shared.seen().ok_or_else(|| {
+    shared.latest_model().ok_or_else(|| {
         Box::new(message(
             shared,
             StatusCode::SERVICE_UNAVAILABLE,
@@ -239,7 +239,7 @@ async fn task_page(
 ) -> Response {
     let model = or_answer!(last_round(&shared));
     let path = format!("/api/tasks/{}?consistency=local", percent_encode(&id));
-    let lookup = shared.asker.ask_any(&model, &path, TASK_BYTES).await;
+    let lookup = shared.reader.ask_any(&model, &path, TASK_BYTES).await;
     let shows_all_output = address.output == "all";
     match tasks::task_page(&model, &id, &lookup, shows_all_output) {
         Ok(found) => page(StatusCode::OK, &found),
@@ -264,6 +264,6 @@ async fn workers_page(State(shared): State<Arc<Shared>>, Query(address): Query<W
             }
         },
     };
-    let lookup = shared.asker.ask_any(&model, "/api/workers?consistency=local", LIST_BYTES).await;
+    let lookup = shared.reader.ask_any(&model, "/api/workers?consistency=local", LIST_BYTES).await;
     page(StatusCode::OK, &workers::workers_page(&model, state, &lookup))
 }

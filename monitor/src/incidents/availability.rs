@@ -50,7 +50,7 @@ pub struct Availability {
 
 impl Availability {
     /// Restores the spans that were read back from history.
-    pub(crate) fn recall(spans: Vec<ServiceSpan>) -> Self {
+    pub(crate) fn from_spans(spans: Vec<ServiceSpan>) -> Self {
         Availability { spans, is_watching: false }
     }
 
@@ -59,7 +59,7 @@ impl Availability {
     }
 
     /// Extends the last span up to this round, or begins a new span. Returns whether a new span began.
-    pub(super) fn take(&mut self, view: &ClusterView, interval: SignedDuration) -> bool {
+    pub(super) fn record_round(&mut self, view: &ClusterView, interval: SignedDuration) -> bool {
         // Use the time of the earliest report, because a round ends only after the silent nodes have timed out.
         let at = view.reporting().filter_map(|(node, _)| node.last_report_at).min().unwrap_or(view.at);
         let state = self.state_to_record(view);
@@ -124,7 +124,7 @@ impl Availability {
 
     /// Records the time between `from` and `to` as an outage, and returns the new span. That span absorbs the outages
     /// that it touches, and all spans that begin within that time.
-    pub(super) fn settle(&mut self, from: Timestamp, to: Timestamp) -> ServiceSpan {
+    pub(super) fn record_outage(&mut self, from: Timestamp, to: Timestamp) -> ServiceSpan {
         let mut outage = ServiceSpan { from, to, state: ServiceState::NotServing };
         self.spans.retain(|span| {
             let touches = span.state == ServiceState::NotServing && span.to >= from && span.from <= to;
@@ -155,7 +155,7 @@ impl Availability {
     }
 
     /// The span that reaches up to the last round.
-    pub fn present(&self) -> Option<ServiceSpan> {
+    pub fn last_span(&self) -> Option<ServiceSpan> {
         self.spans.last().copied()
     }
 }

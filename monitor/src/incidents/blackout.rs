@@ -168,7 +168,7 @@ impl Recorder {
 
     /// Follows a blackout, and returns the outage if this round has shown that it was one.
     pub(super) fn track_blackout(&mut self, view: &ClusterView, runs: &[RunRecord]) -> Option<ServiceSpan> {
-        let current_span = self.availability.present()?;
+        let current_span = self.availability.last_span()?;
         if self.blackout.is_none()
             && current_span.state == ServiceState::Unknown
             && view.reporting().next().is_none()
@@ -240,7 +240,7 @@ impl Recorder {
 
         // Turn the unobserved time into an outage, and merge it with the outages that it touches.
         let observed = self.availability.clone();
-        let outage = self.availability.settle(blackout.from, until);
+        let outage = self.availability.record_outage(blackout.from, until);
         for tracked in &mut self.tracked {
             tracked.record.impact.join_outages(&outage);
         }

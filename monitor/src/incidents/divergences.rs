@@ -24,7 +24,7 @@ pub(super) fn lacks_comparison(record: &IncidentRecord, node: &str) -> bool {
 /// Periodically fetches the comparisons that recent incidents lack, until the monitor stops.
 pub(crate) async fn follow(shared: Arc<Shared>) {
     while shared.end.run_until_cancelled(tokio::time::sleep(ASK_EVERY.max(shared.interval))).await.is_some() {
-        let Some(model) = shared.seen() else { continue };
+        let Some(model) = shared.latest_model() else { continue };
         // An incident is recent if it is open, has just ended, or was partly missed by the monitor.
         let is_recent = |record: &IncidentRecord| {
             record
@@ -40,7 +40,7 @@ pub(crate) async fn follow(shared: Arc<Shared>) {
                 continue;
             };
             let path = format!("/api/health/divergence?compare={}", record.ended_at.is_none());
-            if let Ok(DivergenceReport { last }) = shared.asker.ask(node, &path, ANSWER_BYTES).await {
+            if let Ok(DivergenceReport { last }) = shared.reader.ask(node, &path, ANSWER_BYTES).await {
                 shared.divergences.lock().extend(last);
             }
         }

@@ -134,7 +134,7 @@ impl ImpactMeter {
         refusals: &Refusals,
         runs: &[RunRecord],
     ) {
-        let Some(present) = availability.present() else { return };
+        let Some(present) = availability.last_span() else { return };
 
         // Charge an outage if it began with the incident and the cause can stop the service (or is not known), or
         // if the diagnosis has blamed the incident for it.

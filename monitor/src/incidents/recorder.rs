@@ -136,7 +136,7 @@ pub struct Recorder {
 
 impl Recorder {
     /// Restores the recorder from what the history has stored.
-    pub fn recall(stored: Changes, interval: SignedDuration, now: Timestamp) -> Self {
+    pub fn restore(stored: Changes, interval: SignedDuration, now: Timestamp) -> Self {
         let tracked = stored.records.into_iter().rev().map(|record| {
             let own_entries =
                 stored.entries.iter().filter(|entry| entry.incident.as_ref() == Some(&record.id));
@@ -160,7 +160,7 @@ impl Recorder {
         Recorder {
             tracked: tracked.collect(),
             known_entries: KnownEntries::from_stored(&stored.entries),
-            availability: Availability::recall(stored.spans),
+            availability: Availability::from_spans(stored.spans),
             interval,
             checked_until: now,
             ..Recorder::default()
@@ -200,7 +200,7 @@ impl Recorder {
     }
 
     /// Updates the records from a round, and returns what the history has to store.
-    pub fn take(&mut self, round: &Round, inputs: Inputs<'_>) -> Changes {
+    pub fn record_round(&mut self, round: &Round, inputs: Inputs<'_>) -> Changes {
         let view = &*round.view;
         let at = view.at;
 
@@ -270,9 +270,9 @@ impl Recorder {
 
     /// Notes a change of the service in the timeline, and returns whether a span began.
     fn record_service_state(&mut self, view: &ClusterView) -> bool {
-        let before = self.availability.present();
-        let began = self.availability.take(view, self.interval);
-        if began && let Some((before, span)) = before.zip(self.availability.present()) {
+        let before = self.availability.last_span();
+        let began = self.availability.record_round(view, self.interval);
+        if began && let Some((before, span)) = before.zip(self.availability.last_span()) {
             let has_gap = self.availability.seconds(before.to, span.from).unknown >= 1.0;
             if has_gap && before.state != ServiceState::Unknown {
                 self.entries.push(TimelineEntry::new(
@@ -382,7 +382,7 @@ impl Recorder {
         // `FLICKER`: right after a repair, a round may still show the old fault.
         tracked.pending_end.take_if(|end| end.outcome == IncidentOutcome::Resolved || at > end.at + FLICKER);
         if incident.stops_service {
-            tracked.meter.blamed_outage_from = self.availability.present().map(|span| span.from);
+            tracked.meter.blamed_outage_from = self.availability.last_span().map(|span| span.from);
         }
         tracked.update_name(incident, &round.view);
 

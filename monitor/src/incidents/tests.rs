@@ -35,8 +35,11 @@ impl Watch {
             History::open(Some(&folder.path().join("history.duckdb")), &Settings::default()).unwrap(),
             after(second.into()),
         );
-        let recorder =
-            Recorder::recall(history.recall_incidents(now).await.unwrap(), SignedDuration::from_secs(1), now);
+        let recorder = Recorder::restore(
+            history.load_recorder_state(now).await.unwrap(),
+            SignedDuration::from_secs(1),
+            now,
+        );
         Watch {
             observer: Observer::new(Limits::default(), 1.0),
             recorder,
@@ -66,9 +69,9 @@ impl Watch {
             let daemon = Daemon {
                 records: self.audit.iter().rev().map(AuditRecord::read).collect(),
                 plans: Ok(vec![]),
-                standing: Ok(Default::default()),
+                health: Ok(Default::default()),
             };
-            let incidents = self.recorder.take(
+            let incidents = self.recorder.record_round(
                 &round,
                 Inputs { daemon: Some(&daemon), lines: std::mem::take(&mut self.lines), ..Inputs::default() },
             );

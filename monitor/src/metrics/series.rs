@@ -176,7 +176,7 @@ mod tests {
                 self.seconds += 1.0;
                 let mut answers = Answers::healthy(3, 1, 7, self.seconds);
                 bend(&mut answers);
-                let round = self.observer.take(&answers.0, reports::after(self.seconds));
+                let round = self.observer.observe_reports(&answers.0, reports::after(self.seconds));
                 exported = self.series.take(&round.findings, &round.view);
             }
             exported
@@ -205,7 +205,7 @@ mod tests {
     fn evidence_keeps_its_first_words_while_a_finding_lasts() {
         let answers = Answers::healthy(3, 1, 7, 1.0);
         let mut observer = Observer::new(Limits::default(), 1.0);
-        let round = observer.take(&answers.0, reports::after(1.0));
+        let round = observer.observe_reports(&answers.0, reports::after(1.0));
         let mut finding = Finding {
             kind: FaultKind::ResourceExhaustion,
             cause: triage::Cause::Unknown,

@@ -47,7 +47,7 @@ impl<T> ClusterLookup<T> {
 
     /// The notice for a page: what the answer lacks, or why there is no answer. While there is no leader, the
     /// notice also names the node that answered.
-    pub(super) fn troubles(&self, model: &PageModel) -> Source {
+    pub(super) fn source_notice(&self, model: &PageModel) -> Source {
         let partial = self.partial().map(program::capital);
         let text = match &self.outcome {
             Ok(_) if model.view.leader.is_some() => {

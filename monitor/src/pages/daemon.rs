@@ -1,6 +1,6 @@
 //! PURE. Shows the recovery daemon's status, its pauses and the buttons that control it.
 //!
-//! In the daemon's API, `standing` is the daemon's health, and `brake` is the reason for a pause of all repairs.
+//! In the daemon's API, `brake` is the reason for a pause of all repairs.
 
 use super::{PageModel, button};
 use triage::evidence::daemon_api::DaemonHealth;
@@ -22,7 +22,7 @@ pub(super) fn resume(model: &PageModel) -> Option<Command> {
 impl PageModel {
     /// The nodes whose repair is paused, each with the operator who paused it.
     pub(crate) fn paused_nodes(&self) -> impl Iterator<Item = (&String, &String)> {
-        self.daemon().into_iter().flat_map(|daemon| &daemon.standing).flat_map(|health| &health.paused_nodes)
+        self.daemon().into_iter().flat_map(|daemon| &daemon.health).flat_map(|health| &health.paused_nodes)
     }
 }
 
@@ -35,7 +35,7 @@ pub(super) fn paused_repair(model: &PageModel) -> Option<String> {
 
 /// A sentence that says why an operator has paused the repair of all nodes, if one has.
 pub(super) fn pause_of_all(model: &PageModel) -> Option<String> {
-    let why = match model.daemon().and_then(|daemon| daemon.standing.as_ref().ok()) {
+    let why = match model.daemon().and_then(|daemon| daemon.health.as_ref().ok()) {
         Some(health) => health.brake.as_ref(),
         // Without an answer from a daemon, rely on what the daemons told the nodes.
         None => model.view.live_daemons().into_iter().map(|daemon| &daemon.pause).max()?.why.as_ref(),
@@ -85,7 +85,7 @@ fn connection_detail(model: &PageModel) -> String {
 
 /// Whether anything repairs the cluster, and what an operator can do to the cluster as a whole.
 pub(super) fn recovery(model: &PageModel) -> Recovery {
-    let health = model.daemon().and_then(|daemon| daemon.standing.as_ref().ok());
+    let health = model.daemon().and_then(|daemon| daemon.health.as_ref().ok());
     let hosts: Vec<&str> = model.view.live_daemons().into_iter().map(|daemon| daemon.host.as_str()).collect();
     let is_paused = pause_of_all(model).is_some();
     let unguarded = model.findings.iter().find(|finding| finding.cause == triage::Cause::Unguarded);

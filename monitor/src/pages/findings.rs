@@ -4,7 +4,7 @@
 //! evidence, repair and next step. A node's *standing* is its status in the round, such as well or stopped.
 
 use super::format::moment;
-use super::runs::paused;
+use super::runs::pause_notice;
 use super::{PageModel, help, incident, incidents, node_href, tone};
 use crate::incidents::IncidentRecord;
 use program::capital;
@@ -114,7 +114,7 @@ pub(super) fn findings(model: &PageModel, node: Option<&str>, empty_text: &str) 
 }
 
 /// What is wrong now, for the cluster view.
-pub(super) fn now(model: &PageModel) -> Findings {
+pub(super) fn current(model: &PageModel) -> Findings {
     let view = &model.view;
     let mut current = findings(model, None, &text_without_incidents(view));
     current.own_faults = model.own.faults();
@@ -158,7 +158,7 @@ fn put_outage_first(model: &PageModel, rows: &mut [FindingRow]) {
 /// Says that the tests of open runs wait and are not lost, if there are any.
 fn waiting_tests(model: &PageModel) -> Option<String> {
     let runs: Vec<&RunRecord> = model.runs.iter().flat_map(|page| &page.runs).collect();
-    Some(paused(&model.view, &runs)).filter(|text| !text.is_empty())
+    Some(pause_notice(&model.view, &runs)).filter(|text| !text.is_empty())
 }
 
 /// The names of the running nodes that would fail to start again, and the first node's reason.
@@ -251,7 +251,7 @@ fn text_without_incidents(view: &ClusterView) -> String {
     }
     let is_being_checked = |node: &&NodeView| {
         let standing = view.standing(node);
-        !standing.is_sound() && !matches!(standing, Standing::Apart(_) | Standing::Stopped)
+        !standing.is_healthy() && !matches!(standing, Standing::Apart(_) | Standing::Stopped)
     };
     let being_checked: Vec<&str> = view.nodes.iter().filter(is_being_checked).map(NodeView::name).collect();
     let is_stopped = |node: &&NodeView| view.standing(node) == Standing::Stopped;

@@ -26,7 +26,7 @@ pub(super) fn verdict(model: &PageModel) -> SummaryLine {
         Severity::Critical => Tone::Bad,
     };
     let state = view.service.title();
-    let outage = if view.service.is_out() { model.availability.present() } else { None };
+    let outage = if view.service.is_out() { model.availability.last_span() } else { None };
     let paused_repair = daemon::paused_repair(model);
 
     SummaryLine {

@@ -269,7 +269,7 @@ pub fn page(
     let diagnosed = model.incidents.iter().find(|incident| incident.id.as_ref() == Some(&record.id));
 
     // The story of an incident that ended a while ago is complete, so its page stops polling.
-    let mut frame = super::polled(model, &record.title, NavSection::Findings);
+    let mut frame = super::polling_frame(model, &record.title, NavSection::Findings);
     if record.ended_at.is_some_and(|end| now > end + MARGIN * 4) {
         frame.poll_seconds = 0;
     }

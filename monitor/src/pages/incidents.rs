@@ -121,8 +121,8 @@ pub fn page(
     let shown_count =
         records.partition_point(|record| record.started_at.as_millisecond() >= oldest_start.as_millisecond());
     IncidentsPage {
-        frame: super::polled(model, "Incidents", NavSection::Findings),
-        findings: findings::now(model),
+        frame: super::polling_frame(model, "Incidents", NavSection::Findings),
+        findings: findings::current(model),
         rows: records[..shown_count].iter().map(|record| row(record, now)).collect(),
         first: (!is_first_page).then(|| "/incidents".into()),
         next: (shown_count < records.len())
@@ -149,7 +149,7 @@ fn losses(spent: ServiceSeconds) -> Vec<String> {
 
 /// The overview's summary of the last 24 hours.
 pub(super) fn day(model: &PageModel) -> Day {
-    let now = model.availability.present().map_or(model.view.at, |span| span.to);
+    let now = model.availability.last_span().map_or(model.view.at, |span| span.to);
 
     // The strip of a new monitor begins with its first round, not with a day in which nothing was observed.
     let first_observed = model.availability.spans().first().map_or(now, |span| span.from);

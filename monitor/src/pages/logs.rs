@@ -177,7 +177,7 @@ pub fn logs_page(model: &PageModel, wanted: &LogQuery, sources: &[NodeLines]) ->
         empty,
     };
 
-    let mut frame = super::polled(model, "Logs", NavSection::Logs);
+    let mut frame = super::polling_frame(model, "Logs", NavSection::Logs);
     if !wanted.follow {
         frame.poll_seconds = 0;
         frame.refresh_seconds = None;
@@ -189,7 +189,7 @@ pub fn logs_page(model: &PageModel, wanted: &LogQuery, sources: &[NodeLines]) ->
 fn read_failure(model: &PageModel, node: &NodeLines) -> Option<String> {
     let (why, kept) = node.outcome.as_ref().err()?;
     let standing = model.view.node(&node.node).map(|n| model.view.standing(n));
-    let why = match standing.filter(|standing| !standing.is_sound()) {
+    let why = match standing.filter(|standing| !standing.is_healthy()) {
         Some(standing) => format!("{} is {}, so its log can't be read", node.node, standing.as_str()),
         None => why.clone(),
     };

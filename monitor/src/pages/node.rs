@@ -23,7 +23,7 @@ pub(super) fn page(model: &PageModel, node: &NodeView) -> Node {
     let others = links::shown(view).into_iter().filter(|to| to.address != node.address);
 
     // If the node does not report, the page shows its last report.
-    let last = model.cluster_history.last_of(node);
+    let last = model.cluster_history.last_known_state(node);
     let shown = last.unwrap_or(node);
     let report = shown.report.as_ref();
     let as_of = last.and_then(|last| Some(moment(last.last_report_at?, view.at)));

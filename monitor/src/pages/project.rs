@@ -65,7 +65,7 @@ impl ProjectQuery {
     fn covered<'a>(&self, runs: &'a [RunRecord]) -> Vec<&'a RunRecord> {
         let mut covered = Vec::new();
         let mut tests = 0;
-        for run in runs.iter().filter(|run| self.takes(run) && run.state != RunState::Running) {
+        for run in runs.iter().filter(|run| self.matches_branch(run) && run.state != RunState::Running) {
             let has_enough_tests = covered.len() >= MIN_COVERED_RUNS && tests >= COVERED_TESTS;
             if covered.len() == COVERED_RUNS || has_enough_tests {
                 break;
@@ -77,7 +77,7 @@ impl ProjectQuery {
     }
 
     /// Whether the run passes the branch filter.
-    pub fn takes(&self, run: &RunRecord) -> bool {
+    pub fn matches_branch(&self, run: &RunRecord) -> bool {
         self.branch.is_empty() || branch_of(run) == self.branch
     }
 
@@ -118,7 +118,7 @@ pub fn project_page(
     let covered = wanted.covered(runs);
     let tests = test_lists::lists(model, facts, &covered);
 
-    let mut source = lookup.troubles(model);
+    let mut source = lookup.source_notice(model);
     for sentence in tests.missing {
         if !source.missing.contains(&sentence) {
             source.missing.push(sentence);
@@ -131,7 +131,7 @@ pub fn project_page(
     if wanted.branch.is_empty() {
         branch_rows = rows_of_branches(model, wanted, &branches);
     } else {
-        let of_branch = runs.iter().filter(|run| wanted.takes(run));
+        let of_branch = runs.iter().filter(|run| wanted.matches_branch(run));
         branch_runs = of_branch.take(SHOWN_RUNS).map(|run| row(model, run, runs)).collect();
     }
 
@@ -142,7 +142,7 @@ pub fn project_page(
     }
 
     let name = shorten(&wanted.name, 120);
-    let mut frame = super::polled(model, &format!("Project {name}"), NavSection::Projects);
+    let mut frame = super::polling_frame(model, &format!("Project {name}"), NavSection::Projects);
     frame.poll_seconds = POLL_SECONDS;
     frame.refresh_seconds = Some(POLL_SECONDS);
 

@@ -95,14 +95,14 @@ pub fn projects_page(model: &PageModel, asked: &ClusterLookup<RunPage>) -> Proje
         coverage += &format!(" This list covers the cluster's last {}.", counted(runs.len() as u64, "run"));
     }
 
-    let mut frame = super::polled(model, "Projects", NavSection::Projects);
+    let mut frame = super::polling_frame(model, "Projects", NavSection::Projects);
     frame.poll_seconds = POLL_SECONDS;
     frame.refresh_seconds = Some(POLL_SECONDS);
     let is_answered = asked.value().is_some();
     ProjectsPage {
         frame,
         coverage,
-        source: asked.troubles(model),
+        source: asked.source_notice(model),
         rows,
         empty: if is_answered { "No projects yet" } else { NO_LIST },
         empty_hint: if is_answered { START_A_RUN } else { "" },

@@ -2,7 +2,7 @@
 //!
 //! [`Protection`] groups the checks of these precautions under five questions, and gives each question an answer.
 
-use super::{PageModel, polled};
+use super::{PageModel, polling_frame};
 use api::protection::Answer;
 use triage::protection::{Line, Protection, Question, in_words};
 use web::fragments::{Mark, Tone};
@@ -39,7 +39,7 @@ pub fn page(model: &PageModel) -> ProtectionPage {
         checks: question.lines(model.view.at).into_iter().map(check).collect(),
     };
     ProtectionPage {
-        frame: polled(model, "Protection", NavSection::Protection),
+        frame: polling_frame(model, "Protection", NavSection::Protection),
         summary: summary(&protection),
         questions: protection.questions.iter().map(question).collect(),
         how_to_declare: protection.how_to_declare(),

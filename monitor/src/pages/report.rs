@@ -119,12 +119,12 @@ fn model_of_period(model: &PageModel, sources: &Sources) -> PageModel {
 
     let mut cluster_history = model.cluster_history.clone();
     cluster_history.changes = ChangeLog::default();
-    cluster_history.changes.recall(changes_of(model, sources));
+    cluster_history.changes.add_stored(changes_of(model, sources));
 
     PageModel {
         cluster_history,
         records: period.records.iter().cloned().map(Arc::new).collect(),
-        availability: Availability::recall(older.chain(in_memory).copied().collect()),
+        availability: Availability::from_spans(older.chain(in_memory).copied().collect()),
         ..model.clone()
     }
 }
@@ -242,7 +242,7 @@ fn make_self_contained(frame: &mut Frame) {
 
 /// The report as a file that needs neither the monitor nor a script.
 pub fn file(model: &PageModel, sources: &Sources) -> askama::Result<String> {
-    let current_state = Some((findings::now(model), table::nodes(model)));
+    let current_state = Some((findings::current(model), table::nodes(model)));
     let mut page = ReportPage { controls: None, now: current_state, ..page(model, sources) };
     make_self_contained(&mut page.frame);
     // Disable the links to the monitor's pages. Quotation marks in text are escaped, so only real links match.
@@ -270,7 +270,7 @@ mod tests {
     fn report(records: Vec<IncidentRecord>) -> ReportPage {
         let mut model = seen_at(120);
         let span = ServiceSpan { from: at(0), to: at(120), state: ServiceState::Serving };
-        model.availability = Availability::recall(vec![span]);
+        model.availability = Availability::from_spans(vec![span]);
 
         let sources = Sources {
             range: Range::DAY,

@@ -6,7 +6,7 @@
 use super::PageModel;
 use super::cluster_lookup::{ClusterLookup, NO_LIST};
 use super::format::{LOCAL, grouped, percent_of, query};
-use super::runs::{before, paused, row, run_href};
+use super::runs::{pause_notice, previous_run, row, run_href};
 use super::tasks::{task_href, task_rows};
 use super::test_results::{Context, failures, test_rows};
 use super::time_left::progress;
@@ -209,7 +209,7 @@ pub fn run_page(
         RunState::Running => format!("{} %, {} #{}", done * 100 / all.max(1), run_row.name, run.run),
         _ => format!("{} #{}: {}", run_row.name, run.run, run_row.state.text),
     };
-    let mut frame = super::polled(model, &title, NavSection::Runs);
+    let mut frame = super::polling_frame(model, &title, NavSection::Runs);
     frame.refresh_seconds = Some(REFRESH_SECONDS);
     if run.state != RunState::Running {
         // A run that has ended no longer changes.
@@ -223,7 +223,7 @@ pub fn run_page(
         summary: summary(run, &run_row),
         uncommitted: run.spec.labels.get(UNCOMMITTED_LABEL).map(|files| shorten(files, 160)),
         preparing: preparing(run),
-        paused: paused(&model.view, &[run]),
+        paused: pause_notice(&model.view, &[run]),
         delayed_by: (model.records.iter().filter(|record| record.impact.runs_delayed.contains(&run.run)))
             .map(|record| super::incidents::row(record, model.view.at))
             .collect(),
@@ -249,7 +249,7 @@ pub fn run_page(
             .then(|| ListQuery { after: String::new(), ..wanted.clone() }.href(run.run)),
         next: list.next.map(|after| ListQuery { after, tab: Some(tab), ..wanted.clone() }.href(run.run)),
         commands: commands(run, &model.view),
-        before: before(run, former).map(|before| row(model, before, &[])),
+        before: previous_run(run, former).map(|before| row(model, before, &[])),
         run: run_row,
     }
 }
@@ -353,31 +353,31 @@ struct List {
 fn list(model: &PageModel, run: &RunRecord, wanted: &ListQuery, tab: Tab, answer: &Answer) -> List {
     let (source, listed, next, total) = match answer {
         Answer::Tests(lookup) => {
-            let context = Context { model, of_many: false };
+            let context = Context { model, covers_several_runs: false };
             let tests = lookup.value().map_or(&[][..], |page| &page.tests);
             let listed = match tab {
                 Tab::Failed => RunListing::Failures(failures(&context, tests)),
                 _ => RunListing::Tests(test_rows(&context, tests)),
             };
             let next = lookup.value().and_then(|page| page.next).map(|after| after.to_string());
-            (lookup.troubles(model), listed, next, lookup.value().map(|page| page.total))
+            (lookup.source_notice(model), listed, next, lookup.value().map(|page| page.total))
         }
         Answer::Running(lookup) => {
             let batches = lookup.value().map_or(&[][..], |answer| &answer.batches);
             let rows: Vec<BatchRow> = batches.iter().map(|batch| batch_row(model, batch)).collect();
             let total = lookup.value().map(|_| rows.len() as u64);
-            (lookup.troubles(model), RunListing::Batches(rows), None, total)
+            (lookup.source_notice(model), RunListing::Batches(rows), None, total)
         }
         Answer::Workers(lookup) => {
             let rows = worker_rows(run, lookup.value().map_or(&[], |answer| &answer.workers));
             let total = lookup.value().map(|_| rows.len() as u64);
-            (lookup.troubles(model), RunListing::Workers(rows), None, total)
+            (lookup.source_notice(model), RunListing::Workers(rows), None, total)
         }
         Answer::Tasks(lookup) => {
             let rows = lookup.value().map(|page| task_rows(model, &page.tasks)).unwrap_or_default();
             let next = lookup.value().and_then(|page| page.next.clone());
             let total = lookup.value().map(|_| rows.len() as u64);
-            (lookup.troubles(model), RunListing::Tasks(rows), next, total)
+            (lookup.source_notice(model), RunListing::Tasks(rows), next, total)
         }
     };
 

@@ -167,8 +167,11 @@ pub(super) fn row(model: &PageModel, run: &RunRecord, others: &[RunRecord]) -> R
 
     let spec = &run.spec;
     let project = spec.project.as_ref().map(|project| (shorten(project, 80), project_href(project, "")));
-    let remaining_seconds =
-        if is_dispatching(&model.view) { seconds_left(run, before(run, others), known_at) } else { None };
+    let remaining_seconds = if is_dispatching(&model.view) {
+        seconds_left(run, previous_run(run, others), known_at)
+    } else {
+        None
+    };
     RunRow {
         href: run_href(run.run),
         name: shorten(&spec.name, 120),
@@ -191,7 +194,7 @@ pub(super) fn row(model: &PageModel, run: &RunRecord, others: &[RunRecord]) -> R
 }
 
 /// The finished runs of the same name and project before `run`.
-pub fn former<'a>(run: &RunRecord, others: &'a [RunRecord]) -> impl Iterator<Item = &'a RunRecord> {
+pub fn earlier_runs<'a>(run: &RunRecord, others: &'a [RunRecord]) -> impl Iterator<Item = &'a RunRecord> {
     others.iter().filter(|other| {
         other.run < run.run
             && other.state == RunState::Finished
@@ -200,8 +203,8 @@ pub fn former<'a>(run: &RunRecord, others: &'a [RunRecord]) -> impl Iterator<Ite
 }
 
 /// The last finished run of the same name and project before `run`.
-pub(super) fn before<'a>(run: &RunRecord, others: &'a [RunRecord]) -> Option<&'a RunRecord> {
-    former(run, others).max_by_key(|other| other.run)
+pub(super) fn previous_run<'a>(run: &RunRecord, others: &'a [RunRecord]) -> Option<&'a RunRecord> {
+    earlier_runs(run, others).max_by_key(|other| other.run)
 }
 
 /// How many tests or tasks of a running run have not ended. It is 0 for a run that has ended.
@@ -223,7 +226,7 @@ fn is_dispatching(view: &ClusterView) -> bool {
 }
 
 /// A notice that says why the tests of `runs` are paused, and that no test is lost. Empty if they are not paused.
-pub(super) fn paused(view: &ClusterView, runs: &[&RunRecord]) -> String {
+pub(super) fn pause_notice(view: &ClusterView, runs: &[&RunRecord]) -> String {
     let unfinished: u64 = runs.iter().map(|run| unfinished_count(run)).sum();
     let is_leaderless = view.leaderless_seconds.is_some_and(|seconds| seconds >= LEADERLESS_SECONDS);
     // The leader's report on tasks and workers, but only if maintenance is on.
@@ -272,13 +275,13 @@ pub fn runs_page(model: &PageModel, wanted: &RunQuery, asked: &ClusterLookup<Run
 
     let next = asked.value().and_then(|page| page.next);
     RunsPage {
-        frame: super::polled(model, "Runs", NavSection::Runs),
+        frame: super::polling_frame(model, "Runs", NavSection::Runs),
         states: std::iter::once(None).chain(STATES.map(Some)).map(choice).collect(),
         state: wanted.state.map_or("", RunState::as_str).to_owned(),
         name: wanted.name.clone(),
         project: wanted.project.clone(),
-        source: asked.troubles(model),
-        paused: paused(&model.view, &runs.iter().collect::<Vec<_>>()),
+        source: asked.source_notice(model),
+        paused: pause_notice(&model.view, &runs.iter().collect::<Vec<_>>()),
         rows: runs.iter().map(|run| row(model, run, runs)).collect(),
         empty,
         empty_hint,
@@ -301,7 +304,7 @@ pub(super) fn newest(model: &PageModel, page: Option<&RunPage>) -> NewestRuns {
     NewestRuns {
         figures: figures(model, runs),
         source: last_known_work.map(|work| last_known(&model.view, &work.from)).unwrap_or_default(),
-        paused: paused(&model.view, &runs.iter().collect::<Vec<_>>()),
+        paused: pause_notice(&model.view, &runs.iter().collect::<Vec<_>>()),
         rows: shown.map(|run| row(model, run, runs)).collect(),
         empty: page.map_or("No node has listed its runs yet", |_| NO_RUNS),
         empty_hint: page.map_or("", |_| START_A_RUN),
@@ -326,7 +329,8 @@ fn figures(model: &PageModel, runs: &[RunRecord]) -> Vec<Figure> {
 
     let waiting: u64 = runs.iter().map(|run| waiting_count(run, view)).sum();
     if runs.iter().any(|run| run.state == RunState::Running) {
-        let estimates = runs.iter().filter_map(|run| seconds_left(run, before(run, runs), view.known_at));
+        let estimates =
+            runs.iter().filter_map(|run| seconds_left(run, previous_run(run, runs), view.known_at));
         let longest = if is_dispatching(view) { estimates.max_by(f64::total_cmp) } else { None };
         figures.push(figure(grouped(waiting), "tests waiting", longest.map(about).unwrap_or_default()));
     }

@@ -100,10 +100,10 @@ pub fn find_page(model: &PageModel, text: &str, found: Option<&SearchResults>) -
 
     if let Some(tests) = found.tests.value() {
         page.more_tests = tests.total.saturating_sub(tests.tests.len() as u64);
-        page.tests = test_rows(&Context { model, of_many: true }, &tests.tests);
+        page.tests = test_rows(&Context { model, covers_several_runs: true }, &tests.tests);
     }
 
-    page.source = found.tests.troubles(model);
+    page.source = found.tests.source_notice(model);
     let is_empty =
         page.things.is_empty() && page.incidents.is_empty() && page.runs.is_empty() && page.tests.is_empty();
     page.empty = match &found.tests.outcome {

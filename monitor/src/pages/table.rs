@@ -40,7 +40,7 @@ pub(super) fn row(model: &PageModel, node: &NodeView) -> NodeRow {
         state: state(model, node),
         why,
         stale: stale(view, node),
-        last: model.cluster_history.last_of(node).map(last_known).unwrap_or_default(),
+        last: model.cluster_history.last_known_state(node).map(last_known).unwrap_or_default(),
         figures: node.report.as_ref().map(|report| figures(view, node, report)),
     }
 }

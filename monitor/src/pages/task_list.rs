@@ -191,7 +191,7 @@ pub fn tasks_page(
         kind: wanted.kind.clone(),
         worker: wanted.worker.clone(),
         limits: LIMITS.map(limit_entry).into(),
-        source: asked.troubles(model),
+        source: asked.source_notice(model),
         rows: asked.value().map(|list| task_rows(model, &list.tasks)).unwrap_or_default(),
         empty,
         empty_hint,
@@ -199,7 +199,7 @@ pub fn tasks_page(
         next: next.map(|start| TaskQuery { start, ..wanted.clone() }.href()),
     };
 
-    let mut frame = super::polled(model, "Tasks", NavSection::Tasks);
+    let mut frame = super::polling_frame(model, "Tasks", NavSection::Tasks);
     if wanted.parts().iter().any(|cursor| cursor.part == Part::Finished) {
         frame.poll_seconds = HISTORY_POLL_SECONDS;
         frame.refresh_seconds = Some(HISTORY_POLL_SECONDS);

@@ -151,7 +151,7 @@ pub fn task_page(
         id: shorten(&record.task_id, 256),
         state: state_mark(record.state),
         summary: summary(model, record),
-        source: asked.troubles(model),
+        source: asked.source_notice(model),
         facts: facts(record),
         spans: spans(record, model.view.known_at),
         life: timeline(record, model.view.at),
@@ -162,7 +162,7 @@ pub fn task_page(
         elsewhere: related_links,
     };
 
-    let mut frame = super::polled(model, &format!("Task {}", task.id), NavSection::Tasks);
+    let mut frame = super::polling_frame(model, &format!("Task {}", task.id), NavSection::Tasks);
     if record.state.is_final() || shows_full_output {
         // A finished task no longer changes, and uncut output is not fetched repeatedly.
         frame.poll_seconds = 0;

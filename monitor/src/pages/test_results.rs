@@ -37,7 +37,7 @@ const CANDIDATES: &str = "200";
 pub(super) struct Context<'a> {
     pub model: &'a PageModel,
     /// Whether the list covers several runs, so that each row must name its run.
-    pub of_many: bool,
+    pub covers_several_runs: bool,
 }
 
 /// Which test is wanted, from the query string.
@@ -131,7 +131,7 @@ fn test_row(context: &Context<'_>, test: &RunTest, longest_seconds: f64) -> Test
     let result = &test.result;
     let key = fingerprint(&result.test);
     TestRow {
-        key: if context.of_many { format!("{key}-{}", test.run) } else { key },
+        key: if context.covers_several_runs { format!("{key}-{}", test.run) } else { key },
         name: without_middle(&result.test, SHOWN_NAME_CHARS),
         href: test_href(&result.test, test.run),
         outcome: outcome(test),
@@ -139,7 +139,7 @@ fn test_row(context: &Context<'_>, test: &RunTest, longest_seconds: f64) -> Test
         took: Span(result.seconds).to_string(),
         percent: (result.seconds / longest_seconds.max(0.001) * 100.0).clamp(0.0, 100.0) as u8,
         worker: shorten(&test.worker_id, 60),
-        run: context.of_many.then(|| (test.run, run_href(test.run))),
+        run: context.covers_several_runs.then(|| (test.run, run_href(test.run))),
         at: moment(test.finished_at, context.model.view.at),
     }
 }
@@ -234,7 +234,7 @@ pub fn test_page(
     background: &TestBackground,
 ) -> TestPage {
     let name = &test.result.test;
-    let context = Context { model, of_many: true };
+    let context = Context { model, covers_several_runs: true };
     let totals =
         background.history.value().and_then(|page| page.tests.iter().find(|other| other.test == *name));
     let text = test.result.output.as_deref().filter(|text| !text.trim().is_empty());

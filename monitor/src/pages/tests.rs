@@ -72,7 +72,7 @@ fn seen_crash() -> PageModel {
         limits: Default::default(),
         events: vec![],
     };
-    model.cluster_history.take(&round);
+    model.cluster_history.record_round(&round);
     model.records = vec![Arc::new(IncidentRecord {
         repair_ids: vec!["f-1".into()],
         ..IncidentRecord::new(&finding, finding.since)
@@ -247,7 +247,7 @@ fn an_incident_says_what_the_daemon_does_and_keeps_hostile_text_as_text() {
     let daemon = Daemon {
         records: vec![],
         plans: Ok(vec![serde_json::from_value(plan).unwrap()]),
-        standing: Ok(serde_json::from_value(standing).unwrap()),
+        health: Ok(serde_json::from_value(standing).unwrap()),
     };
     model.audit = Some(feed_of(daemon));
     let entry = TimelineEntry {
@@ -405,7 +405,7 @@ fn an_outage_has_one_open_card_with_one_next_step() {
     let confirmed = PageModel { incidents, findings, ..unconfirmed.clone() };
 
     for (model, title) in [(unconfirmed, "no quorum"), (confirmed, "crashed")] {
-        let now = findings::now(&model);
+        let now = findings::current(&model);
         let open: Vec<_> = now.rows.iter().filter(|row| !row.is_folded).collect();
         assert_eq!(open.len(), 1, "{now:?}");
         assert!(open[0].title.contains(title) && open[0].account.step.is_some(), "{now:?}");
@@ -443,7 +443,7 @@ fn a_dead_node_is_shown_as_it_was_last() {
             ended: vec![],
             events: vec![],
         };
-        cluster_history.take(&round);
+        cluster_history.record_round(&round);
         last = Some(view);
     }
     let seen = PageModel { view: last.unwrap(), cluster_history, ..seen() };
@@ -529,7 +529,7 @@ fn an_incident_on_two_nodes_can_be_taken_over_until_both_plans_are() {
             ..Default::default()
         };
         let plans = Ok(["f-1", "f-2"].into_iter().zip(acknowledged).map(plan).collect());
-        model.audit = Some(feed_of(Daemon { records: Vec::new(), plans, standing: Ok(Default::default()) }));
+        model.audit = Some(feed_of(Daemon { records: Vec::new(), plans, health: Ok(Default::default()) }));
         let rows = incident::account_rows(&model, Some(&model.records[0]), None);
         rows.buttons.into_iter().find(|(label, _)| *label == "Take over the repair").map(|(_, href)| href)
     };
@@ -568,7 +568,7 @@ fn pages_show_a_copy_and_a_check_that_could_not_run() {
     let model =
         PageModel { view: Arc::new(view), findings: Vec::new(), incidents: Vec::new(), ..seen_crash() };
     assert_eq!(findings::count(&model), "(1)");
-    let overview = findings::now(&model).to_string();
+    let overview = findings::current(&model).to_string();
     for text in ["has crashed", "copied 5 of 9 tasks", "db check of node-1 could not run: Out of Memory"] {
         assert_eq!(overview.matches(text).count(), 1, "{text}: {overview}");
     }

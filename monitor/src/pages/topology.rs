@@ -56,7 +56,7 @@ pub(super) fn topology(model: &PageModel) -> Topology {
             .iter()
             .any(|finding| finding.severity > Severity::Info && finding.names(node.name()));
         let is_leader = view.leaders.iter().any(|claim| claim.address == node.address);
-        let has_problem = is_named || !view.standing(node).is_sound();
+        let has_problem = is_named || !view.standing(node).is_healthy();
         let (tone, sign) = if node.report.is_none() {
             (Tone::Bad, "✕")
         } else if has_problem {

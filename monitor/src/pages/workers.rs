@@ -65,14 +65,14 @@ pub fn workers_page(
 
     let workers = Workers {
         states: std::iter::once(None).chain(WorkerState::ALL.map(Some)).map(choice).collect(),
-        source: asked.troubles(model),
+        source: asked.source_notice(model),
         rows: matching.iter().take(SHOWN_WORKERS).map(|worker| row(model, worker)).collect(),
         empty,
         empty_hint,
         automatic_hold: automatic_hold(model),
         more: matching.len().saturating_sub(SHOWN_WORKERS),
     };
-    WorkersPage { frame: super::polled(model, "Workers", NavSection::Workers), workers }
+    WorkersPage { frame: super::polling_frame(model, "Workers", NavSection::Workers), workers }
 }
 
 /// Whether there is a leader whose version supports holds. Such a leader is recognized by the `stated` field of its

@@ -206,13 +206,13 @@ impl Receiver {
             let turn = |alert: &Alert| {
                 if !reaches_receiver && is_about_itself(alert) { Turn::Others } else { Turn::Own }
             };
-            return Some(self.outbox.take(&open, Audience::Mirror, turn, now_ms));
+            return Some(self.outbox.update(&open, Audience::Mirror, turn, now_ms));
         }
 
         if self.failing.is_none() {
             published.webhook = (!self.endpoint.was_broken_within(2 * TICK)).then(|| self.name.clone());
         }
-        published.alerted = self.outbox.told();
+        published.alerted = self.outbox.accepted_alerts();
         self.senders.update_others(&self.name, &published.other_states);
         self.senders.own_state = published.state();
         self.senders.is_halted = published.halted.is_some();
@@ -230,13 +230,13 @@ impl Receiver {
         };
         let audience =
             if matches!(self.channel, AlertChannel::Webhook) { Audience::People } else { Audience::Pager };
-        Some(self.outbox.take(&open, audience, turn, now_ms))
+        Some(self.outbox.update(&open, audience, turn, now_ms))
     }
 
     /// Sends the message that is due, unless the pause after a failure still lasts.
     async fn send_if_due(&mut self, shared: &Shared, clock: Clock) {
         let Some(news) = self.collect_due_changes(shared, clock.now_ms()) else { return };
-        let accepted = self.outbox.told();
+        let accepted = self.outbox.accepted_alerts();
         let is_alertmanager = !self.channel.is_webhook();
         let is_repeat_due =
             is_alertmanager && !accepted.is_empty() && self.last_sent.is_none_or(|at| at.elapsed() >= REPEAT);
@@ -305,7 +305,7 @@ impl Receiver {
         published.unreached.remove(&self.name);
         if self.channel.is_webhook() {
             published.webhook = Some(self.name.clone());
-            published.alerted = self.outbox.told();
+            published.alerted = self.outbox.accepted_alerts();
             shared.check_in_now.notify_waiters();
         }
     }

@@ -41,7 +41,7 @@ impl Executor {
     }
 
     /// Takes the step. `sources` are the healthy nodes that can provide a backup.
-    pub async fn take(
+    pub async fn carry_out(
         &self,
         step: &Step,
         authority: &Authority,

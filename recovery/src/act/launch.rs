@@ -126,7 +126,7 @@ pub fn foreign_writer(path: &Path, trusted: &Writers) -> Option<Writer> {
 /// Any other launch gets the daemon's `PASSED_ON` variables and those from the config.
 fn variables(spec: &ProcessSpec, of_another_user: bool) -> BTreeMap<String, String> {
     let mut env: BTreeMap<String, String> = BTreeMap::new();
-    if !spec.follows_a_process() {
+    if !spec.copies_launch_from_process() {
         let suits_user = |name: &&&str| !(of_another_user && matches!(**name, "HOME" | "USER"));
         let passed_on = PASSED_ON.iter().filter(suits_user);
         env.extend(passed_on.filter_map(|name| Some(((*name).to_owned(), std::env::var(name).ok()?))));

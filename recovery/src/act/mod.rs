@@ -188,7 +188,7 @@ impl Actuators {
     }
 
     /// The nodes that this daemon would start: those of an engine, and those that it has found on its host.
-    pub fn guarded(&self) -> Vec<String> {
+    pub fn startable_nodes(&self) -> Vec<String> {
         let local =
             self.by_node.read().clone().into_iter().filter(|(_, actuator)| actuator.was_on_this_host());
         let startable = local.map(|(node, _)| node).filter(|node| self.can_start(node));
@@ -254,7 +254,7 @@ impl Actuators {
         let Some(actuator) = self.process_actuator(node) else {
             return goodbye.map_or(ProcessState::NoActuator, process::announced_stop);
         };
-        match tokio::task::spawn_blocking(move || actuator.probe_with(goodbye)).await {
+        match tokio::task::spawn_blocking(move || actuator.probe_with_goodbye(goodbye)).await {
             // The node is on another host, or its host is not known yet.
             Ok(ProcessState::NoActuator) => goodbye.map_or(ProcessState::NoActuator, process::announced_stop),
             Ok(state) => state,

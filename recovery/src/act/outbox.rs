@@ -203,7 +203,7 @@ impl Outbox {
     }
 
     /// Updates the outbox from the open incidents, and returns the message that is due. `turn` says which daemon sends an alert.
-    pub fn take(
+    pub fn update(
         &mut self,
         open: &[Alert],
         audience: Audience,
@@ -288,7 +288,7 @@ impl Outbox {
     }
 
     /// What the receiver believes to be open.
-    pub fn told(&self) -> Vec<Alert> {
+    pub fn accepted_alerts(&self) -> Vec<Alert> {
         self.items.iter().filter_map(|item| item.told.clone()).collect()
     }
 

@@ -180,7 +180,7 @@ impl ProcessActuator {
         let spec = &self.spec;
         let may_be_here = || spec.config.is_some() || spec.data_dir.exists();
         let has_run_here = |_| self.was_on_this_host() || spec.file_system.is_some();
-        let is_here = !spec.only_if_here
+        let is_here = !spec.may_be_on_other_host
             || (may_be_here()
                 && is_this_host_within(&spec.address, LOOKUP_LIMIT).unwrap_or_else(has_run_here));
         self.was_on_this_host.store(is_here, Ordering::Relaxed);
@@ -296,7 +296,7 @@ impl ProcessActuator {
     }
 
     /// Like `probe`, but also recognizes a stop on purpose that left no mark, from the node's goodbye or from systemd.
-    pub fn probe_with(&self, goodbye: Option<Timestamp>) -> ProcessState {
+    pub fn probe_with_goodbye(&self, goodbye: Option<Timestamp>) -> ProcessState {
         let state = self.probe();
         use ProcessState::{Dead, Emptied, Paused, Running, Unclear};
         let is_alive = matches!(state, Running { .. } | Paused { .. });
@@ -336,7 +336,7 @@ impl ProcessActuator {
     /// Starts the process. Its state is checked again under a lock that only one starter holds.
     pub fn start(&self) -> Result<StartOutcome, RecoveryError> {
         let guard = self.take_start_lock()?;
-        match self.probe_with(None) {
+        match self.probe_with_goodbye(None) {
             ProcessState::Dead { .. } | ProcessState::Emptied { .. } => {}
             ProcessState::Running { pid } => {
                 let pid = pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default();
@@ -369,7 +369,7 @@ impl ProcessActuator {
     ) -> Result<StartOutcome, RecoveryError> {
         let guard = self.take_start_lock()?;
         let failed = |why| self.restart_failed(why);
-        if let ProcessState::Stopped { .. } = self.probe_with(None) {
+        if let ProcessState::Stopped { .. } = self.probe_with_goodbye(None) {
             return Err(self.not_started("it is being stopped on purpose".into()));
         }
         if let Some(why) = &self.spec.run_by_other {

@@ -236,7 +236,7 @@ mod tests {
             data_dir: own.path().into(),
             config: None,
             unit: None,
-            only_if_here: false,
+            may_be_on_other_host: false,
             by_unit: false,
             inspects_process: false,
             run_by_other: None,

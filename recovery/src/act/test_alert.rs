@@ -103,7 +103,7 @@ impl TestAlert {
     }
 
     /// Handles an alert that Alertmanager has sent to this daemon. If it is the drill's, the path through Prometheus works.
-    pub fn hear(&self, labels: &BTreeMap<String, String>) {
+    pub fn on_alert_received(&self, labels: &BTreeMap<String, String>) {
         let Some(drill) = self.drill().filter(|drill| labels.get("drill") == Some(&drill.id)) else { return };
         if self.0.lock().paths.get(PROMETHEUS) != Some(&Answer::NotSetUp) {
             return;

@@ -230,7 +230,7 @@ impl IncidentHistory {
     }
 
     /// The take-overs that are in force.
-    pub fn held(&self) -> impl Iterator<Item = &TakeOver> {
+    pub fn active_take_overs(&self) -> impl Iterator<Item = &TakeOver> {
         self.take_overs.iter().filter(|held| held.state == TakeOverState::Held && held.kind != NODE_PAUSE)
     }
 
@@ -255,7 +255,7 @@ impl IncidentHistory {
     }
 
     /// What was done about this fault before.
-    pub fn fault(&self, key: &str) -> AttemptHistory {
+    pub fn attempts_for(&self, key: &str) -> AttemptHistory {
         self.faults.get(key).cloned().unwrap_or_default()
     }
 
@@ -283,7 +283,7 @@ impl IncidentHistory {
     }
 
     /// Applies the next record of the audit log.
-    pub fn take(&mut self, record: &Record) {
+    pub fn apply(&mut self, record: &Record) {
         self.generation = self.generation.max(record.generation);
         self.maintenance = record.maintenance.unwrap_or(self.maintenance);
         record.take_over.iter().for_each(|take_over| self.note_take_over(take_over));

@@ -91,7 +91,7 @@ impl Audit {
     }
 
     /// Reads the audit in `dir` without writing to it. New records stay in memory.
-    pub fn look(dir: &Path) -> Result<Audit, RecoveryError> {
+    pub fn open_read_only(dir: &Path) -> Result<Audit, RecoveryError> {
         Ok(Audit::replay(dir, read(&path(dir))?, None))
     }
 
@@ -99,7 +99,7 @@ impl Audit {
     fn replay(dir: &Path, past: AuditFile, file: Option<File>) -> Audit {
         let mut history = IncidentHistory::default();
         for record in &past.records {
-            history.take(record);
+            history.apply(record);
         }
         let surplus = past.records.len().saturating_sub(MAX_TAIL);
         let tail = past.records.into_iter().skip(surplus).collect();
@@ -129,7 +129,7 @@ impl Audit {
             self.bytes += line.len() as u64;
         }
 
-        self.history.take(&record);
+        self.history.apply(&record);
         if self.tail.len() >= MAX_TAIL {
             self.tail.pop_front();
         }
@@ -308,7 +308,7 @@ mod tests {
             assert!(audit.history().brake.is_none());
             assert_eq!(audit.history().open["f1"].intent_ms, None);
             audit.write(crash(9, Phase::Intent)).unwrap();
-            let again = Audit::look(dir.path()).unwrap();
+            let again = Audit::open_read_only(dir.path()).unwrap();
             assert_eq!(again.history().open["f1"].intent_ms, Some(9));
         }
         let kept = std::fs::read_dir(dir.path())
@@ -382,7 +382,7 @@ mod tests {
             audit.write(holds::pause(audit.history(), at(1), true, "swap".into(), None)).unwrap();
             displace(&path(dir.path())).unwrap();
             audit.write(crash(2, Phase::Seen)).unwrap();
-            assert_eq!(Audit::look(dir.path()).unwrap().history(), audit.history());
+            assert_eq!(Audit::open_read_only(dir.path()).unwrap().history(), audit.history());
         }
     }
 
@@ -399,7 +399,7 @@ mod tests {
         let audit = Audit::open(dir.path(), at(5)).unwrap();
         let history = audit.history();
         assert_eq!(history.last_action_ms, 5);
-        assert_eq!(history.fault("process_crash/n1").last_failed_ms, Some(5));
+        assert_eq!(history.attempts_for("process_crash/n1").last_failed_ms, Some(5));
         assert_eq!(history.open["f1"].seen_ms, 5);
         assert_eq!(history.open["f1"].asks.as_ref().unwrap().since_ms, 5);
     }
@@ -430,7 +430,7 @@ mod tests {
             audit.write(failed).unwrap();
         }
         let before = audit.history().clone();
-        assert_eq!(before.fault("process_crash/n1").failures, 99);
+        assert_eq!(before.attempts_for("process_crash/n1").failures, 99);
         drop(audit);
         let audit = Audit::open(dir.path(), at(200)).unwrap();
         assert_eq!(audit.history(), &before);

@@ -79,7 +79,7 @@ pub struct ProcessSpec {
     pub unit: Option<String>,
     /// True if the node may be on another host, so that the daemon must check again before it acts. The node's name could
     /// not be resolved, or its data directory did not exist.
-    pub only_if_here: bool,
+    pub may_be_on_other_host: bool,
     /// True if the node must be started through `unit`, and never directly.
     pub by_unit: bool,
     /// True if the daemon reads from the running process what the config leaves open.
@@ -117,7 +117,7 @@ impl ProcessSpec {
     }
 
     /// Whether the command and the environment variables are learned from an earlier process of the node.
-    pub fn follows_a_process(&self) -> bool {
+    pub fn copies_launch_from_process(&self) -> bool {
         self.inspects_process && self.config.is_none()
     }
 
@@ -152,7 +152,7 @@ impl NodeConfig {
             data_dir: self.data_dir.clone(),
             config: self.config.clone(),
             unit: configured.unit.clone().or_else(|| self.unit.clone()),
-            only_if_here: false,
+            may_be_on_other_host: false,
             by_unit: false,
             inspects_process: false,
             run_by_other: None,
@@ -204,7 +204,7 @@ impl NodeConfig {
                     Err(why) => {
                         let later = format!("it is looked up again when {id} is down");
                         warnings.push(format!("{id}: no actuator yet: {why}; {later}"));
-                        spec.only_if_here = true;
+                        spec.may_be_on_other_host = true;
                     }
                 }
             }

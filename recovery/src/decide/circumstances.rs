@@ -60,7 +60,7 @@ impl Tracker {
         };
 
         let voters = observation.voters();
-        let last_ms = round.history.fault(&incident.key()).orderly_restart_ms;
+        let last_ms = round.history.attempts_for(&incident.key()).orderly_restart_ms;
         voters.len() > 2
             && last_ms.is_none_or(|at_ms| is_older(at_ms, ORDERLY_RESTART_EVERY_MS))
             && voters.iter().all(|voter| incident.nodes.contains(voter) || is_steady(voter))
@@ -110,7 +110,8 @@ impl Tracker {
         // A killed node has not come back if a start of it failed, or if it refuses connections after its restart.
         let is_down = |node: &&String| {
             let is_refused = |view: &NodeView| matches!(view.report, Err(ScrapeFailure::Refused));
-            let starts = history.fault(&fault_key(FaultKind::ProcessCrash, std::slice::from_ref(node)));
+            let starts =
+                history.attempts_for(&fault_key(FaultKind::ProcessCrash, std::slice::from_ref(node)));
             let is_restarting = self.under_way.get(*node).is_some_and(Repair::is_exclusive);
             starts.unrepaired_failures > 0
                 || (!is_restarting && observation.nodes.get(*node).is_some_and(is_refused))
@@ -132,7 +133,7 @@ impl Tracker {
         let hazard = self.hazard(round, plan, tracked.first_ms);
         let voters = round.observation.voters();
         let healthy = self.dependable_voters(round, incidents, plan.patient());
-        let history: AttemptHistory = round.history.fault(&plan.incident.key());
+        let history: AttemptHistory = round.history.attempts_for(&plan.incident.key());
         let open = round.history.open.get(&tracked.id);
         let startable =
             |step: &Step| round.observation.nodes.get(&step.node).is_some_and(|view| view.startable);

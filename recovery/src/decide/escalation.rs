@@ -59,7 +59,7 @@ impl Tracker {
             since.is_some_and(|since| round.observation.at_ms.saturating_sub(since) >= ms)
         };
         let incident = &plan.incident;
-        let last_error = round.history.fault(&incident.key()).last_error;
+        let last_error = round.history.attempts_for(&incident.key()).last_error;
 
         let needs_operator = match gate {
             _ if incident.proof == Proof::Over => false,

@@ -164,7 +164,7 @@ pub fn retry(history: &IncidentHistory, at: Timestamp, id: &str, by: &str) -> Op
     let fresh = Record { by: Some(by.to_owned()), ..fresh };
 
     let withdrawn = next_for_incident(history, &fresh, TakeOverState::Withdrawn)?;
-    let held = history.held().filter(|held| covers(held, open.kind, &open.nodes));
+    let held = history.active_take_overs().filter(|held| covers(held, open.kind, &open.nodes));
     let handed_back =
         held.map(|held| TakeOver { kind: held.kind.clone(), nodes: held.nodes.clone(), ..withdrawn.clone() });
     Some(handed_back.map(|take_over| take_over_record(history, at, take_over)).chain([fresh]).collect())
@@ -175,7 +175,7 @@ pub(super) fn taken_over<'a>(history: &'a IncidentHistory, incident: &Incident) 
     if incident.cause == Cause::ClusterReplaced {
         return None;
     }
-    history.held().find(|held| covers(held, incident.kind, &incident.nodes))
+    history.active_take_overs().find(|held| covers(held, incident.kind, &incident.nodes))
 }
 
 /// The record that marks an incident of this daemon as taken over at another one.
@@ -199,7 +199,7 @@ impl Tracker {
         let history = round.history;
         let before = std::mem::take(&mut self.unseen_since_ms);
 
-        for held in history.held() {
+        for held in history.active_take_overs() {
             let mut tracked = self.faults.keys().filter_map(|key| parse_key(key));
             let is_back = |node: &String| {
                 observation.report_of(node).is_some()

@@ -314,7 +314,7 @@ impl Tracker {
 
         // Apply this round's records to a clone of the history, so that an outcome counts at once for cooldown and budget.
         let mut history = round.history.clone();
-        decision.records.iter().for_each(|record| history.take(record));
+        decision.records.iter().for_each(|record| history.apply(record));
         let round = &Round { history: &history, ..*round };
 
         let incidents = self.find_incidents(round, &mut decision);
@@ -551,7 +551,7 @@ impl Tracker {
     ) -> PlanInput<'a> {
         let open = round.history.open.get(&tracked.id);
         let age_ms = round.now_ms().saturating_sub(tracked.first_ms);
-        let attempts = round.history.fault(&incident.key());
+        let attempts = round.history.attempts_for(&incident.key());
         let steps_with_earlier = attempts.steps_since(tracked.first_ms.saturating_sub(START_WINDOW_MS));
 
         PlanInput {

@@ -210,7 +210,7 @@ impl Tracker {
     }
 
     /// Notes that the step for this fault was carried out, and starts the time limit for verifying it.
-    pub fn step_done(&mut self, id: &str, now_ms: u64) {
+    pub fn start_verifying(&mut self, id: &str, now_ms: u64) {
         for repair in self.under_way.values_mut().filter(|repair| repair.id == id) {
             repair.is_running = false;
             repair.target.deadline_ms = now_ms + verify::limit_ms(repair.step.action);
@@ -218,13 +218,13 @@ impl Tracker {
     }
 
     /// Forgets the repair of this fault, because its step has ended or was not taken after all.
-    pub fn step_ended(&mut self, id: &str) {
+    pub fn drop_repair(&mut self, id: &str) {
         self.under_way.retain(|_, repair| repair.id != id);
         self.restart_confirmation(id);
     }
 
     /// Handles the result of a step, and returns its audit record. Later rounds show whether the step helped.
-    pub fn take_answer(
+    pub fn handle_step_result(
         &mut self,
         plan: &Plan,
         step: &Step,
@@ -244,8 +244,8 @@ impl Tracker {
 
         // A step without an outcome has yet to be verified.
         match outcome {
-            Some(_) => self.step_ended(&plan.id),
-            None => self.step_done(&plan.id, u64::try_from(at.as_millisecond()).unwrap_or(0)),
+            Some(_) => self.drop_repair(&plan.id),
+            None => self.start_verifying(&plan.id, u64::try_from(at.as_millisecond()).unwrap_or(0)),
         }
         if outcome.is_none() && step.action == Action::StartProcess {
             return None;

@@ -120,7 +120,7 @@ pub fn serve(
 
 /// Who has taken the plan's fault over, at any daemon or at this one alone.
 fn operator_at_work<'a>(history: &'a IncidentHistory, plan: &PlanView) -> Option<&'a str> {
-    let held = history.held().find(|held| covers(held, plan.kind, &plan.nodes));
+    let held = history.active_take_overs().find(|held| covers(held, plan.kind, &plan.nodes));
     let is_acknowledged = history.open.get(&plan.id).is_some_and(|open| open.acknowledged);
     held.map(|held| held.by.as_str()).or(is_acknowledged.then_some("an operator"))
 }

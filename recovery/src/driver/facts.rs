@@ -12,7 +12,7 @@ impl Driver {
     pub(super) fn facts(&self, published: &PublishedStatus, last_words: &[LastWords]) -> DaemonFacts {
         let mut facts = DaemonFacts::default();
         facts.host.clone_from(&published.check_in.host);
-        facts.guards = self.actuators.guarded();
+        facts.guards = self.actuators.startable_nodes();
         facts.start_commands = self.actuators.start_commands();
         facts.repairs = published.repairs.iter().map(|(repair, _)| repair.clone()).collect();
         facts.last_words = last_words.to_vec();

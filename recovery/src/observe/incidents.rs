@@ -132,7 +132,8 @@ pub(crate) fn findings_of(observation: &Observation, history: &IncidentHistory) 
         if let Some((mut finding, proof)) = explain_silence(id, view, observation) {
             // A dead process whose last start has failed is in a crash loop.
             if proof == Proof::Dead
-                && let Some(error) = history.fault(&fault_key(finding.kind, &finding.nodes)).start_error()
+                && let Some(error) =
+                    history.attempts_for(&fault_key(finding.kind, &finding.nodes)).start_error()
             {
                 finding.cause = Cause::CrashLoop;
                 finding.evidence.insert(0, error);

@@ -55,9 +55,9 @@ impl Members {
         self.roster.targets()
     }
 
-    /// Follows the members that have moved; see [`Roster::settle`].
+    /// Follows the members that have moved; see [`Roster::apply_moves_and_filter_answers`].
     pub(super) fn settle(&mut self, answers: &mut Vec<NodeReport>) {
-        let changes = self.roster.settle(answers);
+        let changes = self.roster.apply_moves_and_filter_answers(answers);
         self.publish(&changes);
     }
 
@@ -80,10 +80,10 @@ impl Members {
     }
 
     /// Updates the list from a round. Returns true if the list has a member that the round did not ask.
-    pub fn learn(&mut self, view: &ClusterView, cluster_id: &str) -> bool {
-        let changes = self.roster.learn(view, cluster_id, |_| false);
+    pub fn update_from_round(&mut self, view: &ClusterView, cluster_id: &str) -> bool {
+        let changes = self.roster.update_members(view, cluster_id, |_| false);
         self.publish(&changes);
-        self.roster.reaches_beyond(view)
+        self.roster.has_member_outside(view)
     }
 
     /// Logs the changes, and passes the current addresses on to the check-in tasks.

@@ -106,7 +106,7 @@ impl Observer {
     /// `own_facts` holds this daemon's own facts. `known_silent` says that some node is already known not to answer, which
     /// shortens the wait for answers.
     pub async fn look(&mut self, clock: &Clock, own_facts: HeardDaemon, known_silent: bool) -> Observation {
-        self.scraper.wait_for(if known_silent { MIN_ANSWER } else { self.answer_limit });
+        self.scraper.set_timeout(if known_silent { MIN_ANSWER } else { self.answer_limit });
         self.scraper.watch(self.members.targets());
         let ask_monitor = async { self.monitor.as_ref()?.ask().await };
         let (mut reports, monitor_answer) = tokio::join!(self.scraper.round(), ask_monitor);
@@ -120,7 +120,7 @@ impl Observer {
             daemons: vec![own_facts],
             ..Input::default()
         };
-        let (mut view, findings) = self.detector.see(&input);
+        let (mut view, findings) = self.detector.detect(&input);
         let (findings, notices) = incidents::sort_out(findings);
 
         let times = input.reports.iter().filter_map(|answer| Some(answer.outcome.as_ref().ok()?.now));

@@ -52,7 +52,7 @@ impl RecordedLook {
     /// Rebuilds the observation, with the findings of this detector.
     pub fn replay(self, detector: &mut Detector) -> Observation {
         let RecordedLook { input, at_ms, nodes, hosts, last_words, clock_skew, monitor } = self;
-        let (mut view, findings) = detector.see(&input);
+        let (mut view, findings) = detector.detect(&input);
         view.own_last_words = last_words;
         // An old recording may lack fields of the verdict, which `released::verdict` fills in.
         let monitor = monitor.map(|verdict| released::verdict(verdict, &view.statements(), view.at));

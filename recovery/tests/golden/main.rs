@@ -19,7 +19,7 @@ fn keeps(new: &Value, old: &Value) -> bool {
 
 #[test]
 fn released_records_are_read_and_written_unchanged() {
-    let audit = Audit::look(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden")).unwrap();
+    let audit = Audit::open_read_only(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden")).unwrap();
     let mut records = audit.tail();
     for line in include_str!("audit.jsonl").lines() {
         let written = serde_json::to_value(records.next()).unwrap();

@@ -67,7 +67,7 @@ fn a_node_that_is_stopped_while_it_is_repaired_has_not_failed() {
     }
     let ends: Vec<_> = daemon.records.iter().filter_map(|record| record.outcome).collect();
     assert_eq!(ends, [Outcome::Gone]);
-    assert!(daemon.history.fault("process_crash/n2").is_fresh());
+    assert!(daemon.history.attempts_for("process_crash/n2").is_fresh());
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn an_empty_cluster_in_place_of_the_known_one_is_left_alone() {
     let at = Timestamp::from_millisecond(20_000).unwrap();
     let accepted =
         Record::new(at, &daemon.last().id.clone(), Phase::Acknowledged, 20, "a person took it over");
-    daemon.history.take(&accepted);
+    daemon.history.apply(&accepted);
     daemon.records.push(accepted);
     assert!(daemon.starts(20_000, replaced()).is_empty());
     assert_eq!(daemon.history.cluster_id.as_deref(), Some("d"));
@@ -196,7 +196,7 @@ fn failed_attempts_end_with_a_page_and_a_person_gives_another_try() {
     for second in 500..520u64 {
         daemon.sees(&look(second * 1_000, all_well()));
     }
-    assert!(daemon.history.fault("process_crash/n2").is_fresh());
+    assert!(daemon.history.attempts_for("process_crash/n2").is_fresh());
     daemon.sees(&look(521_000, n2_dead()));
     assert_eq!(daemon.starts(522_000, n2_dead()), ["n2"]);
 }
@@ -240,7 +240,7 @@ fn the_brake_an_acknowledgement_and_denials_survive_a_restart() {
     let at = |ms| Timestamp::from_millisecond(ms).unwrap();
     let mut brake = Record::new(at(500), "daemon", Phase::Brake, 1, "a person");
     brake.on = Some(true);
-    daemon.history.take(&brake);
+    daemon.history.apply(&brake);
     daemon.records.push(brake);
     for second in 1..10 {
         assert!(daemon.starts(second * 1_000, n2_dead()).is_empty());
@@ -253,7 +253,7 @@ fn the_brake_an_acknowledgement_and_denials_survive_a_restart() {
     assert_eq!(daemon.phases(), [Phase::Brake, Phase::Seen, Phase::NeedsPerson], "nothing is said twice");
     let mut release = Record::new(at(20_000), "daemon", Phase::Brake, 20, "go on");
     release.on = Some(false);
-    daemon.history.take(&release);
+    daemon.history.apply(&release);
     assert_eq!(daemon.starts(20_500, n2_dead()), ["n2"]);
 }
 
@@ -380,7 +380,7 @@ proptest! {
                     let at = Timestamp::from_millisecond(now_ms as i64).unwrap();
                     let mut record = Record::new(at, "daemon", Phase::Brake, 1, "test");
                     record.on = Some(on);
-                    daemon.history.take(&record);
+                    daemon.history.apply(&record);
                     daemon.records.push(record);
                 }
             }

@@ -150,7 +150,7 @@ impl Fakes {
             data_dir: self.data_dir(node),
             config: None,
             unit: None,
-            only_if_here: false,
+            may_be_on_other_host: false,
             by_unit: false,
             inspects_process: false,
             run_by_other: None,

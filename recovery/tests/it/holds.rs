@@ -60,9 +60,13 @@ fn a_take_over_binds_a_daemon_that_names_the_silent_node_differently_and_ends_wi
 fn a_take_over_whose_daemon_is_gone_ends_too() {
     let mut daemon = told_of_a_take_over(FaultKind::SlowFollower);
     daemon.watch(2..100, &calm());
-    assert_eq!(daemon.history.held().count(), 1, "its detectors may not have seen the incident yet");
+    assert_eq!(
+        daemon.history.active_take_overs().count(),
+        1,
+        "its detectors may not have seen the incident yet"
+    );
     daemon.watch(100..130, &calm());
-    assert_eq!(daemon.history.held().count(), 0);
+    assert_eq!(daemon.history.active_take_overs().count(), 0);
 }
 
 #[test]

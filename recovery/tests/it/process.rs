@@ -96,11 +96,11 @@ fn a_marked_stop_is_no_crash_and_neither_is_a_goodbye_where_no_mark_could_be_wri
     assert!(refusal(n1.start()).contains("stopped on purpose"));
     std::fs::write(fakes.data_dir("n1").join(stop_mark::FILE), "").unwrap();
     assert!(matches!(n1.probe(), ProcessState::Unclear { .. }));
-    assert!(is_stopped(n1.probe_with(Some(Timestamp::now()))));
+    assert!(is_stopped(n1.probe_with_goodbye(Some(Timestamp::now()))));
     StopMark::remove(&fakes.data_dir("n1")).unwrap();
-    assert!(is_stopped(n1.probe_with(Some(Timestamp::now()))));
+    assert!(is_stopped(n1.probe_with_goodbye(Some(Timestamp::now()))));
     let of_an_earlier_process = Timestamp::now() - jiff::SignedDuration::from_mins(1);
-    assert!(matches!(n1.probe_with(Some(of_an_earlier_process)), ProcessState::Dead { .. }));
+    assert!(matches!(n1.probe_with_goodbye(Some(of_an_earlier_process)), ProcessState::Dead { .. }));
 }
 
 #[test]

@@ -101,7 +101,7 @@ impl Replay {
         let looks = looks.map(|look| look.replay(&mut detector));
         for look in looks.take_while(|look| look.at_ms < self.header.removed_ms) {
             daemon.sees_and(&look, |round, decision| open = report(&mut ledger, round, decision).alerts);
-            pages.extend(outbox.take(&open, Audience::People, |_| Turn::Own, look.at_ms).began);
+            pages.extend(outbox.update(&open, Audience::People, |_| Turn::Own, look.at_ms).began);
             outbox.delivered();
         }
         self.pages.push(pages);

@@ -312,7 +312,7 @@ fn rule_7_maintenance_and_an_acknowledgement_suppress_all_but_the_start_of_a_dea
     steps_of(&mut daemon, 1..5, stuck);
     let id = daemon.history.open.keys().next().unwrap().clone();
     let taken_over = Record::new(Timestamp::UNIX_EPOCH, &id, Phase::Acknowledged, 5, "an operator has it");
-    daemon.history.take(&taken_over);
+    daemon.history.apply(&taken_over);
     daemon.lease = Lease::Held(8);
     assert!(steps_of(&mut daemon, 5..60, stuck).is_empty());
     refused(7, "an operator has taken the fault over", &daemon);

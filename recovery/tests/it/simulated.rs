@@ -33,7 +33,7 @@ impl Daemon {
         let (tracker, mut history) = (Tracker::default(), IncidentHistory::default());
         let mut known = Record::new(Timestamp::UNIX_EPOCH, "daemon", Phase::Cluster, 0, "the nodes' cluster");
         known.cluster_id = Some("c".into());
-        history.take(&known);
+        history.apply(&known);
         Daemon {
             tracker,
             history,
@@ -59,7 +59,7 @@ impl Daemon {
     /// A daemon that starts with what this one wrote down.
     pub fn restarted(self) -> Self {
         let mut history = IncidentHistory::default();
-        self.records.iter().for_each(|record| history.take(record));
+        self.records.iter().for_each(|record| history.apply(record));
         assert_eq!(history, self.history, "what was written is what was known");
         Daemon { tracker: Tracker::restore(&history), history, ..self }
     }
@@ -91,7 +91,7 @@ impl Daemon {
         call(&round, &mut decision);
         self.ids = next;
         for record in &decision.records {
-            self.history.take(record);
+            self.history.apply(record);
             self.records.push(record.clone());
         }
         // Every step succeeds at once; whether it helped, the next looks show.
@@ -100,15 +100,15 @@ impl Daemon {
             self.steps.push(step.to_string());
             let fails = self.fails.is_some_and(|words| step.to_string().starts_with(words));
             if step.action.ends_with_its_answer() || fails {
-                self.tracker.step_ended(&plan.id);
+                self.tracker.drop_repair(&plan.id);
                 let mut record = Record::new(at, &plan.id, Phase::Outcome, generation, "answered");
                 record.kind = Some(plan.incident.kind);
                 record.nodes = plan.incident.nodes.clone();
                 record.outcome = Some(if fails { Outcome::Failed } else { Outcome::Done });
-                self.history.take(&record);
+                self.history.apply(&record);
                 self.records.push(record);
             } else {
-                self.tracker.step_done(&plan.id, look.at_ms);
+                self.tracker.start_verifying(&plan.id, look.at_ms);
             }
         }
         decision
@@ -124,7 +124,7 @@ impl Daemon {
     /// Appends to its audit.
     pub fn write(&mut self, records: impl IntoIterator<Item = Record>) {
         for record in records {
-            self.history.take(&record);
+            self.history.apply(&record);
             self.records.push(record);
         }
     }

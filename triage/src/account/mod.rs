@@ -146,7 +146,7 @@ pub(crate) fn of(situation: &Situation<'_>) -> Account {
         // A node reports changes if it reports its installation: the same versions do both.
         sees_changes: view.nodes.iter().all(|node| view.installations.contains_key(node.name())),
         repair: Repair { text: shorten(&repair.text, MAX_LINE_CHARS), ..repair },
-        next_step: instruction::of(situation, wording.next_step),
+        next_step: instruction::next_step(situation, wording.next_step),
     }
 }
 

@@ -23,7 +23,7 @@ const CLOCKS_AGREE_WITHIN: SignedDuration = SignedDuration::from_secs(3);
 
 /// The changes that one program has reported.
 #[derive(Debug, Clone, Copy)]
-pub struct Heard<'a> {
+pub struct ChangeReport<'a> {
     /// The program's name or id.
     pub from: &'a str,
     /// The age of this report. It is added to the age of each change.
@@ -51,25 +51,28 @@ impl KnownChanges {
     }
 
     /// Adds the changes that the nodes and the recovery daemons have reported in a round.
-    pub fn take(&mut self, view: &ClusterView) {
+    pub fn add_round(&mut self, view: &ClusterView) {
         for node in &view.nodes {
-            self.hear(Heard { from: node.name(), age_ms: 0, changes: &node.facts.changes }, view.at);
+            self.add_report(
+                ChangeReport { from: node.name(), age_ms: 0, changes: &node.facts.changes },
+                view.at,
+            );
         }
         for daemon in &view.heard_daemons {
-            self.hear(
-                Heard { from: &daemon.id, age_ms: daemon.age_ms, changes: &daemon.facts.changes },
+            self.add_report(
+                ChangeReport { from: &daemon.id, age_ms: daemon.age_ms, changes: &daemon.facts.changes },
                 view.at,
             );
         }
     }
 
     /// Adds the changes that one program has reported in the round at the time `at`, and forgets old changes.
-    pub fn hear(&mut self, heard: Heard<'_>, at: Timestamp) {
-        for reported in heard.changes.iter().take(MAX_CHANGES) {
-            let age_ms = i64::try_from(reported.age_ms.saturating_add(heard.age_ms)).unwrap_or(i64::MAX);
+    pub fn add_report(&mut self, report: ChangeReport<'_>, at: Timestamp) {
+        for reported in report.changes.iter().take(MAX_CHANGES) {
+            let age_ms = i64::try_from(reported.age_ms.saturating_add(report.age_ms)).unwrap_or(i64::MAX);
             let age = SignedDuration::from_millis(age_ms);
             if age < REMEMBERED_FOR {
-                self.add_change(heard.from, reported.change.bounded(), at.checked_sub(age).unwrap_or(at));
+                self.add_change(report.from, reported.change.bounded(), at.checked_sub(age).unwrap_or(at));
             }
         }
 

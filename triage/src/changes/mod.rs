@@ -10,7 +10,7 @@ mod known;
 #[cfg(test)]
 mod tests;
 
-pub use known::{Heard, KnownChanges, SAME_WITHIN};
+pub use known::{ChangeReport, KnownChanges, SAME_WITHIN};
 
 use crate::detectors::finding::Finding;
 use crate::evidence::cluster_view::ClusterView;

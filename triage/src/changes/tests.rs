@@ -22,7 +22,7 @@ fn report(known: &mut KnownChanges, from: &str, ahead: i64, changes: &[Change], 
         ReportedChange::new(by_own_clock, age_ms)
     };
     let changes = Vec::from_iter(changes.iter().map(reported));
-    known.hear(Heard { from, age_ms: 0, changes: &changes }, at(now));
+    known.add_report(ChangeReport { from, age_ms: 0, changes: &changes }, at(now));
 }
 
 fn listed(changes: &[Change], nodes: &[&str]) -> Vec<Change> {
@@ -68,7 +68,7 @@ fn a_change_follows_a_step_of_the_observers_clock_and_any_age_is_harmless() {
     ];
     let mut known = KnownChanges::default();
     for now in [5, HOUR + 5] {
-        known.hear(Heard { from: "n1", age_ms: 0, changes: &changes }, at(now));
+        known.add_report(ChangeReport { from: "n1", age_ms: 0, changes: &changes }, at(now));
     }
     assert_eq!(Vec::from_iter(known.iter().map(|change| change.at)), [at(HOUR)]);
 }

@@ -16,7 +16,8 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     let has_grown =
         |view: &ClusterView| view.lost_capacity().is_some_and(|lost| lost.waiting > lost.waiting_before);
     let is_still_lost = |view: &ClusterView| view.lost_capacity().is_some();
-    let Some(held) = window.latched(now, limits.confirmations, 0.0, has_grown, is_still_lost) else {
+    let Some(held) = window.streak_with_hysteresis(now, limits.confirmations, 0.0, has_grown, is_still_lost)
+    else {
         return Vec::new();
     };
 

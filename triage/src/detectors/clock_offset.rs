@@ -85,7 +85,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
         return vec![Finding::new(Cause::ClockOffset, Severity::Warning, postdated, Vec::new(), evidence)];
     }
 
-    let held = window.latched(
+    let held = window.streak_with_hysteresis(
         now,
         limits.confirmations,
         0.0,

@@ -114,7 +114,8 @@ fn stuck_threads(
     let raft_stall = held_in_process(&|then| takes_part(then) && then.progress.raft_turns == turns);
     // Require one round more than usual: the first round only read the counter, and the later ones found it unchanged.
     if raft_stall.rounds > limits.confirmations && raft_stall.seconds >= limits.stall_seconds {
-        let evidence = format!("{name}'s Raft thread has not turned for {}", window.lasted(raft_stall));
+        let evidence =
+            format!("{name}'s Raft thread has not turned for {}", window.describe_length(raft_stall));
         signs.push(Sign { cause: Cause::ThreadStuck, held: raft_stall, evidence });
     }
     signs
@@ -191,7 +192,7 @@ fn answers_nothing(node: &NodeView, now: &ClusterView, window: &Window, limits: 
     };
     let lasted = match node.last_report_at {
         Some(at) => Span(seconds_between(at, now.at)).to_string(),
-        None => window.lasted(silent),
+        None => window.describe_length(silent),
     };
     let evidence = format!("{address} {behaviour}, but has not answered for {lasted}");
     Some(Sign { cause: Cause::Hung, held: unheard, evidence })

@@ -222,7 +222,7 @@ impl Cluster {
     fn observe(&mut self, observer: &mut Observer, step: Step) -> Result<(), TestCaseError> {
         let answers = self.round(step);
         let at = reports::after(self.seconds + self.skew_seconds);
-        let round = observer.take(&answers, at);
+        let round = observer.observe_reports(&answers, at);
         prop_assert!(round.findings.is_empty(), "at {} s: {:#?}", self.seconds, round.findings);
         Ok(())
     }
@@ -286,7 +286,7 @@ proptest! {
                     found_nothing_yet(report);
                 }
             }
-            let taken = observer.take(&answers.0, at);
+            let taken = observer.observe_reports(&answers.0, at);
             prop_assert!(taken.findings.is_empty(), "at {now_ms} ms: {:#?}", taken.findings);
         }
     }

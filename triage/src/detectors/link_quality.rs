@@ -93,8 +93,8 @@ fn of_node(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> O
 
     let delay_ms = |view: &ClusterView| lowest_over_links(&|peer| steady_delay_ms(view, name, peer));
     let is_late = |view: &ClusterView, limit_ms: f64| delay_ms(view).is_some_and(|ms| ms as f64 > limit_ms);
-    // `latched` gives a streak that begins with its first test, and lasts for as long as its second test holds.
-    let slow = window.latched(
+    // `streak_with_hysteresis` gives a streak that begins with its first test, and lasts for as long as its second test holds.
+    let slow = window.streak_with_hysteresis(
         now,
         limits.confirmations,
         SLOW_SECONDS.max(limits.lag_hold_seconds / 10.0),
@@ -114,7 +114,7 @@ fn of_node(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> O
     // The links are not steadily slow, but they may keep stalling.
     let count = |view: &ClusterView| lowest_over_links(&|peer| interruptions(view, window, name, peer));
     let reaches = |view: &ClusterView, least: u64| count(view).is_some_and(|count| count >= least);
-    let held = window.latched(
+    let held = window.streak_with_hysteresis(
         now,
         limits.confirmations,
         0.0,

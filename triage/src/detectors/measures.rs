@@ -62,12 +62,12 @@ pub(super) fn votes_outlast_timeout(view: &ClusterView, window: &Window) -> Opti
 
 /// How often the node stalled or lost all its peers in the last `seconds`.
 pub(super) fn dropouts(view: &ClusterView, window: &Window, name: &str, seconds: f64) -> u64 {
-    let grown = |counter| growth(view, window, name, seconds, counter);
+    let grown = |counter| service_counter_growth(view, window, name, seconds, counter);
     grown(|service| service.stalls).max(grown(|service| service.isolations))
 }
 
 /// By how much a counter of the node grew in the last `seconds`.
-pub(super) fn growth(
+pub(super) fn service_counter_growth(
     view: &ClusterView,
     window: &Window,
     name: &str,

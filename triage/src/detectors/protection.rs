@@ -79,7 +79,7 @@ mod tests {
                 let stated = node.stated.insert(protection::stated(number, reports::epoch()));
                 stated.statements[0].checks.push(token.clone());
             }
-            last = Some(observer.take(&answers.0, reports::after(seconds)));
+            last = Some(observer.observe_reports(&answers.0, reports::after(seconds)));
         }
 
         let Verdict { protection, incidents, .. } = Verdict::of(&last.unwrap());

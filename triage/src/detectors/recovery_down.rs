@@ -7,7 +7,7 @@ use super::{Cause, Finding, Limits, Window};
 use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, DAEMON_SILENCE_MS};
 use crate::evidence::report::Span;
-use crate::protection::deadlines::watchers_tokens;
+use crate::protection::deadlines::observer_token_checks;
 use api::protection::Answer;
 use api::service::CheckIn;
 use jiff::Timestamp;
@@ -95,7 +95,7 @@ fn describe_silent_guard(view: &ClusterView, name: &str) -> Option<String> {
 /// Finds the watchers' tokens that expire soon. The expiry check of such a token has the answer `No`.
 fn expiring_tokens(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let notices = |view: &ClusterView| -> Vec<String> {
-        let soon = watchers_tokens(view).into_iter().filter(|token| token.answer == Answer::No);
+        let soon = observer_token_checks(view).into_iter().filter(|token| token.answer == Answer::No);
         soon.filter_map(|token| Some(format!("{} expires at {}", token.subject, token.at?))).collect()
     };
     let held = window.held(now, |view| !notices(view).is_empty());

@@ -110,7 +110,7 @@ impl Gauge {
         let low_water = limits.low_water();
         let above_limit = |view: &ClusterView| self.shortage(name, view, window, limits);
         let above_mark = |view: &ClusterView| self.shortage(name, view, window, &low_water);
-        let held = window.latched(
+        let held = window.streak_with_hysteresis(
             now,
             limits.confirmations,
             self.hold_seconds,
@@ -140,7 +140,8 @@ fn add_disk_use(finding: &mut Finding, name: &str, now: &ClusterView) {
     let lacks_space =
         matches!(finding.cause, Cause::DiskFull | Cause::DiskLow) && finding.detail != Detail::Quota;
     if lacks_space
-        && let Some(disk_use) = now.report_of(name).and_then(|report| DiskUse::of(&report.resources))
+        && let Some(disk_use) =
+            now.report_of(name).and_then(|report| DiskUse::from_resources(&report.resources))
         && let Some(first) = finding.evidence.first_mut()
     {
         *first = format!("{first}; {disk_use}");

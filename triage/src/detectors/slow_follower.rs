@@ -74,7 +74,7 @@ fn lasting_lag(
     window: &Window,
     limits: &Limits,
 ) -> Option<(Streak, Vec<String>)> {
-    let held = window.latched(
+    let held = window.streak_with_hysteresis(
         now,
         limits.confirmations,
         limits.lag_hold_seconds,
@@ -93,7 +93,7 @@ fn lasting_lag(
     let applied = now.report_of(name)?.status.applied_index;
     let limit = limits.lag_entries;
     let evidence = vec![
-        format!("{name} is {lag} entries behind, limit {limit}, for {}", window.lasted(held)),
+        format!("{name} is {lag} entries behind, limit {limit}, for {}", window.describe_length(held)),
         format!("applied {applied}, committed {}", applied + lag),
     ];
     Some((held, evidence))
@@ -146,7 +146,7 @@ fn lasting_ack_delay(
     };
     let always = window.held(now, is_always_late);
     let held = window
-        .latched(
+        .streak_with_hysteresis(
             now,
             limits.confirmations,
             limits.lag_hold_seconds,
@@ -161,7 +161,7 @@ fn lasting_ack_delay(
          limit {:.0} ms, for {}",
         rtt_ms + sync_ms,
         limits.ack_p99_ms,
-        window.lasted(held)
+        window.describe_length(held)
     );
     Some((held, vec![text]))
 }

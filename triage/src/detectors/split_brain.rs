@@ -148,7 +148,7 @@ fn stale_leader(claim: &LeaderClaim, now: &ClusterView, window: &Window, limits:
     } else {
         return None;
     };
-    let evidence = vec![format!("{} {why}, for {}", claim.node_id, window.lasted(held))];
+    let evidence = vec![format!("{} {why}, for {}", claim.node_id, window.describe_length(held))];
     Some(Finding::new(Cause::StaleLeader, Severity::Critical, held, vec![claim.node_id.clone()], evidence))
 }
 

@@ -9,7 +9,9 @@
 //! the *unasked* events: elections that it began because it heard no leader, and transfers of its leadership because it
 //! had failed. At most that many changes count toward the limit. If a node does not report these counts, all changes do.
 
-use super::measures::{SLOW_VOTES_SECONDS, dropouts, growth, typical_sync_ms, votes_outlast_timeout};
+use super::measures::{
+    SLOW_VOTES_SECONDS, dropouts, service_counter_growth, typical_sync_ms, votes_outlast_timeout,
+};
 use super::{Cause, Finding, Limits, Window};
 use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
@@ -115,7 +117,7 @@ fn unstable_leadership(now: &ClusterView, window: &Window, limits: &Limits) -> O
     // A node that keeps losing its peers while it runs, and causes no elections, has a faulty link.
     if let Some((name, count)) = least_stable_voter(now, window)
         && changes <= limit
-        && growth(now, window, name, MINUTE_SECONDS, |service| service.stalls) * 2 < count
+        && service_counter_growth(now, window, name, MINUTE_SECONDS, |service| service.stalls) * 2 < count
     {
         let evidence = vec![format!("{name} lost all its peers {count} times in the last minute")];
         return Some(Finding::new(Cause::FaultyLink, Severity::Warning, held, vec![name.clone()], evidence));
@@ -156,7 +158,7 @@ fn elects_nobody(now: &ClusterView, window: &Window, limits: &Limits) -> Option<
     let up = now.quorum.reporting.len();
     let voters = now.quorum.voters.len();
     let evidence = vec![
-        format!("no leader for {}, though {up} of {voters} voters are up", window.lasted(held)),
+        format!("no leader for {}, though {up} of {voters} voters are up", window.describe_length(held)),
         format!("term {} now", now.highest_term),
     ];
     Some(Finding::new(Cause::NoLeader, Severity::Critical, held, Vec::new(), evidence))
@@ -254,7 +256,7 @@ fn runs_ahead(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -
         "{name} ({}) is in term {}, the leader in term {led}, for {}",
         report.status.role,
         report.status.term,
-        window.lasted(held)
+        window.describe_length(held)
     )];
     Some(Finding::new(Cause::RepeatedElections, Severity::Warning, held, vec![name.to_owned()], evidence))
 }

@@ -111,7 +111,7 @@ impl Window {
     }
 
     /// A streak's length in words. A streak that fills the window may have begun before it.
-    pub fn lasted(&self, held: Streak) -> String {
+    pub fn describe_length(&self, held: Streak) -> String {
         let more = if held.rounds as usize > self.capacity_rounds { "more than " } else { "" };
         format!("{more}{}", Span(held.seconds))
     }
@@ -123,7 +123,7 @@ impl Window {
     ///
     /// The streak begins once a value has been above the limit for `rounds` rounds and for `seconds`, and lasts while
     /// it is above the mark. It also ends when the rounds that began it have left the window.
-    pub fn latched(
+    pub fn streak_with_hysteresis(
         &self,
         now: &ClusterView,
         rounds: u32,
@@ -184,7 +184,8 @@ mod tests {
     fn latched(disk: &[f64], rounds: u32, seconds: f64) -> Option<u32> {
         let (now, window) = of(disk);
         let usage = |s: &ClusterView| s.nodes[0].report.as_ref().unwrap().resources.disk_usage;
-        let held = window.latched(&now, rounds, seconds, |s| usage(s) >= 85.0, |s| usage(s) >= 80.0);
+        let held =
+            window.streak_with_hysteresis(&now, rounds, seconds, |s| usage(s) >= 85.0, |s| usage(s) >= 80.0);
         held.map(|held| held.rounds)
     }
 

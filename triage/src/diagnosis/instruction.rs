@@ -29,7 +29,7 @@ const MAX_QUOTED_CHARS: usize = 900;
 ///
 /// A daemon's refusal to restart the node comes first, then maintenance that blocks the repair. Otherwise the usual step
 /// for the cause applies, with added words during an outage or a pause.
-pub(crate) fn of(situation: &Situation<'_>, from_detail: Option<NextStep>) -> NextStep {
+pub(crate) fn next_step(situation: &Situation<'_>, from_detail: Option<NextStep>) -> NextStep {
     let Situation { finding, view, repairs, .. } = *situation;
 
     let step = after_refused_restart(finding, view, repairs)
@@ -55,7 +55,7 @@ pub(crate) fn for_cause(finding: &Finding, view: &ClusterView, retry: Option<&Ho
     if let Some(step) = at_this_site(finding, view) {
         return step;
     }
-    if let Some(text) = from_nodes(finding, view)
+    if let Some(text) = lost_log_instruction(finding, view)
         .or_else(|| about_history(finding, view))
         .or_else(|| after_restore(finding, view))
         .or_else(|| finding.daemon_instruction.clone())
@@ -105,7 +105,7 @@ fn for_full_disk(finding: &Finding, view: &ClusterView) -> Option<&'static str> 
     if finding.detail == Detail::Quota || finding.nodes.is_empty() {
         return None;
     }
-    let use_of = |name: &String| DiskUse::of(&view.report_of(name)?.resources);
+    let use_of = |name: &String| DiskUse::from_resources(&view.report_of(name)?.resources);
     let uses = finding.nodes.iter().map(use_of).collect::<Option<Vec<_>>>()?;
 
     if uses.iter().all(|disk| disk.is_mostly_data()) {
@@ -219,7 +219,7 @@ fn after_refused_restart(finding: &Finding, view: &ClusterView, repairs: &[&Repa
 
 /// The nodes' own instruction for when the cluster needs the vote of a node that has lost its log. Only the nodes know
 /// which of them may be stopped.
-pub(crate) fn from_nodes(finding: &Finding, view: &ClusterView) -> Option<String> {
+pub(crate) fn lost_log_instruction(finding: &Finding, view: &ClusterView) -> Option<String> {
     if !matches!(finding.cause, DataRemoved | LogDamaged) {
         return None;
     }

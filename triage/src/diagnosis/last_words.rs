@@ -144,7 +144,7 @@ mod tests {
     /// The incidents of an observer that sees node-3 die, and hears these words from the daemon on its host.
     fn rounds(told: &[Option<LastWords>]) -> Vec<Vec<Incident>> {
         let mut observer = Observer::new(Default::default(), 1.0);
-        observer.take(&Answers::healthy(3, 1, 7, 0.0).0, reports::after(0.0));
+        observer.observe_reports(&Answers::healthy(3, 1, 7, 0.0).0, reports::after(0.0));
         let rounds = told.iter().zip(1..).map(|(words, second)| {
             let mut answers = Answers::healthy(3, 1, 7, f64::from(second));
             answers.kill(3);

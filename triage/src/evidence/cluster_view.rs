@@ -457,7 +457,7 @@ impl ClusterView {
         };
 
         // These parts are derived from the view itself, and later ones read earlier ones.
-        view.hear_daemons(daemon_facts::relayed(reports));
+        view.add_daemon_facts(daemon_facts::relayed(reports));
         view.repair_pause = daemons::repair_pause(&view, memory);
         view.omissions = memory.omissions.after(&view);
         view.empty_starts = memory.empty_starts.after(&view).starts;

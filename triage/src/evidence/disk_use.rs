@@ -16,7 +16,7 @@ pub(crate) struct DiskUse {
 impl DiskUse {
     /// Divides the used space that a node reports. Returns `None` if a size is missing, or if the data can't all be on
     /// this disk, as when the log has a volume of its own.
-    pub(crate) fn of(resources: &Resources) -> Option<DiskUse> {
+    pub(crate) fn from_resources(resources: &Resources) -> Option<DiskUse> {
         let data_bytes = resources.data_dir_bytes;
         if data_bytes == 0 {
             return None;

@@ -127,7 +127,7 @@ impl Roster {
         all.filter(|address| known.insert(*address)).cloned().collect()
     }
 
-    /// The addresses that the next round asks. That round's answers must be passed to [`Roster::settle`].
+    /// The addresses that the next round asks. That round's answers must be passed to [`Roster::apply_moves_and_filter_answers`].
     pub fn targets(&self) -> Vec<Target> {
         self.addresses().iter().chain(&self.candidate_addresses).map(|address| self.target(address)).collect()
     }
@@ -156,7 +156,7 @@ impl Roster {
 
     /// Updates the address of each member that answered elsewhere. Then removes from `answers` all that are not from
     /// [`Roster::addresses`], and sorts the rest in that order.
-    pub fn settle(&mut self, answers: &mut Vec<NodeReport>) -> Vec<Change> {
+    pub fn apply_moves_and_filter_answers(&mut self, answers: &mut Vec<NodeReport>) -> Vec<Change> {
         let mut changes = Vec::new();
         let candidate_addresses = std::mem::take(&mut self.candidate_addresses);
         for (id, member) in &mut self.members {
@@ -204,7 +204,7 @@ impl Roster {
 
     /// Adds and removes members as a round shows them, and chooses the next round's candidate addresses.
     /// `is_alias_of_seed` tells whether an address is only another name for a seed that has never answered.
-    pub fn learn(
+    pub fn update_members(
         &mut self,
         view: &ClusterView,
         cluster_id: &str,
@@ -276,7 +276,7 @@ impl Roster {
     }
 
     /// Whether the next round asks an address that this view lacks.
-    pub fn reaches_beyond(&self, view: &ClusterView) -> bool {
+    pub fn has_member_outside(&self, view: &ClusterView) -> bool {
         self.members.values().any(|member| view.node_at(&member.address).is_none())
     }
 }

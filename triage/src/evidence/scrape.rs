@@ -113,7 +113,7 @@ impl Scraper {
     }
 
     /// Sets the timeout for answers from the next round on. The connect timeout does not change.
-    pub fn wait_for(&mut self, timeout: Duration) {
+    pub fn set_timeout(&mut self, timeout: Duration) {
         self.timeout = timeout;
     }
 

@@ -82,7 +82,7 @@ pub struct Claim {
 
 impl Claim {
     /// A claim with only an incident's id, cause and nodes.
-    pub fn naming(source: Source, id: Option<&String>, subject: Subject<'_>) -> Claim {
+    pub fn identifying(source: Source, id: Option<&String>, subject: Subject<'_>) -> Claim {
         Claim {
             source,
             id: id.filter(|id| !id.is_empty()).cloned(),
@@ -103,7 +103,7 @@ impl Claim {
     pub fn of_monitor(verdict: &Verdict) -> Vec<Claim> {
         let claim = |incident: &IncidentSummary| {
             let subject = Subject::parse(&incident.cause, &incident.nodes)?;
-            let bare_claim = Claim::naming(Source::Monitor, incident.id.as_ref(), subject);
+            let bare_claim = Claim::identifying(Source::Monitor, incident.id.as_ref(), subject);
             if verdict.service.state == ServiceState::Unknown && subject.cause.place() != Place::Credentials {
                 return Some(bare_claim);
             }
@@ -136,7 +136,7 @@ impl Claim {
                 };
                 let guards_node = reported_incident.nodes.iter().any(|node| state.guards.contains(node));
                 let source = Source::CheckIn { host: daemon.host.clone(), guards_node };
-                let mut claim = Claim::naming(source, Some(&reported_incident.id), subject);
+                let mut claim = Claim::identifying(source, Some(&reported_incident.id), subject);
 
                 // The claim for an incident that the daemon only suspects has just the id, cause and nodes.
                 let is_confirmed = index < state.incidents.len();

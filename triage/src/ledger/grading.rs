@@ -155,7 +155,7 @@ impl<'a> Grader<'a> {
             DiskFull => is_outage && self.age_seconds(finding) >= PICK_UP_SECONDS,
             // No step helps if all voters answer and the nodes say that they need the vote of the lost log.
             DataRemoved | LogDamaged => {
-                instruction::from_nodes(finding, self.view).is_some()
+                instruction::lost_log_instruction(finding, self.view).is_some()
                     && quorum.reporting.len() == quorum.voters.len()
             }
             // A daemon can try a transfer of leadership.

@@ -145,7 +145,7 @@ impl Ledger {
     }
 
     /// Turns a round's findings into incidents, gives each its id, and ends those that are gone.
-    pub fn take(&mut self, view: &ClusterView, detected: &[Finding], accounts: &Accounts) -> Update {
+    pub fn update(&mut self, view: &ClusterView, detected: &[Finding], accounts: &Accounts) -> Update {
         let claims = [accounts.claims.clone(), Claim::of_check_ins(view)].concat();
         self.apply_stored(&accounts.stored, view.at);
 

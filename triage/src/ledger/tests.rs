@@ -27,7 +27,8 @@ impl Book {
             let finding = |(cause, node): &(Cause, &str)| {
                 Finding::first_seen(*cause, vec![node.to_string()], vec!["seen".into()], self.view.at)
             };
-            update = self.ledger.take(&self.view, &Vec::from_iter(found.iter().map(finding)), &self.accounts);
+            update =
+                self.ledger.update(&self.view, &Vec::from_iter(found.iter().map(finding)), &self.accounts);
         }
         update
     }
@@ -42,7 +43,8 @@ fn view(bend: impl FnMut(&mut Answers)) -> ClusterView {
 }
 
 fn claim(source: Source, id: &str, cause: Cause, state: RepairState) -> Claim {
-    let named = Claim::naming(source, Some(&id.to_owned()), Subject { cause, nodes: &["node-3".into()] });
+    let named =
+        Claim::identifying(source, Some(&id.to_owned()), Subject { cause, nodes: &["node-3".into()] });
     Claim { state, instruction: "Do this.".into(), ..named }
 }
 
@@ -66,7 +68,7 @@ fn an_incident_keeps_its_id_when_it_is_renamed_spreads_or_flickers() {
 #[test]
 fn a_plan_follows_its_node_into_the_incident_that_another_node_has_opened() {
     let mut book = Book::new(Role::Daemon);
-    let plan = Claim::naming(Source::Plan, None, Subject { cause: Crashed, nodes: &["node-3".into()] });
+    let plan = Claim::identifying(Source::Plan, None, Subject { cause: Crashed, nodes: &["node-3".into()] });
     book.accounts.claims = vec![plan.clone()];
     book.view = view(|answers| _ = answers.kill(1).kill(3));
 

@@ -468,7 +468,8 @@ fn nodes_that_are_stopped_in_maintenance_are_no_outage_for_an_hour() {
         site.seconds += 1_000;
         let verdict = site.watch(20, stopped);
         assert_eq!((verdict.service.headline.as_str(), summaries(&verdict)), ("In maintenance", vec![]));
-        site.observer = Observer::new(Limits::default(), 1.0).knowing(site.observer.cluster().cloned());
+        site.observer =
+            Observer::new(Limits::default(), 1.0).with_known_cluster(site.observer.cluster().cloned());
     }
     site.watch(1, stopped);
     site.seconds += 1_600;

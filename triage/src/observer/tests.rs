@@ -15,7 +15,7 @@ impl Watch {
         self.seconds += 1.0;
         let mut answers = Answers::healthy(3, leader, term, self.seconds);
         bend(&mut answers);
-        self.observer.take(&answers.0, reports::after(self.seconds))
+        self.observer.observe_reports(&answers.0, reports::after(self.seconds))
     }
 }
 
@@ -129,7 +129,7 @@ fn the_start_and_the_end_of_maintenance_are_events() {
         if second == 4.0 {
             answers.kill(2);
         }
-        let events = observer.take(&answers.0, crate::fixture::reports::after(second)).events;
+        let events = observer.observe_reports(&answers.0, crate::fixture::reports::after(second)).events;
         told.extend(
             events.into_iter().filter(|event| event.kind == EventKind::Maintenance).map(|event| event.text),
         );

@@ -84,7 +84,7 @@ fn expiry_check(subject: &str, at: Timestamp, view: &ClusterView) -> Check {
 
 /// The expiry checks for the tokens of the monitor and of the running daemons. These tokens have their own kind of
 /// incident.
-pub(crate) fn watchers_tokens(view: &ClusterView) -> Vec<Check> {
+pub(crate) fn observer_token_checks(view: &ClusterView) -> Vec<Check> {
     let monitor_expiry = if view.reporting().next().is_some() { view.token_expires_at } else { None };
     let daemon_expiries = view.live_daemons().into_iter().filter_map(|daemon| {
         Some((format!("the recovery daemon on {}", daemon.host), view.state_of(daemon)?.token_expires_at?))
@@ -110,7 +110,7 @@ fn backup_token(view: &ClusterView) -> Option<&Check> {
     newest_statement.checks.iter().find(|check| check.subject == BACKUP_TOKEN)
 }
 
-/// The certificates and tokens that [`watchers_tokens`] does not cover, each with the earliest expiry that any program
+/// The certificates and tokens that [`observer_token_checks`] does not cover, each with the earliest expiry that any program
 /// reports.
 pub(crate) fn credentials(site: &Site<'_>) -> Vec<Check> {
     let others = site.checks_of(Expiry).filter(|check| check.subject != BACKUP_TOKEN);

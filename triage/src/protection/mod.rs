@@ -105,7 +105,7 @@ impl Protection {
         let mut checks = members::checks(&site);
         checks.extend(deadlines::backup(&site));
         checks.extend(deadlines::credentials(&site));
-        checks.extend(deadlines::watchers_tokens(view));
+        checks.extend(deadlines::observer_token_checks(view));
         checks.extend(deadlines::disks(&site));
         troubles::add(&mut checks, view, incidents);
 

@@ -38,7 +38,7 @@ impl Watch {
             let mut answers = Answers::healthy(3, 1, 7, self.seconds);
             (1..=3).for_each(|n| *stated(&mut answers, n) = protection::stated(n, reports::epoch()));
             bend(&mut answers);
-            last = Some(self.observer.take(&answers.0, reports::after(self.seconds)));
+            last = Some(self.observer.observe_reports(&answers.0, reports::after(self.seconds)));
         }
         let Verdict { protection, incidents, .. } = Verdict::of(&last.unwrap());
         let protection = protection.unwrap();

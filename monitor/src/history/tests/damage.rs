@@ -29,7 +29,7 @@ async fn read(history: &History, table: &'static str) -> Result<u64, HistoryErro
 }
 
 fn shown(history: &History) -> String {
-    OwnState { history: history.standing(), ..OwnState::default() }.faults().join("\n")
+    OwnState { history: history.status(), ..OwnState::default() }.faults().join("\n")
 }
 
 #[tokio::test]
@@ -76,7 +76,7 @@ async fn a_damaged_write_ahead_log_costs_only_its_rounds_and_the_notice_lasts_as
     let history = open(&path);
     assert!(shown(&history).contains("lost the newest rounds"), "{}", shown(&history));
     assert_eq!(read(&history, "log_lines").await.unwrap(), LINES);
-    std::fs::remove_file(history.standing().put_aside.unwrap()).unwrap();
+    std::fs::remove_file(history.status().put_aside.unwrap()).unwrap();
     assert_eq!(shown(&history), "");
     history.close();
 }

@@ -76,7 +76,7 @@ fn action_form(
         Some(operator) if !operator.is_logged_in() => None,
         // The operator is logged in or has yet to log in, so the order would carry a login's token. Refuse the order if
         // its recipient can't be trusted with that token.
-        _ => order.distrust(),
+        _ => order.reason_to_withhold_token(),
     };
 
     ActionPage {

@@ -69,8 +69,9 @@ fn unreadable(shared: &Shared, error: &HistoryError) -> Response {
 
 /// The report of the incident with this id. The incident's record in memory is preferred to the stored one.
 async fn find_report(shared: &Shared, id: String) -> Result<Option<IncidentReport>, HistoryError> {
-    let recent =
-        shared.seen().and_then(|model| model.records.iter().find(|record| record.has_id(&id)).cloned());
+    let recent = shared
+        .latest_model()
+        .and_then(|model| model.records.iter().find(|record| record.has_id(&id)).cloned());
     shared.history.incident(id, recent.map(Arc::unwrap_or_clone)).await
 }
 

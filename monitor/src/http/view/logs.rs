@@ -140,12 +140,12 @@ async fn fetch_node_lines(shared: &Shared, model: &PageModel, wanted: &LogQuery)
         let path = path.clone();
         let address = node.address.clone();
         async move {
-            let answer = shared.asker.ask::<LogLines>(&node, &path, LINES_BYTES).await;
+            let answer = shared.reader.ask::<LogLines>(&node, &path, LINES_BYTES).await;
             let name = node.name().to_owned();
             match answer {
                 Ok(lines) => NodeLines::of(name, lines),
                 Err(error) => {
-                    let kept = shared.last_lines.of(&address, &wanted.level);
+                    let kept = shared.last_lines.lines_of(&address, &wanted.level);
                     NodeLines { node: name, lost_lines: 0, outcome: Err((error.to_string(), kept)) }
                 }
             }

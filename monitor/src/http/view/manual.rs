@@ -27,12 +27,12 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn contents(State(shared): State<Arc<Shared>>) -> Response {
-    let model = shared.seen();
+    let model = shared.latest_model();
     page(StatusCode::OK, &help::contents_page(model.as_deref(), shared.interval, &shared.manual))
 }
 
 async fn article(State(shared): State<Arc<Shared>>, Path(name): Path<String>) -> Response {
-    let model = shared.seen();
+    let model = shared.latest_model();
     match help::article_page(model.as_deref(), shared.interval, &shared.manual, &name) {
         Some(found) => page(StatusCode::OK, &found),
         None => {

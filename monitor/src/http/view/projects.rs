@@ -19,12 +19,12 @@ pub(super) async fn projects_page(
 ) -> Response {
     let model = or_answer!(last_round(&shared));
     if wanted.name.is_empty() {
-        let lookup = shared.asker.ask_any(&model, projects::RUNS_PATH, TASK_BYTES).await;
+        let lookup = shared.reader.ask_any(&model, projects::RUNS_PATH, TASK_BYTES).await;
         return page(StatusCode::OK, &projects::projects_page(&model, &lookup));
     }
 
     let name = shorten(&wanted.name, 120);
-    let lookup = shared.asker.ask_any::<RunPage>(&model, &wanted.path_of_runs(), TASK_BYTES).await;
+    let lookup = shared.reader.ask_any::<RunPage>(&model, &wanted.path_of_runs(), TASK_BYTES).await;
     let Some(RunPage { runs, .. }) = lookup.value() else {
         let text = format!("The runs of project {name} can't be read. {}.", lookup.missing.join(". "));
         return message(&shared, StatusCode::SERVICE_UNAVAILABLE, "No node answered", &text);
@@ -32,7 +32,7 @@ pub(super) async fn projects_page(
 
     // If a partial answer lacks the wanted runs, report an incomplete history instead of "not found". A node that can't
     // read its database knows only the runs in its memory, so the wanted runs may still exist.
-    let has_wanted_run = runs.iter().any(|run| wanted.takes(run));
+    let has_wanted_run = runs.iter().any(|run| wanted.matches_branch(run));
     if !has_wanted_run && let Some(what_is_missing) = lookup.partial() {
         let text =
             format!("The runs of project {name} can't be read: {}.", what_is_missing.trim_end_matches('.'));
@@ -61,14 +61,14 @@ async fn test_facts(
     runs: &[RunRecord],
 ) -> TestFacts {
     let Some(path) = wanted.path_of_trends(runs) else { return TestFacts::NoTests };
-    let trends = shared.asker.ask_any::<TestTrends>(model, &path, LIST_BYTES).await;
+    let trends = shared.reader.ask_any::<TestTrends>(model, &path, LIST_BYTES).await;
     if !matches!(trends.outcome, Err(LookupFailure::Unsupported)) {
         return TestFacts::Trends(trends);
     }
 
     // The nodes' version has no route for trends, so fall back to the lists of flaky and slow tests. A node answers
     // such queries one at a time, so sending both at once would gain nothing.
-    let flaky = shared.asker.ask_any(model, &wanted.path_of_history("flaky"), LIST_BYTES).await;
-    let slowest = shared.asker.ask_any(model, &wanted.path_of_history("slow"), LIST_BYTES).await;
+    let flaky = shared.reader.ask_any(model, &wanted.path_of_history("flaky"), LIST_BYTES).await;
+    let slowest = shared.reader.ask_any(model, &wanted.path_of_history("slow"), LIST_BYTES).await;
     TestFacts::Totals { flaky, slowest }
 }

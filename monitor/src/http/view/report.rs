@@ -45,7 +45,7 @@ async fn read_sources(shared: &Shared, model: &PageModel, range: Range, limits: 
 
 /// Renders the report on `range` as one HTML file. Before the first round has ended, the report has no data.
 pub(crate) async fn file(shared: &Shared, range: Range) -> askama::Result<String> {
-    match shared.seen() {
+    match shared.latest_model() {
         Some(model) => report::file(&model, &read_sources(shared, &model, range, FILE_LIMITS).await),
         None => report::of_nothing(shared.interval),
     }
@@ -62,7 +62,7 @@ async fn download(State(shared): State<Arc<Shared>>, Query(address): Query<Range
         Ok(range) => range.unwrap_or(Range::DAY),
         Err(why) => return refuse(&Problem::new(ErrorCode::Validation, why)),
     };
-    if shared.seen().is_none() {
+    if shared.latest_model().is_none() {
         return refuse(&Problem::new(ErrorCode::Unavailable, "the first round is not over yet"));
     }
     match file(&shared, range).await {

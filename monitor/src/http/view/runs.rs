@@ -48,7 +48,7 @@ const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) async fn follow_newest(shared: Arc<Shared>) {
     loop {
         let mut pause = shared.interval;
-        if let Some(model) = shared.seen() {
+        if let Some(model) = shared.latest_model() {
             newest(&shared, &model).await;
             pause = pause.max(MIN_REFRESH_INTERVAL);
         }
@@ -61,7 +61,7 @@ pub(crate) async fn follow_newest(shared: Arc<Shared>) {
 
 /// Fetches and caches the newest runs. If no node answers in time, returns the cached runs.
 pub(super) async fn newest(shared: &Shared, model: &PageModel) -> Option<Arc<RunPage>> {
-    let question = shared.asker.ask_any::<RunPage>(model, runs::NEWEST_PATH, LIST_BYTES);
+    let question = shared.reader.ask_any::<RunPage>(model, runs::NEWEST_PATH, LIST_BYTES);
     let in_time = tokio::time::timeout(NEWEST_TIMEOUT, question).await;
     if let Some(answered) = in_time.ok().and_then(|lookup| lookup.outcome.ok()) {
         *shared.newest_runs.write() = Some(Arc::new(answered.value));
@@ -97,7 +97,7 @@ async fn runs_page(State(shared): State<Arc<Shared>>, Query(address): Query<Runs
         project: clean_search_text(&address.project),
         before: address.before.parse().ok(),
     };
-    let lookup = shared.asker.ask_any(&model, &wanted.path(), LIST_BYTES).await;
+    let lookup = shared.reader.ask_any(&model, &wanted.path(), LIST_BYTES).await;
     page(StatusCode::OK, &runs::runs_page(&model, &wanted, &lookup))
 }
 
@@ -125,7 +125,7 @@ async fn fetch_run(shared: &Shared, model: &PageModel, number: &str) -> Result<R
         return Err(Box::new(not_found(shared, "No such run", &text)));
     };
     let lookup =
-        shared.asker.ask_any(model, &format!("/api/runs/{number}?consistency=local"), TASK_BYTES).await;
+        shared.reader.ask_any(model, &format!("/api/runs/{number}?consistency=local"), TASK_BYTES).await;
     value_or_error_page(shared, lookup, &format!("run {number}"))
 }
 
@@ -158,7 +158,7 @@ async fn run_page(
         after: address.after,
     };
     let former_path = run::path_of_former(&run);
-    let former_lookup = shared.asker.ask_any::<RunPage>(&model, &former_path, LIST_BYTES);
+    let former_lookup = shared.reader.ask_any::<RunPage>(&model, &former_path, LIST_BYTES);
     let question = wanted.question(&run, model.view.leader.is_some());
     let (former, answer) = tokio::join!(former_lookup, fetch_tab(&shared, &model, question));
     page(StatusCode::OK, &run::run_page(&model, &run, former.value(), &wanted, &answer))
@@ -166,12 +166,12 @@ async fn run_page(
 
 /// Fetches the list that the selected tab of a run's page shows.
 async fn fetch_tab(shared: &Shared, model: &PageModel, question: Question) -> Answer {
-    let asker = &shared.asker;
+    let reader = &shared.reader;
     match question {
-        Question::Tests(path) => Answer::Tests(asker.ask_any(model, &path, LIST_BYTES).await),
-        Question::Running(path) => Answer::Running(asker.ask_any(model, &path, LIST_BYTES).await),
-        Question::Workers(path) => Answer::Workers(asker.ask_any(model, &path, LIST_BYTES).await),
-        Question::Tasks(path) => Answer::Tasks(asker.ask_any(model, &path, LIST_BYTES).await),
+        Question::Tests(path) => Answer::Tests(reader.ask_any(model, &path, LIST_BYTES).await),
+        Question::Running(path) => Answer::Running(reader.ask_any(model, &path, LIST_BYTES).await),
+        Question::Workers(path) => Answer::Workers(reader.ask_any(model, &path, LIST_BYTES).await),
+        Question::Tasks(path) => Answer::Tasks(reader.ask_any(model, &path, LIST_BYTES).await),
     }
 }
 
@@ -194,7 +194,7 @@ async fn test_page(
     let is_bad = test.result.outcome.is_bad();
     let (past, history, failed, task) = tokio::join!(
         earlier_results(&shared, &model, &run, &wanted),
-        shared.asker.ask_any::<TestHistoryPage>(&model, &history_path, LIST_BYTES),
+        shared.reader.ask_any::<TestHistoryPage>(&model, &history_path, LIST_BYTES),
         fetch_optional::<RunTestPage>(
             &shared,
             &model,
@@ -214,10 +214,10 @@ async fn fetch_page_with_test(
     wanted: &TestQuery,
 ) -> ClusterLookup<RunTestPage> {
     const MAX_PAGES: usize = 50;
-    let mut lookup = shared.asker.ask_any(model, &wanted.path_in(run), LIST_BYTES).await;
+    let mut lookup = shared.reader.ask_any(model, &wanted.path_in(run), LIST_BYTES).await;
     for _ in 1..MAX_PAGES {
         let Some(path) = lookup.value().and_then(|page| wanted.path_after(run, page)) else { break };
-        lookup = shared.asker.ask_any(model, &path, LIST_BYTES).await;
+        lookup = shared.reader.ask_any(model, &path, LIST_BYTES).await;
     }
     lookup
 }
@@ -229,7 +229,7 @@ async fn earlier_results(
     run: &RunRecord,
     wanted: &TestQuery,
 ) -> Vec<RunTest> {
-    let lookup = shared.asker.ask_any::<RunPage>(model, &run::path_of_former(run), LIST_BYTES).await;
+    let lookup = shared.reader.ask_any::<RunPage>(model, &run::path_of_former(run), LIST_BYTES).await;
     let former = lookup.value().map_or(&[][..], |page| &page.runs);
     let result_in = |former_run: &RunRecord| {
         let number = former_run.run;
@@ -238,7 +238,7 @@ async fn earlier_results(
             lookup.value().and_then(|page| wanted.pick(page)).cloned()
         }
     };
-    let results = futures_util::future::join_all(runs::former(run, former).map(result_in)).await;
+    let results = futures_util::future::join_all(runs::earlier_runs(run, former).map(result_in)).await;
     results.into_iter().flatten().collect()
 }
 
@@ -254,7 +254,7 @@ async fn fetch_optional<T: DeserializeOwned>(
     model: &PageModel,
     path: Option<String>,
 ) -> Option<T> {
-    let lookup = shared.asker.ask_any::<T>(model, &path?, TASK_BYTES).await;
+    let lookup = shared.reader.ask_any::<T>(model, &path?, TASK_BYTES).await;
     lookup.outcome.ok().map(|answered| answered.value)
 }
 
@@ -270,8 +270,8 @@ async fn find_page(State(shared): State<Arc<Shared>>, Query(address): Query<Find
     let runs_path = search::path_of_runs(&text);
     let (incidents, tests, runs, newest, run, task) = tokio::join!(
         shared.history.find_incidents(text.clone()),
-        shared.asker.ask_any(&model, &tests_path, LIST_BYTES),
-        shared.asker.ask_any(&model, &runs_path, LIST_BYTES),
+        shared.reader.ask_any(&model, &tests_path, LIST_BYTES),
+        shared.reader.ask_any(&model, &runs_path, LIST_BYTES),
         fetch_optional::<RunPage>(&shared, &model, Some(projects::RUNS_PATH.to_owned())),
         fetch_optional::<RunRecord>(&shared, &model, search::path_of_run(&text)),
         fetch_optional::<TaskRecord>(&shared, &model, search::path_of_task(&text)),

@@ -57,7 +57,7 @@ async fn count_stored_tasks(shared: &Shared, model: &PageModel, wanted: &TaskQue
     if wanted.is_narrowed() {
         return None;
     }
-    let lookup = shared.asker.ask_any::<ResultCounts>(model, task_list::COUNTS_PATH, LIST_BYTES).await;
+    let lookup = shared.reader.ask_any::<ResultCounts>(model, task_list::COUNTS_PATH, LIST_BYTES).await;
     Some(lookup.outcome.ok()?.value)
 }
 
@@ -75,7 +75,7 @@ async fn read_parts(shared: &Shared, model: &PageModel, wanted: &TaskQuery) -> C
         }
 
         let lookup =
-            shared.asker.ask_any::<TaskPage>(model, &wanted.path(&cursor, free_rows), LIST_BYTES).await;
+            shared.reader.ask_any::<TaskPage>(model, &wanted.path(&cursor, free_rows), LIST_BYTES).await;
         missing = lookup.missing;
         let answer = match lookup.outcome {
             Ok(answer) => answer,

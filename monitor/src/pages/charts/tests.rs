@@ -174,7 +174,7 @@ fn close_changes_share_an_icon_and_one_in_the_last_step_is_marked() {
     let change = |second, text| TimelineEntry::new(at(second), EntryKind::Change, text);
     let mut model = seen_at(65);
     let changes = [change(-9, "early"), change(30, "<b>"), change(30, "other"), change(63, "late")];
-    model.cluster_history.changes.recall(changes);
+    model.cluster_history.changes.add_stored(changes);
 
     let drawn = overview(&model);
 
@@ -193,7 +193,7 @@ fn an_incident_has_a_bar_and_an_outage_is_shaded() {
     record.end(at(45), IncidentOutcome::Repaired);
     let span = |from, to, state| ServiceSpan { from: at(from), to: at(to), state };
     let mut model = seen_at(60);
-    model.availability = Availability::recall(vec![
+    model.availability = Availability::from_spans(vec![
         span(0, 15, ServiceState::Serving),
         span(15, 30, ServiceState::NotServing),
     ]);

@@ -76,7 +76,7 @@ pub(super) fn lists(model: &PageModel, facts: &TestFacts, covered: &[&RunRecord]
                 Some(trends) => from_trends(model, trends, covered),
                 None => Lists::unknown(NO_ANSWER),
             };
-            lists.missing.extend(lookup.troubles(model).missing);
+            lists.missing.extend(lookup.source_notice(model).missing);
             lists
         }
     }
@@ -182,7 +182,7 @@ fn from_totals(
         "The nodes run an older release. The lists of tests cover the last {RUNS_WITHOUT_TRENDS} runs of all \
          branches, and a test counts as flaky only if it passed in a rerun"
     ));
-    lists.missing.extend(flaky.troubles(model).missing);
+    lists.missing.extend(flaky.source_notice(model).missing);
 
     if let Some(page) = flaky.value().filter(|page| page.total > 0) {
         let flaky_row = |test: &TestHistory| FlakyRow {

@@ -147,7 +147,7 @@ fn in_maintenance_a_run_is_paused_and_has_no_end() {
     });
     let mut run = run(418, 300);
     run.outcomes.passed = 83;
-    let text = paused(&view, &[&run]);
+    let text = pause_notice(&view, &[&run]);
     assert!(text.ends_with(": maintenance is on. 217 tests wait, none is lost."), "{text}");
     let seen = PageModel { view: Arc::new(view), ..seen() };
     assert!(row(&seen, &run, &[]).left.is_empty());
@@ -162,14 +162,14 @@ fn without_a_majority_a_run_is_paused_and_nothing_is_lost() {
     });
     let mut run = run(418, 300);
     run.outcomes.passed = 83;
-    let text = paused(&view, &[&run]);
+    let text = pause_notice(&view, &[&run]);
     assert_eq!(text, "Paused since 14:13:22: no quorum. 217 tests wait, none is lost.");
     let seen = PageModel { view: Arc::new(view), ..seen() };
     let html = page_of(&seen, &run, vec![]).render().unwrap();
     assert!(html.contains(&text) && !html.contains(" left</small>"), "{html}");
     run.state = RunState::Finished;
-    assert_eq!(paused(&seen.view, &[&run]), "");
-    assert_eq!(paused(&scene.round(|_| {}).0, &[&run]), "");
+    assert_eq!(pause_notice(&seen.view, &[&run]), "");
+    assert_eq!(pause_notice(&scene.round(|_| {}).0, &[&run]), "");
 }
 
 #[test]

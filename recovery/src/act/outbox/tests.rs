@@ -33,7 +33,7 @@ fn with_account(alert: Alert) -> Alert {
 
 /// What a chat that accepts everything is sent at this second.
 fn chat(outbox: &mut Outbox, open: &[Alert], second: u64) -> String {
-    let news = outbox.take(open, Audience::People, |_| Turn::Own, second * 1_000);
+    let news = outbox.update(open, Audience::People, |_| Turn::Own, second * 1_000);
     outbox.delivered();
     news.webhook(None, &Links::default(), |_| "gone".into())["text"].as_str().unwrap().to_owned()
 }
@@ -76,7 +76,7 @@ fn each_incident_is_told_once_and_its_end_once() {
 #[test]
 fn an_incident_that_ended_while_the_chat_was_down_is_told_once_even_after_a_restart() {
     let mut outbox = Outbox::default();
-    outbox.take(&[alert("a", Some(0))], Audience::People, |_| Turn::Own, 10_000);
+    outbox.update(&[alert("a", Some(0))], Audience::People, |_| Turn::Own, 10_000);
     let mut outbox = Outbox::read(&serde_json::to_vec(&outbox).unwrap());
     let late =
         format!("{OVER}\n          It began at 1970-01-01 00:00 UTC, and its alert could not be delivered");
@@ -88,7 +88,7 @@ fn an_undelivered_alert_that_is_left_to_another_daemon_is_dropped() {
     for turns in [[Turn::Own, Turn::Others], [Turn::StandIn; 2]] {
         let mut outbox = Outbox::default();
         for turn in turns {
-            outbox.take(&[alert("a", Some(0))], Audience::People, |_| turn, 10_000);
+            outbox.update(&[alert("a", Some(0))], Audience::People, |_| turn, 10_000);
         }
         assert_eq!([20, 30].map(|second| chat(&mut outbox, &[], second)), [""; 2]);
     }
@@ -112,7 +112,7 @@ fn a_warning_that_stays_critical_is_told_again_and_replaces_its_labels() {
         rounds.map(|(open, second)| chat(&mut outbox, open, second)),
         [FIRING.replace("Critical", "Warning").as_str(), "", "", "", FIRING, "", ""]
     );
-    let [_, news] = [90_000, 100_000].map(|ms| outbox.take(&warning, Audience::Mirror, |_| Turn::Own, ms));
+    let [_, news] = [90_000, 100_000].map(|ms| outbox.update(&warning, Audience::Mirror, |_| Turn::Own, ms));
     let sent = to_alertmanager(&news, &BTreeMap::new(), &Links::default(), 0);
     let sent = [0, 1].map(|at| json!([sent[at]["labels"]["severity"], sent[at]["endsAt"]]));
     assert_eq!(
@@ -257,11 +257,11 @@ fn a_missed_alert_fires_in_alertmanager_and_says_that_it_is_over() {
 /// The status and group key of each notification that a pager is sent at this second.
 fn pager(outbox: &mut Outbox, open: &[Alert], second: u64) -> Vec<String> {
     let now_ms = second * 1_000;
-    let news = outbox.take(open, Audience::Pager, |_| Turn::Own, now_ms);
+    let news = outbox.update(open, Audience::Pager, |_| Turn::Own, now_ms);
     outbox.delivered();
 
     let context = Context { verdict: None, labels: &BTreeMap::new(), links: &Links::default(), now_ms };
-    let notifications = news.notifications(&outbox.told(), &context, |_| "gone".into());
+    let notifications = news.notifications(&outbox.accepted_alerts(), &context, |_| "gone".into());
     let bodies = notifications.iter().map(|notification| notification.body(None, Timestamp::UNIX_EPOCH));
     bodies
         .map(|body| format!("{} {}", body["status"].as_str().unwrap(), body["groupKey"].as_str().unwrap()))
@@ -302,7 +302,7 @@ fn a_pager_opens_and_closes_each_incident_under_its_own_key() {
 
     // An incident that ends while the pager is down still reaches it.
     let mut outbox = Outbox::default();
-    outbox.take(&worse, Audience::Pager, |_| Turn::Own, 10_000);
+    outbox.update(&worse, Audience::Pager, |_| Turn::Own, 10_000);
     assert!(pager(&mut outbox, &[], 20).is_empty());
     assert_eq!(
         pager(&mut outbox, &[], 30),
@@ -318,7 +318,7 @@ fn ids_told(stages: &[Alert]) -> Vec<Option<String>> {
         let mut began = Vec::new();
         for now_ms in [0, HOLD_MS, 2 * HOLD_MS].map(|ms| minute * 60_000 + ms) {
             began.extend(
-                outbox.take(std::slice::from_ref(stage), Audience::People, |_| Turn::Own, now_ms).began,
+                outbox.update(std::slice::from_ref(stage), Audience::People, |_| Turn::Own, now_ms).began,
             );
             outbox.delivered();
         }

@@ -46,7 +46,7 @@ impl ProcessActuator {
 
         let is_root = record.identity.as_ref().is_some_and(|identity| identity.uid == 0);
         if is_root && let Some(writer) = launch::foreign_writer(folder, &spec.trusted) {
-            let daemon_repeats_command = spec.follows_a_process() && record.place == Place::Nobody;
+            let daemon_repeats_command = spec.copies_launch_from_process() && record.place == Place::Nobody;
             if daemon_repeats_command {
                 return Err(format!(
                     "its process runs as root, and {writer} can change {}: start it as the owner of its data",
@@ -69,7 +69,7 @@ impl ProcessActuator {
             Ok(saved) => self.with_launch_record(&saved?),
             Err(why) => {
                 program::passing!(warn, "how {node} was started is not believed: {why}");
-                if self.spec.follows_a_process() {
+                if self.spec.copies_launch_from_process() {
                     self.with_launch_record(&LaunchRecord::elsewhere(why))
                 } else {
                     None
@@ -94,7 +94,7 @@ impl ProcessActuator {
             spec.by_unit = spec.unit.is_some();
             spec.file_system = record.file_system;
         }
-        if spec.follows_a_process() {
+        if spec.copies_launch_from_process() {
             spec.command = record.command.clone();
             spec.env = record.env.clone();
             spec.cwd = Some(record.cwd.clone());

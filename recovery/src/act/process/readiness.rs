@@ -11,7 +11,7 @@ impl ProcessActuator {
         // Check the host if the config left it undecided, or if the node reports another address than the configured one.
         // Unlike a repair, this resolves the name even if the data directory is missing here, because a wrong `data_dir`
         // is one of the mistakes to find.
-        if (spec.only_if_here || address != spec.address) && is_this_host(address) != Ok(true) {
+        if (spec.may_be_on_other_host || address != spec.address) && is_this_host(address) != Ok(true) {
             return Readiness::NotResponsible;
         }
         if let Some(why) = &spec.run_by_other {

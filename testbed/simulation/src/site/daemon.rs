@@ -196,7 +196,7 @@ impl Daemon {
     fn begin(&mut self, now: u64) {
         let mut history = IncidentHistory::default();
         if self.omission != Omission::Memory {
-            self.audit.iter().for_each(|record| history.take(record));
+            self.audit.iter().for_each(|record| history.apply(record));
         }
         self.boot += 1;
         self.mind = Some(VolatileState {
@@ -274,7 +274,7 @@ impl Daemon {
     /// Writes something down; false if the disk took it not.
     pub fn write(&mut self, record: Record, now: u64) -> bool {
         let Some(mind) = self.mind.as_mut().filter(|_| self.full_until <= now) else { return false };
-        mind.history.take(&record);
+        mind.history.apply(&record);
         self.audit.push(record);
         true
     }
@@ -390,7 +390,7 @@ impl World {
         }
         let (answers, mut glimpses): (Vec<NodeReport>, Vec<Glimpse>) = look.answers.into_values().unzip();
         let input = Input { at: time(now), reports: answers, ..Input::default() };
-        let (snapshot, findings) = mind.detector.see(&input);
+        let (snapshot, findings) = mind.detector.detect(&input);
         let (findings, notices) = sort_out(findings);
         let mut nodes = BTreeMap::new();
         for (at, answer) in input.reports.into_iter().enumerate() {
@@ -472,7 +472,7 @@ impl World {
                 self.order(number, daemon, plan, seen, epoch);
             }
         } else if let Some(mind) = &mut daemon.mind {
-            decision.start.iter().for_each(|plan| mind.tracker.step_ended(&plan.id));
+            decision.start.iter().for_each(|plan| mind.tracker.drop_repair(&plan.id));
         }
         self.mind_refusals(number, daemon, &decision, seen, epoch);
     }
@@ -487,7 +487,7 @@ impl World {
         let mut records = Vec::new();
         for (number, answer) in std::mem::take(&mut mind.answers) {
             if let Some((plan, step, _)) = mind.orders.remove(&number) {
-                records.extend(mind.tracker.take_answer(&plan, &step, answer, at));
+                records.extend(mind.tracker.handle_step_result(&plan, &step, answer, at));
             }
         }
         daemon.write_all(&records, now);

@@ -18,7 +18,8 @@ fn told(bend: impl Fn(&mut Answers)) -> Vec<IncidentSummary> {
         if second > 5 {
             bend(&mut answers);
         }
-        incidents = Verdict::of(&observer.take(&answers.0, reports::after(second.into()))).incidents;
+        incidents =
+            Verdict::of(&observer.observe_reports(&answers.0, reports::after(second.into()))).incidents;
     }
     incidents
 }

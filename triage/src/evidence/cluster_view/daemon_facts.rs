@@ -64,7 +64,7 @@ pub(super) fn relayed(answers: &[NodeReport]) -> Vec<HeardDaemon> {
 
 impl ClusterView {
     /// Adds what these daemons have said, and keeps the best entry of each daemon.
-    pub fn hear_daemons(&mut self, daemons: impl IntoIterator<Item = HeardDaemon>) {
+    pub fn add_daemon_facts(&mut self, daemons: impl IntoIterator<Item = HeardDaemon>) {
         self.heard_daemons.extend(daemons);
         self.heard_daemons.sort_by(|a, b| (&a.id, a.rank()).cmp(&(&b.id, b.rank())));
         self.heard_daemons.dedup_by(|worse, best| worse.id == best.id);

@@ -156,7 +156,7 @@ pub(super) fn is_starting(status: &Status) -> bool {
 
 impl Memory {
     /// Remembers what later rounds need from `view`. The memory's size is bounded by the number of addresses asked.
-    pub fn learn(&mut self, view: &ClusterView) {
+    pub fn record_round(&mut self, view: &ClusterView) {
         self.nodes.retain(|address, _| view.nodes.iter().any(|n| n.address == *address));
         self.began_at.get_or_insert(view.at);
 
@@ -278,7 +278,7 @@ impl Memory {
 
     /// Learns the cluster's identity from `view`. Call this only in an observer that lets an operator correct the
     /// remembered identity. The recovery daemon keeps the identity in its audit instead.
-    pub fn learn_cluster(&mut self, view: &ClusterView) {
+    pub fn record_cluster_identity(&mut self, view: &ClusterView) {
         if let Some(known) = &mut self.cluster {
             known.stopped_at = view.planned_stops.announced_at;
         }
@@ -331,13 +331,13 @@ impl Memory {
 
     /// Restores the cluster that an earlier observer process knew. With `None`, whichever cluster answers is accepted.
     pub fn set_cluster(&mut self, known: Option<KnownCluster>) {
-        self.recall_maintenance(known.as_ref().is_some_and(|known| known.maintenance));
+        self.restore_maintenance(known.as_ref().is_some_and(|known| known.maintenance));
         self.planned_stops.announced_at = known.as_ref().and_then(|known| known.stopped_at);
         self.cluster = known;
     }
 
     /// Restores whether an earlier observer process last saw the cluster in maintenance.
-    pub fn recall_maintenance(&mut self, enabled: bool) {
+    pub fn restore_maintenance(&mut self, enabled: bool) {
         self.planned_stops.maintenance = enabled;
     }
 

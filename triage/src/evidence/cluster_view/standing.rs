@@ -53,7 +53,7 @@ impl Standing {
     }
 
     /// Whether nothing is wrong with the node itself.
-    pub const fn is_sound(self) -> bool {
+    pub const fn is_healthy(self) -> bool {
         matches!(self, Standing::Well | Standing::WaitsForLeader | Standing::WaitsForMajority)
     }
 }

@@ -63,7 +63,7 @@ fn of_nodes(view: &ClusterView, findings: &[Finding]) -> (String, Severity) {
             .iter()
             .any(|f| f.severity > Severity::Info && !f.cause.is_about_protection() && f.names(node.name()))
     };
-    let healthy = view.nodes.iter().filter(|n| view.standing(n).is_sound() && !has_finding(n)).count();
+    let healthy = view.nodes.iter().filter(|n| view.standing(n).is_healthy() && !has_finding(n)).count();
     let quorum = &view.quorum;
     let (mut sentence, mut severity) = match &view.leader {
         None if quorum.voters.is_empty() => {

@@ -216,7 +216,7 @@ fn stored_lines_get_their_fields() {
 fn the_events_of_today_tell_the_term_as_stored_ones_do() {
     let mut observer = Observer::new(Default::default(), 1.0);
     let changes = [(2, 7, 1.0), (1, 8, 2.0)].map(|(leader, term, seconds)| {
-        let round = observer.take(&Answers::healthy(3, leader, term, seconds).0, after(seconds));
+        let round = observer.observe_reports(&Answers::healthy(3, leader, term, seconds).0, after(seconds));
         let event = round.events.iter().find(|event| event.kind == EventKind::LeaderChanged).unwrap();
         leader_change(&event.text).map(|change| (change.term, change.is_first_sight))
     });

@@ -39,10 +39,10 @@ impl Watch {
             NodeReport { expected: target.node_id, ..answer.unwrap_or(refusal) }
         };
         let mut answers = self.roster.targets().into_iter().map(ask).collect();
-        self.roster.settle(&mut answers);
-        let round = self.observer.take(&answers, at);
+        self.roster.apply_moves_and_filter_answers(&mut answers);
+        let round = self.observer.observe_reports(&answers, at);
         if let Some(known) = self.observer.cluster() {
-            self.roster.learn(&round.view, &known.cluster_id, |_| false);
+            self.roster.update_members(&round.view, &known.cluster_id, |_| false);
         }
         round
     }
@@ -155,7 +155,7 @@ fn with_tls_swapped_addresses_are_no_reason_to_renew_certificates() {
         (world.0[n - 1].address, world.0[n - 1].expected) = (format!("h{n}:1"), Some(reports::name(n)));
     }
     let mut observer = Observer::new(Limits::default(), 1.0);
-    let rounds = [1.0, 2.0].map(|seconds| observer.take(&world.0, reports::after(seconds)));
+    let rounds = [1.0, 2.0].map(|seconds| observer.observe_reports(&world.0, reports::after(seconds)));
     let summaries = Vec::from_iter(rounds[1].incidents.iter().map(|incident| &incident.summary));
     assert_eq!(summaries, ["address mismatch on node-1, node-2"]);
 }

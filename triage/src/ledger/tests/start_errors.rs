@@ -45,7 +45,7 @@ fn crash_loop(node: &str, error: &str) -> Finding {
 /// The incidents that are more than notes, some seconds later.
 fn shown(book: &mut Book, seconds: i64, found: &[Finding]) -> Vec<Incident> {
     book.view.at += jiff::SignedDuration::from_secs(seconds);
-    let mut incidents = book.ledger.take(&book.view, found, &book.accounts).incidents;
+    let mut incidents = book.ledger.update(&book.view, found, &book.accounts).incidents;
     incidents.retain(|incident| incident.finding.severity > Severity::Info);
     incidents
 }

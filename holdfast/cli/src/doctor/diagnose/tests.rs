@@ -72,8 +72,8 @@ fn changed(change: impl FnOnce(&mut [NodeObservation])) -> Vec<Complaint> {
     };
     let answers: Vec<NodeReport> = nodes.iter().map(answer).collect();
     let mut observer = Observer::new(triage::detectors::Limits::default(), 1.0).of_running_cluster();
-    observer.take(&answers, at);
-    let round = observer.take(&answers, at);
+    observer.observe_reports(&answers, at);
+    let round = observer.observe_reports(&answers, at);
     diagnose(&Verdict::of(&round), &round, &nodes)
 }
 
@@ -236,7 +236,7 @@ fn a_node_that_misses_one_round_is_named_with_the_reason() {
     let mut answers = triage::fixture::Answers::healthy(3, 1, 3, 0.0);
     answers.fail(3, ScrapeFailure::TimedOut { connected: false, waited_ms: 800 });
     let mut observer = Observer::new(triage::detectors::Limits::default(), 1.0).of_running_cluster();
-    let round = observer.take(&answers.0, answers.0[0].at);
+    let round = observer.observe_reports(&answers.0, answers.0[0].at);
     let found: Vec<_> = symptoms(&round, |_| false).into_iter().map(|symptom| symptom.description).collect();
     assert_eq!(found, ["gave no report: no connection within 800 ms"]);
 }
