@@ -135,7 +135,7 @@ async fn serve_until_exit(
 
     let data_dir = config.data_dir.clone();
     let live = Live::new(config, arguments.config.clone(), environment);
-    live.follow(move |config| log_control.take_config(config));
+    live.on_reload(move |config| log_control.apply_config(config));
     let stop = CancellationToken::new();
     signals.watch(&live, &stop);
 

@@ -138,7 +138,7 @@ pub async fn serve(
 
     warn_of_few_files(&config, &app.connections);
     follow_config(&live, &node, &app);
-    node.speaks_with(app.access.outbound().map_err(|e| part_failed("access")(e.to_string()))?);
+    node.set_outbound(app.access.outbound().map_err(|e| part_failed("access")(e.to_string()))?);
 
     // The routes take `app`, and the shutdown needs these two parts of it.
     let self_repair = app.self_repair.clone();
@@ -151,7 +151,7 @@ pub async fn serve(
     program::systemd::ready();
 
     let raft_starter = keep_raft_running(&node, &config, &store, telemetry, wants_force_sync);
-    let restart = node.restart().clone();
+    let restart = node.restart_token().clone();
     tokio::select! { () = stop.cancelled() => {}, () = restart.cancelled() => {} }
     let ended = if stop.is_cancelled() { ServerExit::Stopped } else { ServerExit::Restart };
     tracing::info!(?ended, "stopping");
@@ -221,7 +221,7 @@ fn open(
     let telemetry = Telemetry::exporting(&config.node_id, export, config.enable_prometheus)
         .map_err(part_failed("metrics"))?;
     if let Some(founding) = identity.founding() {
-        telemetry.cluster_is(&founding.cluster_id);
+        telemetry.set_cluster_id(&founding.cluster_id);
     }
     let store = Arc::new(meter.during(StartStage::Database, || open_store(config, &telemetry)));
 
@@ -231,7 +231,7 @@ fn open(
         let sampler = Sampler::start(node.clone(), config.data_dir.clone())
             .map_err(|e| ServeError::Part { what: "resource sampling", why: e.to_string() })?;
         let dispatch = Dispatch::new(node.clone(), config.election_timeout_max);
-        dispatch.keep_way_back(&store);
+        dispatch.postpone_holds_while_downgrade_is_possible(&store);
 
         let app = App::new(
             node.clone(),
@@ -265,7 +265,7 @@ async fn close_store(store: Arc<Store>) {
 /// Passes each reloaded config to the parts that can apply it without a restart.
 fn follow_config(live: &Live, node: &Node, app: &App) {
     let node = node.clone();
-    live.follow(move |config| node.take_config(config));
+    live.on_reload(move |config| node.apply_config(config));
     app.follow_config();
 }
 
@@ -460,7 +460,7 @@ fn spawn_background_tasks(
         tokio::spawn(app.clone().watch_changes()),
         tokio::spawn(Arc::clone(&app.piece_cache).run()),
         tokio::spawn(app.access.clone().watch_keyrings()),
-        tokio::spawn(backup::last::tell_members(node.clone(), app.config.data_dir.clone())),
+        tokio::spawn(backup::last::send_to_members(node.clone(), app.config.data_dir.clone())),
         tokio::spawn(keyring_watch::run(node.clone(), app.access.clone())),
         tokio::spawn(Arc::clone(&app.revoked_tokens).run(node.clone())),
         tokio::spawn(name_watch),
@@ -488,7 +488,7 @@ fn keep_raft_running(
             let request = force_sync::Request { why, keep_database: false, by_hand: true };
             // If this fails, the error has been logged, and the node continues with its old state.
             let _ = force_sync::sync_state(&node, &config, &request, operation).await;
-            if node.restart().is_cancelled() {
+            if node.restart_token().is_cancelled() {
                 return;
             }
         }

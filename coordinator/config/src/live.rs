@@ -1,6 +1,6 @@
 //! The config of a running node, which is reloaded on SIGHUP.
 //!
-//! A component that can apply new values while it runs registers a callback with [`Live::follow`]. Other components
+//! A component that can apply new values while it runs registers a callback with [`Live::on_reload`]. Other components
 //! keep the values that they started with, and [`Live::reload`] reports their changed keys as needing a restart.
 //!
 //! The config's *standing* is its status in the node's report: its file, and how the last reload went. *Drift* is a
@@ -67,7 +67,7 @@ impl Live {
     }
 
     /// Calls `callback` with the effective config after every successful reload.
-    pub fn follow(&self, callback: impl Fn(&Config) + Send + Sync + 'static) {
+    pub fn on_reload(&self, callback: impl Fn(&Config) + Send + Sync + 'static) {
         self.shared.callbacks.lock().push(Box::new(callback));
     }
 
@@ -241,7 +241,7 @@ mod tests {
         let live = Live::new(config, Some(file.path().to_owned()), Environment::new());
         let seen = Arc::new(AtomicU64::new(0));
         let callback = seen.clone();
-        live.follow(move |config| callback.store(config.snapshot_threshold, Ordering::Relaxed));
+        live.on_reload(move |config| callback.store(config.snapshot_threshold, Ordering::Relaxed));
 
         write(2000, 8081);
         let outcome = live.reload();

@@ -25,7 +25,7 @@ impl Awake {
 
     /// Takes a reading of the monotonic clock. Returns this clock's time, and whether the process was stopped since the
     /// last reading.
-    pub fn look(&mut self, clock_ms: u64) -> (u64, bool) {
+    pub fn advance(&mut self, clock_ms: u64) -> (u64, bool) {
         let passed_ms = clock_ms.saturating_sub(self.last_reading_ms);
         let stopped_ms = passed_ms.saturating_sub(self.step_ms);
         self.last_reading_ms += passed_ms;
@@ -41,10 +41,10 @@ mod tests {
     #[test]
     fn it_stops_with_its_process() {
         let mut awake = Awake::new(1_000);
-        assert_eq!(awake.look(400), (400, false));
-        assert_eq!(awake.look(1_400), (1_400, false), "a busy machine");
-        assert_eq!(awake.look(26_400), (2_400, true));
-        assert_eq!(awake.look(26_300), (2_400, false), "looks of two threads may cross");
-        assert_eq!(awake.look(26_500), (2_500, false));
+        assert_eq!(awake.advance(400), (400, false));
+        assert_eq!(awake.advance(1_400), (1_400, false), "a busy machine");
+        assert_eq!(awake.advance(26_400), (2_400, true));
+        assert_eq!(awake.advance(26_300), (2_400, false), "looks of two threads may cross");
+        assert_eq!(awake.advance(26_500), (2_500, false));
     }
 }

@@ -10,10 +10,10 @@
 //! The tracker answers three questions:
 //!
 //! - *Which workers want tasks?* [`LeaseTracker::offers`] lists the workers that have a waiting call.
-//! - *Which lease goes into which answer?* [`LeaseTracker::settle`] gives each lease to one call. It sends the lease
-//!   again if the worker began a call after that answer and still does not name the lease, because then the answer was
-//!   lost or the worker has restarted. A call that began before the answer proves nothing, since the worker could not
-//!   know of the lease yet.
+//! - *Which lease goes into which answer?* [`LeaseTracker::distribute_leases`] gives each lease to one call. It sends
+//!   the lease again if the worker began a call after that answer and still does not name the lease, because then the
+//!   answer was lost or the worker has restarted. A call that began before the answer proves nothing, since the worker
+//!   could not know of the lease yet.
 //! - *What has expired?* [`LeaseTracker::overdue`] finds leases that were not renewed in time, attempts that are still
 //!   running beyond their time limit, and workers that have stopped responding.
 //!
@@ -195,7 +195,7 @@ impl LeaseTracker {
     }
 
     /// Records that the worker has contacted the leader, and renews the leases with these tokens.
-    pub fn heard(&mut self, worker_id: &str, tokens: &[u64], now_ms: u64) {
+    pub fn note_contact(&mut self, worker_id: &str, tokens: &[u64], now_ms: u64) {
         self.heard_ms.insert(worker_id.to_owned(), now_ms);
         let moment = self.next_moment();
         for token in tokens {
@@ -208,7 +208,7 @@ impl LeaseTracker {
     }
 
     /// Records which test is running in each batch. `tests` maps the token of a batch to the name of the test.
-    pub fn hear_tests(&mut self, tests: &BTreeMap<u64, String>) {
+    pub fn note_running_tests(&mut self, tests: &BTreeMap<u64, String>) {
         for (token, test) in tests.iter().filter(|(token, _)| self.tracks.contains_key(token)) {
             let end = test.floor_char_boundary(MAX_TEST_BYTES);
             self.tests.insert(*token, test[..end].to_owned());
@@ -226,14 +226,14 @@ impl LeaseTracker {
     }
 
     /// Starts tracking the leases that are new to the tracker. They count as renewed at `now_ms`.
-    pub fn see(&mut self, leases: &[LeaseView], now_ms: u64) {
+    pub fn track_new_leases(&mut self, leases: &[LeaseView], now_ms: u64) {
         for lease in leases {
             self.track(lease.token, now_ms);
         }
     }
 
     /// Milliseconds since the worker last contacted this leader; `None` if it has not done so in this term.
-    pub fn last_seen_ms(&self, worker_id: &str, now_ms: u64) -> Option<u64> {
+    pub fn contact_age_ms(&self, worker_id: &str, now_ms: u64) -> Option<u64> {
         self.heard_ms.get(worker_id).map(|at| now_ms.saturating_sub(*at))
     }
 
@@ -259,7 +259,7 @@ impl LeaseTracker {
     }
 
     /// Records that the results with these tokens were accepted, which frees their slots in the worker's waiting calls.
-    pub fn reported(&mut self, worker_id: &str, tokens: &[u64], now_ms: u64) {
+    pub fn note_accepted_results(&mut self, worker_id: &str, tokens: &[u64], now_ms: u64) {
         self.accepted_at_ms.extend(tokens.iter().map(|token| (*token, now_ms)));
         for id in self.calls_of.get(worker_id).into_iter().flatten() {
             let Some(call) = self.calls.get_mut(id).filter(|call| call.waits()) else { continue };
@@ -355,8 +355,13 @@ impl LeaseTracker {
     /// Distributes a worker's live leases among its waiting calls, the oldest call first.
     ///
     /// Returns each call that got leases, with their tokens. Such a call stops waiting.
-    pub fn settle(&mut self, worker_id: &str, leases: &[LeaseView], now_ms: u64) -> Vec<(CallId, Vec<u64>)> {
-        self.see(leases, now_ms);
+    pub fn distribute_leases(
+        &mut self,
+        worker_id: &str,
+        leases: &[LeaseView],
+        now_ms: u64,
+    ) -> Vec<(CallId, Vec<u64>)> {
+        self.track_new_leases(leases, now_ms);
         let open: Vec<CallId> = self.calls_of.get(worker_id).into_iter().flatten().copied().collect();
         let was_only_call = open.len() == 1;
 
@@ -439,7 +444,7 @@ impl LeaseTracker {
         self.accepted_at_ms.retain(|_, at| now_ms.saturating_sub(*at) < REPORTED_MS);
         let known: BTreeSet<&str> = workers.iter().map(String::as_str).collect();
         self.heard_ms.retain(|worker, _| known.contains(worker.as_str()));
-        self.see(leases, now_ms);
+        self.track_new_leases(leases, now_ms);
 
         if now_ms < self.listening_since_ms + self.timing.takeover_ms {
             return Overdue::default();

@@ -33,9 +33,9 @@ fn call(
     live: &[u64],
     now_ms: u64,
 ) -> (CallId, Vec<u64>) {
-    ledger.heard("w", holds, now_ms);
+    ledger.note_contact("w", holds, now_ms);
     let id = ledger.begin_call("w", slots, holds, &[]).unwrap();
-    let dealt = ledger.settle("w", &leases(live), now_ms);
+    let dealt = ledger.distribute_leases("w", &leases(live), now_ms);
     let tokens = dealt.into_iter().find(|(call, _)| *call == id).map(|(_, tokens)| tokens);
     (id, tokens.unwrap_or_default())
 }
@@ -52,7 +52,7 @@ fn a_waiting_call_is_an_offer_and_a_settled_one_is_not() {
     ledger.begin_call("w", 1, &[], &[]);
     let offer = |id: &str, slots| Offer { worker_id: id.into(), slots };
     assert_eq!(ledger.offers(), [offer("a", 5), offer("w", 1)]);
-    assert_eq!(ledger.settle("w", &leases(&[1]), 0), [(3, vec![1])]);
+    assert_eq!(ledger.distribute_leases("w", &leases(&[1]), 0), [(3, vec![1])]);
     assert_eq!(ledger.offers(), [offer("a", 5)]);
 }
 
@@ -61,14 +61,14 @@ fn a_lease_goes_to_one_of_two_calls() {
     let mut ledger = ledger();
     let (first, _) = call(&mut ledger, 1, &[], &[], 0);
     let (second, _) = call(&mut ledger, 1, &[], &[], 0);
-    assert_eq!(ledger.settle("w", &leases(&[7, 8]), 10), [(first, vec![7]), (second, vec![8])]);
+    assert_eq!(ledger.distribute_leases("w", &leases(&[7, 8]), 10), [(first, vec![7]), (second, vec![8])]);
 
     let (third, _) = call(&mut ledger, 4, &[7, 8], &[7, 8], 20);
     let (fourth, _) = call(&mut ledger, 4, &[7, 8], &[7, 8], 20);
-    assert_eq!(ledger.settle("w", &leases(&[7, 8, 9]), 30), [(third, vec![9])]);
+    assert_eq!(ledger.distribute_leases("w", &leases(&[7, 8, 9]), 30), [(third, vec![9])]);
     ledger.end_call(third, true);
     // The fourth began before 9 was handed out: that it does not name it proves nothing, ever.
-    assert_eq!(ledger.settle("w", &leases(&[7, 8, 9]), 60_000), []);
+    assert_eq!(ledger.distribute_leases("w", &leases(&[7, 8, 9]), 60_000), []);
     ledger.end_call(fourth, true);
 }
 
@@ -104,14 +104,14 @@ fn a_worker_with_several_calls_gets_a_lost_lease_again_after_a_moment() {
     let mut ledger = ledger();
     let (first, _) = call(&mut ledger, 1, &[], &[], 0);
     let (second, _) = call(&mut ledger, 1, &[], &[], 0);
-    assert_eq!(ledger.settle("w", &leases(&[7]), 0), [(first, vec![7])]);
+    assert_eq!(ledger.distribute_leases("w", &leases(&[7]), 0), [(first, vec![7])]);
     ledger.end_call(first, true);
     // Another of its threads calls while that answer may still be on its way.
     let (third, got) = call(&mut ledger, 1, &[], &[7], 1);
     assert_eq!(got, [0u64; 0]);
-    assert_eq!(ledger.settle("w", &leases(&[7]), 999), []);
+    assert_eq!(ledger.distribute_leases("w", &leases(&[7]), 999), []);
     // It never named it: the answer was lost, and the call that began after it gets it.
-    assert_eq!(ledger.settle("w", &leases(&[7]), 1000), [(third, vec![7])]);
+    assert_eq!(ledger.distribute_leases("w", &leases(&[7]), 1000), [(third, vec![7])]);
     ledger.end_call(second, true);
 }
 
@@ -120,11 +120,11 @@ fn a_heartbeat_that_names_the_lease_ends_its_redelivery() {
     let mut ledger = ledger();
     let (first, _) = call(&mut ledger, 1, &[], &[], 0);
     let (_second, _) = call(&mut ledger, 1, &[], &[], 0);
-    ledger.settle("w", &leases(&[7]), 0);
+    ledger.distribute_leases("w", &leases(&[7]), 0);
     ledger.end_call(first, true);
     let (_third, _) = call(&mut ledger, 1, &[], &[7], 1);
-    ledger.heard("w", &[7], 500);
-    assert_eq!(ledger.settle("w", &leases(&[7]), 5000), []);
+    ledger.note_contact("w", &[7], 500);
+    assert_eq!(ledger.distribute_leases("w", &leases(&[7]), 5000), []);
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn an_answer_that_never_left_is_free_at_once() {
     assert_eq!(got, [7]);
     let (second, _) = call(&mut ledger, 1, &[], &[], 0);
     ledger.end_call(first, false);
-    assert_eq!(ledger.settle("w", &leases(&[7]), 1), [(second, vec![7])]);
+    assert_eq!(ledger.distribute_leases("w", &leases(&[7]), 1), [(second, vec![7])]);
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn a_restarted_worker_gets_back_what_it_had() {
     let mut ledger = ledger();
     let (first, _) = call(&mut ledger, 2, &[], &[7, 8], 0);
     ledger.end_call(first, true);
-    ledger.heard("w", &[7, 8], 3000);
+    ledger.note_contact("w", &[7, 8], 3000);
     assert_eq!(call(&mut ledger, 2, &[], &[7, 8], 4000).1, [7, 8]);
 }
 
@@ -156,8 +156,8 @@ fn new_leader_keeps_leases() {
         assert_eq!(ledger.overdue(&live, &all, 100_000 + after, 0), Overdue::default(), "after {after} ms");
     }
     let mut heard = LeaseTracker::open(4, 100_000, Timing::new(&Limits::default(), ELECTION));
-    heard.see(&live, 100_000);
-    heard.heard("w", &[1], 100_000 + TAKEOVER - 100);
+    heard.track_new_leases(&live, 100_000);
+    heard.note_contact("w", &[1], 100_000 + TAKEOVER - 100);
     assert_eq!(heard.overdue(&live, &all, 100_000 + TAKEOVER, 0), Overdue::default());
     let overdue = ledger.overdue(&live, &all, 100_000 + TAKEOVER, 0);
     assert_eq!(overdue, Overdue { leases: Vec::new(), workers: all.clone() });
@@ -165,7 +165,7 @@ fn new_leader_keeps_leases() {
     // If leases are short and workers may be silent for long, no worker is given up with its leases.
     let limits = Limits { lease_ttl_ms: 1_000, worker_lost_ms: LOST, ..Limits::default() };
     let mut ledger = LeaseTracker::open(4, 100_000, Timing::new(&limits, ELECTION));
-    ledger.see(&live, 100_000);
+    ledger.track_new_leases(&live, 100_000);
     let overdue = ledger.overdue(&live, &all, 100_000 + LOST, 0);
     assert_eq!(overdue.workers, [""; 0], "unheard is not silent");
     assert_eq!(ledger.overdue(&live, &all, 100_001 + LOST, 0).workers, all);
@@ -174,10 +174,10 @@ fn new_leader_keeps_leases() {
 #[test]
 fn a_new_leader_also_waits_with_attempts_beyond_their_limit() {
     let mut ledger = ledger();
-    ledger.heard("w", &[], 0);
+    ledger.note_contact("w", &[], 0);
     let live = leases(&[1]);
     assert_eq!(ledger.overdue(&live, &workers(&["w"]), TAKEOVER - 1, 10_000_000), Overdue::default());
-    ledger.heard("w", &[1], TAKEOVER);
+    ledger.note_contact("w", &[1], TAKEOVER);
     let overdue = ledger.overdue(&live, &workers(&["w"]), TAKEOVER, 10_000_000);
     assert_eq!(overdue.leases, [("t1".to_owned(), 1, ExpireReason::TimedOut)]);
 }
@@ -187,11 +187,11 @@ fn worker_loss_is_noticed_in_seconds() {
     let mut ledger = ledger();
     let live = [lease(1, "w"), lease(2, "other")];
     let all = workers(&["other", "w"]);
-    ledger.see(&live, 0);
+    ledger.track_new_leases(&live, 0);
     for now_ms in (0..=60_000).step_by(3000) {
-        ledger.heard("other", &[2], now_ms);
+        ledger.note_contact("other", &[2], now_ms);
         if now_ms <= 30_000 {
-            ledger.heard("w", &[1], now_ms);
+            ledger.note_contact("w", &[1], now_ms);
         }
     }
     assert_eq!(ledger.overdue(&live, &all, 30_000 + LOST, 0), Overdue::default());
@@ -204,9 +204,9 @@ fn worker_loss_is_noticed_in_seconds() {
 fn a_lease_that_its_living_worker_never_names_runs_out() {
     let mut ledger = ledger();
     let live = leases(&[1, 2]);
-    ledger.see(&live, 20_000);
+    ledger.track_new_leases(&live, 20_000);
     for now_ms in (20_000..=20_000 + TTL).step_by(1000) {
-        ledger.heard("w", &[2], now_ms);
+        ledger.note_contact("w", &[2], now_ms);
     }
     let now_ms = 20_000 + TTL + 1;
     let overdue = ledger.overdue(&live, &workers(&["w"]), now_ms, 0);
@@ -222,8 +222,8 @@ fn an_attempt_whose_worker_died_before_its_limit_is_lost_and_not_timed_out() {
     let live = [short];
     let all = workers(&["w"]);
     let named_ms = TAKEOVER + 1000;
-    ledger.see(&live, named_ms);
-    ledger.heard("w", &[1], named_ms);
+    ledger.track_new_leases(&live, named_ms);
+    ledger.note_contact("w", &[1], named_ms);
     assert_eq!(ledger.overdue(&live, &all, named_ms + LOST, 500_000 + LOST), Overdue::default());
     let overdue = ledger.overdue(&live, &all, named_ms + LOST + 1, 500_001 + LOST);
     assert_eq!(overdue, Overdue { leases: Vec::new(), workers: all });
@@ -237,8 +237,8 @@ fn an_attempt_beyond_its_limit_and_the_grace_is_timed_out() {
     slow.assigned_log_ms = 500_000;
     let live = [slow];
     let now_ms = TAKEOVER + 1000;
-    ledger.see(&live, now_ms);
-    ledger.heard("w", &[1], now_ms);
+    ledger.track_new_leases(&live, now_ms);
+    ledger.note_contact("w", &[1], now_ms);
     let all = workers(&["w"]);
     assert_eq!(ledger.overdue(&live, &all, now_ms, 525_000), Overdue::default());
     let overdue = ledger.overdue(&live, &all, now_ms, 525_001);
@@ -250,9 +250,9 @@ fn a_round_ends_a_bounded_number() {
     let mut ledger = ledger();
     let live: Vec<LeaseView> = (0..2 * MAX_EXPIRE as u64).map(|token| lease(token, "w")).collect();
     let all: Vec<String> = (0..2 * MAX_LOST).map(|i| format!("w{i}")).collect();
-    ledger.see(&live, 0);
+    ledger.track_new_leases(&live, 0);
     for i in 0..2 * MAX_LOST {
-        ledger.heard(&format!("w{i}"), &[], if i == 0 { TAKEOVER } else { 0 });
+        ledger.note_contact(&format!("w{i}"), &[], if i == 0 { TAKEOVER } else { 0 });
     }
     let live: Vec<LeaseView> = live.into_iter().map(|l| LeaseView { worker_id: "w0".into(), ..l }).collect();
     let overdue = ledger.overdue(&live, &all, TAKEOVER, 0);
@@ -262,8 +262,8 @@ fn a_round_ends_a_bounded_number() {
 #[test]
 fn what_is_gone_is_forgotten() {
     let mut ledger = ledger();
-    ledger.see(&leases(&[1, 2]), 0);
-    ledger.heard("w", &[1, 2], 0);
+    ledger.track_new_leases(&leases(&[1, 2]), 0);
+    ledger.note_contact("w", &[1, 2], 0);
     ledger.confirm([1, 2]);
     ledger.overdue(&[], &[], 1, 0);
     assert!(ledger.tracks.is_empty() && ledger.heard_ms.is_empty() && ledger.undelivered.is_empty());
@@ -303,17 +303,17 @@ fn a_slot_that_frees_while_a_call_waits_is_offered() {
     let mut ledger = ledger();
     ledger.begin_call("w", 0, &[7], &[]).unwrap();
     assert_eq!(ledger.offers(), []);
-    ledger.reported("w", &[7], 10);
+    ledger.note_accepted_results("w", &[7], 10);
     assert_eq!(ledger.offers(), [Offer { worker_id: "w".into(), slots: 1 }]);
     // A token that the call never named was counted by the worker itself.
-    ledger.reported("w", &[9], 20);
+    ledger.note_accepted_results("w", &[9], 20);
     assert_eq!(ledger.offers(), [Offer { worker_id: "w".into(), slots: 1 }]);
 }
 
 #[test]
 fn a_result_that_overtakes_the_call_that_names_its_token_frees_the_slot() {
     let mut ledger = ledger();
-    ledger.reported("w", &[7], 10);
+    ledger.note_accepted_results("w", &[7], 10);
     ledger.begin_call("w", 1, &[7, 8], &[]).unwrap();
     assert!(ledger.was_reported(7) && !ledger.was_reported(8));
     assert_eq!(ledger.offers(), [Offer { worker_id: "w".into(), slots: 2 }]);
@@ -329,7 +329,7 @@ fn a_lease_whose_result_is_on_its_way_is_not_given_again() {
     assert_eq!(got, [7]);
     ledger.end_call(first, true);
     let next = ledger.begin_call("w", 1, &[], &[7]).unwrap();
-    assert_eq!(ledger.settle("w", &leases(&[7, 8]), 5_000), [(next, vec![8])]);
+    assert_eq!(ledger.distribute_leases("w", &leases(&[7, 8]), 5_000), [(next, vec![8])]);
 }
 
 proptest::proptest! {
@@ -346,7 +346,7 @@ proptest::proptest! {
         for (looks, stopped_ms) in turns {
             for look in 0..looks {
                 clock_ms += 500;
-                let (now_ms, was_stopped) = awake.look(clock_ms);
+                let (now_ms, was_stopped) = awake.advance(clock_ms);
                 if was_stopped {
                     ledger.resume(now_ms);
                 }
@@ -358,7 +358,7 @@ proptest::proptest! {
                 live.retain(|lease| all.contains(&lease.worker_id));
                 proptest::prop_assert!(now_ms < 2 * TAKEOVER + 1_000 || all.len() == 1, "alive at {} ms", now_ms);
                 if look % 6 == 0 {
-                    ledger.heard("answers", &[1], now_ms);
+                    ledger.note_contact("answers", &[1], now_ms);
                 }
             }
             clock_ms += stopped_ms;

@@ -3,7 +3,7 @@
 
 use coordinator_core::command::{Command, Stamp};
 use coordinator_core::replica::{
-    LogWrite, OlderEntries, ProposeRefused, RecoveredLog, Replica, ReplicaConfig, TruncationPoint, Turn,
+    LogPosition, LogWrite, OlderEntries, ProposeRefused, RecoveredLog, Replica, ReplicaConfig, Turn,
 };
 use raft::StateRole;
 use raft::eraftpb::{ConfState, Entry, HardState, Message, MessageType};
@@ -42,7 +42,7 @@ impl Disk {
             last: disk
                 .1
                 .last()
-                .map_or(TruncationPoint::default(), |e| TruncationPoint { index: e.index, term: e.term }),
+                .map_or(LogPosition::default(), |e| LogPosition { index: e.index, term: e.term }),
             ..Default::default()
         };
         drop(disk);
@@ -203,7 +203,7 @@ fn stale_leader_refuses_writes() {
 
     three.cut_off.clear();
     three.tick(4 * ELECTION_TICKS);
-    let ends: Vec<TruncationPoint> = (1..=3).map(|id| three.member(id).log_end()).collect();
+    let ends: Vec<LogPosition> = (1..=3).map(|id| three.member(id).log_end()).collect();
     assert!(ends.windows(2).all(|pair| pair[0] == pair[1]), "its entry gave way: {ends:?}");
     assert!(three.handed_out(1).iter().any(|turn| turn.lost == [7]), "its waiter is told that it never was");
 }

@@ -14,7 +14,7 @@ use std::rc::Rc;
 struct Disk {
     hard_state: HardState,
     entries: Vec<Entry>,
-    truncated: TruncationPoint,
+    truncated: LogPosition,
     snapshot: Option<Snapshot>,
 }
 
@@ -82,10 +82,8 @@ impl World {
         let founders = Membership::founded(self.founders.iter().map(|id| (*id, record(*id))).collect());
         let recovered = {
             let disk = disk.0.borrow();
-            let last = disk
-                .entries
-                .last()
-                .map_or(disk.truncated, |e| TruncationPoint { index: e.index, term: e.term });
+            let last =
+                disk.entries.last().map_or(disk.truncated, |e| LogPosition { index: e.index, term: e.term });
             let sets = disk.snapshot.as_ref().map(|s| s.get_metadata().get_conf_state().clone());
             RecoveredLog {
                 hard_state: disk.hard_state.clone(),
@@ -149,7 +147,7 @@ impl World {
             if let Some(snapshot) = &write.install {
                 let at = snapshot.get_metadata();
                 disk.entries.clear();
-                disk.truncated = TruncationPoint { index: at.index, term: at.term };
+                disk.truncated = LogPosition { index: at.index, term: at.term };
                 disk.snapshot = Some(snapshot.clone());
                 node.machine = Machine::decode_snapshot(snapshot.get_data()).unwrap();
             }

@@ -142,7 +142,7 @@ impl FromRef<App> for Node {
 fn open_access(entrance: &Entrance, config: &Config, node: &Node) -> (Access, Arc<RevokedTokens>) {
     let access = entrance.access.clone();
     if let Some(logins) = access.logins() {
-        logins.recall_changes(&config.data_dir);
+        logins.detect_and_save_changes(&config.data_dir);
     }
 
     let revoked = Arc::new(RevokedTokens::open(node, &config.data_dir));
@@ -173,11 +173,11 @@ impl App {
         let config = live.config();
         let data_dir = &config.data_dir;
         let (access, revoked_tokens) = open_access(entrance, &config, &node);
-        let forwarding = NodeClient::new(access.tls().cloned(), forward::tune)
+        let forwarding = NodeClient::new(access.tls().cloned(), forward::configure_client)
             .map_err(|e| format!("can't create the forwarding client: {e}"))?;
         let own_address = HeaderValue::from_str(&config.address())
             .map_err(|e| format!("the node's address can't be used in a header: {e}"))?;
-        telemetry.serves_tls(config.enable_tls);
+        telemetry.set_serves_tls(config.enable_tls);
 
         let connections = Arc::clone(&entrance.connections);
         let submissions = Arc::new(Submissions::default());
@@ -275,7 +275,7 @@ impl App {
         gauges::work(meter, &self.node, &self.dispatch);
         gauges::health(meter, &self.health);
         gauges::admission(meter, &self.admission, &self.submissions);
-        backup::last::recall(&self.config.data_dir, &self.telemetry);
+        backup::last::publish_saved(&self.config.data_dir, &self.telemetry);
     }
 
     /// The service that checks this node's safeguards.
@@ -294,7 +294,7 @@ impl App {
     pub fn follow_config(&self) {
         let connections = Arc::clone(&self.connections);
         let own_names = Arc::clone(&self.own_names);
-        self.live.follow(move |config| {
+        self.live.on_reload(move |config| {
             connections.set(config.max_concurrent_connections);
             own_names.set(guard::own_names(config));
         });
@@ -303,7 +303,7 @@ impl App {
     /// Refuses an export or a backup of the database if it would leave too little disk space for the Raft log.
     pub(crate) fn admit_copy(&self) -> ApiResult<()> {
         let bytes = std::fs::metadata(self.config.db_path()).map_or(0, |found| found.len());
-        self.node.capacity().admit_copy(bytes).map_err(|error| problem::of_proposal(&error, None))
+        self.node.capacity().admit_copy(bytes).map_err(|error| problem::proposal_error(&error, None))
     }
 
     /// Address of the leader of this view.
@@ -332,7 +332,7 @@ impl App {
     /// Proposes a command and waits until it is applied. Returns an error if the proposal fails, or if the state
     /// machine refuses the command.
     pub(crate) async fn propose(&self, command: Command) -> ApiResult<AppliedCommand> {
-        let ids = task_log::Ids::of(&command);
+        let ids = task_log::Ids::from_command(&command);
         let is_submission = submissions::submits(&command);
         let fills_database = is_submission || matches!(command, Command::Complete { .. });
         if fills_database && self.store.is_crowded() {
@@ -347,7 +347,7 @@ impl App {
             self.submissions.count(&self.node, &outcome);
         }
 
-        let applied = outcome.map_err(|error| problem::of_proposal(&error, self.leader_address()))?;
+        let applied = outcome.map_err(|error| problem::proposal_error(&error, self.leader_address()))?;
         task_log::proposed(request_id::current().as_deref(), &ids, applied.index);
         match applied.reply {
             Reply::Refused { code, detail, .. } => {

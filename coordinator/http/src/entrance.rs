@@ -88,7 +88,7 @@ impl Entrance {
 
     /// What the port serves, before and after [`Entrance::open`].
     pub fn routes(self: &Arc<Self>) -> Routes {
-        let leader_rows = table().endpoints().iter().filter(|row| row.led);
+        let leader_rows = table().endpoints().iter().filter(|row| row.leader_only);
         let leader_routes = leader_rows.fold(Router::new(), |router, row| {
             router.route(row.path, row.answered_by(wait_briefly_for_start))
         });

@@ -50,9 +50,9 @@ pub fn served(app: App) -> Routes {
     let is_for_peers = |row: &Endpoint| row.allowed == RouteAccess::Peers;
     let local_layer = from_fn_with_state(app.clone(), layers::around_local_route);
     let leader_routes =
-        router_for(|row| row.led).layer(from_fn_with_state(app.clone(), layers::around_leader_route));
-    let local_routes =
-        router_for(|row| !row.led && !is_for_peers(row) && !row.moves_pieces).layer(local_layer.clone());
+        router_for(|row| row.leader_only).layer(from_fn_with_state(app.clone(), layers::around_leader_route));
+    let local_routes = router_for(|row| !row.leader_only && !is_for_peers(row) && !row.moves_pieces)
+        .layer(local_layer.clone());
     let pieces = router_for(|row| row.moves_pieces)
         .layer(from_fn_with_state(app.clone(), layers::pieces::on_own_threads));
     let peers = router_for(|row| is_for_peers(row) && !row.moves_pieces)

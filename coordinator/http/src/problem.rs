@@ -1,8 +1,8 @@
 //! Turns every failure into an error response.
 //!
-//! Handlers return [`ApiResult`], and each error is sent as an RFC 9457 problem document. [`of_proposal`] and
-//! [`of_read`] translate the node's errors. They differ when the outcome is unknown: a write then gets 504, because it
-//! may have happened. A read has no effect, so it gets a retryable 503.
+//! Handlers return [`ApiResult`], and each error is sent as an RFC 9457 problem document. [`proposal_error`] and
+//! [`read_error`] translate the node's errors. They differ when the outcome is unknown: a write then gets 504, because
+//! it may have happened. A read has no effect, so it gets a retryable 503.
 
 use api::{ErrorCode, Problem};
 use axum::response::{IntoResponse, Response};
@@ -45,7 +45,7 @@ impl IntoResponse for ApiError {
 }
 
 /// Converts the error of a failed proposal into the error for the client. `leader` is the leader's address.
-pub fn of_proposal(error: &NodeError, leader: Option<String>) -> ApiError {
+pub fn proposal_error(error: &NodeError, leader: Option<String>) -> ApiError {
     let (code, detail) = match error {
         NodeError::NotLeader => (
             ErrorCode::NoLeader,
@@ -106,14 +106,14 @@ pub fn of_proposal(error: &NodeError, leader: Option<String>) -> ApiError {
 }
 
 /// What a failed read means to the client: nothing happened, whatever went wrong.
-pub fn of_read(error: &NodeError, leader: Option<String>) -> ApiError {
+pub fn read_error(error: &NodeError, leader: Option<String>) -> ApiError {
     match error {
         NodeError::UnknownOutcome | NodeError::NotDurable | NodeError::NotLeader => ApiError::new(
             ErrorCode::NoLeader,
             "no leader confirmed in time that this read is current; send it again, or ask with ?consistency=local",
         )
         .with_leader(leader),
-        other => of_proposal(other, leader),
+        other => proposal_error(other, leader),
     }
 }
 
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn only_an_unknown_outcome_is_not_retryable() {
         for error in all() {
-            let problem = of_proposal(&error, Some("n2:8080".into())).0;
+            let problem = proposal_error(&error, Some("n2:8080".into())).0;
             assert_eq!(problem.retryable, error != NodeError::UnknownOutcome, "{error:?}");
             assert_eq!(problem.leader.as_deref(), Some("n2:8080"));
         }
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn a_read_never_has_an_unknown_outcome() {
         for error in all() {
-            let problem = of_read(&error, None).0;
+            let problem = read_error(&error, None).0;
             assert_eq!(problem.status, 503, "{error:?}");
             assert!(problem.retryable, "{error:?}");
         }
@@ -157,18 +157,18 @@ mod tests {
 
     #[test]
     fn the_role_and_its_reason_are_named() {
-        let problem = of_proposal(&all()[3], None).0;
+        let problem = proposal_error(&all()[3], None).0;
         assert_eq!(problem.code, ErrorCode::Unavailable);
         assert!(problem.detail.contains("failed: its log is damaged"), "{}", problem.detail);
     }
 
     #[test]
     fn a_503_says_when_to_come_again() {
-        let response = of_proposal(&NodeError::NoLeader, None).into_response();
+        let response = proposal_error(&NodeError::NoLeader, None).into_response();
         assert_eq!(response.status(), 503);
         assert_eq!(response.headers()[header::RETRY_AFTER], "1");
         assert_eq!(response.headers()[header::CONTENT_TYPE], PROBLEM_JSON);
-        let response = of_proposal(&NodeError::UnknownOutcome, None).into_response();
+        let response = proposal_error(&NodeError::UnknownOutcome, None).into_response();
         assert_eq!(response.status(), 504);
         assert!(!response.headers().contains_key(header::RETRY_AFTER));
     }

@@ -45,7 +45,7 @@ pub struct Freshness {
 impl App {
     /// Waits until this node's state machine is as current as the read requires. Returns an index that it has applied.
     pub async fn catch_up(&self, consistency: Consistency, min_index: Option<u64>) -> ApiResult<u64> {
-        let to_api_error = |error| problem::of_read(&error, self.leader_address());
+        let to_api_error = |error| problem::read_error(&error, self.leader_address());
         match consistency {
             Consistency::Stray => self.node.check_own_state().map_err(to_api_error)?,
             _ => self.node.check_readable().map_err(to_api_error)?,

@@ -97,11 +97,11 @@ pub struct Read {
 
 /// One of the [`MAX_LISTENERS`] slots for listeners. Dropping it frees the slot.
 #[derive(Debug)]
-pub struct Place(Events);
+pub struct ListenerSlot(Events);
 
-impl Drop for Place {
+impl Drop for ListenerSlot {
     fn drop(&mut self) {
-        let Place(Events(shared)) = self;
+        let ListenerSlot(Events(shared)) = self;
         shared.listeners.fetch_sub(1, Ordering::Relaxed);
     }
 }
@@ -208,11 +208,11 @@ impl Events {
     }
 
     /// Takes a slot for one more listener, if a slot is free.
-    pub fn enter(&self) -> Option<Place> {
+    pub fn take_listener_slot(&self) -> Option<ListenerSlot> {
         let taken = self.0.listeners.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |open| {
             (open < MAX_LISTENERS).then_some(open + 1)
         });
-        taken.ok().map(|_| Place(self.clone()))
+        taken.ok().map(|_| ListenerSlot(self.clone()))
     }
 
     /// Ends every stream: the node stops.
@@ -314,10 +314,10 @@ mod tests {
     #[test]
     fn listeners_and_details_are_bounded() {
         let events = with(0);
-        let places: Vec<Place> = std::iter::from_fn(|| events.enter()).collect();
+        let places: Vec<ListenerSlot> = std::iter::from_fn(|| events.take_listener_slot()).collect();
         assert_eq!(places.len(), MAX_LISTENERS);
         drop(places);
-        assert!(events.enter().is_some());
+        assert!(events.take_listener_slot().is_some());
         events.noticed(1, NewEvent::new("node_failed", "n1", "é".repeat(MAX_DETAIL_BYTES)));
         assert!(events.read(Since::Kept, 1).events[0].detail.len() <= MAX_DETAIL_BYTES + 3);
     }

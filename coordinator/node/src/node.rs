@@ -186,7 +186,9 @@ impl Node {
             let shared = Arc::clone(&self.shared);
             let folder = folder.clone();
             let quarantine = config.data_dir.join("quarantine");
-            move || shared.start_meter.during(StartStage::Log, || log_end::check(&folder, &quarantine))
+            move || {
+                shared.start_meter.during(StartStage::Log, || log_end::check_and_cut(&folder, &quarantine))
+            }
         });
         let log_state = checked.await.map_err(|e| e.to_string()).and_then(|c| c.map_err(|e| e.to_string()));
         // A *suspect* log has lost a torn last record, at this start or an earlier one. The node must catch up before
@@ -209,9 +211,9 @@ impl Node {
         let founding =
             self.shared.bootstrap.found(config, &outbound).await.map_err(|e| self.fail(e.to_string()))?;
         self.shared.directory.begin(&founding, self.shared.bootstrap.known(), configured_addresses(config));
-        self.shared.directory.list(config.peers.iter().map(Peer::address).collect());
+        self.shared.directory.set_listed_addresses(config.peers.iter().map(Peer::address).collect());
         *self.shared.founding.write() = Some(founding.clone());
-        telemetry.cluster_is(&founding.cluster_id);
+        telemetry.set_cluster_id(&founding.cluster_id);
 
         // Start Raft on a blocking thread. On a runtime thread, a slow disk would keep the node from answering.
         let started = tokio::task::spawn_blocking({
@@ -228,7 +230,7 @@ impl Node {
     }
 
     /// Sets the client for requests to peers, before the node starts. The default uses no TLS and no cluster secret.
-    pub fn speaks_with(&self, outbound: Outbound) {
+    pub fn set_outbound(&self, outbound: Outbound) {
         let _ = self.shared.outbound.set(outbound);
     }
 
@@ -241,11 +243,11 @@ impl Node {
     }
 
     /// Applies the parts of a reloaded config that may change while the node runs: limits and the peers' addresses.
-    pub fn take_config(&self, config: &Config) {
+    pub fn apply_config(&self, config: &Config) {
         self.shared.limits.set(config);
         self.shared.capacity.set_limits(CapacityLimits::of(config));
         self.shared.directory.configure(configured_addresses(config));
-        self.shared.directory.list(config.peers.iter().map(Peer::address).collect());
+        self.shared.directory.set_listed_addresses(config.peers.iter().map(Peer::address).collect());
     }
 
     pub fn snapshots(&self) -> &Snapshots {
@@ -290,7 +292,7 @@ impl Node {
         if matches!(self.view().role, Role::Failed | Role::Removed) {
             return;
         }
-        let rejoin = self.command("rejoin");
+        let rejoin = self.repair_command_line("rejoin");
         match verdict {
             RefusalEffect::Removed => {
                 program::diagnosed!(

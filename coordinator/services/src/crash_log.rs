@@ -106,7 +106,7 @@ impl CrashLog {
 
     /// Stops counting the previous process's end as a crash if a daemon killed it. That is the case if the daemon
     /// checks in right after the start, and says that it is repairing a hang of this node.
-    pub fn hear_daemon(&self, notes: &[IncidentNote]) {
+    pub fn excuse_kill_by_daemon(&self, notes: &[IncidentNote]) {
         let is_kill = |note: &IncidentNote| {
             note.repairing && note.nodes.contains(&self.node_id) && KILLED_FOR.contains(&note.cause.as_str())
         };
@@ -242,7 +242,7 @@ mod tests {
             let note = json!({"cause": cause, "nodes": ["n1"], "repairing": true, "status": ""});
             let notes = [serde_json::from_value(note).unwrap()];
             let repaired = |log: &CrashLog| {
-                log.hear_daemon(&notes);
+                log.excuse_kill_by_daemon(&notes);
                 serve(log);
             };
             assert_eq!(crashes_counted(repaired), counted);

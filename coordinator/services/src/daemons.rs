@@ -103,7 +103,7 @@ impl Daemons {
     }
 
     /// Ids of the daemons whose last check-in had exactly these take-overs.
-    pub fn informed(&self, take_overs: &[TakeOver]) -> Vec<String> {
+    pub fn ids_with_take_overs(&self, take_overs: &[TakeOver]) -> Vec<String> {
         let check_ins = self.check_ins.lock();
         let informed = check_ins.iter().filter(|(daemon, _)| daemon.take_overs == take_overs);
         informed.map(|(daemon, _)| daemon.id.clone()).collect()

@@ -183,7 +183,7 @@ fn machine(meter: &Meter, node: &Node) {
 
     let held = node.clone();
     gauge(meter, &metrics::WORKERS_HELD, move || {
-        let held = held.machine().held_workers();
+        let held = held.machine().throttled_workers();
         held.into_keys().map(|worker| (1, vec![KeyValue::new("worker", worker)])).collect()
     });
 

@@ -30,7 +30,7 @@ impl BackgroundIo {
         let (batches, queue) = crossbeam_channel::bounded::<Batch>(1);
         let (give_back, done) = crossbeam_channel::bounded(1);
         let work = move || {
-            crate::background::come_behind(NICE_INCREMENT);
+            crate::background::lower_priority_by(NICE_INCREMENT);
             for (mut writer, entries) in queue {
                 writer.write(entries, false);
                 if give_back.send(writer).is_err() {

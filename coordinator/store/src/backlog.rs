@@ -39,7 +39,7 @@ pub(super) struct Backlog {
     /// A rebuild that the writer has not begun yet.
     pub(super) rebuild: Option<RebuildJob>,
     /// The chores, such as a compaction, that wait for the writer.
-    pub(super) maintenance: VecDeque<ChoreRequest>,
+    pub(super) chores: VecDeque<ChoreRequest>,
     /// Entries are kept and not written: a rebuild is being prepared.
     pub(super) held: bool,
     /// The highest log index that the store has been given.
@@ -49,7 +49,7 @@ pub(super) struct Backlog {
     /// The number of effects that were dropped since the last rebuild.
     pub(super) dropped_effects: u64,
     /// The number of callers that wait for an index. While any caller waits, the writer writes without delay.
-    pub(super) urgent: usize,
+    pub(super) waiting_callers: usize,
     /// Whether a caller waits for the file to record the applied index.
     pub(super) flush_wanted: bool,
     /// Whether the writer has been asked to finish its work and end.

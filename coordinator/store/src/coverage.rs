@@ -175,7 +175,7 @@ impl Store {
     }
 
     /// Whether finished tasks may be missing.
-    pub fn history_wanted(&self) -> bool {
+    pub fn history_may_be_incomplete(&self) -> bool {
         !self.history().is_whole()
     }
 

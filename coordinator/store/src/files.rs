@@ -93,7 +93,7 @@ pub(super) fn link_target(path: &Path) -> PathBuf {
 }
 
 /// Opens and locks the marker file. The lock lasts until the returned file is dropped.
-pub(super) fn take_mark(path: &Path, mark_path: &Path) -> Result<File, StoreError> {
+pub(super) fn lock_marker_file(path: &Path, mark_path: &Path) -> Result<File, StoreError> {
     let file = File::options().read(true).append(true).create(true).open(mark_path);
     let file = file.map_err(|e| StoreError::io("open", mark_path, e))?;
     file.try_lock().map_err(|e| match e {
@@ -148,5 +148,5 @@ pub(super) fn owned_and_free(path: &Path) -> Result<(), StoreError> {
         let why = format!("{} does not name this program as its owner", mark_path.display());
         return Err(StoreError::Foreign { path: path.to_owned(), why });
     }
-    take_mark(path, &mark_path).map(drop)
+    lock_marker_file(path, &mark_path).map(drop)
 }

@@ -127,7 +127,7 @@ impl Store {
     pub(super) fn add(&self, mut rows: Vec<Row<'static>>, limit: Duration) -> Result<u64, StoreError> {
         let Some(table) = rows.first().map(|row| row.table) else { return Ok(0) };
         rows.iter_mut().try_for_each(Row::pack)?;
-        self.order(Chore::Add { table, rows }, limit)
+        self.run_chore(Chore::Add { table, rows }, limit)
     }
 
     /// Writes every finished task that matches the filter to a Parquet file. Returns how many.
@@ -162,7 +162,7 @@ impl Store {
             })?;
             for step in steps(&found, |(_, bytes)| *bytes) {
                 let seqs: Vec<u64> = step.iter().map(|(seq, _)| *seq).collect();
-                self.on_own_connection(|connection| query::finished(connection, &seqs))?
+                self.on_own_connection(|connection| query::read_finished(connection, &seqs))?
                     .into_iter()
                     .try_for_each(&mut take)?;
             }

@@ -206,7 +206,7 @@ struct Status {
 
 impl Status {
     /// Whether there is a fault that another try may overcome.
-    fn may_pass(&self) -> bool {
+    fn has_transient_fault(&self) -> bool {
         self.fault.is_some() && !self.damaged && !self.not_ours
     }
 }
@@ -318,8 +318,9 @@ impl Store {
         let had_full_batch = backlog.has_full_batch();
         backlog.effects += effects.len();
         backlog.bytes += bytes;
-        let wake =
-            backlog.entries.is_empty() || backlog.urgent > 0 || backlog.has_full_batch() != had_full_batch;
+        let wake = backlog.entries.is_empty()
+            || backlog.waiting_callers > 0
+            || backlog.has_full_batch() != had_full_batch;
 
         // Entries without effects only move the index.
         match backlog.entries.back_mut() {
@@ -385,7 +386,7 @@ impl Store {
 
     /// The log must keep its entries after this index, because their effects are not durable in the file yet. Returns
     /// `u64::MAX` if the store can't write or is stale, since a rebuild reads the state machine instead of the log.
-    pub fn needs_log_behind(&self) -> u64 {
+    pub fn needs_log_after(&self) -> u64 {
         let shared = &self.shared;
         let stale = shared.backlog.lock().stale();
         let accepts_writes =
@@ -424,8 +425,8 @@ impl Store {
             return Ok(());
         }
 
-        // While `urgent` is above zero, the writer writes at once instead of letting a batch grow.
-        backlog.urgent += 1;
+        // While `waiting_callers` is above zero, the writer writes at once instead of letting a batch grow.
+        backlog.waiting_callers += 1;
         backlog.flush_wanted |= goal == WaitGoal::Durable;
         shared.work.notify_one();
 
@@ -446,7 +447,7 @@ impl Store {
             }
         }
 
-        backlog.urgent -= 1;
+        backlog.waiting_callers -= 1;
         outcome
     }
 

@@ -37,13 +37,13 @@ impl Store {
     /// Reopens the file, which reveals whether it was damaged, truncated or removed while it was open. Returns the
     /// number of rows in the file.
     pub fn reopen(&self, limit: Duration) -> Result<u64, StoreError> {
-        self.order(Chore::Reopen, limit)
+        self.run_chore(Chore::Reopen, limit)
     }
 
     /// Deletes at most a few thousand finished tasks that are beyond the retention. Returns how
     /// many rows were deleted; 0 means that none is left to delete.
     pub fn prune(&self, retention: Retention, limit: Duration) -> Result<u64, StoreError> {
-        self.order(Chore::Prune(retention), limit)
+        self.run_chore(Chore::Prune(retention), limit)
     }
 
     /// Shrinks the file if much of it is unused, and returns the number of bytes freed.
@@ -76,7 +76,7 @@ impl Store {
     }
 
     /// Queues a chore for the writer, and waits at most `limit` for its outcome.
-    pub(super) fn order(&self, chore: Chore, limit: Duration) -> Result<u64, StoreError> {
+    pub(super) fn run_chore(&self, chore: Chore, limit: Duration) -> Result<u64, StoreError> {
         receive(&self.queue(chore)?, limit)
     }
 
@@ -88,7 +88,7 @@ impl Store {
             if backlog.closing || self.shared.ended.load(Ordering::Acquire) {
                 return Err(StoreError::Absent { why: "it is closed".into() });
             }
-            backlog.maintenance.push_back(ChoreRequest { chore, done });
+            backlog.chores.push_back(ChoreRequest { chore, done });
         }
         self.shared.work.notify_one();
         Ok(outcome)
@@ -131,7 +131,7 @@ impl Writer {
         let outcome = open.transaction(work);
         self.shared.status.lock().rows.clone_from(&open.rows);
         match &outcome {
-            Err(error) if error.is_damage() => self.failed(error),
+            Err(error) if error.is_damage() => self.record_failure(error),
             // Reopen the file, because the error may have made DuckDB's instance unusable.
             Err(StoreError::DuckDb { .. }) => drop(self.reopen(|| ()).inspect_err(|_| self.mark_stale())),
             _ => {}
@@ -165,7 +165,7 @@ impl Writer {
         if let Err(error) = &checkpoint
             && error.is_damage()
         {
-            self.failed(error);
+            self.record_failure(error);
         }
         checkpoint.map(|()| self.shared.status.lock().rows.values().sum())
     }

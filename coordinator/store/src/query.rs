@@ -2,7 +2,7 @@
 
 use super::error::StoreContext;
 use super::row::{Cell, ROW_BYTES, Row, steps};
-use super::select::{all, each_packed, one_of, whole_rows};
+use super::select::{all, each_packed, one_of, unpacked_rows};
 use super::table::{ATTEMPTS, RESULTS, TASKS};
 use super::{Store, StoreError};
 use api::history::ResultCounts;
@@ -47,7 +47,7 @@ pub(super) struct Finished {
 impl Store {
     /// Finished tasks in order of submission or the other way round, with their results and without their attempts.
     pub fn results(&self, filter: &ResultFilter) -> Result<TaskPage, StoreError> {
-        self.ask(|connection| read_page(connection, filter))
+        self.on_shared_connection(|connection| read_page(connection, filter))
     }
 
     /// How many finished tasks [`Store::results`] lists in each state.
@@ -66,7 +66,7 @@ impl Store {
     /// A finished task with attempts and result; the newest if several share the id. Unfinished tasks come
     /// from the state machine.
     pub fn task(&self, id: &str) -> Result<Option<TaskRecord>, StoreError> {
-        self.ask(|connection| read_task(connection, id))
+        self.on_shared_connection(|connection| read_task(connection, id))
     }
 }
 
@@ -127,13 +127,16 @@ pub(super) fn sizes(
 }
 
 /// Reads the tasks with these numbers, in the order of `seqs`. Unfinished tasks are left out.
-pub(super) fn finished(connection: &Connection, seqs: &[u64]) -> Result<Vec<Finished>, StoreError> {
+pub(super) fn read_finished(connection: &Connection, seqs: &[u64]) -> Result<Vec<Finished>, StoreError> {
     let by_seq =
         |rows: Vec<Row<'static>>| BTreeMap::from_iter(rows.into_iter().map(|row| (row.number("seq"), row)));
     let wanted = one_of("seq", seqs);
-    let mut tasks = by_seq(whole_rows(connection, TASKS, &wanted)?);
-    let mut results =
-        by_seq(whole_rows(connection, RESULTS, &format!("{wanted} AND {VALID} ORDER BY log_index, place"))?);
+    let mut tasks = by_seq(unpacked_rows(connection, TASKS, &wanted)?);
+    let mut results = by_seq(unpacked_rows(
+        connection,
+        RESULTS,
+        &format!("{wanted} AND {VALID} ORDER BY log_index, place"),
+    )?);
     Ok(seqs
         .iter()
         .filter_map(|seq| Some(Finished { task: tasks.remove(seq)?, result: results.remove(seq)? }))
@@ -154,7 +157,7 @@ fn read_page(connection: &Connection, filter: &ResultFilter) -> Result<TaskPage,
     );
     let mut last_assigned_ms: BTreeMap<u64, i64> =
         all(connection, &sql, |row| row.try_into())?.into_iter().collect();
-    let tasks = finished(connection, &seqs)?.into_iter().map(|rows| {
+    let tasks = read_finished(connection, &seqs)?.into_iter().map(|rows| {
         let assigned_at = last_assigned_ms.remove(&rows.task.number("seq")).map(wall);
         TaskRecord { assigned_at, ..task_record(rows) }
     });
@@ -169,7 +172,7 @@ fn read_task(connection: &Connection, id: &str) -> Result<Option<TaskRecord>, St
     let sql = "SELECT max(seq) FROM tasks WHERE task_id = ?";
     let seq: Option<u64> = connection.query_row(sql, [id], |row| row.get(0)).tried("find a task")?;
     let Some(seq) = seq else { return Ok(None) };
-    let Some(rows) = finished(connection, &[seq])?.pop() else { return Ok(None) };
+    let Some(rows) = read_finished(connection, &[seq])?.pop() else { return Ok(None) };
     let mut attempts = Vec::new();
     each_packed(connection, ATTEMPTS, &format!("seq = {seq} ORDER BY token"), |row| {
         row.unpacked().map(|row| attempts.push(attempt_from_row(row)))

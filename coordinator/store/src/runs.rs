@@ -8,7 +8,7 @@
 
 use super::error::StoreContext;
 use super::row::{self, Cell, INLINE_TEST_BYTES, steps, stored_test_name};
-use super::select::{each_packed, number, one_of, whole_rows};
+use super::select::{each_packed, number, one_of, unpacked_rows};
 use super::table::{RUNS, TESTS};
 use super::{Store, StoreError};
 use api::run::{
@@ -141,9 +141,9 @@ const OF_PROJECT: &str = "t.run IN (SELECT run FROM runs WHERE project = ?)";
 impl Store {
     /// A run as last recorded. A run that is in memory comes from the state machine.
     pub fn run(&self, run: u64) -> Result<Option<RunRecord>, StoreError> {
-        self.ask(|connection| {
+        self.on_shared_connection(|connection| {
             let newest = format!("run = {run} ORDER BY log_index DESC, place DESC LIMIT 1");
-            Ok(whole_rows(connection, RUNS, &newest)?.first().and_then(run_record))
+            Ok(unpacked_rows(connection, RUNS, &newest)?.first().and_then(run_record))
         })
     }
 
@@ -189,7 +189,7 @@ impl Store {
 
     /// The number of the last run with this id.
     pub fn run_of_id(&self, run_id: &str) -> Result<Option<u64>, StoreError> {
-        self.ask(|connection| {
+        self.on_shared_connection(|connection| {
             let sql = "SELECT max(run) FROM runs WHERE run_id = ?";
             connection.query_row(sql, [run_id], |row| row.get(0)).tried("find a run")
         })
@@ -363,7 +363,7 @@ fn read_history_page(
         let (mut history, total, id) = row.tried("read test history")?;
         // The column holds only the beginning of a long name, so read the full name.
         if history.test.len() > INLINE_TEST_BYTES
-            && let Some(unpacked) = whole_rows(connection, TESTS, &format!("rowid = {id}"))?.first()
+            && let Some(unpacked) = unpacked_rows(connection, TESTS, &format!("rowid = {id}"))?.first()
         {
             unpacked.text("test").clone_into(&mut history.test);
         }
@@ -467,7 +467,7 @@ fn read_test_page(
 
     // The rows are read in the order of their ids, and then put back into the order of `page_sql`.
     let ids: Vec<u64> = fitting.iter().map(|(id, _)| *id).collect();
-    let rows = whole_rows(connection, TESTS, &format!("{} ORDER BY rowid", one_of("rowid", &ids)))?;
+    let rows = unpacked_rows(connection, TESTS, &format!("{} ORDER BY rowid", one_of("rowid", &ids)))?;
     let mut rows_by_id: BTreeMap<_, _> = BTreeSet::from_iter(&ids).into_iter().zip(rows).collect();
     let tests: Vec<RunTest> = ids.iter().filter_map(|id| rows_by_id.remove(id)).map(parse_test_row).collect();
     let next_offset = after + tests.len() as u64;

@@ -4,7 +4,8 @@
 use super::coverage::CoverageFile;
 use super::error::StoreContext;
 use super::files::{
-    APPLICATION, WALS, contents_of, link_target, mark_path, owned_and_free, set_aside, take_mark, with_suffix,
+    APPLICATION, WALS, contents_of, link_target, lock_marker_file, mark_path, owned_and_free, set_aside,
+    with_suffix,
 };
 use super::select::number;
 use super::table::TABLES;
@@ -139,7 +140,7 @@ pub(super) fn open(
     let mark_path = mark_path(path);
     let was_marked = std::fs::read_to_string(&mark_path).is_ok_and(|text| text.starts_with(APPLICATION));
     let is_ours = was_marked || bytes == 0;
-    let mark = take_mark(path, &mark_path)?;
+    let mark = lock_marker_file(path, &mark_path)?;
 
     let connect_and_load = || {
         migration::finish_move(path)?;

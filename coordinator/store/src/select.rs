@@ -11,7 +11,7 @@ use std::ops::Range;
 
 impl Store {
     /// Runs a short query on the shared connection.
-    pub(super) fn ask<T>(
+    pub(super) fn on_shared_connection<T>(
         &self,
         work: impl FnOnce(&Connection) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
@@ -31,13 +31,13 @@ impl Store {
         in_read_transaction(&connection, work).inspect_err(|error| self.note_damage(error))
     }
 
-    /// If `error` looks like damage, records that for [`Store::take_doubt`].
+    /// If `error` looks like damage, records that for [`Store::take_check_request`].
     fn note_damage(&self, error: &StoreError) {
         self.shared.status.lock().doubted |= error.is_damage();
     }
 
     /// Whether a read has met what looks like damage since the last call of this function.
-    pub fn take_doubt(&self) -> bool {
+    pub fn take_check_request(&self) -> bool {
         std::mem::take(&mut self.shared.status.lock().doubted)
     }
 
@@ -223,7 +223,7 @@ pub(super) fn each_packed(
 }
 
 /// The rows that meet `condition`, with their texts. The caller has bounded their size.
-pub(super) fn whole_rows(
+pub(super) fn unpacked_rows(
     connection: &Connection,
     table: &'static Table,
     condition: &str,

@@ -108,7 +108,7 @@ impl Writer {
                 backlog.rebuilding = true;
                 return WriterStep::Rebuild(job);
             }
-            if let Some(chore) = backlog.maintenance.pop_front() {
+            if let Some(chore) = backlog.chores.pop_front() {
                 return WriterStep::Chore(chore);
             }
             // No entries are written while a rebuild is being prepared, unless the store is closing.
@@ -120,7 +120,7 @@ impl Writer {
             let is_flush_wanted = backlog.flush_wanted;
             if !backlog.entries.is_empty() || is_flush_wanted {
                 let due = self.last_commit + shared.options.linger;
-                let is_caller_waiting = backlog.urgent > 0;
+                let is_caller_waiting = backlog.waiting_callers > 0;
                 let hurry =
                     is_caller_waiting || backlog.closing || is_flush_wanted || backlog.has_full_batch();
                 if hurry || Instant::now() >= due {
@@ -176,7 +176,7 @@ impl Writer {
                     self.record_commit(last_index, effect_count, begun.elapsed());
                     return;
                 }
-                Err(error) => self.failed(&error),
+                Err(error) => self.record_failure(&error),
             }
 
             if !self.wait_before_retry(pause) {
@@ -250,7 +250,7 @@ impl Writer {
         // If an earlier fault may be temporary, use this write to test whether it is over. A stale store waits for
         // its rebuild instead.
         let stale = self.shared.backlog.lock().stale();
-        let is_retry = !stale && self.shared.status.lock().may_pass();
+        let is_retry = !stale && self.shared.status.lock().has_transient_fault();
         if is_retry {
             let _ = self.reopen(|| ());
         }
@@ -267,12 +267,12 @@ impl Writer {
                     status.blocked = false;
                 }
             }
-            Err(error) => self.failed(&error),
+            Err(error) => self.record_failure(&error),
         }
     }
 
     /// Logs a failed write, and records it as the store's fault.
-    pub(super) fn failed(&self, error: &StoreError) {
+    pub(super) fn record_failure(&self, error: &StoreError) {
         program::diagnosed!("database_unavailable", error, path = %self.shared.path.display(), %error, "database write failed");
         let mut status = self.shared.status.lock();
         status.fault = Some(error.to_string());
@@ -328,7 +328,7 @@ impl Writer {
             // if the file was replaced by one that is up to date.
             super::unlinked::set_copy_aside(&shared.path, &shared.options, &shared.coverage)
         });
-        opened.inspect_err(|error| self.failed(error))
+        opened.inspect_err(|error| self.record_failure(error))
     }
 
     /// Marks the store as stale, so that it asks for a rebuild.
@@ -346,7 +346,7 @@ impl Writer {
                 tracing::info!(index = job.index, effects = job.effects.len(), "database rebuilt");
             }
             Err(error) => {
-                self.failed(&error);
+                self.record_failure(&error);
                 // Drop the entries that wait behind the failed rebuild. Writing them would leave a gap in the history.
                 self.shared.backlog.lock().drop_all();
             }

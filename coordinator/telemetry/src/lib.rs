@@ -232,12 +232,12 @@ impl Telemetry {
     }
 
     /// Gives the exporter the id of the node's cluster, once that id is known.
-    pub fn cluster_is(&self, cluster_id: &str) {
+    pub fn set_cluster_id(&self, cluster_id: &str) {
         self.export.cluster_is(cluster_id);
     }
 
     /// Records whether requests arrive by https.
-    pub fn serves_tls(&self, tls: bool) {
+    pub fn set_serves_tls(&self, tls: bool) {
         self.counters.serves_tls.store(tls, Ordering::Relaxed);
     }
 
@@ -360,7 +360,7 @@ impl Telemetry {
     }
 
     /// Stops reporting this part as damaged, because it was repaired.
-    pub fn integrity_forgotten(&self, part: usize) {
+    pub fn clear_damage(&self, part: usize) {
         if let Some(checked) = self.counters.integrity.get(part) {
             checked.is_damaged.store(0, Ordering::Relaxed);
         }

@@ -39,7 +39,7 @@ pub struct LogControl {
 
 impl LogControl {
     /// Applies the config's log level, `log_raft_events` and limits for the log file.
-    pub fn take_config(&self, config: &Config) {
+    pub fn apply_config(&self, config: &Config) {
         self.file_limits.set(config.log_max_size, config.log_backup_count);
         if let Err(error) = self.filter.reload(level_filter(config)) {
             program::passing!(error, %error, "can't change the log level");

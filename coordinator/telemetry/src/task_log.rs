@@ -85,7 +85,7 @@ pub struct Ids {
 
 impl Ids {
     /// Extracts the ids of a command. They are left empty if DEBUG lines are not logged.
-    pub fn of(command: &Command) -> Ids {
+    pub fn from_command(command: &Command) -> Ids {
         if !tracing::enabled!(Level::DEBUG) {
             return Ids::default();
         }

@@ -51,13 +51,13 @@ impl World {
             Payload::Pulse(pulse) => pulse.knows_leader || self.mutation == Mutation::RememberedClone,
             Payload::Refused => false,
         };
-        if takes_part && record.takes_part(boot) {
+        if takes_part && record.record_participant(boot) {
             node.peer_boots.insert(packet.from, boot);
         }
         if let Payload::Pulse(pulse) = &packet.payload
             && self.mutation != Mutation::ForgottenSyncs
         {
-            record.hear(boot, pulse.synced);
+            record.record_synced(boot, pulse.synced);
         }
         true
     }

@@ -5,7 +5,7 @@
 //! of the others, and perhaps half a record, which the check at the next start cuts off. Worse
 //! than that is damage: the last synced record, acknowledged, can't be read any more.
 
-use coordinator_core::replica::{LogWrite, OlderEntries, TruncationPoint};
+use coordinator_core::replica::{LogPosition, LogWrite, OlderEntries};
 use raft::eraftpb::{Entry, HardState, Snapshot};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -16,7 +16,7 @@ use std::rc::Rc;
 pub struct Log {
     pub hard_state: HardState,
     pub entries: Vec<Entry>,
-    pub truncated: TruncationPoint,
+    pub truncated: LogPosition,
     pub snapshot: Option<Snapshot>,
 }
 
@@ -63,7 +63,7 @@ impl Log {
             if let Some(snapshot) = &write.install {
                 let metadata = snapshot.get_metadata();
                 self.entries.clear();
-                self.truncated = TruncationPoint { index: metadata.index, term: metadata.term };
+                self.truncated = LogPosition { index: metadata.index, term: metadata.term };
                 self.snapshot = Some(snapshot.clone());
             }
             if let Some((snapshot, truncated)) = &write.compact {
@@ -86,9 +86,9 @@ impl Log {
     }
 
     /// Index and term of its end.
-    pub fn last(&self) -> TruncationPoint {
+    pub fn last(&self) -> LogPosition {
         let last = self.entries.last().filter(|e| e.index > self.truncated.index);
-        last.map_or(self.truncated, |e| TruncationPoint { index: e.index, term: e.term })
+        last.map_or(self.truncated, |e| LogPosition { index: e.index, term: e.term })
     }
 
     /// Name of the snapshot that a record of the engine names.
@@ -161,7 +161,7 @@ impl SharedDisk {
         }
         let same = log.entries.iter().any(|entry| (entry.index, entry.term) == (index, term));
         log.entries.retain(|entry| same && entry.index > index);
-        log.truncated = TruncationPoint { index, term };
+        log.truncated = LogPosition { index, term };
         log.snapshot = Some(snapshot);
         let name = log.named_file().unwrap_or_default();
         (disk.written, disk.before_last) = (disk.synced.clone(), None);

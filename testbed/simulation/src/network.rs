@@ -7,7 +7,7 @@ use crate::faults::Faults;
 use crate::random::Random;
 use coordinator_core::machine::Checkpoint;
 use coordinator_core::members::admission::Synced;
-use coordinator_core::replica::{Release, TruncationPoint, VoterSets};
+use coordinator_core::replica::{LogPosition, Release, VoterSets};
 use raft::eraftpb::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,9 +18,9 @@ pub struct Pulse {
     pub knows_leader: bool,
     pub suspect: bool,
     pub term: u64,
-    pub end: TruncationPoint,
+    pub end: LogPosition,
     pub verified: u64,
-    pub committed: TruncationPoint,
+    pub committed: LogPosition,
     pub fetching: bool,
     pub sets: VoterSets,
     pub release: Release,

@@ -13,7 +13,7 @@ use crate::world::World;
 use coordinator_core::machine::{Cut, Machine, SnapshotEncoder};
 use coordinator_core::members::admission::PeerRecord;
 use coordinator_core::replica::{
-    Committed, LogWrite, RecoveredLog, Replica, ReplicaConfig, Tag, TruncationPoint,
+    Committed, LogPosition, LogWrite, RecoveredLog, Replica, ReplicaConfig, Tag,
 };
 use raft::eraftpb::{ConfState, Message, MessageType};
 use std::collections::{BTreeMap, VecDeque};
@@ -361,7 +361,7 @@ pub fn log_term(node: &SimNode, index: u64) -> Option<Option<u64>> {
 /// The same as the disk has it, synced or not: what the next record is written behind.
 pub fn written_term(node: &SimNode, index: u64) -> Option<Option<u64>> {
     let disk = node.disk.0.borrow();
-    let TruncationPoint { index: gone, .. } = disk.written.truncated;
+    let LogPosition { index: gone, .. } = disk.written.truncated;
     if index <= gone {
         return Some(None);
     }

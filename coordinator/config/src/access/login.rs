@@ -47,7 +47,7 @@ impl Logins {
 
     /// Detects which passwords have changed since the node's last start, and saves the result in `data_dir` for the
     /// next start.
-    pub fn recall_changes(&self, data_dir: &Path) {
+    pub fn detect_and_save_changes(&self, data_dir: &Path) {
         let file = data_dir.join(FILE);
         let earlier = read_saved_changes(data_dir);
 
@@ -66,7 +66,7 @@ impl Logins {
         *self.changes.write() = changes;
     }
 
-    /// Like [`Logins::recall_changes`], but saves nothing.
+    /// Like [`Logins::detect_and_save_changes`], but saves nothing.
     pub fn read_changes(&self, data_dir: &Path) {
         let changes = self.changes.read().after(&read_saved_changes(data_dir), token::now_s());
         *self.changes.write() = changes;
@@ -75,7 +75,7 @@ impl Logins {
     /// Notes the password changes from `running` to `self`, as a restart at this moment would. Saves nothing.
     ///
     /// `running` has the users of the running process, and `self` has those that the next start would load.
-    pub fn succeed(&self, running: &Logins) {
+    pub fn detect_changes_since(&self, running: &Logins) {
         let changes = self.changes.read().after(&running.changes.read(), token::now_s());
         *self.changes.write() = changes;
     }

@@ -191,7 +191,7 @@ impl Access {
 
     /// Leaves this token out of [`Access::publish_tokens_in_use`], because another check already publishes its expiry
     /// under the name of the program that uses it.
-    pub fn note_own_check(&self, credential: &Credential) {
+    pub fn mark_checked_elsewhere(&self, credential: &Credential) {
         self.in_use.lock().mark_checked_elsewhere(&credential.id);
     }
 

@@ -268,7 +268,7 @@ impl Outbound {
         // The answer counts only if the peer proves in turn that it knows the secret.
         let answer_proof = answer.headers().get(ANSWER_PROOF).and_then(|v| v.to_str().ok());
         match answer_proof {
-            Some(proof) if secret.is_answer(&challenge, &nonce, proof) => Ok(answer),
+            Some(proof) if secret.is_valid_answer_proof(&challenge, &nonce, proof) => Ok(answer),
             Some(_) => Err(unproved("its proof is wrong: the cluster secrets differ")),
             None if answer.status() == StatusCode::UNAUTHORIZED => {
                 Err(unproved("it rejected our proof: the cluster secrets differ"))

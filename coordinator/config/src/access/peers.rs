@@ -162,7 +162,7 @@ impl PeerSecret {
 
     /// Whether the answer's proof was made with one of this node's secrets. Any secret is accepted, because the order
     /// of the secrets may have changed since the request.
-    pub fn is_answer(&self, challenge: &str, nonce: &str, proof: &str) -> bool {
+    pub fn is_valid_answer_proof(&self, challenge: &str, nonce: &str, proof: &str) -> bool {
         self.keys.read().iter().any(|key| equals_hex(&answer_proof(key, challenge, nonce), proof))
     }
 
@@ -267,8 +267,8 @@ mod tests {
         let challenge = asked.challenge().unwrap();
         let (proof, nonce) = asking.prove(&challenge, "POST", "/raft/found", &[b"{}"]).unwrap();
         let answer = asked.verify(&proof, "POST", "/raft/found", &[b"{}"]).unwrap();
-        assert!(asking.is_answer(&challenge, &nonce, &answer));
-        assert!(!asking.is_answer(&challenge, &hex(&random::<16>().unwrap()), &answer));
+        assert!(asking.is_valid_answer_proof(&challenge, &nonce, &answer));
+        assert!(!asking.is_valid_answer_proof(&challenge, &hex(&random::<16>().unwrap()), &answer));
         for (method, path, body) in [
             ("GET", "/raft/found", &b"{}"[..]),
             ("POST", "/raft/other", b"{}"),
@@ -295,7 +295,11 @@ mod tests {
         let challenge = asked.challenge().unwrap();
         asked.keys.write().insert(0, derive_key("a secret that only one of them has"));
         let (proof, nonce) = asking.prove(&challenge, "GET", "/x", &[]).unwrap();
-        assert!(asking.is_answer(&challenge, &nonce, &asked.verify(&proof, "GET", "/x", &[]).unwrap()));
+        assert!(asking.is_valid_answer_proof(
+            &challenge,
+            &nonce,
+            &asked.verify(&proof, "GET", "/x", &[]).unwrap()
+        ));
         asked.keys.write().pop();
         assert!(asked.verify(&proof, "GET", "/x", &[]).unwrap_err().contains("secrets differ"));
     }

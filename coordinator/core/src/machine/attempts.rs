@@ -33,7 +33,7 @@ pub(super) struct AttemptEnd {
 
 impl AttemptEnd {
     /// Describes an end that no worker reported, such as an expiry or a cancellation.
-    pub(super) fn silent(outcome: AttemptOutcome, error: Option<String>, at: Stamp) -> Self {
+    pub(super) fn unreported(outcome: AttemptOutcome, error: Option<String>, at: Stamp) -> Self {
         AttemptEnd {
             outcome,
             error: error.map(Arc::from),
@@ -81,7 +81,7 @@ impl Machine {
         self.leases.insert(token, spec.seq);
         self.past.turns.note_start(&spec, token, at.log_ms);
         if let (Some(worker), Some(task)) = (self.workers.get_mut(&worker_id), self.tasks.get(spec.seq)) {
-            worker.take(token, task);
+            worker.add_lease(token, task);
         }
 
         let attempt_worker = Arc::clone(&worker_id);
@@ -161,7 +161,7 @@ impl Machine {
             ReportedStatus::NotRun => AttemptOutcome::NotRun,
         };
 
-        let present = task.present().map(|attempt| (attempt.token, Arc::clone(&attempt.worker_id)));
+        let present = task.running_attempt().map(|attempt| (attempt.token, Arc::clone(&attempt.worker_id)));
         let holds_lease = present
             .as_ref()
             .is_some_and(|(live_token, holder)| live_token == token && **holder == **worker_id);
@@ -206,7 +206,7 @@ impl Machine {
         let mut count = 0;
         for (task_id, token, reason) in leases {
             let Some(task) = self.tasks.by_id(task_id) else { continue };
-            if task.present().is_none_or(|attempt| attempt.token != *token) {
+            if task.running_attempt().is_none_or(|attempt| attempt.token != *token) {
                 continue;
             }
 
@@ -222,7 +222,7 @@ impl Machine {
                         seconds(task.spec.timeout_ms),
                         timeout_source(task.spec.default_timeout)
                     );
-                    let end = AttemptEnd::silent(AttemptOutcome::TimedOut, Some(error), at);
+                    let end = AttemptEnd::unreported(AttemptOutcome::TimedOut, Some(error), at);
                     self.end_attempt(seq, end, at, effects);
                 }
             }
@@ -240,7 +240,8 @@ impl Machine {
 
     /// Ends the live lease of a task as lost: the attempt's outcome is unknown.
     fn lose_lease(&mut self, seq: u64, why: &str, at: Stamp, effects: &mut Vec<Effect>) {
-        let Some(worker_id) = self.tasks.get(seq).and_then(Task::present).map(|a| Arc::clone(&a.worker_id))
+        let Some(worker_id) =
+            self.tasks.get(seq).and_then(Task::running_attempt).map(|a| Arc::clone(&a.worker_id))
         else {
             return;
         };
@@ -252,7 +253,7 @@ impl Machine {
         if lost.len() > 1 && lost.len() as u64 >= self.limits.max_lost_leases {
             error = format!("lost {} workers: {} (setting max_lost_leases)", lost.len(), lost.join(", "));
         }
-        let end = AttemptEnd::silent(AttemptOutcome::LeaseExpired, Some(error), at);
+        let end = AttemptEnd::unreported(AttemptOutcome::LeaseExpired, Some(error), at);
         self.end_attempt(seq, end, at, effects);
     }
 
@@ -266,7 +267,7 @@ impl Machine {
     ) -> TaskState {
         self.grade_attempt(seq, &end, at, effects);
         let Some(task) = self.tasks.get(seq) else { return TaskState::Cancelled };
-        let Some(present) = task.present() else { return task.state };
+        let Some(present) = task.running_attempt() else { return task.state };
         let spec = Arc::clone(&task.spec);
         let token = present.token;
         let worker_id = Arc::clone(&present.worker_id);
@@ -291,7 +292,7 @@ impl Machine {
         self.remember_end(&spec, &worker_id, &end, state, at);
         self.leases.remove(&token);
         if let Some(worker) = self.workers.get_mut(&worker_id) {
-            worker.give_back(token, seq, &spec.demand);
+            worker.remove_lease(token, seq, &spec.demand);
         }
 
         // The error counts against this worker only if the task is passed on. With no other worker to try the task,
@@ -389,7 +390,7 @@ impl Machine {
     /// Records what the end of a task's live attempt says about its worker.
     fn grade_attempt(&mut self, seq: u64, end: &AttemptEnd, at: Stamp, effects: &mut Vec<Effect>) {
         let Some(task) = self.tasks.get(seq) else { return };
-        let Some(attempt) = task.present() else { return };
+        let Some(attempt) = task.running_attempt() else { return };
         let worker_id = Arc::clone(&attempt.worker_id);
         let assigned_ms = attempt.assigned_log_ms;
 
@@ -453,7 +454,7 @@ impl Machine {
 
         effects.extend(finished);
         if run != 0 {
-            self.run_moved(run, at, effects);
+            self.update_run_after_task_change(run, at, effects);
         }
         self.evict_surplus();
     }

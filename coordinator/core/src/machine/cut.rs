@@ -125,7 +125,7 @@ impl Cut {
         let members_hash = self.head.members.hash();
         self.head.members = Default::default();
         self.head.checksum = self.head.checksum.wrapping_sub(members_hash);
-        self.head.standing_hash = self.head.standing_hash.wrapping_sub(members_hash);
+        self.head.cluster_state_hash = self.head.cluster_state_hash.wrapping_sub(members_hash);
         self
     }
 
@@ -162,7 +162,7 @@ pub struct CutSum {
 impl CutSum {
     /// Begins with everything but the tasks.
     pub fn new(cut: &Cut) -> Self {
-        let mut sum = cut.head.standing_hash;
+        let mut sum = cut.head.cluster_state_hash;
         for (name, lease) in &cut.head.named {
             sum = sum.wrapping_add(lease.compute_hash(name));
         }

@@ -90,7 +90,7 @@ impl Machine {
         let Some((_, seq)) = self.tasks.first_finished() else { return };
         let Some(task) = self.tasks.remove(seq) else { return };
         self.queue.release(&task.spec.demand);
-        self.records = self.records.wrapping_sub(task.hash);
+        self.records_hash = self.records_hash.wrapping_sub(task.hash);
         self.evicted.tasks += 1;
         let hash = if self.format1_rules { super::format1::task_hash(&task) } else { task.hash };
         self.evicted.hash = Canon::new(5).u128(self.evicted.hash).u128(hash).hash();
@@ -101,7 +101,7 @@ impl Machine {
         let old: Vec<Arc<str>> = due.map(|worker| Arc::clone(&worker.id)).collect();
         for id in old {
             if let Some(worker) = self.workers.remove(&id) {
-                self.records = self.records.wrapping_sub(worker.hash);
+                self.records_hash = self.records_hash.wrapping_sub(worker.hash);
                 // Drop an automatic hold, which is the kind that has trials. An operator's hold stays, in case the
                 // worker returns.
                 if self.holds.trials(&id).is_some() {

@@ -110,7 +110,7 @@ impl Machine {
     /// Ends a lease as format 1 did. The error texts must not change, because they count in the checksum.
     fn expire_format1(&mut self, seq: u64, reason: ExpireReason, at: Stamp, effects: &mut Vec<Effect>) {
         let Some(task) = self.tasks.get(seq) else { return };
-        let Some(attempt) = task.present() else { return };
+        let Some(attempt) = task.running_attempt() else { return };
         let (outcome, error) = match reason {
             ExpireReason::Silent => {
                 (AttemptOutcome::LeaseExpired, format!("worker `{}` fell silent", attempt.worker_id))
@@ -120,7 +120,7 @@ impl Machine {
                 format!("ran beyond its limit of {} s", seconds(task.spec.timeout_ms)),
             ),
         };
-        self.end_attempt(seq, AttemptEnd::silent(outcome, Some(error), at), at, effects);
+        self.end_attempt(seq, AttemptEnd::unreported(outcome, Some(error), at), at, effects);
     }
 
     /// The checksum that format 1 gives this state, as its snapshots and backups record it. Reads every record.
@@ -137,7 +137,7 @@ impl Machine {
         (self.tasks.all().map(task_hash))
             .chain(self.workers.values().map(worker_hash))
             .chain(self.named.iter().map(|(name, lease)| lease.compute_hash(name)))
-            .chain([self.keys.sum(), counters.hash(), self.standing_hash()])
+            .chain([self.keys.sum(), counters.hash(), self.cluster_state_hash()])
             .fold(0, u128::wrapping_add)
     }
 }

@@ -163,13 +163,13 @@ impl Machine {
             answer,
         };
         let hash = self.keys.insert(&key.key, done);
-        self.records = self.records.wrapping_add(hash);
+        self.records_hash = self.records_hash.wrapping_add(hash);
         reply
     }
 
     fn forget_key(&mut self, key: &str) {
         if let Some(hash) = self.keys.remove(key) {
-            self.records = self.records.wrapping_sub(hash);
+            self.records_hash = self.records_hash.wrapping_sub(hash);
         }
     }
 

@@ -96,7 +96,7 @@ pub struct Machine {
     /// A hash over all applied entries; see [`checksum`].
     log_chain: u128,
     /// Sum of the hashes of tasks, workers, runs, named leases and idempotency keys.
-    records: u128,
+    records_hash: u128,
     checkpoints: VecDeque<Checkpoint>,
     /// Whether a command of the current entry has asked for a checkpoint.
     checkpoint_wanted: bool,
@@ -157,7 +157,7 @@ impl Machine {
             applied_term: 0,
             log_ms: 0,
             log_chain: 0,
-            records: 0,
+            records_hash: 0,
             checkpoints: VecDeque::new(),
             checkpoint_wanted: false,
             last_seq: 0,
@@ -273,12 +273,12 @@ impl Machine {
 
     /// The state's checksum at the applied index.
     pub fn checksum(&self) -> u128 {
-        self.records.wrapping_add(self.counters_hash()).wrapping_add(self.standing_hash())
+        self.records_hash.wrapping_add(self.counters_hash()).wrapping_add(self.cluster_state_hash())
     }
 
     /// Computes the checksum from the records themselves, without cached hashes. The scrub uses it.
     pub fn recompute_checksum(&self) -> u128 {
-        self.sum_of_records().wrapping_add(self.counters_hash()).wrapping_add(self.standing_hash())
+        self.sum_of_records().wrapping_add(self.counters_hash()).wrapping_add(self.cluster_state_hash())
     }
 
     fn sum_of_records(&self) -> u128 {
@@ -292,7 +292,7 @@ impl Machine {
 
     /// Hashes the members, the machine version, the worker holds and the revocations. Each part adds 0 while it is
     /// unused.
-    fn standing_hash(&self) -> u128 {
+    fn cluster_state_hash(&self) -> u128 {
         let version = match self.version {
             0 | 1 => 0,
             later => Canon::new(6).u64(u64::from(later)).hash(),
@@ -334,7 +334,7 @@ impl Machine {
 
     /// Updates the checksum after a record's hash has changed from `old` to `new`.
     fn replace_hash(&mut self, old: u128, new: u128) {
-        self.records = self.records.wrapping_sub(old).wrapping_add(new);
+        self.records_hash = self.records_hash.wrapping_sub(old).wrapping_add(new);
     }
 
     /// A token or epoch that was never given out.

@@ -28,7 +28,7 @@ pub struct LeaseView {
 
 impl LeaseView {
     pub(super) fn of(task: &Task) -> Option<LeaseView> {
-        let attempt = task.present()?;
+        let attempt = task.running_attempt()?;
         Some(LeaseView {
             token: attempt.token,
             task_id: task.spec.id.to_string(),
@@ -104,7 +104,7 @@ impl Machine {
 
         let expires_log_ms = at.log_ms.saturating_add(ttl_ms);
         let lease = NamedLease { holder: holder.to_owned(), epoch, expires_log_ms };
-        self.records = self.records.wrapping_add(lease.compute_hash(name));
+        self.records_hash = self.records_hash.wrapping_add(lease.compute_hash(name));
         self.named.insert(name.to_owned(), lease);
         Reply::Lease { epoch }
     }
@@ -120,7 +120,7 @@ impl Machine {
 
     fn remove_named_lease(&mut self, name: &str) {
         if let Some(lease) = self.named.remove(name) {
-            self.records = self.records.wrapping_sub(lease.compute_hash(name));
+            self.records_hash = self.records_hash.wrapping_sub(lease.compute_hash(name));
         }
     }
 

@@ -56,7 +56,7 @@ pub(crate) struct Head {
     /// The part of the checksum that covers the counters, limits, members, machine version, holds and revocations. It
     /// is not serialized, so it is 0 in a head that was read from a snapshot.
     #[serde(skip)]
-    pub(crate) standing_hash: u128,
+    pub(crate) cluster_state_hash: u128,
 }
 
 impl Head {
@@ -81,7 +81,7 @@ impl Head {
             keys: machine.keys.to_body(),
             version: machine.version,
             members: machine.members.clone(),
-            standing_hash: machine.counters_hash().wrapping_add(machine.standing_hash()),
+            cluster_state_hash: machine.counters_hash().wrapping_add(machine.cluster_state_hash()),
         }
     }
 }
@@ -441,7 +441,7 @@ impl Builder {
             return inconsistent(fault);
         }
 
-        self.machine.records = self.machine.sum_of_records();
+        self.machine.records_hash = self.machine.sum_of_records();
         self.machine.migrating = is_format1;
         let checksum = if is_format1 { self.machine.format1_checksum() } else { self.machine.checksum() };
         if checksum != self.checksum {
@@ -471,12 +471,12 @@ impl Machine {
         if task.state == TaskState::Pending {
             self.queue.push(&task, self.log_ms);
         }
-        if let Some(attempt) = task.present() {
+        if let Some(attempt) = task.running_attempt() {
             let holder = self.workers.get_mut(&attempt.worker_id);
             let Some(worker) = holder.filter(|worker| !worker.standing.is_gone()) else {
                 return Err(format!("task `{}` is leased to no worker", task.spec.id));
             };
-            worker.take(attempt.token, &task);
+            worker.add_lease(attempt.token, &task);
             if self.leases.insert(attempt.token, seq).is_some() {
                 return Err(format!("token {} appears twice", attempt.token));
             }

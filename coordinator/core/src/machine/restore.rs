@@ -14,7 +14,7 @@
 //! numbers. Hosts that restore separately would each read a different time. So this jump happens only when the
 //! maintenance ends, and uses the time in that log entry. No run can start before then.
 //!
-//! `Machine::records` is the sum of the hashes of all records, and is part of the machine's checksum.
+//! `Machine::records_hash` is the sum of the hashes of all records, and is part of the machine's checksum.
 
 use super::Machine;
 use super::attempts::AttemptEnd;
@@ -47,7 +47,7 @@ pub fn how_to_go_on(cluster_id: &str) -> String {
 impl Machine {
     /// Prepares a restored state for a new cluster: ends all leases, forgets the workers, skips the tokens that the
     /// old cluster may have issued, and replaces the members.
-    pub fn begin_anew(&mut self, wall_ms: i64, members: Membership) -> Result<(), String> {
+    pub fn prepare_restored_state(&mut self, wall_ms: i64, members: Membership) -> Result<(), String> {
         let last_token = self.last_token.saturating_add(TOKEN_JUMP);
         if last_token >= TOKEN_BOUND {
             return Err("its token counter is at its limit: it was restored too often".into());
@@ -58,15 +58,15 @@ impl Machine {
         let leased_seqs: Vec<u64> = self.leases.values().copied().collect();
         for seq in leased_seqs {
             let why = "the cluster was restored from a backup".to_owned();
-            let end = AttemptEnd::silent(AttemptOutcome::HandedBack, Some(why), at);
+            let end = AttemptEnd::unreported(AttemptOutcome::HandedBack, Some(why), at);
             self.end_attempt(seq, end, at, &mut Vec::new());
         }
 
         for worker in std::mem::take(&mut self.workers).into_values() {
-            self.records = self.records.wrapping_sub(worker.hash);
+            self.records_hash = self.records_hash.wrapping_sub(worker.hash);
         }
         for (name, lease) in std::mem::take(&mut self.named) {
-            self.records = self.records.wrapping_sub(lease.compute_hash(&name));
+            self.records_hash = self.records_hash.wrapping_sub(lease.compute_hash(&name));
         }
         // A hold takes a worker out of service. Keep the operators' holds, which are those without trials.
         self.holds.by_worker.retain(|_, hold| hold.trials.is_none());
@@ -118,7 +118,7 @@ mod tests {
         let mut machine = Machine::new();
         machine.runs.last = 7;
         machine.version = version;
-        machine.begin_anew(0, Membership::default()).unwrap();
+        machine.prepare_restored_state(0, Membership::default()).unwrap();
 
         // Only the first of these ends the maintenance of the restore.
         for enabled in [false, true, false] {

@@ -96,7 +96,7 @@ impl Machine {
         self.runs.last += 1;
         let run = Run::new(self.runs.last, spec, at);
         let number = run.number;
-        self.records = self.records.wrapping_add(run.hash);
+        self.records_hash = self.records_hash.wrapping_add(run.hash);
         self.runs.insert(run);
 
         effects.push(event(EventKind::RunStarted, &number.to_string(), spec.name.clone(), at));
@@ -251,7 +251,7 @@ impl Machine {
     /// - A run that has ended is stored once its last open task is gone.
     /// - A closed run is finished once its last open task is gone.
     /// - For any other unattended run, the change is a sign of life.
-    pub(super) fn run_moved(&mut self, number: u64, at: Stamp, effects: &mut Vec<Effect>) {
+    pub(super) fn update_run_after_task_change(&mut self, number: u64, at: Stamp, effects: &mut Vec<Effect>) {
         let Some(run) = self.runs.get(number) else { return };
         if run.state != RunState::Running {
             self.store_run(number, effects);
@@ -362,7 +362,7 @@ impl Machine {
                 return;
             }
             if let Some(run) = self.runs.remove_first_over() {
-                self.records = self.records.wrapping_sub(run.hash);
+                self.records_hash = self.records_hash.wrapping_sub(run.hash);
                 self.past.turns.forget(run.number);
             }
         }
@@ -464,7 +464,7 @@ impl Machine {
     pub fn running_of(&self, run: u64) -> Vec<RunningTask> {
         let tasks = self.leases.values().filter_map(|seq| self.tasks.get(*seq));
         let running = tasks.filter(|task| task.spec.run == run).filter_map(|task| {
-            let attempt = task.present()?;
+            let attempt = task.running_attempt()?;
             Some(RunningTask {
                 spec: Arc::clone(&task.spec),
                 worker_id: Arc::clone(&attempt.worker_id),

@@ -112,7 +112,7 @@ impl Machine {
         });
 
         self.queue.push(&task, at.log_ms);
-        self.records = self.records.wrapping_add(task.hash);
+        self.records_hash = self.records_hash.wrapping_add(task.hash);
         effects.push(Effect::TaskSubmitted { spec: Arc::clone(&task.spec) });
         let run = task.spec.run;
         let seq = task.spec.seq;
@@ -120,7 +120,7 @@ impl Machine {
 
         if run != 0 {
             self.count_task(run, seq, None, TaskState::Pending);
-            self.run_moved(run, at, effects);
+            self.update_run_after_task_change(run, at, effects);
         }
     }
 
@@ -140,7 +140,7 @@ impl Machine {
             self.queue.remove(task);
             self.finish(seq, TaskState::Cancelled, None, at, effects);
         } else {
-            self.end_attempt(seq, AttemptEnd::silent(AttemptOutcome::Cancelled, None, at), at, effects);
+            self.end_attempt(seq, AttemptEnd::unreported(AttemptOutcome::Cancelled, None, at), at, effects);
         }
     }
 

@@ -230,7 +230,7 @@ impl Machine {
             let task = self.tasks.get(*seq)?;
             Some(RunningAttempt {
                 task: self.with_comparison_group(task),
-                assigned_ms: task.present()?.assigned_log_ms,
+                assigned_ms: task.running_attempt()?.assigned_log_ms,
             })
         };
         SurveyedWorker {

@@ -232,7 +232,7 @@ impl Task {
     }
 
     /// The running attempt.
-    pub(crate) fn present(&self) -> Option<&Attempt> {
+    pub(crate) fn running_attempt(&self) -> Option<&Attempt> {
         self.attempts.last().filter(|a| a.outcome.is_none())
     }
 
@@ -322,7 +322,7 @@ impl Task {
             assigned_at: self.attempts.last().map(|attempt| wall(attempt.assigned_wall_ms)),
             attempt: self.attempt,
             worker_id: self.attempts.last().map(|a| a.worker_id.to_string()),
-            token: self.present().map(|a| a.token),
+            token: self.running_attempt().map(|a| a.token),
             error: self.error().map(|e| e.to_string()),
             attempts: if detailed { self.attempts.iter().map(Attempt::record).collect() } else { Vec::new() },
             result: if detailed { self.result.as_deref().map(raw_json) } else { None },

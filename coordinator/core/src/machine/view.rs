@@ -194,7 +194,7 @@ impl Machine {
     }
 
     /// The first workers that are throttled, and why.
-    pub fn held_workers(&self) -> BTreeMap<String, String> {
+    pub fn throttled_workers(&self) -> BTreeMap<String, String> {
         let held = self.workers.values().filter(|worker| worker.standing() == WorkerStatus::Held);
         // The status `Held` also covers workers that were taken out of service. Those have a hold.
         let held = held.filter(|worker| self.hold_of(worker.id()).is_none());
@@ -252,7 +252,7 @@ impl Machine {
     /// The task of a live lease, in the form that is sent to its worker.
     pub fn leased_task(&self, token: u64, lease_expires_at: jiff::Timestamp) -> Option<LeasedTask> {
         let task = self.tasks.get(*self.leases.get(&token)?)?;
-        let attempt = task.present()?;
+        let attempt = task.running_attempt()?;
         Some(LeasedTask {
             task_id: task.spec.id.to_string(),
             kind: task.spec.demand.kind.clone(),
@@ -484,7 +484,7 @@ impl PageSoFar {
     }
 
     /// Returns the page. Call it once [`Machine::continue_page`] has returned true.
-    pub fn whole(self) -> TaskPage {
+    pub fn into_page(self) -> TaskPage {
         TaskPage { tasks: self.tasks, next: self.more.then(|| self.last.to_string()) }
     }
 }

@@ -98,7 +98,8 @@ impl Machine {
     /// Whether only lost workers are left to try the task of this lease, if its worker can't run it.
     pub fn only_lost_workers_are_left(&self, token: u64) -> bool {
         let Some(task) = self.leases.get(&token).and_then(|seq| self.tasks.get(*seq)) else { return false };
-        task.present().is_some_and(|attempt| self.next_try(task, &attempt.worker_id) == NextTry::LostWorker)
+        task.running_attempt()
+            .is_some_and(|attempt| self.next_try(task, &attempt.worker_id) == NextTry::LostWorker)
     }
 
     /// Finds who could try the task after `worker_id` could not run it.

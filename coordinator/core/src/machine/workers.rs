@@ -4,7 +4,7 @@
 //! stop.
 //!
 //! A worker's *standing* is its [`WorkerStatus`]. Its *instance* is an id of its process. A task's *demand* is what it
-//! requires of a worker. `Machine::records` is the sum of the hashes of all records, and is part of the machine's
+//! requires of a worker. `Machine::records_hash` is the sum of the hashes of all records, and is part of the machine's
 //! checksum.
 
 use super::attempts::AttemptEnd;
@@ -176,7 +176,7 @@ impl Worker {
     }
 
     /// Records a new lease, and reserves the resources of its task.
-    pub(crate) fn take(&mut self, token: u64, task: &Task) {
+    pub(crate) fn add_lease(&mut self, token: u64, task: &Task) {
         self.leases.insert((token, task.spec.seq));
         self.alone = task.must_run_alone();
         for (name, amount) in &task.spec.demand.resources {
@@ -186,7 +186,7 @@ impl Worker {
     }
 
     /// Removes a lease, and frees the resources of its task.
-    pub(crate) fn give_back(&mut self, token: u64, seq: u64, demand: &Demand) {
+    pub(crate) fn remove_lease(&mut self, token: u64, seq: u64, demand: &Demand) {
         if !self.leases.remove(&(token, seq)) {
             return;
         }
@@ -293,7 +293,7 @@ impl Machine {
         worker.form.joined_ms = at.log_ms;
         let is_new = previous.is_none();
         if let Some(previous) = previous {
-            self.records = self.records.wrapping_sub(previous.hash);
+            self.records_hash = self.records_hash.wrapping_sub(previous.hash);
             worker.id = previous.id;
             worker.taken = previous.taken;
             worker.leases = previous.leases;
@@ -316,7 +316,7 @@ impl Machine {
             }
         }
 
-        self.records = self.records.wrapping_add(worker.hash);
+        self.records_hash = self.records_hash.wrapping_add(worker.hash);
         let detail = format!("{} slots, types {}", spec.slots, spec.types.join(", "));
         effects.push(Effect::WorkerChanged { worker: Box::new(worker.clone()), wall_ms: at.wall_ms });
         effects.push(event(EventKind::WorkerRegistered, &worker.id, detail, at));
@@ -344,7 +344,7 @@ impl Machine {
         }
         for (_, seq) in handed {
             let error = format!("worker `{id}` stopped and returned it");
-            let end = AttemptEnd::silent(AttemptOutcome::HandedBack, Some(error), at);
+            let end = AttemptEnd::unreported(AttemptOutcome::HandedBack, Some(error), at);
             self.end_attempt(seq, end, at, effects);
         }
         Reply::Done

@@ -59,14 +59,14 @@ impl PeerRecord {
     }
 
     /// Records that this process takes part in Raft. Returns true if the record named another process, or none.
-    pub fn takes_part(&mut self, (counter, nonce): (u64, u64)) -> bool {
+    pub fn record_participant(&mut self, (counter, nonce): (u64, u64)) -> bool {
         let previous = self.process;
         self.process = Some((counter, Some(nonce)));
         previous != self.process
     }
 
     /// Records what the process with this boot has synced, unless the record names another process.
-    pub fn hear(&mut self, (counter, nonce): (u64, u64), synced: Synced) {
+    pub fn record_synced(&mut self, (counter, nonce): (u64, u64), synced: Synced) {
         if self.process == Some((counter, Some(nonce))) {
             self.synced = synced;
         }
@@ -119,8 +119,8 @@ mod tests {
 
     fn record() -> PeerRecord {
         let mut record = PeerRecord::default();
-        assert!(record.takes_part((1, 10)) && !record.takes_part((1, 10)));
-        record.hear((1, 10), Synced { term: 3, index: 50 });
+        assert!(record.record_participant((1, 10)) && !record.record_participant((1, 10)));
+        record.record_synced((1, 10), Synced { term: 3, index: 50 });
         record
     }
 
@@ -139,9 +139,9 @@ mod tests {
     #[test]
     fn only_a_clone_that_took_part_outdates_the_original() {
         let mut record = record();
-        record.hear((2, 99), Synced { term: 4, index: 7 });
+        record.record_synced((2, 99), Synced { term: 4, index: 7 });
         assert_eq!(record.admit(&RESTARTED, 0, 3), Ok(()));
-        record.takes_part((2, 99));
+        record.record_participant((2, 99));
         assert_eq!(record.admit(&RESTARTED, 0, 3), Err(OlderCopy::Boot { seen: 2, found: 2 }));
     }
 }

@@ -27,7 +27,7 @@ pub const fn quorum(voters: usize) -> usize {
 }
 
 /// Why a member is not healthy, or `None` if it is.
-pub fn unsound(member: &MemberStatus) -> Option<String> {
+pub fn why_unhealthy(member: &MemberStatus) -> Option<String> {
     why_not_following(member).or_else(|| match member {
         MemberStatus { damaged: true, .. } => Some("has a damaged log".into()),
         MemberStatus { cannot_persist: true, .. } => Some("can't persist writes".into()),
@@ -115,7 +115,7 @@ pub fn can_lose(members: &[MemberStatus], node: &str) -> Option<CanLose> {
     }
 
     let count = voters(members).count();
-    let (healthy, others) = split_voters(members, &[member.raft_id], unsound);
+    let (healthy, others) = split_voters(members, &[member.raft_id], why_unhealthy);
     let needed = quorum(count);
     let why = format!(
         "without {node}, {} of {count} voters are up and caught up ({}); a quorum is {needed}",
@@ -136,7 +136,7 @@ pub fn may_remove(members: &[MemberStatus], node: &str) -> Result<Vec<u64>, Stri
         return Err(format!("{node} is the only voter; a cluster needs one"));
     }
 
-    let (healthy, others) = split_voters(members, &ids, unsound);
+    let (healthy, others) = split_voters(members, &ids, why_unhealthy);
     let needed = quorum(remaining);
     if healthy.len() < needed {
         return Err(format!(
@@ -166,7 +166,7 @@ pub fn may_replace<'a>(
     if let Some(other) = members.iter().find(|m| m.replaces == Some(old.raft_id) && !m.voter && *m != new) {
         return Err(format!("{} is already taking the place of {voter}", other.node_id));
     }
-    match unsound(new) {
+    match why_unhealthy(new) {
         None => Ok(new),
         Some(why) => Err(format!("the spare {spare} {why}")),
     }
@@ -255,7 +255,7 @@ pub fn next_promotion(members: &[MemberStatus]) -> Option<Result<Promotion, Stri
     let ready = |m: &&MemberStatus| {
         !m.voter
             && m.wants_vote
-            && unsound(m).is_none()
+            && why_unhealthy(m).is_none()
             && m.lag_entries.is_some_and(|lag| lag <= CAUGHT_UP_ENTRIES)
     };
     let learner = members.iter().find(ready)?;
@@ -317,7 +317,7 @@ pub fn dead_member(members: &[MemberStatus], after_ms: u64) -> Option<u64> {
             return Some(member.raft_id);
         }
         let remaining = voters(members).count() - 1;
-        let (healthy, _) = split_voters(members, &[member.raft_id], unsound);
+        let (healthy, _) = split_voters(members, &[member.raft_id], why_unhealthy);
         (remaining > 0 && !is_being_replaced && healthy.len() > quorum(remaining)).then_some(member.raft_id)
     })
 }

@@ -26,7 +26,7 @@ struct Rounds {
 
 impl Watch {
     /// Records a round as the leader. Returns true once it has watched long enough to trust a member's silence.
-    pub fn look(&mut self, now_ms: u64) -> bool {
+    pub fn record_round(&mut self, now_ms: u64) -> bool {
         let first_ms = match self.rounds {
             Some(rounds) if now_ms.saturating_sub(rounds.last_ms) <= PAUSE_MS => rounds.first_ms,
             _ => now_ms,
@@ -36,7 +36,7 @@ impl Watch {
     }
 
     /// Ends the watch, because this node does not lead.
-    pub fn rest(&mut self) {
+    pub fn reset(&mut self) {
         self.rounds = None;
     }
 }
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     fn rounds(watch: &mut Watch, from_ms: u64, to_ms: u64) -> bool {
-        (from_ms..=to_ms).step_by(250).map(|now| watch.look(now)).last().unwrap()
+        (from_ms..=to_ms).step_by(250).map(|now| watch.record_round(now)).last().unwrap()
     }
 
     #[test]
@@ -64,7 +64,7 @@ mod tests {
     fn a_new_leader_begins_again() {
         let mut watch = Watch::default();
         assert!(rounds(&mut watch, 0, 20_000));
-        watch.rest();
-        assert!(!watch.look(20_250));
+        watch.reset();
+        assert!(!watch.record_round(20_250));
     }
 }

@@ -99,11 +99,11 @@ impl<O: OlderEntries> Replica<O> {
             .deferred
             .as_ref()
             .is_some_and(|deferred| self.ticks >= deferred.since_tick + MAX_DEFERRED_TICKS);
-        if due { self.settle() } else { None }
+        if due { self.take_deferred_write() } else { None }
     }
 
     /// Returns a write of the deferred commit index. A node that stops calls this so that its next start has it.
-    pub fn settle(&mut self) -> Option<LogWrite> {
+    pub fn take_deferred_write(&mut self) -> Option<LogWrite> {
         let deferred = self.deferred.take()?;
         // The write has number 0, because Raft does not wait for it.
         Some(LogWrite { hard_state: Some(deferred.state), ..Default::default() })
@@ -254,14 +254,14 @@ mod tests {
         let settled = replica.turn().writes.pop().expect("nothing came");
         assert_eq!(settled.hard_state.map(|state| (state.term, state.commit)), Some((1, 1)));
         assert!(!settled.must_sync && settled.entries.is_empty());
-        assert!(replica.settle().is_none(), "nothing is owed twice");
+        assert!(replica.take_deferred_write().is_none(), "nothing is owed twice");
 
         replica.step(append(2, 1, 1));
         let second = replica.turn().writes.pop().unwrap();
         replica.on_durable(second.number);
         replica.step(append(3, 2, 0));
         assert!(replica.turn().writes.is_empty());
-        let settled = replica.settle().expect("it ends");
+        let settled = replica.take_deferred_write().expect("it ends");
         assert_eq!(settled.hard_state.map(|state| state.commit), Some(2));
     }
 }

@@ -33,7 +33,7 @@ impl<O: OlderEntries> Replica<O> {
     /// Reports that the connections to member `raft_id` are closed and that its address refused a new one. If that
     /// member is the leader, the fast failover begins. If this replica is not `fit` to lead, it votes at once, but
     /// waits for its election timeout before it campaigns.
-    pub fn on_refused(&mut self, raft_id: u64, fit: bool) {
+    pub fn on_connection_refused(&mut self, raft_id: u64, fit: bool) {
         let raft = &mut self.raw.raft;
         if raft.state != StateRole::Follower || raft.leader_id != raft_id {
             return;
@@ -94,7 +94,7 @@ mod tests {
     fn a_leader_that_exited_is_replaced_before_any_timeout() {
         let mut group = Group::led_by_1();
         group.cut_off = 1;
-        group.replicas[1..].iter_mut().for_each(|replica| replica.on_refused(1, true));
+        group.replicas[1..].iter_mut().for_each(|replica| replica.on_connection_refused(1, true));
         assert_eq!(group.leaders_after(6), [1, 2, 2, 2]);
     }
 
@@ -105,7 +105,7 @@ mod tests {
         group.replicas[0].propose(&[], 0, 0, 1).unwrap();
         group.leaders_after(3);
         group.cut_off = 1;
-        group.replicas[1..].iter_mut().for_each(|replica| replica.on_refused(1, true));
+        group.replicas[1..].iter_mut().for_each(|replica| replica.on_connection_refused(1, true));
         assert_eq!(group.leaders_after(8), [1, 3, 3, 3]);
     }
 
@@ -115,7 +115,7 @@ mod tests {
         (group.cut_off, group.delay) = (1, 2);
         for replica in &mut group.replicas[1..] {
             replica.contain(3, false);
-            replica.on_refused(1, true);
+            replica.on_connection_refused(1, true);
         }
         for _ in 0..20 {
             group.leaders_after(1);
@@ -130,8 +130,8 @@ mod tests {
             let mut group = Group::led_by_1();
             group.cut_off = 1;
             group.replicas[1].contain(1, contained);
-            group.replicas[1].on_refused(1, contained);
-            group.replicas[2].on_refused(1, true);
+            group.replicas[1].on_connection_refused(1, contained);
+            group.replicas[2].on_connection_refused(1, true);
             assert_eq!(group.leaders_after(8), [1, 3, 3, 3]);
         }
     }
@@ -141,8 +141,8 @@ mod tests {
         let mut group = Group::led_by_1();
         let term = group.replicas[0].standing().term;
         for _ in 0..100 {
-            group.replicas[1].on_refused(1, true);
-            group.replicas[2].on_refused(2, true);
+            group.replicas[1].on_connection_refused(1, true);
+            group.replicas[2].on_connection_refused(2, true);
             group.leaders_after(1);
         }
         assert_eq!(group.leaders_after(10), [1; 4]);

@@ -7,7 +7,7 @@
 //! A *dispute* is this replica's record that a peer's log contradicts its own. *The other side* is all such peers.
 //!
 //! A [`Landmark`] is the index, term and, if known, hash of one entry. One landmark *excludes* another if no log can
-//! contain both. A [`TruncationPoint`] is used here as a plain index and term.
+//! contain both.
 //!
 //! Invariants:
 //! - A replica takes no entry, snapshot or vote from a peer whose log contradicts what is committed here.
@@ -17,7 +17,7 @@
 //!   dispute, because the voters that are down may be on its side.
 
 use super::landmarks::{Landmark, carried_by};
-use super::{OlderEntries, Replica, TruncationPoint};
+use super::{LogPosition, OlderEntries, Replica};
 use crate::machine::Checkpoint;
 use crate::members::admission::Synced;
 use raft::ProgressState;
@@ -40,7 +40,7 @@ pub struct Fork {
 /// What a peer reports about its committed entries.
 #[derive(Debug, Clone, Copy)]
 pub struct PeerCommit {
-    pub committed: TruncationPoint,
+    pub committed: LogPosition,
     /// Its term, if it leads.
     pub leads: Option<u64>,
     /// Its newest checkpoint.
@@ -101,7 +101,7 @@ impl<O: OlderEntries> Replica<O> {
     }
 
     /// Whether a log in which this entry is committed has forked from this one.
-    pub fn is_fork(&self, committed: TruncationPoint) -> bool {
+    pub fn is_fork(&self, committed: LogPosition) -> bool {
         self.contradicts(committed.into())
     }
 
@@ -270,7 +270,7 @@ mod tests {
             data: vec![data; term as usize - 1].into(),
             ..Entry::default()
         };
-        let last = TruncationPoint { index: terms.len() as u64, term: terms[terms.len() - 1] };
+        let last = LogPosition { index: terms.len() as u64, term: terms[terms.len() - 1] };
         let hard_state = HardState { term: last.term, commit: last.index, ..HardState::default() };
         let recovered =
             RecoveredLog { hard_state, last, conf_state: voters(&[1, 2, 3]), ..RecoveredLog::default() };
@@ -367,8 +367,7 @@ mod tests {
     #[test]
     fn a_fork_without_any_leader_is_reported_and_stops_nobody() {
         let mut replica = with_terms(2, &[1; 6], 0);
-        let told =
-            PeerCommit { committed: TruncationPoint { index: 4, term: 2 }, leads: None, checkpoint: None };
+        let told = PeerCommit { committed: LogPosition { index: 4, term: 2 }, leads: None, checkpoint: None };
         assert_eq!(hear_for(5_000, &mut replica, told), None);
         assert_eq!(Vec::from_iter(replica.disputed_peers()), [1]);
     }
@@ -377,7 +376,7 @@ mod tests {
     fn the_side_with_a_leader_keeps_serving() {
         let mut group = Group::led_by_1();
         let told =
-            PeerCommit { committed: TruncationPoint { index: 1, term: 5 }, leads: Some(5), checkpoint: None };
+            PeerCommit { committed: LogPosition { index: 1, term: 5 }, leads: Some(5), checkpoint: None };
         for _ in 0..1_100 {
             group.replicas[..2].iter_mut().for_each(|replica| replica.compare_commit(3, told, None));
             assert_eq!(group.leaders_after(1)[..2], [1, 1]);

@@ -3,7 +3,7 @@
 //! Every snapshot carries its landmarks in an extra protobuf field of Raft's `Snapshot` message. Older software
 //! versions store and forward that field without reading it.
 
-use super::{OlderEntries, Replica, TruncationPoint};
+use super::{LogPosition, OlderEntries, Replica};
 use raft::eraftpb::{Entry, Snapshot};
 use raft::{GetEntriesContext, Storage};
 use serde::{Deserialize, Serialize};
@@ -39,8 +39,8 @@ impl Landmark {
     }
 }
 
-impl From<TruncationPoint> for Landmark {
-    fn from(TruncationPoint { index, term }: TruncationPoint) -> Landmark {
+impl From<LogPosition> for Landmark {
+    fn from(LogPosition { index, term }: LogPosition) -> Landmark {
         Landmark { index, term, hash: None }
     }
 }

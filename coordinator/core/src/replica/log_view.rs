@@ -25,10 +25,9 @@ pub trait OlderEntries {
     fn fetch(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Entry>, String>;
 }
 
-/// The index and term of one log entry. It names the last entry that was compacted away, and also other positions, such
-/// as the end of a log.
+/// The index and term of one log entry, such as the last one that was compacted away, or the end of a log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct TruncationPoint {
+pub struct LogPosition {
     pub index: u64,
     pub term: u64,
 }
@@ -40,7 +39,7 @@ pub struct LogView<O> {
     /// ones.
     conf_state: ConfState,
     /// The last entry that was compacted away.
-    truncated: TruncationPoint,
+    truncated: LogPosition,
     snapshot: Option<Snapshot>,
     /// True once Raft has asked for a snapshot and the newest one was not good enough.
     snapshot_wanted: Cell<bool>,
@@ -55,7 +54,7 @@ pub struct LogView<O> {
     /// Last entry that is on disk.
     durable_index: u64,
     /// The index and term of the log's last entry.
-    last: TruncationPoint,
+    last: LogPosition,
     older: O,
 }
 
@@ -68,9 +67,9 @@ pub struct RecoveredLog {
     /// membership changes are replayed from the log.
     pub conf_state: ConfState,
     /// Where the log begins.
-    pub truncated: TruncationPoint,
+    pub truncated: LogPosition,
     /// Index and term of the last entry; equal to `truncated` for an empty log.
-    pub last: TruncationPoint,
+    pub last: LogPosition,
     /// The newest snapshot.
     pub snapshot: Option<Snapshot>,
 }
@@ -108,7 +107,7 @@ impl<O: OlderEntries> LogView<O> {
             self.cache.push_back(entry.clone());
         }
         if let Some(entry) = entries.last() {
-            self.last = TruncationPoint { index: entry.index, term: entry.term };
+            self.last = LogPosition { index: entry.index, term: entry.term };
         }
     }
 
@@ -142,12 +141,12 @@ impl<O: OlderEntries> LogView<O> {
     }
 
     /// Where the log begins.
-    pub fn truncated(&self) -> TruncationPoint {
+    pub fn truncated(&self) -> LogPosition {
         self.truncated
     }
 
     /// Drops the entries up to and including `truncated`.
-    pub fn compact(&mut self, truncated: TruncationPoint) {
+    pub fn compact(&mut self, truncated: LogPosition) {
         if truncated.index <= self.truncated.index {
             return;
         }
@@ -164,7 +163,7 @@ impl<O: OlderEntries> LogView<O> {
         let metadata = snapshot.get_metadata();
         self.cache.clear();
         self.cache_bytes = 0;
-        self.truncated = TruncationPoint { index: metadata.index, term: metadata.term };
+        self.truncated = LogPosition { index: metadata.index, term: metadata.term };
         self.last = self.truncated;
         self.durable_index = metadata.index;
         self.unsendable_up_to.set(0);
@@ -202,7 +201,7 @@ impl<O: OlderEntries> LogView<O> {
     }
 
     /// Index and term of the last entry.
-    pub fn last(&self) -> TruncationPoint {
+    pub fn last(&self) -> LogPosition {
         self.last
     }
 
@@ -397,7 +396,7 @@ mod tests {
     #[test]
     fn what_was_compacted_says_so() {
         let mut view = view(u64::MAX);
-        view.compact(TruncationPoint { index: 4, term: 1 });
+        view.compact(LogPosition { index: 4, term: 1 });
         assert_eq!(view.term(4), Ok(1));
         assert_eq!(view.term(3), Err(Error::Store(StorageError::Compacted)));
         assert_eq!(
@@ -412,7 +411,7 @@ mod tests {
         let mut entries: Vec<_> = (1..=10).map(|i| entry(i, 1)).collect();
         entries[4].term = 0;
         let hard_state = HardState { term: 1, commit: 9, ..HardState::default() };
-        let last = TruncationPoint { index: 10, term: 1 };
+        let last = LogPosition { index: 10, term: 1 };
         let mut view =
             LogView::new(RecoveredLog { hard_state, last, ..RecoveredLog::default() }, Disk(entries), 300);
         let snapshot = |index| {

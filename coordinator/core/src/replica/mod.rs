@@ -37,7 +37,7 @@ mod transfer;
 
 pub use changes::ConfOutcome;
 pub use fork::{Fork, PeerCommit};
-pub use log_view::{LogView, OlderEntries, RecoveredLog, TruncationPoint};
+pub use log_view::{LogPosition, LogView, OlderEntries, RecoveredLog};
 pub use release::{Release, ReleaseObstacle};
 pub use suspicion::{PeerLogEnd, VoterSets};
 
@@ -95,7 +95,7 @@ pub struct LogWrite {
     /// A snapshot that replaces the whole log. `entries` follow it.
     pub install: Option<Snapshot>,
     /// A snapshot, and the point up to which entries may be deleted because the snapshot covers them.
-    pub compact: Option<(Snapshot, TruncationPoint)>,
+    pub compact: Option<(Snapshot, LogPosition)>,
     /// False if losing the write is harmless: either only the commit index moved, or the write is empty and exists
     /// only so that its messages wait for earlier writes.
     pub must_sync: bool,
@@ -462,7 +462,7 @@ impl<O: OlderEntries> Replica<O> {
         if let Some(suspicion) = self.suspect {
             match message.get_msg_type() {
                 MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
-                    let candidate = TruncationPoint { index: message.index, term: message.log_term };
+                    let candidate = LogPosition { index: message.index, term: message.log_term };
                     if !suspicion.may_elect(candidate) {
                         return true;
                     }
@@ -548,13 +548,13 @@ impl<O: OlderEntries> Replica<O> {
 
     /// Index and term of the last entry known to be committed, for peers. It may read the log on disk, so it is
     /// kept out of [`Replica::standing`], which is called several times per turn.
-    pub fn committed(&self) -> TruncationPoint {
+    pub fn committed(&self) -> LogPosition {
         let log = &self.raw.raft.raft_log;
-        TruncationPoint { index: log.committed, term: log.term(log.committed).unwrap_or(0) }
+        LogPosition { index: log.committed, term: log.term(log.committed).unwrap_or(0) }
     }
 
     /// Index and term of the log's durable end, for handshakes and comparison.
-    pub fn log_end(&self) -> TruncationPoint {
+    pub fn log_end(&self) -> LogPosition {
         self.raw.store().last()
     }
 

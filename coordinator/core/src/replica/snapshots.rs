@@ -4,7 +4,7 @@
 //! snapshot, may still need earlier entries. They catch up later, so the log may be compacted several times for one
 //! snapshot.
 
-use super::{LogWrite, OlderEntries, Replica, TruncationPoint};
+use super::{LogPosition, LogWrite, OlderEntries, Replica};
 use raft::eraftpb::Snapshot;
 use raft::{StateRole, Storage};
 
@@ -29,7 +29,7 @@ impl<O: OlderEntries> Replica<O> {
         let (first_index, _) = view.bounds();
         // Compact nothing further if the entry at `upto` is already gone, or is unreadable and so has term 0.
         let truncated = match view.term(upto) {
-            Ok(term) if term > 0 && upto >= first_index => TruncationPoint { index: upto, term },
+            Ok(term) if term > 0 && upto >= first_index => LogPosition { index: upto, term },
             _ => view.truncated(),
         };
         view.set_snapshot(snapshot.clone());
@@ -58,7 +58,7 @@ impl<O: OlderEntries> Replica<O> {
             return None;
         }
         let term = view.term(upto).ok().filter(|term| *term > 0)?;
-        let truncated = TruncationPoint { index: upto, term };
+        let truncated = LogPosition { index: upto, term };
         let snapshot = view.newest_snapshot()?.clone();
         view.compact(truncated);
         Some(LogWrite { compact: Some((snapshot, truncated)), must_sync: true, ..Default::default() })
@@ -110,7 +110,7 @@ mod tests {
         let recovered = RecoveredLog {
             hard_state: HardState { term: 1, commit: 8, ..HardState::default() },
             conf_state: voters(&[1]),
-            last: TruncationPoint { index: 10, term: 1 },
+            last: LogPosition { index: 10, term: 1 },
             ..RecoveredLog::default()
         };
         fixture::replica(ReplicaConfig { applied: 8, ..config(1) }, entries(10, 1), recovered)
@@ -127,7 +127,7 @@ mod tests {
         assert!(replica.compact_behind_snapshot(3).is_none(), "nothing moved on");
         let write = replica.compact_behind_snapshot(5).unwrap();
         assert!(write.must_sync, "the log's beginning and its snapshot stay together on the disk");
-        assert_eq!(write.compact, Some((snapshot, TruncationPoint { index: 5, term: 1 })));
+        assert_eq!(write.compact, Some((snapshot, LogPosition { index: 5, term: 1 })));
         let write = replica.compact_behind_snapshot(u64::MAX).unwrap();
         let (_, truncated) = write.compact.unwrap();
         assert_eq!(truncated.index, 8, "what no snapshot holds stays");
@@ -142,7 +142,7 @@ mod tests {
         let sets = || RecoveredLog { conf_state: voters(&[1, 2]), ..RecoveredLog::default() };
         let recovered = RecoveredLog {
             hard_state: HardState { term: 1, commit: 10, ..HardState::default() },
-            last: TruncationPoint { index: 10, term: 1 },
+            last: LogPosition { index: 10, term: 1 },
             ..sets()
         };
         let mut leader = fixture::replica(ReplicaConfig { applied: 10, ..config(1) }, log, recovered);

@@ -26,7 +26,7 @@
 //! for a node that they add, which may have the only other copy of the lost entries. It also adopts a peer's commit
 //! index if its own log has the same entry at that index.
 
-use super::{OlderEntries, Replica, TruncationPoint};
+use super::{LogPosition, OlderEntries, Replica};
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
 use serde::{Deserialize, Serialize};
@@ -60,7 +60,7 @@ impl Suspicion {
     }
 
     /// Whether a candidate whose log ends there certainly has what was lost here.
-    pub(super) fn may_elect(&self, end: TruncationPoint) -> bool {
+    pub(super) fn may_elect(&self, end: LogPosition) -> bool {
         end.term > self.term_at_crash || self.floor.is_some_and(|floor| !behind(end, floor.end))
     }
 }
@@ -68,7 +68,7 @@ impl Suspicion {
 /// What a candidate's log must reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Floor {
-    pub(super) end: TruncationPoint,
+    pub(super) end: LogPosition,
     /// The [`VoterSets::index`] of the voters whose log ends were compared.
     sets_index: u64,
 }
@@ -87,7 +87,7 @@ pub struct VoterSets {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerLogEnd {
     /// Its log's durable end.
-    pub end: TruncationPoint,
+    pub end: LogPosition,
     /// It leads, or knows who does.
     pub knows_leader: bool,
     /// Who votes, as far as it knows.
@@ -95,7 +95,7 @@ pub struct PeerLogEnd {
 }
 
 /// Whether log end `a` is behind `b`, as Raft compares logs.
-pub(super) fn behind(a: TruncationPoint, b: TruncationPoint) -> bool {
+pub(super) fn behind(a: LogPosition, b: LogPosition) -> bool {
     (a.term, a.index) < (b.term, b.index)
 }
 
@@ -200,7 +200,7 @@ impl<O: OlderEntries> Replica<O> {
 
     /// Reports that a peer knows `entry` to be committed. A suspect whose log has the same entry commits up to it,
     /// because the two logs then agree on all earlier entries too.
-    pub fn learn_commit(&mut self, entry: TruncationPoint) {
+    pub fn learn_commit(&mut self, entry: LogPosition) {
         let log = &mut self.raw.raft.raft_log;
         if self.suspect.is_some() && entry.index > log.committed && log.match_term(entry.index, entry.term) {
             log.commit_to(entry.index);
@@ -248,7 +248,7 @@ impl<O: OlderEntries> Replica<O> {
 
     /// The most up-to-date log end among `voters` and this replica. Returns `None` if `voters` is empty, or if one
     /// of them has not reported yet or knows a leader.
-    fn best_end(&self, voters: &[u64], reports: &BTreeMap<u64, PeerLogEnd>) -> Option<TruncationPoint> {
+    fn best_end(&self, voters: &[u64], reports: &BTreeMap<u64, PeerLogEnd>) -> Option<LogPosition> {
         if voters.is_empty() {
             return None;
         }
@@ -300,7 +300,7 @@ mod tests {
         let recovered = RecoveredLog {
             hard_state: HardState { term: 2, vote: 1, commit: 2, ..HardState::default() },
             conf_state,
-            last: TruncationPoint { index: 4, term: 1 },
+            last: LogPosition { index: 4, term: 1 },
             ..RecoveredLog::default()
         };
         fixture::replica(ReplicaConfig { suspect: true, ..config(2) }, entries(4, 1), recovered)
@@ -417,7 +417,7 @@ mod tests {
     /// What these peers tell; the log of each ends at 4 and its own number.
     fn all_but(gone: u64, peers: [u64; 3]) -> BTreeMap<u64, PeerLogEnd> {
         let told = |peer: u64| PeerLogEnd {
-            end: TruncationPoint { index: 4 + peer, term: 1 },
+            end: LogPosition { index: 4 + peer, term: 1 },
             knows_leader: false,
             sets: VoterSets::default(),
         };
@@ -490,10 +490,10 @@ mod tests {
     #[test]
     fn what_a_peer_knows_to_be_committed_counts_where_the_same_entry_stands() {
         let mut replica = suspect();
-        replica.learn_commit(TruncationPoint { index: 4, term: 2 });
-        replica.learn_commit(TruncationPoint { index: 9, term: 2 });
+        replica.learn_commit(LogPosition { index: 4, term: 2 });
+        replica.learn_commit(LogPosition { index: 9, term: 2 });
         assert_eq!(applied(&mut replica), [(1, 1), (2, 1)], "this log has another entry 4, and no 9");
-        replica.learn_commit(TruncationPoint { index: 3, term: 1 });
+        replica.learn_commit(LogPosition { index: 3, term: 1 });
         assert_eq!(applied(&mut replica), [(3, 1)]);
     }
 

@@ -242,7 +242,7 @@ fn a_page_with_few_of_many_tasks_is_put_together_in_pieces() {
         while !log.machine.continue_page(&filter, &mut page) {
             pieces += 1;
         }
-        let page = page.whole();
+        let page = page.into_page();
         let ids: Vec<String> = page.tasks.into_iter().map(|task| task.task_id).collect();
         (ids, page.next.map(|next| next.parse().unwrap()), pieces)
     };

@@ -359,7 +359,7 @@ impl Audit {
                 };
                 let mut page = PageSoFar::default();
                 while !machine.continue_page(&filter, &mut page) {}
-                assert_eq!(page.whole().tasks.len(), count as usize, "{state} tasks of {run:?}");
+                assert_eq!(page.into_page().tasks.len(), count as usize, "{state} tasks of {run:?}");
                 open += count;
             }
             assert!(open == 0 || run.state != RunState::Finished, "{run:?} is finished, and has open tasks");

@@ -90,7 +90,7 @@ impl Session {
             }
             "runs" => self.show_runs(rest),
             "overdue" => self.end_overdue(rest),
-            "restore" => self.machine.begin_anew(WALL_MS, Default::default()).unwrap(),
+            "restore" => self.machine.prepare_restored_state(WALL_MS, Default::default()).unwrap(),
             "settings" => self.show_settings(),
             "keys" => {
                 let keys = self.machine.request_keys();
@@ -176,7 +176,7 @@ impl Session {
         };
         let mut page = PageSoFar::default();
         while !self.machine.continue_page(&filter, &mut page) {}
-        let page = page.whole();
+        let page = page.into_page();
         let row = |task: &TaskRecord| format!("{} {}", task.task_id, task.state);
         let rows: Vec<String> = page.tasks.iter().map(row).collect();
         let next = page.next.map(|next| format!(", next {next}")).unwrap_or_default();

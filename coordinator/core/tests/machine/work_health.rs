@@ -173,7 +173,7 @@ fn an_operators_hold_outlasts_a_restart_and_admits_only_tasks_that_name_the_work
     farm.submit(1);
     farm.run(30, 0, sound);
     assert_eq!((farm.count(Pending), farm.count(Completed)), (3, 1));
-    assert!(farm.verdicts().is_empty() && farm.machine.held_workers().is_empty(), "it is no incident");
+    assert!(farm.verdicts().is_empty() && farm.machine.throttled_workers().is_empty(), "it is no incident");
     farm.change(HoldChange::Release { worker_id: "a".into(), why: String::new() });
     farm.run(1, 0, sound);
     assert_eq!(farm.count(Completed), 4);
@@ -401,5 +401,5 @@ fn a_run_that_no_worker_can_prepare_holds_nobody() {
 
     farm.task = "";
     farm.run(5, 10, sound);
-    assert!(farm.ever_named.is_empty() && farm.machine.held_workers().is_empty());
+    assert!(farm.ever_named.is_empty() && farm.machine.throttled_workers().is_empty());
 }

@@ -78,7 +78,7 @@ impl World {
         self.nodes[at].up_since = None;
         if self.leader == Ok(at) {
             self.leader = Err(self.now);
-            self.watch.rest();
+            self.watch.reset();
         }
     }
 
@@ -145,7 +145,7 @@ impl World {
             (node.raft_id, node.member, node.rejoins) = (id, true, false);
             return;
         }
-        let knows = self.watch.look(self.now);
+        let knows = self.watch.record_round(self.now);
         if !self.clean || !knows {
             return;
         }

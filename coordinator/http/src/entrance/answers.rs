@@ -79,7 +79,7 @@ fn status(entrance: &Entrance) -> Status {
         tasks: machine.task_counts(),
         workers: machine.worker_counts(),
         slots: Slots::default(),
-        held_workers: machine.held_workers(),
+        held_workers: machine.throttled_workers(),
         maintenance: machine.maintenance(),
         uptime_seconds: entrance.started_at.elapsed().as_secs_f64(),
         version: api::VERSION.to_owned(),

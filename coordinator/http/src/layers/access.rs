@@ -130,7 +130,7 @@ async fn admit(access: &Access, request: &mut Request) -> Result<Option<String>,
 /// clients' tokens, because its expiry is announced under the program's name.
 pub(crate) fn claim_program_token(access: &Access, headers: &HeaderMap) -> Option<Credential> {
     let credential = access.credential(bearer_token(headers.get(header::AUTHORIZATION)?)?).ok()??;
-    access.note_own_check(&credential);
+    access.mark_checked_elsewhere(&credential);
     (!credential.is_login()).then_some(credential)
 }
 

@@ -16,7 +16,7 @@
 use super::{directions, is_submission, orders, request_id};
 use crate::App;
 use crate::extract::take_body;
-use crate::problem::{ApiError, ApiResult, of_proposal};
+use crate::problem::{ApiError, ApiResult, proposal_error};
 use api::cluster::{PeerStatus, Role};
 use api::service::Reason;
 use api::{ErrorCode, FORWARDED_BY, IDEMPOTENCY_REPLAYED, Problem, SERVED_BY};
@@ -111,7 +111,7 @@ pub fn decide(
 }
 
 /// Sets the limits of the HTTP client that forwards requests. The client reuses connections and never retries.
-pub fn tune(builder: reqwest::ClientBuilder) -> reqwest::ClientBuilder {
+pub fn configure_client(builder: reqwest::ClientBuilder) -> reqwest::ClientBuilder {
     builder
         .connect_timeout(CONNECT_LIMIT)
         .pool_idle_timeout(Duration::from_secs(30))
@@ -132,7 +132,7 @@ pub async fn to_leader(app: &App, mut request: Request, next: Next) -> ApiResult
         if is_submission(request.method(), request.uri()) {
             app.submissions.failed(fence.reason, &fence.detail);
         }
-        return Err(of_proposal(&NodeError::Refusing(fence), None));
+        return Err(proposal_error(&NodeError::Refusing(fence), None));
     }
 
     *request.body_mut() = Body::from(body.clone());

@@ -67,7 +67,7 @@ pub struct Endpoint {
     /// The group in which the API reference lists the route, such as `tasks`.
     pub tag: &'static str,
     /// True if only the leader answers the route. Other nodes forward the request.
-    pub led: bool,
+    pub leader_only: bool,
     /// True if the route moves pieces of projects. [`crate::layers::pieces`] serves such routes.
     pub moves_pieces: bool,
 }
@@ -95,12 +95,12 @@ impl Endpoint {
             Some(tag) => tag.trim_end_matches(".json"),
             None => "health",
         };
-        Endpoint { route, allowed, tag, led: false, moves_pieces: false }
+        Endpoint { route, allowed, tag, leader_only: false, moves_pieces: false }
     }
 
     /// Marks the route as one that only the leader answers.
-    pub fn led(mut self) -> Endpoint {
-        self.led = true;
+    pub fn leader_only(mut self) -> Endpoint {
+        self.leader_only = true;
         self.refuses(NO_LEADER_ERRORS)
     }
 }

@@ -119,7 +119,7 @@ fn task_rows() -> Vec<Endpoint> {
             .takes::<task::NewTask>()
             .gives::<task::Submitted>(201, "The task is new, and stored on the disks of a majority.")
             .gives::<Repeated>(200, "The same task had been submitted before; its record.")
-            .led()
+            .leader_only()
             .refuses(&[TaskIdTaken, IdempotencyKeyReused, InMaintenance, DiskFull]),
         get("/api/tasks", VIEW, "Tasks in memory, in order of submission.", tasks::list)
             .query::<ListQuery>()
@@ -128,7 +128,7 @@ fn task_rows() -> Vec<Endpoint> {
         post("/api/tasks/batch", OPERATE, "Submits many tasks; all or none.", tasks::submit_batch)
             .takes::<task::NewBatch>()
             .gives::<task::BatchSubmitted>(201, "All are stored on the disks of a majority.")
-            .led()
+            .leader_only()
             .refuses(&[TaskIdTaken, IdempotencyKeyReused, InMaintenance, DiskFull]),
         get("/api/tasks/{id}", VIEW, "One task with its attempts and its result.", tasks::show)
             .query::<Freshness>()
@@ -142,22 +142,22 @@ fn task_rows() -> Vec<Endpoint> {
         )
         .may_take::<Nothing>()
         .gives::<task::TaskStanding>(200, "The task's state.")
-        .led()
+        .leader_only()
         .refuses(&[UnknownTask, InvalidState]),
         post("/api/tasks/{id}/retry", OPERATE, "Runs a failed or cancelled task again.", tasks::retry)
             .may_take::<Nothing>()
             .gives::<task::TaskStanding>(200, "The task's state.")
-            .led()
+            .leader_only()
             .refuses(&[UnknownTask, InvalidState]),
         post("/api/tasks/retry", OPERATE, "Runs many failed tasks again.", tasks::retry_many)
             .takes::<task::RetryMany>()
             .gives::<task::Retried>(200, "How many, and whether there are more.")
-            .led()
+            .leader_only()
             .refuses(&[IdempotencyKeyReused, DiskFull]),
         post("/api/tasks/{id}/result", WORK, "A worker reports the end of an attempt.", tasks::report)
             .takes::<task::ResultReport>()
             .gives::<task::TaskStanding>(200, "Accepted, now or before.")
-            .led()
+            .leader_only()
             .refuses(&[UnknownTask, StaleToken, InvalidState]),
         get("/api/results", VIEW, "Finished tasks, from DuckDB.", results::list)
             .query::<results::ResultQuery>()
@@ -181,7 +181,7 @@ fn run_rows() -> Vec<Endpoint> {
             .takes::<run::NewRun>()
             .gives::<run::RunStarted>(201, "The run is new.")
             .gives::<run::RunStarted>(200, "The run with this `run_id` had been started before.")
-            .led()
+            .leader_only()
             .refuses(&[InMaintenance, DiskFull, InvalidState]),
         get("/api/runs", VIEW, "Runs in memory, the newest first.", runs::list)
             .query::<runs::ListQuery>()
@@ -199,7 +199,7 @@ fn run_rows() -> Vec<Endpoint> {
         )
         .may_take::<Nothing>()
         .gives::<run::RunStanding>(200, "The run's state.")
-        .led()
+        .leader_only()
         .refuses(&[UnknownRun]),
         post(
             "/api/runs/{run}/end",
@@ -209,12 +209,12 @@ fn run_rows() -> Vec<Endpoint> {
         )
         .may_take::<run::EndRun>()
         .gives::<run::RunStanding>(200, "The run's state.")
-        .led()
+        .leader_only()
         .refuses(&[UnknownRun]),
         post("/api/runs/{run}/cancel", OPERATE, "Cancels a run and its open tasks.", runs::cancel)
             .may_take::<run::EndRun>()
             .gives::<run::RunStanding>(200, "The run's state.")
-            .led()
+            .leader_only()
             .refuses(&[UnknownRun, InvalidState]),
         post(
             "/api/runs/{run}/retry",
@@ -224,7 +224,7 @@ fn run_rows() -> Vec<Endpoint> {
         )
         .may_take::<Nothing>()
         .gives::<task::Retried>(200, "How many.")
-        .led()
+        .leader_only()
         .refuses(&[UnknownRun, InvalidState]),
         get("/api/runs/{run}/tests", VIEW, "The tests of a run, each with its last verdict.", runs::tests)
             .query::<runs::TestsQuery>()
@@ -236,7 +236,7 @@ fn run_rows() -> Vec<Endpoint> {
             .refuses(&[UnknownRun, Unavailable]),
         get("/api/runs/{run}/running", VIEW, "What of a run is with workers now.", runs::running)
             .gives::<run::RunningBatches>(200, "The first thousand, the longest running first.")
-            .led()
+            .leader_only()
             .refuses(&[UnknownRun, Unavailable]),
     ]
 }
@@ -272,7 +272,7 @@ fn worker_rows() -> Vec<Endpoint> {
         post("/api/workers/register", WORK, "Registers a worker and what it can run.", workers::register)
             .takes::<worker::Register>()
             .gives::<worker::Welcome>(200, "The intervals and timeouts for the worker.")
-            .led()
+            .leader_only()
             .refuses(&[WorkerIdTaken]),
         post(
             "/api/workers/{id}/heartbeat",
@@ -283,7 +283,7 @@ fn worker_rows() -> Vec<Endpoint> {
         .query::<workers::HeartbeatQuery>()
         .may_take::<worker::Heartbeat>()
         .gives::<worker::HeartbeatAnswer>(200, "The attempts to stop.")
-        .led()
+        .leader_only()
         .refuses(&[UnknownWorker, WorkerIdTaken]),
         post(
             "/api/workers/{id}/conditions",
@@ -296,7 +296,7 @@ fn worker_rows() -> Vec<Endpoint> {
         post("/api/workers/{id}/lease", WORK, "Leases tasks, by long poll.", workers::lease)
             .takes::<worker::LeaseRequest>()
             .gives::<worker::LeaseAnswer>(200, "The tasks to run.")
-            .led()
+            .leader_only()
             .refuses(&[UnknownWorker, WorkerIdTaken]),
         post(
             "/api/workers/{id}/results",
@@ -306,7 +306,7 @@ fn worker_rows() -> Vec<Endpoint> {
         )
         .takes::<worker::ResultBatch>()
         .gives::<worker::ResultVerdicts>(200, "The outcome for each report.")
-        .led()
+        .leader_only()
         .refuses(&[UnknownWorker, WorkerIdTaken]),
         post(
             "/api/workers/{id}/drain",
@@ -316,13 +316,13 @@ fn worker_rows() -> Vec<Endpoint> {
         )
         .may_take::<worker::Drain>()
         .answers(200, "The worker is draining.", Content::AnyJson)
-        .led()
+        .leader_only()
         .refuses(&[UnknownWorker, WorkerIdTaken]),
     ]
 }
 
 fn work_rows() -> Vec<Endpoint> {
-    let gives_work = |row: Endpoint| row.gives::<api::work::Work>(200, "The health of work.").led();
+    let gives_work = |row: Endpoint| row.gives::<api::work::Work>(200, "The health of work.").leader_only();
     let as_hold_change = |row: Endpoint| {
         gives_work(row).may_take::<api::work::HoldWorker>().refuses(&[
             UnknownWorker,
@@ -369,11 +369,11 @@ fn maintenance_rows() -> Vec<Endpoint> {
         )
         .may_take::<Nothing>()
         .gives::<wire::Maintenance>(200, "The mode.")
-        .led(),
+        .leader_only(),
         post("/api/maintenance/disable", OPERATE, "Turns maintenance mode off.", maintenance::disable)
             .may_take::<Nothing>()
             .gives::<wire::Maintenance>(200, "The mode.")
-            .led(),
+            .leader_only(),
     ]
 }
 
@@ -382,7 +382,7 @@ fn probes() -> Vec<Endpoint> {
         post(api::probe::PATH, VIEW, "Would a submission succeed? It writes nothing.", probe::probe)
             .takes::<api::probe::Padded>()
             .gives::<api::probe::ProbeAnswer>(200, "The phase that would fail, if any.")
-            .led(),
+            .leader_only(),
         post(api::probe::ECHO_PATH, VIEW, "Exchanges several packets with this node.", probe::echo)
             .takes::<api::probe::Padded>()
             .gives::<api::probe::Padded>(200, "Padding."),
@@ -401,7 +401,7 @@ fn tickets() -> Vec<Endpoint> {
     use api::order::{LEADER_TICKET_PATH, OWN_TICKET_PATH, Ticket};
     let rows = [
         get(LEADER_TICKET_PATH, ANY_ROLE, "A ticket for changes to the cluster.", orders::leader_ticket)
-            .led(),
+            .leader_only(),
         get(OWN_TICKET_PATH, VIEW, "A ticket for changes to this node.", orders::own_ticket),
     ];
     rows.map(|row| row.gives::<Ticket>(200, "The values for the header `x-holdfast-order`.")).into()
@@ -417,7 +417,7 @@ fn cluster_rows() -> Vec<Endpoint> {
             .takes::<wire::AddMember>()
             .gives::<wire::MemberChanged>(201, "The node was added.")
             .gives::<wire::MemberChanged>(200, "The node was already a member.")
-            .led()
+            .leader_only()
             .refuses(&[InvalidState, ChangePending, UnknownMember]),
         delete(
             "/api/cluster/members",
@@ -427,7 +427,7 @@ fn cluster_rows() -> Vec<Endpoint> {
         )
         .query::<cluster::NamedMember>()
         .gives::<wire::MemberChanged>(200, "The member was removed.")
-        .led()
+        .leader_only()
         .refuses(&[InvalidState, ChangePending, UnknownMember]),
         get("/api/cluster/members/{node_id}", VIEW, "One member.", cluster::member)
             .query::<Freshness>()
@@ -435,13 +435,13 @@ fn cluster_rows() -> Vec<Endpoint> {
             .refuses(&[UnknownMember, Unavailable]),
         delete("/api/cluster/members/{node_id}", ADMINISTER, "Removes a member.", cluster::remove)
             .gives::<wire::MemberChanged>(200, "The member was removed.")
-            .led()
+            .leader_only()
             .refuses(&[InvalidState, ChangePending, UnknownMember]),
         post("/api/cluster/transfer", OPERATE, "Transfers leadership to another voter.", cluster::transfer)
             .query::<cluster::TransferGuard>()
             .may_take::<wire::Transfer>()
             .gives::<wire::Leadership>(200, "The new leader.")
-            .led()
+            .leader_only()
             .refuses(&[UnknownMember, InvalidState, StaleEpoch]),
         get(
             "/api/cluster/can_lose",
@@ -451,7 +451,7 @@ fn cluster_rows() -> Vec<Endpoint> {
         )
         .query::<cluster::WithoutNode>()
         .gives::<wire::CanLose>(200, "The answer and the reason.")
-        .led()
+        .leader_only()
         .refuses(&[UnknownMember]),
         post(
             "/api/leases/{name}",
@@ -461,7 +461,7 @@ fn cluster_rows() -> Vec<Endpoint> {
         )
         .takes::<wire::NamedLeaseRequest>()
         .gives::<wire::NamedLease>(200, "The lease, with its fencing epoch.")
-        .led()
+        .leader_only()
         .refuses(&[LeaseHeld]),
     ]
 }
@@ -637,7 +637,7 @@ fn repair<T: utoipa::ToSchema>(row: Endpoint) -> Endpoint {
 const CHANGES_SETTINGS: &str = "Changes replicated settings: all that are given, or none.";
 
 fn changes_settings(row: Endpoint) -> Endpoint {
-    row.takes_json().gives::<wire::Settings>(200, "The new settings.").led()
+    row.takes_json().gives::<wire::Settings>(200, "The new settings.").leader_only()
 }
 
 /// The calls that complete a node's history.
@@ -687,12 +687,12 @@ fn access_and_description() -> Vec<Endpoint> {
         get("/api/auth/revocations", OPERATE, "The revoked tokens.", revocations::list)
             .gives::<access::RevocationList>(200, "The list.")
             .refuses(&[Unavailable])
-            .led(),
+            .leader_only(),
         post("/api/auth/revocations", ADMINISTER, "Revokes one token on every node.", revocations::revoke)
             .takes::<access::RevokeToken>()
             .gives::<access::Revocation>(200, "It is revoked, or was already.")
             .refuses(&[InvalidState, Unavailable])
-            .led(),
+            .leader_only(),
         get("/api/docs", ANYBODY, "This description, as a page for people.", reference::show).answers(
             200,
             "The page.",

@@ -62,7 +62,7 @@ impl App {
     /// Checks an admin call against the fence. While this node's data is kept because of a fork, a destructive call is
     /// refused unless an operator makes it by hand.
     async fn check_call(&self, call: &AdminCall, destructive: bool) -> ApiResult<()> {
-        if let Some(why) = self.node.kept_for_fork()
+        if let Some(why) = self.node.fork_explanation()
             && destructive
             && !call.by_hand
         {
@@ -165,7 +165,7 @@ pub(crate) async fn rebuild_db(
     OptionalJson(call): OptionalJson<AdminCall>,
 ) -> ApiResult<Response> {
     app.admit_destructive(&call).await?;
-    if let Some(why) = app.node.kept_for_fork() {
+    if let Some(why) = app.node.fork_explanation() {
         return Err(ApiError::new(ErrorCode::InvalidState, why));
     }
     if app.node.applied_index() == 0 {
@@ -227,7 +227,7 @@ pub(crate) async fn force_sync(
     tokio::spawn(async move {
         if app.node.self_check().divergence().is_some() {
             operation.set_detail("saving which records differ");
-            app.comparisons.explain().await;
+            app.comparisons.compare_with_peer().await;
         }
         drop(sync_state(&app.node, &app.config, &request, operation).await);
     });

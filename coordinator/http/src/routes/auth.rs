@@ -73,7 +73,7 @@ pub(crate) async fn keys(
         Ok(Some(next)) => {
             // Note the changed passwords as a restart would, so that the caller's token is judged as it would be then.
             if let (Some(next_users), Some(users)) = (next.logins(), app.access.logins()) {
-                next_users.succeed(users);
+                next_users.detect_changes_since(users);
             }
             NextStart {
                 fault: next.tls().and_then(|tls| tls.objection()),

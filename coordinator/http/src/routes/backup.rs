@@ -88,9 +88,11 @@ pub(crate) async fn record_from_peer(
     State(app): State<App>,
     JsonBody(last_backup): JsonBody<last::LastBackup>,
 ) -> ApiResult<StatusCode> {
-    tokio::task::spawn_blocking(move || last::learn(&app.config.data_dir, last_backup, &app.telemetry))
-        .await
-        .map_err(|e| ApiError::new(ErrorCode::Internal, format!("the backup was not recorded: {e}")))?;
+    tokio::task::spawn_blocking(move || {
+        last::merge_peer_record(&app.config.data_dir, last_backup, &app.telemetry)
+    })
+    .await
+    .map_err(|e| ApiError::new(ErrorCode::Internal, format!("the backup was not recorded: {e}")))?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -200,7 +202,7 @@ async fn build(
     operation: &Arc<Operation>,
 ) -> ApiResult<Result<Stage, BackupError>> {
     let contents = if query.state_only {
-        app.node.capacity().admit_copy(0).map_err(|error| crate::problem::of_proposal(&error, None))?;
+        app.node.capacity().admit_copy(0).map_err(|error| crate::problem::proposal_error(&error, None))?;
         Contents::StateOnly
     } else {
         app.admit_copy()?;

@@ -15,7 +15,7 @@ pub(crate) async fn check_in(
     State(app): State<App>,
     JsonBody(daemon): JsonBody<FullCheckIn>,
 ) -> ApiResult<Json<CheckInAnswer>> {
-    app.crash_log.hear_daemon(&daemon.notes);
+    app.crash_log.excuse_kill_by_daemon(&daemon.notes);
     let holds = app.daemons.check_in(daemon).map_err(|why| ApiError::new(ErrorCode::Validation, why))?;
 
     let mut answer = CheckInAnswer::default();
@@ -29,7 +29,7 @@ pub(crate) async fn check_in(
     answer.daemons = app.daemons.contacts();
     answer.daemons.iter_mut().for_each(|daemon| daemon.check_in.notes.clear());
     // `informed` lists the daemons that already know these take-overs.
-    answer.informed = app.daemons.informed(&holds.take_overs);
+    answer.informed = app.daemons.ids_with_take_overs(&holds.take_overs);
     answer.pause = holds.pause;
     answer.take_overs = holds.take_overs;
     Ok(Json(answer))

@@ -18,7 +18,7 @@ use axum::http::StatusCode;
 use coordinator_config::access::comparison::{self, Difference};
 use coordinator_config::access::outbound::PeerError;
 use coordinator_core::members::checks;
-use coordinator_node::members::join::Terms;
+use coordinator_node::members::join::JoinOptions;
 use coordinator_node::raft::bootstrap::{IDENTITY_PATH, IdentityCard};
 use coordinator_node::raft::join::JoinRequest;
 use coordinator_node::{MembershipError, NodeError};
@@ -124,8 +124,8 @@ pub(super) async fn add_member(app: &App, body: AddMember, raft_id: Option<u64>)
 
     // The answer has an index only if the membership changed, and not if the node was a member already.
     let before = app.node.membership().changed_index;
-    let terms = Terms { replaces: body.replaces, learner: body.learner };
-    let taken = app.node.take_in(&JoinRequest::of(&card), &terms).await;
+    let terms = JoinOptions { replaces: body.replaces, learner: body.learner };
+    let taken = app.node.add_member(&JoinRequest::of(&card), &terms).await;
     taken.map_err(|e| membership_error(app, &e))?;
     let after = app.node.membership().changed_index;
     Ok(MemberChanged { node_id: card.node_id, index: (after != before).then_some(after) })
@@ -134,7 +134,7 @@ pub(super) async fn add_member(app: &App, body: AddMember, raft_id: Option<u64>)
 /// Removes a member. A leader transfers leadership first.
 pub(crate) async fn remove(State(app): State<App>, Id(node_id): Id) -> ApiResult<Json<MemberChanged>> {
     app.node.await_first_answers().await;
-    let index = app.node.take_out(&node_id).await.map_err(|e| membership_error(&app, &e))?;
+    let index = app.node.remove_member(&node_id).await.map_err(|e| membership_error(&app, &e))?;
     Ok(Json(MemberChanged { node_id, index: Some(index) }))
 }
 
@@ -270,7 +270,7 @@ pub(super) async fn transfer_to(app: &App, to: Option<&str>) -> ApiResult<Json<L
             return Err(ApiError::new(ErrorCode::InvalidState, why));
         }
         await_successor(app, to).await?;
-        app.node.transfer(to).await.map_err(|e| problem::of_proposal(&e, app.leader_address()))?;
+        app.node.transfer(to).await.map_err(|e| problem::proposal_error(&e, app.leader_address()))?;
     }
     let view = app.node.view();
     Ok(Json(Leadership { leader: view.leader, term: view.term }))
@@ -304,7 +304,7 @@ async fn await_successor(app: &App, to: Option<&str>) -> ApiResult<()> {
         }
         tokio::time::sleep(SUCCESSOR_LIMIT / 20).await;
     }
-    Err(problem::of_proposal(&NodeError::NotLeader, app.leader_address()))
+    Err(problem::proposal_error(&NodeError::NotLeader, app.leader_address()))
 }
 
 /// Query of `can_lose`.

@@ -92,7 +92,7 @@ pub(crate) async fn unfence_writes(
     if !call.by_hand {
         return invalid(format!(
             "only an operator may lift the fence (`by_hand`): {}",
-            app.node.command("unfence")
+            app.node.repair_command_line("unfence")
         ));
     }
     app.admit(&call).await?;

@@ -17,7 +17,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
-use coordinator_node::events::{Events, MAX_LISTENERS, Place, Read, Since};
+use coordinator_node::events::{Events, ListenerSlot, MAX_LISTENERS, Read, Since};
 use futures_util::{Stream, StreamExt};
 use serde::Deserialize;
 use std::collections::VecDeque;
@@ -71,7 +71,7 @@ pub(crate) async fn events(
         return Ok(Json(document(events, since, limit)).into_response());
     }
 
-    let Some(place) = events.enter() else {
+    let Some(place) = events.take_listener_slot() else {
         let why = format!("the limit of {MAX_LISTENERS} open event streams is reached; try again later");
         return Err(ApiError::new(ErrorCode::Overloaded, why));
     };
@@ -139,10 +139,14 @@ struct Listener {
     unsent: VecDeque<Event>,
     ends_at: Instant,
     /// Counts this stream against [`MAX_LISTENERS`] until it is dropped.
-    _place: Place,
+    _place: ListenerSlot,
 }
 
-fn stream(events: Events, since: Since, place: Place) -> impl Stream<Item = Result<Event, Infallible>> {
+fn stream(
+    events: Events,
+    since: Since,
+    place: ListenerSlot,
+) -> impl Stream<Item = Result<Event, Infallible>> {
     let wake = events.subscribe();
     // Its first bytes tell the client that it is connected, and when to come again.
     let unsent = VecDeque::from([Event::default().retry(RETRY)]);

@@ -22,7 +22,7 @@ pub(crate) async fn live(State(app): State<App>) -> Response {
     let live = health::live(&app.health.vitals());
     let why_spared = if live.status == HealthStatus::Failing { app.why_spared() } else { None };
     health_response(match why_spared {
-        Some(why) => health::spared(live, &why),
+        Some(why) => health::pass_liveness_despite_stall(live, &why),
         None => live,
     })
 }
@@ -32,7 +32,7 @@ impl App {
     pub fn why_spared(&self) -> Option<String> {
         let in_maintenance =
             self.node.refuses().is_some_and(|obstacle| obstacle.reason == Reason::Maintenance);
-        health::restart::needed(&self.node.member_standings())
+        health::restart::why_cluster_needs_node(&self.node.member_standings())
             .or_else(|| self.start_watch.warning().map(|_| "it would not start again".into()))
             .or_else(|| {
                 health::restart::blocking_hold(

@@ -52,7 +52,7 @@ async fn allow_skipping_numbers(app: &App) -> ApiResult<()> {
 
     // A new leader may not have heard from the members yet.
     app.node.await_first_answers().await;
-    app.node.read_barrier().await.map_err(|error| problem::of_read(&error, app.leader_address()))?;
+    app.node.read_barrier().await.map_err(|error| problem::read_error(&error, app.leader_address()))?;
     if app.node.has_member_before(SKIPS_NUMBERS_SINCE) {
         program::passing!(
             warn,

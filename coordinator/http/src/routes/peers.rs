@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{Response, StatusCode, header};
 use axum::response::IntoResponse;
-use coordinator_node::members::join::Terms;
+use coordinator_node::members::join::JoinOptions;
 use coordinator_node::raft::bootstrap::IdentityCard;
 use coordinator_node::raft::identity::Founding;
 use coordinator_node::raft::join::JoinRequest;
@@ -43,7 +43,7 @@ pub(crate) async fn join(
     State(node): State<Node>,
     JsonBody(request): JsonBody<JoinRequest>,
 ) -> Response<Body> {
-    match node.take_in(&request, &Terms::default()).await {
+    match node.add_member(&request, &JoinOptions::default()).await {
         Ok(welcome) => Json(welcome).into_response(),
         Err(error) => {
             let leader = node.view().leader.and_then(|id| node.address_of(&id));
@@ -59,7 +59,7 @@ pub fn membership_problem(error: &MembershipError, leader: Option<String>) -> ap
             api::ErrorCode::NoLeader,
             "this node is not the leader; nothing was done, ask the leader".to_owned(),
         ),
-        MembershipError::Node(error) => return crate::problem::of_proposal(error, leader).0,
+        MembershipError::Node(error) => return crate::problem::proposal_error(error, leader).0,
         MembershipError::Invalid(why) => (api::ErrorCode::Validation, why.clone()),
         MembershipError::Refused(why) | MembershipError::LastHistory(why) => {
             (api::ErrorCode::InvalidState, why.clone())

@@ -19,7 +19,7 @@ use coordinator_core::machine::version::REVOCATIONS_SINCE;
 const MAX_ID_BYTES: usize = 64;
 
 pub(crate) async fn list(State(app): State<App>) -> ApiResult<Json<RevocationList>> {
-    app.node.read_barrier().await.map_err(|error| problem::of_read(&error, app.leader_address()))?;
+    app.node.read_barrier().await.map_err(|error| problem::read_error(&error, app.leader_address()))?;
     let all = app.node.revocations().borrow().clone();
     Ok(Json(RevocationList { revocations: all.ids().filter_map(|id| all.get(id)).collect() }))
 }
@@ -78,7 +78,7 @@ fn is_valid_token_id(text: &str) -> bool {
 /// Raises the machine version to one that supports revocations. Fails unless every member is known to support it.
 async fn raise_version(app: &App) -> ApiResult<()> {
     // A new leader may not have applied the last change of members or of the version yet.
-    app.node.read_barrier().await.map_err(|error| problem::of_read(&error, app.leader_address()))?;
+    app.node.read_barrier().await.map_err(|error| problem::read_error(&error, app.leader_address()))?;
     if app.node.machine().version() >= REVOCATIONS_SINCE {
         return Ok(());
     }

@@ -32,11 +32,11 @@ pub(crate) async fn replace_member(
 ) -> ApiResult<Json<MemberChanged>> {
     app.node.await_first_answers().await;
     if app.node.view().role != Role::Leader {
-        return Err(problem::of_proposal(&coordinator_node::NodeError::NotLeader, app.leader_address()));
+        return Err(problem::proposal_error(&coordinator_node::NodeError::NotLeader, app.leader_address()));
     }
     app.admit_destructive(&call).await?;
     let members =
-        app.node.standings_as_leader().map_err(|e| problem::of_proposal(&e, app.leader_address()))?;
+        app.node.standings_as_leader().map_err(|e| problem::proposal_error(&e, app.leader_address()))?;
     let spare = checks::may_replace(&members, &voter, &spare)
         .map_err(|why| ApiError::new(ErrorCode::InvalidState, format!("{why}; nothing was done")))?;
     let request = AddMember { address: spare.address.clone(), replaces: Some(voter), learner: false };

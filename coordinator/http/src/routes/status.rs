@@ -48,7 +48,7 @@ fn facts(app: &App, backlog: &Backlog, drift: Drift) -> NodeFacts {
     facts.start = app.node.start_progress();
     facts.installation = Some(program::installation::own());
     facts.start_fault = app.start_watch.fault();
-    facts.fork = app.node.kept_for_fork();
+    facts.fork = app.node.fork_explanation();
     facts.metrics_fault = app.metrics_warning.get().cloned();
     facts.lost_log_instruction = app.node.view().lost_log_instruction;
     facts.state_check = app.integrity.result(Part::Machine).map(|result| result.outcome());
@@ -90,7 +90,7 @@ fn status(app: &App) -> Status {
     let tasks = machine.task_counts();
     let workers = machine.worker_counts();
     let (busy, total) = machine.slots();
-    let held_workers = machine.held_workers();
+    let held_workers = machine.throttled_workers();
     let maintenance = machine.maintenance();
     let applied_index = machine.applied_index();
     drop(machine);

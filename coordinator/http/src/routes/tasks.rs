@@ -153,7 +153,7 @@ pub(crate) async fn report(
         tests,
     };
     let applied = app.propose(complete).await?;
-    app.dispatch.reported(&worker_id, &[token]);
+    app.dispatch.note_accepted_results(&worker_id, &[token]);
     task_state_answer(task_id, applied)
 }
 
@@ -218,7 +218,7 @@ pub(crate) async fn list(
     while !app.node.machine().continue_page(&filter, &mut page) {
         tokio::task::yield_now().await;
     }
-    Ok(Json(page.whole()))
+    Ok(Json(page.into_page()))
 }
 
 pub(crate) async fn show(

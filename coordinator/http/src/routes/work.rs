@@ -69,7 +69,7 @@ pub(crate) async fn switch(
 /// Whether the worker is held. Fails for an unknown worker, so that a mistyped id never reaches `propose_change`,
 /// which may raise the cluster's machine version.
 async fn is_held(app: &App, worker_id: &str) -> ApiResult<bool> {
-    app.node.read_barrier().await.map_err(|error| problem::of_read(&error, app.leader_address()))?;
+    app.node.read_barrier().await.map_err(|error| problem::read_error(&error, app.leader_address()))?;
     let machine = app.node.machine();
     if machine.worker(worker_id).is_none() && !machine.is_held(worker_id) {
         let why = format!("worker `{worker_id}` is not registered; `holdfast workers` lists the workers");
@@ -92,7 +92,7 @@ fn reason(app: &App, caller: Caller, body: HoldWorker) -> String {
 /// Makes sure that the cluster supports holds, proposes the change, and returns the resulting state.
 async fn propose_change(app: &App, change: HoldChange) -> ApiResult<Json<Work>> {
     app.dispatch.enable_holds().await.map_err(|error| match error {
-        HoldsUnavailable::Node(error) => problem::of_proposal(&error, app.leader_address()),
+        HoldsUnavailable::Node(error) => problem::proposal_error(&error, app.leader_address()),
         HoldsUnavailable::Members(_) => ApiError::new(ErrorCode::InvalidState, error.to_string()),
     })?;
     app.propose(Command::ChangeHolds { change }).await?;

@@ -148,7 +148,7 @@ pub(crate) async fn results(
         }
         verdicts.push(ResultVerdict { task_id, token, state, problem });
     }
-    app.dispatch.reported(&worker_id, &accepted);
+    app.dispatch.note_accepted_results(&worker_id, &accepted);
     Ok(Json(ResultVerdicts { results: verdicts }))
 }
 
@@ -229,7 +229,7 @@ pub(crate) async fn list(
     let workers = app.node.machine().worker_views();
     let mut workers: Vec<_> = workers.iter().map(|worker| worker.record()).collect();
     for worker in &mut workers {
-        worker.last_seen_ms = app.dispatch.last_seen_ms(&worker.worker_id);
+        worker.last_seen_ms = app.dispatch.contact_age_ms(&worker.worker_id);
     }
     Ok(Json(WorkerList { workers }))
 }
@@ -247,7 +247,7 @@ fn check_fencing_token_count(tokens: &[u64]) -> ApiResult<()> {
 fn dispatch_error(app: &App, error: DispatchError) -> ApiError {
     let leader = app.leader_address();
     match error {
-        DispatchError::Node(error) => problem::of_read(&error, leader),
+        DispatchError::Node(error) => problem::read_error(&error, leader),
         DispatchError::UnknownWorker { .. } => ApiError::new(ErrorCode::UnknownWorker, error.to_string()),
         DispatchError::IdTaken { .. } => ApiError::new(ErrorCode::WorkerIdTaken, error.to_string()),
         DispatchError::TooManyCalls => {

@@ -272,7 +272,7 @@ async fn a_peer_is_let_in_by_its_proof_and_sees_ours() {
         let request = Request::get(path).header(PROOF, proof).body(Body::empty()).unwrap();
         let answer = live.send(request).await;
         let ours = answer.headers.get(ANSWER_PROOF).map(|v| v.to_str().unwrap().to_owned());
-        (answer, ours.is_some_and(|ours| peer.is_answer(&challenge, &number, &ours)))
+        (answer, ours.is_some_and(|ours| peer.is_valid_answer_proof(&challenge, &number, &ours)))
     };
     let (answer, proved) = send(SECRET, "/raft/identity").await;
     assert_eq!((answer.status.as_u16(), proved), (200, true), "{}", answer.body);

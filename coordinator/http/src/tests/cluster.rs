@@ -140,8 +140,8 @@ async fn what_a_node_says_of_itself_is_held_to_the_rules_of_a_config() {
 async fn a_member_can_not_be_told_to_take_its_own_place() {
     let live = Live::leading().await;
     let request = coordinator_node::raft::join::JoinRequest::of(&live.app.node.identity_card());
-    let terms = coordinator_node::members::join::Terms { replaces: Some("n1".into()), learner: false };
-    let refused = live.app.node.take_in(&request, &terms).await.unwrap_err().to_string();
+    let terms = coordinator_node::members::join::JoinOptions { replaces: Some("n1".into()), learner: false };
+    let refused = live.app.node.add_member(&request, &terms).await.unwrap_err().to_string();
     assert!(refused.contains("can't replace itself"), "{refused}");
     live.end().await;
 }

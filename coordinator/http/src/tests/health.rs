@@ -80,9 +80,9 @@ async fn a_node_whose_state_no_longer_follows_the_log_gives_it_to_nobody() {
             }
         }
     };
-    live.app.node.leave_reads(Some("its state is being replaced".into()));
+    live.app.node.set_reads_blocked(Some("its state is being replaced".into()));
     refused("its state is being replaced").await;
-    live.app.node.leave_reads(None);
+    live.app.node.set_reads_blocked(None);
     assert_eq!(live.get("/api/tasks/a?consistency=local").await.status, 200);
     live.app.node.fail("the log is damaged".into());
     refused("the log is damaged").await;

@@ -16,7 +16,7 @@ async fn send(live: &Live, path: &str, order: Order) -> Answer {
 fn clients_ask_for_a_ticket_where_the_change_is_made() {
     for row in table().endpoints() {
         if let Some(change) = Change::of(row.method, row.path) {
-            assert_eq!(change != Change::Process, row.led, "{}", row.path);
+            assert_eq!(change != Change::Process, row.leader_only, "{}", row.path);
             assert_eq!(
                 change == Change::Submission,
                 coordinator_telemetry::SUBMISSION_ROUTES.contains(&row.path)

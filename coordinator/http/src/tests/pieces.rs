@@ -237,7 +237,7 @@ async fn cleaning_up_a_full_disk_empties_the_cache_first() {
 
     let always_full =
         Config { disk_floor_percent: 0, disk_reserve_mb: 1 << 40, ..(*live.app.config).clone() };
-    live.app.node.take_config(&always_full);
+    live.app.node.apply_config(&always_full);
     until("the disk is measured", || async { live.app.node.capacity().disk() != DiskLevel::Open }).await;
 
     let cleaned = live.post("/api/admin/cleanup_resources", json!({"by_hand": true})).await;

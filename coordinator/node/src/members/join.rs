@@ -14,9 +14,9 @@ use coordinator_core::machine::members::{MemberChange, MemberRecord, MemberStep}
 use coordinator_core::members::checks::{Join, fault_of_member, may_join, may_remove};
 use coordinator_core::members::{MemberStatus, raft_id};
 
-/// An operator's options for a node that is being added. They are unrelated to Raft's terms.
+/// An operator's options for a node that is being added.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Terms {
+pub struct JoinOptions {
     /// The node id of the voter that the new member replaces.
     pub replaces: Option<String>,
     /// True if the new member is to stay a learner.
@@ -28,13 +28,21 @@ impl Node {
     ///
     /// The node may have joined by itself before an operator named an old member for it to replace. The old member is
     /// still replaced: at once if the new node is already a voter, and otherwise when the new node gets its vote. If
-    /// the old member is the leader, leadership moves first, as in [`Node::take_out`].
-    pub async fn take_in(&self, request: &JoinRequest, terms: &Terms) -> Result<Welcome, MembershipError> {
+    /// the old member is the leader, leadership moves first, as in [`Node::remove_member`].
+    pub async fn add_member(
+        &self,
+        request: &JoinRequest,
+        terms: &JoinOptions,
+    ) -> Result<Welcome, MembershipError> {
         self.after_other_changes(|| self.try_add_member(request, terms)).await
     }
 
-    /// Like [`Node::take_in`], but fails instead of waiting if another membership change is under way.
-    async fn try_add_member(&self, request: &JoinRequest, terms: &Terms) -> Result<Welcome, MembershipError> {
+    /// Like [`Node::add_member`], but fails instead of waiting if another membership change is under way.
+    async fn try_add_member(
+        &self,
+        request: &JoinRequest,
+        terms: &JoinOptions,
+    ) -> Result<Welcome, MembershipError> {
         let id = self.check_request(request)?;
         let looked_at = self.applied_index();
         let members = self.standings_as_leader()?;
@@ -61,7 +69,7 @@ impl Node {
                 // recorded, unless its record already says the same.
                 (Some(member), Some(old_name), Some(old)) if old != id => {
                     if member.voter {
-                        self.take_out_now(old_name).await?;
+                        self.try_remove_member(old_name).await?;
                         return self.welcome();
                     }
                     if member.replaces == Some(old) && member.wants_vote != terms.learner {

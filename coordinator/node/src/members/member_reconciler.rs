@@ -69,11 +69,11 @@ impl MemberReconciler {
         let view = self.node.view();
         self.warn_of_restore(view.leader.is_some());
         if view.role != Role::Leader || !view.leader_ready {
-            self.watch.rest();
+            self.watch.reset();
             return;
         }
 
-        let watched_long_enough = self.watch.look(self.began.elapsed().as_millis() as u64);
+        let watched_long_enough = self.watch.record_round(self.began.elapsed().as_millis() as u64);
         let outcome = self.make_next_change(&members, watched_long_enough).await;
         let wait_reason = outcome.err().unwrap_or_default();
         if wait_reason != self.wait_reason && !wait_reason.is_empty() {

@@ -29,7 +29,7 @@ impl Node {
                 peers.iter().filter(|peer| peer.reachable).map(|peer| peer.raft_id).collect();
             let connected_addresses: Vec<String> =
                 connected.iter().filter_map(|id| directory.address_of(*id)).collect();
-            let mut members = directory.talked_to();
+            let mut members = directory.members_to_connect();
             members.retain(|member| member.node_id != self.node_id());
             join_all(members.iter().map(|member| async {
                 self.end_detour(member, &outbound).await;

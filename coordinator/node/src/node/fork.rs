@@ -58,11 +58,11 @@ impl Node {
     }
 
     /// If the log has forked: why no automatic repair may replace this node's data, and what an operator can do.
-    pub fn kept_for_fork(&self) -> Option<String> {
+    pub fn fork_explanation(&self) -> Option<String> {
         Some(format!(
             "this node's log has forked: {}. It may hold the only copy of accepted writes, so it keeps its data and does not vote or serve. To give them up, copy its data directory, then run: {}",
             self.fork()?.evidence,
-            self.command("force-sync")
+            self.repair_command_line("force-sync")
         ))
     }
 
@@ -75,7 +75,7 @@ impl Node {
     pub(crate) fn keep_fork(&self, evidence: String) -> String {
         let mark = ForkMark::set(&self.shared.data_dir, &self.identity_card().incarnation, evidence);
         *self.shared.fork.lock() = Some(mark);
-        let why = self.kept_for_fork().unwrap_or_default();
+        let why = self.fork_explanation().unwrap_or_default();
         program::diagnosed!("log_differs", error, why, "this node is not participating");
         self.fail(why)
     }
@@ -88,7 +88,7 @@ impl Node {
         log: &RaftLog,
         recovered: &RecoveredLog,
     ) -> Result<(), String> {
-        let Some(why) = self.kept_for_fork() else { return Ok(()) };
+        let Some(why) = self.fork_explanation() else { return Ok(()) };
         match stored_state::replay(&self.shared.data_dir, founding, log, recovered) {
             Ok(machine) => *self.shared.machine.write() = machine,
             Err(error) => self.describe_forked_tasks(format!("its tasks can't be listed: {error}")),

@@ -22,7 +22,7 @@ impl Node {
         };
 
         let (reply, begun) = oneshot::channel();
-        let asked = self.shared.life.member(|member| member.inbox.tell(Input::Transfer(target, reply)));
+        let asked = self.shared.life.member(|member| member.inbox.send(Input::Transfer(target, reply)));
         asked.ok_or(NodeError::NoLeader)?;
         begun.await.unwrap_or(Err(NodeError::NoLeader))?;
 

@@ -38,7 +38,7 @@ pub(super) struct Member {
 impl Member {
     fn stop(&self) {
         self.end.cancel();
-        self.inbox.tell(Input::Stop);
+        self.inbox.send(Input::Stop);
     }
 }
 

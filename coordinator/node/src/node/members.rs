@@ -174,7 +174,7 @@ impl Node {
 
     /// Why this Raft id is no longer a member, if that is still known.
     pub fn removed_member(&self, raft_id: u64) -> Option<String> {
-        self.shared.directory.removed(raft_id)
+        self.shared.directory.removal_reason(raft_id)
     }
 
     /// The record the cluster began with.
@@ -186,15 +186,15 @@ impl Node {
     ///
     /// A leader that is asked to remove itself transfers leadership and fails with [`NodeError::NotLeader`]. The
     /// caller must then ask the new leader.
-    pub async fn take_out(&self, node_id: &str) -> Result<u64, MembershipError> {
+    pub async fn remove_member(&self, node_id: &str) -> Result<u64, MembershipError> {
         if self.membership().id_of(node_id).is_none() {
             return Err(MembershipError::Unknown(node_id.to_owned()));
         }
-        self.after_other_changes(|| self.take_out_now(node_id)).await
+        self.after_other_changes(|| self.try_remove_member(node_id)).await
     }
 
-    /// Like [`Node::take_out`], but fails instead of waiting if another membership change is under way.
-    pub(crate) async fn take_out_now(&self, node_id: &str) -> Result<u64, MembershipError> {
+    /// Like [`Node::remove_member`], but fails instead of waiting if another membership change is under way.
+    pub(crate) async fn try_remove_member(&self, node_id: &str) -> Result<u64, MembershipError> {
         let looked_at = self.applied_index();
         let members = self.standings_as_leader()?;
         let membership = self.membership();
@@ -316,15 +316,15 @@ impl Node {
 }
 
 impl Listener for Node {
-    fn verdict(&self, verdict: RefusalEffect, why: String) {
+    fn on_refusal(&self, verdict: RefusalEffect, why: String) {
         self.hear_verdict(verdict, why);
     }
 
-    fn boot(&self, raft_id: u64, boot: (u64, u64)) {
+    fn record_boot(&self, raft_id: u64, boot: (u64, u64)) {
         self.shared.bootstrap.note_boot(raft_id, boot);
     }
 
-    fn boot_before(&self, raft_id: u64) -> Option<(u64, Option<u64>)> {
+    fn recorded_boot(&self, raft_id: u64) -> Option<(u64, Option<u64>)> {
         self.shared.bootstrap.boot_of(raft_id)
     }
 }

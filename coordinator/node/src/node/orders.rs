@@ -12,7 +12,7 @@ use super::Node;
 use super::requests::PROPOSAL_LIMIT;
 use super::service::serves_repair;
 use crate::error::NodeError;
-use crate::raft::inbox::{AppliedCommand, Conditions};
+use crate::raft::inbox::{AppliedCommand, OrderConditions};
 use api::cluster::Role;
 use api::order::Order;
 use coordinator_core::command::Command;
@@ -36,7 +36,7 @@ struct RunningOrder {
 /// One command of an order.
 pub(super) struct Step {
     /// The step's key, and the term and the deadline within which its command may enter the log.
-    pub conditions: Conditions,
+    pub conditions: OrderConditions,
     /// Set if an earlier copy may have taken effect. Only the entries after this index can contain that copy.
     after_index: Option<u64>,
 }
@@ -60,7 +60,7 @@ pub(super) fn next_step(name: &'static str) -> Option<Step> {
         let expires = proposed.is_empty().then_some(*expires);
         proposed.push(name);
         Some(Step {
-            conditions: Conditions { key, term: order.term, expires },
+            conditions: OrderConditions { key, term: order.term, expires },
             after_index: order.after_index,
         })
     };
@@ -69,9 +69,13 @@ pub(super) fn next_step(name: &'static str) -> Option<Step> {
 
 /// The conditions for a membership change, if the current tokio task carries out an order. Such a change leaves no
 /// receipt, because the membership itself shows whether the change was made.
-pub(super) fn for_members() -> Option<Conditions> {
+pub(super) fn for_members() -> Option<OrderConditions> {
     CURRENT
-        .try_with(|running| Conditions { key: 0, term: running.order.term, expires: Some(running.expires) })
+        .try_with(|running| OrderConditions {
+            key: 0,
+            term: running.order.term,
+            expires: Some(running.expires),
+        })
         .ok()
 }
 

@@ -10,7 +10,7 @@
 use super::{MembershipError, Node};
 use crate::operations::Operation;
 use crate::raft::DataError;
-use crate::raft::damage::kept_out;
+use crate::raft::damage::damaged_log_message;
 use crate::raft::identity::Member;
 use crate::raft::publish::RaftView;
 use crate::raft::start_over::StartOver;
@@ -22,7 +22,11 @@ const ALONE: &str = "this is the only node of its cluster, so there is nothing t
 impl Node {
     /// The message of a node that can't start on its log. It says how to bring the node back.
     pub(super) fn cannot_start(&self, damage: &str) -> String {
-        if self.is_alone() { format!("{damage}; {ALONE}") } else { kept_out(damage, &self.shared.address) }
+        if self.is_alone() {
+            format!("{damage}; {ALONE}")
+        } else {
+            damaged_log_message(damage, &self.shared.address)
+        }
     }
 
     /// Gives this node a new incarnation and lets it rejoin its cluster. The node must have the role `failed` or
@@ -31,7 +35,7 @@ impl Node {
     /// Returns the operation's id, while the rejoin continues in the background. A repeated call changes nothing: it
     /// returns the same id while the operation runs, and `None` once the node is asking its cluster to add it.
     pub fn rejoin(&self, why: &str) -> Result<Option<String>, MembershipError> {
-        if let Some(why) = self.kept_for_fork() {
+        if let Some(why) = self.fork_explanation() {
             return Err(MembershipError::Refused(why));
         }
         let operation = match self.operation_book().begin_alone("rejoin", "beginning") {
@@ -125,7 +129,7 @@ impl Node {
         why: String,
     ) -> Result<(), DataError> {
         StartOver { node_id: self.node_id().into(), cluster_id, members, why }.save(&self.shared.data_dir)?;
-        self.restart().cancel();
+        self.restart_token().cancel();
         Ok(())
     }
 

@@ -18,7 +18,7 @@ impl Node {
     }
 
     /// A token that is cancelled when the process must restart, to finish a repair that was prepared on the disk.
-    pub fn restart(&self) -> &CancellationToken {
+    pub fn restart_token(&self) -> &CancellationToken {
         &self.shared.restart
     }
 
@@ -30,17 +30,17 @@ impl Node {
 
     /// Whether there was a sign of damage in the log or a snapshot file since the last call.
     pub fn take_log_doubt(&self) -> bool {
-        let log_doubt = self.shared.life.member(|member| member.log.take_doubt());
-        self.shared.snapshots.take_doubt() || log_doubt.unwrap_or_default()
+        let log_doubt = self.shared.life.member(|member| member.log.take_check_request());
+        self.shared.snapshots.take_check_request() || log_doubt.unwrap_or_default()
     }
 
     /// Whether a snapshot has failed since the last call because the records in memory contradict their hashes.
-    pub fn take_state_doubt(&self) -> bool {
-        self.shared.snapshots.take_state_doubt()
+    pub fn take_state_check_request(&self) -> bool {
+        self.shared.snapshots.take_state_check_request()
     }
 
     /// With a reason, stops serving reads. With `None`, serves them again.
-    pub fn leave_reads(&self, why: Option<String>) {
+    pub fn set_reads_blocked(&self, why: Option<String>) {
         self.shared.life.repair_state(why);
     }
 

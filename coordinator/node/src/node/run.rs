@@ -9,7 +9,7 @@ use crate::raft::applier::{Applier, Work};
 use crate::raft::driver::{Driver, TICK};
 use crate::raft::handover::Fitness;
 use crate::raft::identity::{Founding, Member};
-use crate::raft::inbox::{Inbox, Outbox, inbox};
+use crate::raft::inbox::{Inbox, InboxReceiver, inbox};
 use crate::raft::log::RaftLog;
 use crate::raft::log_end::SUSPECT_MARK;
 use crate::raft::publish::Publisher;
@@ -65,7 +65,7 @@ impl Node {
             address: card.address.clone(),
         };
         let raft_id = local_member.raft_id();
-        telemetry.traces().member(raft_id);
+        telemetry.traces().set_raft_id(raft_id);
 
         let meter = &self.shared.start_meter;
         let opened = meter.during(StartStage::Log, || RaftLog::open(&config.data_dir.join("raft")));
@@ -159,8 +159,13 @@ impl Node {
             seed: boot_nonce,
         };
 
-        let names: Vec<(u64, String)> =
-            self.shared.directory.talked_to().into_iter().map(|m| (m.raft_id(), m.node_id)).collect();
+        let names: Vec<(u64, String)> = self
+            .shared
+            .directory
+            .members_to_connect()
+            .into_iter()
+            .map(|m| (m.raft_id(), m.node_id))
+            .collect();
         let logger = raft_lines::logger(&names);
         Replica::with_logger(replica_config, recovered, log.clone(), &logger)
     }
@@ -172,7 +177,7 @@ impl ThreadParts {
         self,
         config: &Config,
         replica: Replica<RaftLog>,
-        outbox: Outbox,
+        outbox: InboxReceiver,
         snapshot_index: u64,
         replay_until: u64,
         end: &tokio_util::sync::CancellationToken,
@@ -241,7 +246,7 @@ impl ThreadParts {
         &self,
         config: &Config,
         replica: Replica<RaftLog>,
-        outbox: Outbox,
+        outbox: InboxReceiver,
         writer: Sender<LogWrite>,
         applier: Sender<Work>,
     ) -> Driver<RaftLog> {
@@ -253,7 +258,7 @@ impl ThreadParts {
             applier,
             store_durable: Box::new({
                 let store = self.store.clone();
-                move || store.needs_log_behind()
+                move || store.needs_log_after()
             }),
             fetched_index: Box::new({
                 let snapshots = shared.snapshots.clone();

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 impl Node {
     /// The command line that runs a repair on this node.
-    pub fn command(&self, repair: &str) -> String {
+    pub fn repair_command_line(&self, repair: &str) -> String {
         format!("holdfast node {repair} {}", self.address_word(&self.shared.address))
     }
 
@@ -137,7 +137,9 @@ impl Node {
     pub(super) fn unreadable(&self) -> Option<String> {
         let divergence = self.shared.check.lock().divergence();
         self.shared.life.under_repair().or_else(|| {
-            divergence.map(|why| format!("{why} (to replace the state: {})", self.command("force-sync")))
+            divergence.map(|why| {
+                format!("{why} (to replace the state: {})", self.repair_command_line("force-sync"))
+            })
         })
     }
 

@@ -47,7 +47,7 @@ impl Node {
         };
 
         self.drop_other_snapshots(Some(&name.file), recovered)?;
-        snapshots.note(&name);
+        snapshots.set_newest(&name);
         self.shared.applied.send_replace(name.index);
         self.shared.settings.publish(&machine);
         *self.shared.machine.write() = machine;

@@ -115,8 +115,8 @@ impl Node {
         let WriteFence::Fenced { home_cluster_id } = fence else { return None };
         Some(Reason::Fenced.because(format!(
             "this node runs a cluster of its own, but is a member of cluster {home_cluster_id} (to read or back up what it accepted, add ?consistency=stray; to return it: {}; to keep it apart: {})",
-            self.command("set-aside"),
-            self.command("unfence")
+            self.repair_command_line("set-aside"),
+            self.repair_command_line("unfence")
         )))
     }
 
@@ -237,7 +237,7 @@ impl Node {
         } else {
             let bootstrap = self.shared.bootstrap.clone();
             self.write_on_blocking_thread(move || {
-                bootstrap.belongs_to(&home_cluster_id, member).map_err(std::io::Error::other)
+                bootstrap.bind_to_cluster(&home_cluster_id, member).map_err(std::io::Error::other)
             })
             .await
         };
@@ -293,10 +293,10 @@ impl Node {
     /// Lifts the fence. From now on, only an operator can fence this cluster.
     pub async fn unfence_writes(&self) -> Result<(), MembershipError> {
         let _deciding = self.shared.stray.deciding.lock().await;
-        if let Some(why) = self.kept_for_fork() {
+        if let Some(why) = self.fork_explanation() {
             return refused(why);
         }
-        if self.restart().is_cancelled() || self.founded_cluster().is_none() {
+        if self.restart_token().is_cancelled() || self.founded_cluster().is_none() {
             return refused("this node has no cluster to keep: it is restarting, or has yet to join one");
         }
         program::passing!(warn, "an operator lifted the fence against writes");
@@ -351,7 +351,10 @@ impl Node {
         } else {
             return Ok(());
         };
-        refused(format!("{why}, so only an operator may set it aside: {}", self.command("set-aside")))
+        refused(format!(
+            "{why}, so only an operator may set it aside: {}",
+            self.repair_command_line("set-aside")
+        ))
     }
 
     /// Repeats `check_stray` once every write from before the fence is applied. A leader waits for those writes by

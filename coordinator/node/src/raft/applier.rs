@@ -247,13 +247,13 @@ impl Applier {
         coordinator_store::failpoint!("install_before_swap");
         self.settings.publish(&machine);
         *self.machine.write() = machine;
-        self.snapshots.note(name);
+        self.snapshots.set_newest(name);
         (self.members_changed)(&members);
         self.store.rebuild(name.index, effects, Rebuild::Merge);
         self.applied.send_replace(name.index);
         coordinator_store::failpoint!("install_after_swap");
 
-        self.inbox.tell(Input::Installed(name.index, log_ms));
+        self.inbox.send(Input::Installed(name.index, log_ms));
         tracing::info!(index = name.index, bytes = name.bytes, "installed a snapshot from the leader");
         let detail = format!("index {}, {} bytes, from the leader", name.index, name.bytes);
         self.events.noticed(name.term, NewEvent::new("snapshot_installed", self.events.node_id(), detail));
@@ -316,7 +316,7 @@ impl Applier {
         }
         coordinator_store::failpoint!("apply_after_answer");
 
-        self.inbox.tell(Input::Applied(index));
+        self.inbox.send(Input::Applied(index));
         Ok(())
     }
 
@@ -352,7 +352,7 @@ impl Applier {
         // A replayed entry was already counted and reported before the restart.
         if index > self.replay_until {
             self.telemetry.effects(&effects);
-            traces.tell(index, term, &effects, applying, proposed_here);
+            traces.log_applied(index, term, &effects, applying, proposed_here);
             self.events.applied(index, term, &effects);
         } else {
             traces.remember(&effects, &applying);
@@ -440,7 +440,7 @@ impl SnapshotThread {
     /// compacted. The database's gap is then counted and filled later.
     fn await_store(&self, index: u64) {
         let deadline = Instant::now() + SNAPSHOT_PATIENCE;
-        while self.store.needs_log_behind() < index
+        while self.store.needs_log_after() < index
             && Instant::now() < deadline
             && self.store.wait_for(index, Duration::from_millis(200)).is_err()
         {}
@@ -476,7 +476,7 @@ impl SnapshotThread {
                     format!("index {index}, {} bytes", name.bytes),
                 );
                 self.state_bytes.store(name.bytes, Ordering::Relaxed);
-                self.inbox.tell(Input::SnapshotWritten(name.clone(), cut.conf_state()));
+                self.inbox.send(Input::SnapshotWritten(name.clone(), cut.conf_state()));
                 if let Some(named) = (self.named_snapshot)() {
                     self.snapshots.sweep_or_raise(&named);
                 }

@@ -450,7 +450,7 @@ impl Bootstrap {
     /// Notes that `member` lists this node as a member of the cluster `cluster_id`, so that this node joins that
     /// cluster. Does nothing if this node has accepted a founding record, is rejoining another cluster, or already
     /// knows `member`.
-    pub fn belongs_to(&self, cluster_id: &str, member: Member) -> Result<(), crate::raft::DataError> {
+    pub fn bind_to_cluster(&self, cluster_id: &str, member: Member) -> Result<(), crate::raft::DataError> {
         let mut identity = self.identity.lock();
         let mut members = identity.known().members.clone();
         if identity.founding().is_some()
@@ -467,7 +467,7 @@ impl Bootstrap {
         );
         members.truncate(MAX_MEMBERS);
         members.insert(0, member);
-        identity.belongs_to(cluster_id, members)
+        identity.bind_to_cluster(cluster_id, members)
     }
 
     /// If this node is rejoining a cluster, finds a remembered member of that cluster that answers. Returns the

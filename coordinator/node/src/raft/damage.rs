@@ -5,13 +5,13 @@
 //! and the monitor, `doctor` and the recovery daemon quote it. Two different instructions could make an operator
 //! restart two nodes at once.
 //!
-//! The `Driver` is the thread that runs Raft, and `Waiting` is the state that it keeps between its turns.
+//! The `Driver` is the thread that runs Raft, and `DriverState` is the state that it keeps between its turns.
 
 mod durability;
 
 pub(crate) use durability::Durability;
 
-use super::driver::{Driver, Waiting};
+use super::driver::{Driver, DriverState};
 use api::service::BACK_UP_FIRST;
 use coordinator_core::replica::{OlderEntries, ReleaseObstacle};
 use raft::eraftpb::{Message, MessageType};
@@ -31,7 +31,7 @@ pub struct LostLog {
 }
 
 /// The message of a node that has stopped because its log is damaged. It says how to bring the node back.
-pub fn kept_out(damage: &str, address: &str) -> String {
+pub fn damaged_log_message(damage: &str, address: &str) -> String {
     format!(
         "{damage}; the node does not vote or serve. If that is so on a majority, copy every data directory and see `coordinator recover-quorum --help`. Otherwise, to bring it back as a new member, with its log kept in quarantine: holdfast node rejoin {address}"
     )
@@ -39,7 +39,7 @@ pub fn kept_out(damage: &str, address: &str) -> String {
 
 impl<O: OlderEntries> Driver<O> {
     /// Passes on to the replica what the checks of the log have found.
-    pub(super) fn take_damage(&mut self, waiting: &mut Waiting) {
+    pub(super) fn take_damage(&mut self, waiting: &mut DriverState) {
         let damage = self.fitness.writer.disk.lock().loss().map(|loss| loss.detail);
         match (&waiting.damage, &damage) {
             (None, Some(why)) => {
@@ -65,7 +65,7 @@ impl<O: OlderEntries> Driver<O> {
 
     /// Drops the leader's appends for [`LOSS_REPORT_DELAY`] after damage was found. Until the leader knows that this
     /// log is lost, it would count the acknowledged entries as safely stored. The leader sends dropped entries again.
-    pub(super) fn withhold_acknowledgements(&self, messages: &mut Vec<Message>, waiting: &Waiting) {
+    pub(super) fn withhold_acknowledgements(&self, messages: &mut Vec<Message>, waiting: &DriverState) {
         if waiting.damage.is_some() && waiting.damaged_at.is_some_and(|at| at.elapsed() < LOSS_REPORT_DELAY) {
             messages.retain(|message| message.get_msg_type() != MessageType::MsgAppend);
         }
@@ -73,19 +73,19 @@ impl<O: OlderEntries> Driver<O> {
 
     /// Stops Raft on this node if its log is lost and the leader has permitted it to stop voting. Returns whether it
     /// did. The node is then failed, as it would be after a restart with this log.
-    pub(super) fn stops_for_damage(&self, waiting: &Waiting) -> bool {
+    pub(super) fn stops_for_damage(&self, waiting: &DriverState) -> bool {
         let Some(damage) = waiting.damage.as_deref() else { return false };
         if !self.replica.is_released() {
             return false;
         }
 
         program::diagnosed!("log_damaged", error, "the other voters form a quorum: this node stops voting");
-        (self.fail)(kept_out(damage, &self.addresses_argument(&[self.raft_id])));
+        (self.fail)(damaged_log_message(damage, &self.addresses_argument(&[self.raft_id])));
         true
     }
 
     /// Notes why the node still votes with a damaged log, and logs each new instruction.
-    pub(super) fn explain_damage(&self, waiting: &mut Waiting) {
+    pub(super) fn explain_damage(&self, waiting: &mut DriverState) {
         let still_voting = waiting.damage.as_ref().zip(self.replica.release_obstacle());
         let explained =
             still_voting.map(|(damage, obstacle)| self.describe_lost_log(damage, obstacle, waiting));
@@ -103,7 +103,7 @@ impl<O: OlderEntries> Driver<O> {
         waiting.lost_log = explained;
     }
 
-    fn describe_lost_log(&self, damage: &str, obstacle: ReleaseObstacle, waiting: &Waiting) -> LostLog {
+    fn describe_lost_log(&self, damage: &str, obstacle: ReleaseObstacle, waiting: &DriverState) -> LostLog {
         let Some(step) = self.operator_step(obstacle) else {
             let detail = format!("{damage}. The node is asking the leader whether it may stop voting");
             return LostLog { detail, instruction: None };
@@ -143,7 +143,7 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// The voters that answer, those with intact logs first.
-    fn backup_sources(&self, waiting: &Waiting) -> Vec<u64> {
+    fn backup_sources(&self, waiting: &DriverState) -> Vec<u64> {
         let mut voters = waiting.sets.voters.clone();
         voters.retain(|id| self.answers(*id));
         voters.sort_by_key(|id| (self.has_lost_log(*id, waiting), *id));

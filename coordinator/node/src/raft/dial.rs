@@ -71,7 +71,7 @@ pub async fn send(outbound: &Outbound, greeting: &Greeting<'_>) -> std::io::Resu
         secret.prove(&challenge, "GET", greeting.path, &signed).map_err(std::io::Error::other)?;
     let answer = send_upgrade_request(&mut sender, greeting, Some(proof)).await?;
     match header_text(answer.headers(), ANSWER_PROOF) {
-        Some(proof) if secret.is_answer(&challenge, &number, &proof) => Ok(answer),
+        Some(proof) if secret.is_valid_answer_proof(&challenge, &number, &proof) => Ok(answer),
         _ if answer.status() == StatusCode::UNAUTHORIZED => {
             Err(denied("the peer rejected our proof: the cluster secrets differ"))
         }

@@ -13,7 +13,7 @@
 use crate::error::NodeError;
 use crate::raft::applier::{ToApply, Work};
 use crate::raft::handover::Fitness;
-use crate::raft::inbox::{Conditions, Input, Outbox, Waiter};
+use crate::raft::inbox::{InboxReceiver, Input, OrderConditions, Waiter};
 use crate::raft::limits::RaftLimits;
 use crate::raft::publish::Publisher;
 use crate::raft::pulse::{Condition, Pulse, Trouble};
@@ -54,7 +54,7 @@ const COMPACT_INTERVAL: Duration = Duration::from_millis(500);
 pub struct Driver<O: OlderEntries> {
     pub replica: Replica<O>,
     /// The receiving end of this thread's inbox.
-    pub outbox: Outbox,
+    pub outbox: InboxReceiver,
     /// The log writer's queue.
     pub writer: Sender<LogWrite>,
     /// The queue of the thread that applies committed entries.
@@ -89,11 +89,11 @@ struct Proposal {
     since: Instant,
     trace: Option<otlp::Context>,
     /// The term, expiry time and key, if the command belongs to an order.
-    conditions: Option<Conditions>,
+    conditions: Option<OrderConditions>,
 }
 
 /// What the owner thread remembers between turns.
-pub(super) struct Waiting {
+pub(super) struct DriverState {
     /// When the thread began.
     pub(super) origin: Instant,
     next_tag: Tag,
@@ -144,7 +144,7 @@ impl<O: OlderEntries> Driver<O> {
     pub fn run(mut self, applied: u64) {
         self.fitness.check.lock().schedstat =
             std::fs::File::open("/proc/thread-self/schedstat").ok().map(Arc::new);
-        let mut waiting = Waiting {
+        let mut waiting = DriverState {
             origin: Instant::now(),
             next_tag: 1,
             proposals: HashMap::new(),
@@ -203,7 +203,7 @@ impl<O: OlderEntries> Driver<O> {
 
         self.fitness.check.lock().probe = None;
         self.fitness.settings.durability.end();
-        if let Some(write) = self.replica.settle() {
+        if let Some(write) = self.replica.take_deferred_write() {
             let _ = self.writer.send(write);
         }
 
@@ -222,7 +222,7 @@ impl<O: OlderEntries> Driver<O> {
     /// so that requests share the next entry. An entry costs every node a turn, a write and a message, whatever is in
     /// it, and each request that wakes this thread costs a context switch. With nothing in flight, a request is
     /// taken at once.
-    fn receive(&mut self, waiting: &mut Waiting, next_tick: Instant) {
+    fn receive(&mut self, waiting: &mut DriverState, next_tick: Instant) {
         let now = Instant::now();
         let until = |deadline: Instant| deadline.saturating_duration_since(now);
         let is_gathering = !waiting.proposals.is_empty() && now < waiting.gather_until;
@@ -264,7 +264,7 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// Passes one input to the replica, or records it for later in the turn.
-    fn handle_input(&mut self, input: Input, waiting: &mut Waiting) {
+    fn handle_input(&mut self, input: Input, waiting: &mut DriverState) {
         match input {
             Input::Peer(mut messages) => {
                 self.fitness.drop_unwritable(&mut messages);
@@ -294,7 +294,7 @@ impl<O: OlderEntries> Driver<O> {
             Input::Unreachable(raft_id) => self.replica.on_unreachable(raft_id),
             Input::Refused(raft_id) => {
                 let fit = waiting.trouble == Trouble::default() && !waiting.condition.diverged;
-                self.replica.on_refused(raft_id, fit);
+                self.replica.on_connection_refused(raft_id, fit);
             }
             Input::Compare(raft_id, entry) => {
                 self.transport.set_compared(raft_id, entry, self.replica.is_fork(entry))
@@ -328,7 +328,7 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// Runs the ticks that fell due since the last turn, and the periodic checks. Returns when the next tick is due.
-    fn tick(&mut self, waiting: &mut Waiting, mut next_tick: Instant) -> Instant {
+    fn tick(&mut self, waiting: &mut DriverState, mut next_tick: Instant) -> Instant {
         let now = Instant::now();
         let mut due = 0;
         while next_tick <= now {
@@ -351,7 +351,7 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// Packs the clients' waiting commands into one entry, and proposes it.
-    fn propose(&mut self, waiting: &mut Waiting) {
+    fn propose(&mut self, waiting: &mut DriverState) {
         let mut proposals = Vec::with_capacity(waiting.unproposed.len());
         for proposal in waiting.unproposed.drain(..) {
             match self.check_order(proposal.conditions) {
@@ -412,7 +412,7 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// Checks an order at the last moment: it may have waited in the inbox while this process was frozen.
-    fn check_order(&self, conditions: Option<Conditions>) -> Result<(), NodeError> {
+    fn check_order(&self, conditions: Option<OrderConditions>) -> Result<(), NodeError> {
         conditions.map_or(Ok(()), |conditions| conditions.check(self.replica.standing().term))
     }
 
@@ -422,7 +422,7 @@ impl<O: OlderEntries> Driver<O> {
         change: &MemberChange,
         looked_at: u64,
         waiter: Waiter,
-        waiting: &mut Waiting,
+        waiting: &mut DriverState,
     ) {
         let tag = waiting.new_tag();
         match self.replica.change_members(&change.to_raft(), looked_at, tag) {
@@ -432,7 +432,7 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// Carries out a turn: passes its messages, writes and entries to their threads, and answers the waiting clients.
-    fn hand_out(&mut self, turn: Turn, waiting: &mut Waiting) {
+    fn hand_out(&mut self, turn: Turn, waiting: &mut DriverState) {
         if let Some((number, snapshot)) = &turn.install {
             match serde_json::from_slice(snapshot.get_data()) {
                 Ok(name) => waiting.install = Some((*number, name)),
@@ -520,7 +520,7 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// Drops entries that DuckDB or a peer still needed when the snapshot was taken, and no longer needs.
-    fn compact_released_entries(&mut self, waiting: &mut Waiting) {
+    fn compact_released_entries(&mut self, waiting: &mut DriverState) {
         if waiting.compaction_checked_at.elapsed() < COMPACT_INTERVAL {
             return;
         }
@@ -542,7 +542,7 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// Publishes the replica's status to the metrics, the traces and the rest of the node.
-    fn publish(&mut self, waiting: &mut Waiting) {
+    fn publish(&mut self, waiting: &mut DriverState) {
         let standing = self.replica.standing();
         for _ in waiting.elections..self.replica.elections() {
             self.telemetry.election();
@@ -552,7 +552,7 @@ impl<O: OlderEntries> Driver<O> {
         self.publisher.publish(&standing, &matched, self.replica.awaited(), waiting.lost_log.clone());
         if !waiting.traced.is_empty() {
             let name_of = |peer| self.publisher.name_of(peer);
-            waiting.traced.matched(self.telemetry.traces(), self.raft_id, &matched, name_of);
+            waiting.traced.record_acknowledgements(self.telemetry.traces(), self.raft_id, &matched, name_of);
         }
     }
 }
@@ -564,7 +564,7 @@ fn fail_waiters(waiters: Vec<Waiter>, error: &NodeError) {
     }
 }
 
-impl Waiting {
+impl DriverState {
     fn new_tag(&mut self) -> Tag {
         self.next_tag += 1;
         self.next_tag

@@ -12,7 +12,7 @@
 use crate::capacity::{Capacity, DiskLevel};
 use crate::error::NodeError;
 use crate::raft::applier::ApplierProgress;
-use crate::raft::driver::{Driver, Waiting};
+use crate::raft::driver::{Driver, DriverState};
 use crate::raft::log::WriterProgress;
 use crate::raft::pulse::{Condition, Pulse, Trouble};
 use crate::raft::self_check::SelfCheck;
@@ -82,7 +82,7 @@ impl Fitness {
 
 impl<O: OlderEntries> Driver<O> {
     /// Checks this node's disk, threads, memory and state. A leader that is unfit or exposed transfers leadership.
-    pub(super) fn check_fitness(&mut self, waiting: &mut Waiting) {
+    pub(super) fn check_fitness(&mut self, waiting: &mut DriverState) {
         let previous_trouble = waiting.trouble;
         (waiting.trouble, waiting.condition) = self.fitness.assess();
         let trouble = waiting.trouble;
@@ -145,7 +145,7 @@ impl<O: OlderEntries> Driver<O> {
 
     /// Chooses the voter to which an unfit or exposed leader transfers leadership. The leader is `impaired` if it is
     /// stalled, its disk is full or its state is wrong. `memory_over` says that it is over its memory limit.
-    fn choose_target(&self, waiting: &Waiting, impaired: bool, memory_over: bool) -> Option<u64> {
+    fn choose_target(&self, waiting: &DriverState, impaired: bool, memory_over: bool) -> Option<u64> {
         // If no voter is healthy and this leader can't write at all, any voter that still writes its log will do. Such
         // a voter may refuse new tasks, but it can commit leases and cancellations.
         let still_writes = |pulse: &Pulse| {
@@ -165,7 +165,7 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// Whether this node takes commands from anyone, though a majority of the voters would not.
-    fn is_exposed(&self, waiting: &Waiting) -> bool {
+    fn is_exposed(&self, waiting: &DriverState) -> bool {
         if self.fitness.requires_token {
             return false;
         }
@@ -183,7 +183,7 @@ impl<O: OlderEntries> Driver<O> {
     /// 1. voters with enough memory and no containment that avoids leadership;
     /// 2. voters with enough memory;
     /// 3. any voter, but only if `accept_short_memory` is set.
-    fn successor(&self, waiting: &Waiting, accept_short_memory: bool) -> Option<u64> {
+    fn successor(&self, waiting: &DriverState, accept_short_memory: bool) -> Option<u64> {
         let best_in_group = |may_be_open: bool| {
             let best = |suits: &dyn Fn(Condition) -> bool| {
                 self.replica.best_transferee(|id| {
@@ -206,7 +206,7 @@ impl<O: OlderEntries> Driver<O> {
 
     /// Transfers leadership to `to`, or to the best member if `to` is `None`. Healthy members are preferred. A
     /// member whose log is suspect or damaged is never asked, because it would not accept.
-    pub(super) fn transfer(&mut self, to: Option<u64>, waiting: &Waiting) -> Result<(), NodeError> {
+    pub(super) fn transfer(&mut self, to: Option<u64>, waiting: &DriverState) -> Result<(), NodeError> {
         let pulse = |id: u64| waiting.pulses.get(&id);
         let refused = |why: &str| Err(NodeError::NoSuccessor(why.into()));
         match to.and_then(pulse) {
@@ -231,7 +231,7 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// Whether so many voters have a full disk that the others make no quorum.
-    fn full_disks_prevent_quorum(&self, waiting: &Waiting) -> bool {
+    fn full_disks_prevent_quorum(&self, waiting: &DriverState) -> bool {
         let voters = self.replica.conf_state().voters;
         let is_full = |id: &&u64| {
             if **id == self.raft_id {

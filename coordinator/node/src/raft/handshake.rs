@@ -7,7 +7,7 @@
 
 use coordinator_core::clocks::PeerClock;
 use coordinator_core::members::admission::{Arrival, PeerRecord};
-use coordinator_core::replica::TruncationPoint;
+use coordinator_core::replica::LogPosition;
 use listener::connections::RemoteAddress;
 use program::condition::Reason;
 use serde::{Deserialize, Serialize};
@@ -181,7 +181,7 @@ pub(super) struct PeerState {
     /// What the peer has promised so far. A new process of the peer is refused if it has forgotten any of that.
     pub(super) record: PeerRecord,
     /// The last committed entry of a refused process, and whether it shows a fork.
-    pub(super) compared: Option<(TruncationPoint, bool)>,
+    pub(super) compared: Option<(LogPosition, bool)>,
     /// The index up to which the peer's log matches this node's, while this node leads.
     pub(super) match_index: Option<u64>,
     /// Whether the peer reports that its log is damaged.
@@ -282,7 +282,7 @@ mod tests {
 
     fn verdict(state: &mut PeerState, handshake: &Handshake) -> Result<(), Option<RefusalEffect>> {
         state.admit(handshake, 0, 0).map_err(|refusal| refusal.verdict)?;
-        state.record.takes_part(handshake.boot());
+        state.record.record_participant(handshake.boot());
         Ok(())
     }
 
@@ -343,7 +343,7 @@ mod tests {
     fn a_late_handshake_of_the_known_process_is_refused_but_may_be_harmless() {
         let mut state = PeerState::default();
         assert_eq!(verdict(&mut state, &handshake(1, 10, 325)), Ok(()));
-        state.record.hear((1, 10), Synced { term: 4, index: 325 });
+        state.record.record_synced((1, 10), Synced { term: 4, index: 325 });
 
         let late = state.admit(&handshake(1, 10, 322), 4, 0).unwrap_err();
         assert!(late.may_be_late);

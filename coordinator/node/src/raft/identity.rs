@@ -196,7 +196,7 @@ impl Identity {
     }
 
     /// Binds a node without a cluster to `cluster_id`: it joins through `members`, and founds no cluster.
-    pub fn belongs_to(&mut self, cluster_id: &str, members: Vec<Member>) -> Result<(), DataError> {
+    pub fn bind_to_cluster(&mut self, cluster_id: &str, members: Vec<Member>) -> Result<(), DataError> {
         self.stored.rejoins = Some(cluster_id.into());
         self.stored.known = KnownMembers { index: 0, members };
         self.save()

@@ -5,7 +5,7 @@ use crate::raft::pulse::Pulse;
 use crate::raft::snapshots::SnapshotName;
 use coordinator_core::command::Reply;
 use coordinator_core::machine::members::MemberChange;
-use coordinator_core::replica::TruncationPoint;
+use coordinator_core::replica::LogPosition;
 use crossbeam_channel::{Receiver, Sender, TrySendError};
 use raft::eraftpb::{ConfState, Message};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub type Waiter = oneshot::Sender<Result<AppliedCommand, NodeError>>;
 
 /// The conditions under which a command of an order may enter the log.
 #[derive(Debug, Clone, Copy)]
-pub struct Conditions {
+pub struct OrderConditions {
     /// The key of the command's receipt.
     pub key: u64,
     /// The only term in which the command may be proposed.
@@ -40,7 +40,7 @@ pub struct Conditions {
     pub expires: Option<Instant>,
 }
 
-impl Conditions {
+impl OrderConditions {
     /// Fails unless the command may enter the log now, in this term.
     pub fn check(&self, term: u64) -> Result<(), NodeError> {
         if term != self.term {
@@ -72,18 +72,18 @@ pub enum Input {
     /// No connection to or from this member is open, and its address refused a new one.
     Refused(u64),
     /// A process of this member is being refused. Its last committed entry is to be compared with the log.
-    Compare(u64, TruncationPoint),
+    Compare(u64, LogPosition),
     /// A member reported its status.
     Pulse(u64, Pulse),
     /// A client's command, its waiter, its trace context if the request is sampled, and the conditions of its order.
-    Propose(Vec<u8>, Waiter, Option<otlp::Context>, Option<Conditions>),
+    Propose(Vec<u8>, Waiter, Option<otlp::Context>, Option<OrderConditions>),
     /// A change of the membership.
     ChangeMembers {
         /// What is to change.
         change: MemberChange,
         /// The applied index at which the caller read the members.
         looked_at: u64,
-        conditions: Option<Conditions>,
+        conditions: Option<OrderConditions>,
         waiter: Waiter,
     },
     /// A client's linearizable read.
@@ -104,27 +104,27 @@ pub struct Inbox {
     peers_waiting: Arc<AtomicUsize>,
 }
 
-/// The receiving end of an [`Inbox`], which the owner thread reads. Nothing is sent through it.
-pub struct Outbox {
+/// The receiving end of an [`Inbox`], which the owner thread reads.
+pub struct InboxReceiver {
     pub(super) threads: Receiver<Input>,
     pub(super) clients: Receiver<Input>,
     pub(super) peers_waiting: Arc<AtomicUsize>,
 }
 
 /// An inbox and its other end.
-pub fn inbox() -> (Inbox, Outbox) {
+pub fn inbox() -> (Inbox, InboxReceiver) {
     let (threads, threads_out) = crossbeam_channel::unbounded();
     let (clients, clients_out) = crossbeam_channel::bounded(CLIENT_QUEUE);
     let waiting = Arc::new(AtomicUsize::new(0));
     (
         Inbox { threads, clients, peers_waiting: waiting.clone() },
-        Outbox { threads: threads_out, clients: clients_out, peers_waiting: waiting },
+        InboxReceiver { threads: threads_out, clients: clients_out, peers_waiting: waiting },
     )
 }
 
 impl Inbox {
     /// Queues an input that must not be dropped. Returns false if the owner thread has ended.
-    pub fn tell(&self, input: Input) -> bool {
+    pub fn send(&self, input: Input) -> bool {
         self.threads.send(input).is_ok()
     }
 
@@ -159,7 +159,7 @@ mod tests {
         }
         assert_eq!(inbox.client(ask()), Err(NodeError::Overloaded));
         // What peers and threads tell is not held up by clients.
-        assert!(inbox.tell(Input::Applied(1)));
+        assert!(inbox.send(Input::Applied(1)));
         drop(outbox);
         assert_eq!(inbox.client(ask()), Err(NodeError::NoLeader), "the owner has ended");
     }

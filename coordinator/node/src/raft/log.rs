@@ -24,7 +24,7 @@ use super::whole_reads::WholeReads;
 use crate::capacity::Capacity;
 use crate::raft::inbox::{Inbox, Input};
 use api::service::Reason;
-use coordinator_core::replica::{LogWrite, OlderEntries, RecoveredLog, TruncationPoint};
+use coordinator_core::replica::{LogPosition, LogWrite, OlderEntries, RecoveredLog};
 use coordinator_telemetry::Telemetry;
 use crossbeam_channel::{Receiver, Sender};
 use parking_lot::Mutex;
@@ -64,7 +64,7 @@ impl MessageExt for Entries {
     }
 }
 
-/// Opens the engine; any bad record is an error ([`super::log_end::check`] comes first).
+/// Opens the engine; any bad record is an error ([`super::log_end::check_and_cut`] comes first).
 pub fn open_engine(folder: &Path) -> Result<Engine, DataError> {
     let config = Config {
         dir: folder.to_string_lossy().into_owned(),
@@ -160,7 +160,7 @@ impl RaftLog {
     }
 
     /// Whether the log has come under suspicion since the last call. The caller should then check every record.
-    pub fn take_doubt(&self) -> bool {
+    pub fn take_check_request(&self) -> bool {
         self.needs_check.swap(false, Ordering::Relaxed)
     }
 
@@ -227,7 +227,7 @@ impl RaftLog {
         let last = match self.engine.last_index(GROUP) {
             Some(index) if index > truncated.index => {
                 let entry = self.entry(index)?.ok_or(format!("entry {index} is missing"))?;
-                TruncationPoint { index, term: entry.term }
+                LogPosition { index, term: entry.term }
             }
             _ => truncated,
         };
@@ -238,7 +238,7 @@ impl RaftLog {
     pub fn begin_at(
         &self,
         snapshot: &Snapshot,
-        at: TruncationPoint,
+        at: LogPosition,
         hard_state: &HardState,
     ) -> Result<(), String> {
         let mut batch = LogBatch::default();
@@ -371,7 +371,7 @@ fn run_writer(
         }
         *progress.busy_since.lock() = None;
         let send = writes.into_iter().flat_map(|write| write.then_send).collect();
-        if !inbox.tell(Input::Durable { number: group.number, send }) {
+        if !inbox.send(Input::Durable { number: group.number, send }) {
             return;
         }
     }
@@ -515,7 +515,7 @@ impl WriteGroup {
             batch.add_command(GROUP, Command::Compact { index: end });
             self.add_snapshot_records(
                 snapshot,
-                TruncationPoint { index: metadata.index, term: metadata.term },
+                LogPosition { index: metadata.index, term: metadata.term },
                 batch,
             )?;
         }
@@ -567,7 +567,7 @@ impl WriteGroup {
     fn add_snapshot_records(
         &mut self,
         snapshot: &Snapshot,
-        truncated: TruncationPoint,
+        truncated: LogPosition,
         batch: &mut LogBatch,
     ) -> raft_engine::Result<()> {
         self.compacted = true;
@@ -577,10 +577,10 @@ impl WriteGroup {
     }
 }
 
-fn decode_truncated(bytes: &[u8]) -> Result<TruncationPoint, String> {
+fn decode_truncated(bytes: &[u8]) -> Result<LogPosition, String> {
     let word = |at: usize| bytes.get(at..at + 8)?.try_into().ok().map(u64::from_be_bytes);
     match (bytes.len(), word(0), word(8)) {
-        (16, Some(index), Some(term)) => Ok(TruncationPoint { index, term }),
+        (16, Some(index), Some(term)) => Ok(LogPosition { index, term }),
         _ => Err(format!("the mark of the log's beginning has {} bytes instead of 16", bytes.len())),
     }
 }
@@ -632,7 +632,7 @@ mod tests {
         let mut bytes = std::fs::read(file).unwrap();
         *bytes.iter_mut().rev().find(|byte| **byte != 0).unwrap() ^= 1;
         std::fs::write(file, bytes).unwrap();
-        let found = log_end::check(&folder.join("log"), &folder.join("quarantine")).unwrap();
+        let found = log_end::check_and_cut(&folder.join("log"), &folder.join("quarantine")).unwrap();
         (found, RaftLog::open(&folder.join("log")).unwrap())
     }
 
@@ -654,7 +654,11 @@ mod tests {
         let state = HardState { term: 7, vote: 0, commit: 0, ..HardState::default() };
         let first = LogWrite { hard_state: Some(state.clone()), ..entry(1) };
         let file = written(folder.path(), vec![first]);
-        assert_eq!(log_end::look(&file, false).unwrap(), Ok(2), "the entry with the term, and the term");
+        assert_eq!(
+            log_end::count_records(&file, false).unwrap(),
+            Ok(2),
+            "the entry with the term, and the term"
+        );
         let (_, log) = without_last_record(folder.path(), &file);
         assert_eq!((log.bounds().1, log.recovered(ConfState::default()).unwrap().hard_state), (1, state));
     }
@@ -671,10 +675,7 @@ mod tests {
         let (one, other) = (log("one", 7), log("other", 8));
         for _ in 0..2 {
             for (log, term) in [(&one, 7), (&other, 8)] {
-                assert_eq!(
-                    log.recovered(ConfState::default()).unwrap().last,
-                    TruncationPoint { index: 2, term }
-                );
+                assert_eq!(log.recovered(ConfState::default()).unwrap().last, LogPosition { index: 2, term });
                 let terms: Vec<u64> = log.page(1, 10).unwrap().iter().map(|entry| entry.term).collect();
                 assert_eq!(terms, [term, term]);
                 assert_eq!(log.fetch(2, 3, 0).unwrap()[0].term, term);
@@ -694,7 +695,7 @@ mod tests {
                 why,
                 LogReadError::Damaged("a log file is shorter than what was written to it".into())
             );
-            assert!(log.take_doubt());
+            assert!(log.take_check_request());
         }
     }
 
@@ -712,12 +713,12 @@ mod tests {
         }
         let folder = tempfile::tempdir().unwrap();
         std::fs::copy(&golden, folder.path().join("0000000000000001.raftlog")).unwrap();
-        let found = log_end::check(folder.path(), &folder.path().join("quarantine")).unwrap();
+        let found = log_end::check_and_cut(folder.path(), &folder.path().join("quarantine")).unwrap();
         assert_eq!(found, LogEnd::Whole);
         let log = RaftLog::open(folder.path()).unwrap();
         let RecoveredLog { hard_state, last, .. } = log.recovered(ConfState::default()).unwrap();
         assert_eq!((hard_state.term, hard_state.vote, hard_state.commit), (7, 3, 1));
-        assert_eq!(last, TruncationPoint { index: 3, term: 7 });
+        assert_eq!(last, LogPosition { index: 3, term: 7 });
         let page = log.page(1, 10).unwrap();
         assert!(
             page.len() == 3 && page.iter().all(|e| e.data.as_ref() == [1; 64] && e.term == 7),

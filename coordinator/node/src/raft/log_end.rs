@@ -53,13 +53,13 @@ pub enum LogEnd {
 }
 
 /// Checks the log in `folder`; cuts a torn end after copying it to `quarantine`.
-pub fn check(folder: &Path, quarantine: &Path) -> Result<LogEnd, DataError> {
+pub fn check_and_cut(folder: &Path, quarantine: &Path) -> Result<LogEnd, DataError> {
     examine(folder, Some(quarantine))
 }
 
 /// Checks the log in `folder` without changing it. If the log is being written, its last record may be
 /// incomplete, which is reported as torn.
-pub fn judge(folder: &Path) -> Result<LogEnd, DataError> {
+pub fn check_read_only(folder: &Path) -> Result<LogEnd, DataError> {
     examine(folder, None)
 }
 
@@ -181,7 +181,7 @@ pub(super) fn mirror(folder: &Path, to: &Path) -> std::io::Result<()> {
 
 /// Counts the records of a file that an engine may have open. The inner error has the offset of the first bad record,
 /// and what is wrong with it. `bypass_cache` drops the file from the page cache first, so that the disk is read.
-pub fn look(file: &Path, bypass_cache: bool) -> std::io::Result<Result<u64, (usize, String)>> {
+pub fn count_records(file: &Path, bypass_cache: bool) -> std::io::Result<Result<u64, (usize, String)>> {
     let mut open = File::open(file)?;
     if bypass_cache {
         // What is not on the disk yet can't be dropped.
@@ -327,7 +327,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (_, bytes) = sample(folder.path());
         assert_eq!(offsets(&bytes).len(), 10);
-        assert_eq!(check(folder.path(), &folder.path().join("q")).unwrap(), LogEnd::Whole);
+        assert_eq!(check_and_cut(folder.path(), &folder.path().join("q")).unwrap(), LogEnd::Whole);
         assert_eq!(open_engine(folder.path()).unwrap().last_index(1), Some(10));
     }
 
@@ -338,8 +338,8 @@ mod tests {
         for capacity in [1, 15, 16, 4096] {
             let with_room = [bytes.as_slice(), vec![0; capacity].as_slice()].concat();
             std::fs::write(&file, &with_room).unwrap();
-            assert_eq!(judge(folder.path()).unwrap(), LogEnd::Whole);
-            assert_eq!(check(folder.path(), &folder.path().join("q")).unwrap(), LogEnd::Whole);
+            assert_eq!(check_read_only(folder.path()).unwrap(), LogEnd::Whole);
+            assert_eq!(check_and_cut(folder.path(), &folder.path().join("q")).unwrap(), LogEnd::Whole);
             assert_eq!(std::fs::read(&file).unwrap(), with_room, "who only looks changes nothing");
             assert!(open_engine(folder.path()).is_err(), "the engine takes it for a bad record");
             assert_eq!(RaftLog::open(folder.path()).unwrap().bounds(), (1, 10));
@@ -355,7 +355,7 @@ mod tests {
             let mut flipped = bytes.clone();
             flipped[at + 7] ^= 1;
             std::fs::write(&file, &flipped).unwrap();
-            assert_ne!(judge(folder.path()).unwrap(), LogEnd::Whole, "the record at byte {at}");
+            assert_ne!(check_read_only(folder.path()).unwrap(), LogEnd::Whole, "the record at byte {at}");
         }
     }
 
@@ -385,7 +385,7 @@ mod tests {
             other[FILE_HEADER_BYTES - 1] = 2;
             std::fs::write(&file, &other).unwrap();
             let LogEnd::Damaged { why, offset: 0, .. } =
-                check(folder.path(), &folder.path().join("q")).unwrap()
+                check_and_cut(folder.path(), &folder.path().join("q")).unwrap()
             else {
                 panic!("{end}: not refused")
             };
@@ -400,7 +400,7 @@ mod tests {
         let (file, bytes) = sample(folder.path());
         let last = *offsets(&bytes).last().unwrap();
         std::fs::write(&file, &bytes[..last + 20]).unwrap();
-        let found = check(folder.path(), &folder.path().join("q")).unwrap();
+        let found = check_and_cut(folder.path(), &folder.path().join("q")).unwrap();
         assert_eq!(found, LogEnd::Torn { file, offset: last as u64, cut_bytes: 20 });
         let kept = std::fs::read_dir(folder.path().join("q")).unwrap().next().unwrap().unwrap();
         let piece = kept.path().join("0000000000000001.raftlog.torn");
@@ -422,18 +422,18 @@ mod tests {
         let mut damaged = bytes.clone();
         damaged[places[5] + 30] ^= 1;
         std::fs::write(&file, &damaged).unwrap();
-        let found = check(folder.path(), &quarantine).unwrap();
+        let found = check_and_cut(folder.path(), &quarantine).unwrap();
         assert!(matches!(found, LogEnd::Damaged { file: of, .. } if of == file));
         assert_eq!(std::fs::read(&rewritten).unwrap(), bytes[..first + 20], "nothing was cut");
         assert!(!quarantine.exists());
 
         std::fs::write(&file, &bytes[..last + 20]).unwrap();
-        let found = check(folder.path(), &quarantine).unwrap();
+        let found = check_and_cut(folder.path(), &quarantine).unwrap();
         assert_eq!(found, LogEnd::Torn { file: file.clone(), offset: last as u64, cut_bytes: 20 });
         assert_eq!(std::fs::read(&rewritten).unwrap(), bytes[..first]);
         assert_eq!(std::fs::read(&file).unwrap(), bytes[..last]);
         assert_eq!(std::fs::read_dir(&quarantine).unwrap().count(), 2, "both pieces are kept");
-        assert_eq!(check(folder.path(), &quarantine).unwrap(), LogEnd::Whole);
+        assert_eq!(check_and_cut(folder.path(), &quarantine).unwrap(), LogEnd::Whole);
     }
 
     proptest! {
@@ -449,7 +449,7 @@ mod tests {
             let at = at % bytes.len();
             bytes[at] ^= 1 << bit;
             std::fs::write(&file, &bytes).unwrap();
-            match check(folder.path(), &folder.path().join("q")).unwrap() {
+            match check_and_cut(folder.path(), &folder.path().join("q")).unwrap() {
                 LogEnd::Damaged { .. } => {
                     prop_assert!(at < last);
                     prop_assert_eq!(std::fs::read(&file).unwrap(), bytes);
@@ -466,7 +466,7 @@ mod tests {
             let at = FILE_HEADER_BYTES + at % (bytes.len() - FILE_HEADER_BYTES);
             std::fs::write(&file, &bytes[..at]).unwrap();
             let whole = offsets(&bytes).iter().skip(1).filter(|o| **o <= at).count() as u64;
-            let found = check(folder.path(), &folder.path().join("q")).unwrap();
+            let found = check_and_cut(folder.path(), &folder.path().join("q")).unwrap();
             prop_assert!(!matches!(found, LogEnd::Damaged { .. }), "damaged");
             prop_assert_eq!(RaftLog::open(folder.path()).unwrap().bounds().1, whole);
         }

@@ -81,7 +81,7 @@ impl MemberDirectory {
     }
 
     /// The members to connect to: those of the applied log, and the known ones if that list is newer.
-    pub fn talked_to(&self) -> Vec<Member> {
+    pub fn members_to_connect(&self) -> Vec<Member> {
         let inner = self.inner.read();
         let mut all: BTreeMap<u64, Member> = BTreeMap::new();
         if inner.known.index > inner.membership.changed_index {
@@ -104,7 +104,7 @@ impl MemberDirectory {
     }
 
     /// Sets the list of all addresses in this node's config.
-    pub fn list(&self, addresses: Vec<String>) {
+    pub fn set_listed_addresses(&self, addresses: Vec<String>) {
         self.inner.write().listed = addresses;
     }
 
@@ -178,7 +178,7 @@ impl MemberDirectory {
     }
 
     /// Why a Raft id was removed from the members, if that is still known.
-    pub fn removed(&self, raft_id: u64) -> Option<String> {
+    pub fn removal_reason(&self, raft_id: u64) -> Option<String> {
         let inner = self.inner.read();
         let gone = inner.membership.removed.iter().rev().find(|r| r.raft_id == raft_id)?;
         let replaced = inner.membership.id_of(&gone.node_id).is_some();
@@ -233,7 +233,7 @@ mod tests {
         let (n1, n2, n9) = (bootstrap("n1").raft_id(), bootstrap("n2").raft_id(), bootstrap("n9").raft_id());
         assert_eq!(directory.address_of(n1).as_deref(), Some("n1:1"));
         assert_eq!(directory.address_of(n9).as_deref(), Some("n9:1"), "known from before");
-        assert_eq!(directory.talked_to().len(), 3);
+        assert_eq!(directory.members_to_connect().len(), 3);
         directory.record_advertised(n1, "moved:1");
         directory.record_advertised(n2, "moved:2");
         assert_eq!(directory.address_of(n1).as_deref(), Some("moved:1"));
@@ -241,7 +241,7 @@ mod tests {
         let mut membership = founding.membership();
         membership.changed_index = 9;
         directory.set(&membership);
-        assert_eq!(directory.talked_to().len(), 2, "the log has caught up with what was known");
+        assert_eq!(directory.members_to_connect().len(), 2, "the log has caught up with what was known");
         assert_eq!(directory.name_of(n2).as_deref(), Some("n2"));
     }
 }

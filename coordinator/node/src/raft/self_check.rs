@@ -8,7 +8,7 @@
 //! A *containment* is a temporary order to a node, for example to lengthen its election timeouts or to avoid
 //! leadership. A *checkpoint* is the checksum of the state at one log index.
 
-use super::driver::{Driver, TICK, Waiting};
+use super::driver::{Driver, DriverState, TICK};
 use api::service::Containment;
 use coordinator_core::machine::Checkpoint;
 use coordinator_core::members::checks::quorum;
@@ -66,7 +66,7 @@ impl SelfCheck {
 
 impl<O: OlderEntries> Driver<O> {
     /// Updates the shared [`SelfCheck`]. `due_ticks` is the number of ticks since the last call.
-    pub(super) fn check_self(&mut self, due_ticks: usize, waiting: &mut Waiting) {
+    pub(super) fn check_self(&mut self, due_ticks: usize, waiting: &mut DriverState) {
         let mut check = self.fitness.check.lock();
         let (timer_factor, avoid_leadership) =
             check.containment().map_or((1, false), |c| (c.timer_factor, c.avoid_leadership));
@@ -113,7 +113,7 @@ impl<O: OlderEntries> Driver<O> {
 
     /// Records whether this node is *outvoted*: a majority has another checksum at this node's newest checkpoint. The
     /// first such index is kept until a majority agrees with this node again.
-    fn update_outvoted(&self, check: &mut SelfCheck, waiting: &Waiting) {
+    fn update_outvoted(&self, check: &mut SelfCheck, waiting: &DriverState) {
         let Some(own_checkpoint) = waiting.condition.checkpoint else { return };
         let checkpoint_of = |id: &u64| {
             if *id == self.raft_id {
@@ -134,7 +134,7 @@ impl<O: OlderEntries> Driver<O> {
 
     /// Whether a quorum answers and can write to disk. This leader must be able to write too, because it applies
     /// only what it has written itself.
-    fn quorum_can_write(&self, waiting: &Waiting) -> bool {
+    fn quorum_can_write(&self, waiting: &DriverState) -> bool {
         let answers_and_writes = |id: &&u64| {
             let blocked = waiting.pulses.get(id).is_some_and(|pulse| pulse.condition.disk_blocked);
             **id == self.raft_id || (self.replica.heard_lately(**id) && !blocked)

@@ -149,7 +149,7 @@ impl Snapshots {
     }
 
     /// Records this snapshot as the newest.
-    pub fn note(&self, name: &SnapshotName) {
+    pub fn set_newest(&self, name: &SnapshotName) {
         let stamp = self.stamp_of(name);
         let mut state = self.state.lock();
         state.newest = Some(name.clone());
@@ -201,12 +201,12 @@ impl Snapshots {
     }
 
     /// Asks for an integrity check, which reports a damaged snapshot in the node's health.
-    pub fn doubt(&self) {
+    pub fn request_check(&self) {
         self.state.lock().snapshot_needs_check = true;
     }
 
     /// The complete snapshot files, named by the log or not.
-    pub fn whole_files(&self) -> Vec<PathBuf> {
+    pub fn complete_files(&self) -> Vec<PathBuf> {
         self.files_where(|file| sort_key(file).is_some())
     }
 
@@ -292,14 +292,15 @@ impl Snapshots {
         // What a failed attempt leaves must not fill the disk.
         let name = written.inspect_err(|_| drop(std::fs::remove_file(path.with_extension("part"))))?;
         self.rename_into_place(&path.with_extension("part"), &path)?;
-        self.note(&name);
+        self.set_newest(&name);
         Ok(name)
     }
 
     /// Picks a file name that is ordered after every other snapshot of this index. A name is not reused even if its
     /// file was deleted, because the log may still refer to it.
     fn unused_file_name(&self, index: u64, term: u64) -> (String, PathBuf) {
-        let on_disk = self.whole_files().into_iter().filter_map(|path| sort_key(path.file_name()?.to_str()?));
+        let on_disk =
+            self.complete_files().into_iter().filter_map(|path| sort_key(path.file_name()?.to_str()?));
         let taken = on_disk.chain(self.newest().and_then(|name| sort_key(&name.file)));
         let file = match taken.filter(|(at, _)| *at == index).max() {
             None => format!("{index:020}-{term}.snapshot"),
@@ -360,12 +361,12 @@ impl Snapshots {
     }
 
     /// Whether a check of the snapshot was asked for since the last call, for example because a peer restarted a fetch.
-    pub fn take_doubt(&self) -> bool {
+    pub fn take_check_request(&self) -> bool {
         std::mem::take(&mut self.state.lock().snapshot_needs_check)
     }
 
     /// Whether a snapshot failed because the records in memory contradict their hashes, since this was asked last.
-    pub fn take_state_doubt(&self) -> bool {
+    pub fn take_state_check_request(&self) -> bool {
         std::mem::take(&mut self.state.lock().machine_needs_check)
     }
 
@@ -610,9 +611,9 @@ mod tests {
         assert_eq!(snapshots.newest().as_ref(), names.last());
         snapshots.chunk(&names[1].file, 0).unwrap();
         assert_eq!(snapshots.fetched_index(), Some(8));
-        assert!(!snapshots.take_doubt());
+        assert!(!snapshots.take_check_request());
         snapshots.chunk(&names[1].file, 0).unwrap();
-        assert!(snapshots.take_doubt(), "what came of it before was not what it should be");
+        assert!(snapshots.take_check_request(), "what came of it before was not what it should be");
         snapshots.sweep(&names[2]).unwrap();
         let there = |name: &SnapshotName| snapshots.path(&name.file).unwrap().exists();
         assert_eq!(names.iter().map(there).collect::<Vec<_>>(), [false, true, true]);
@@ -649,7 +650,7 @@ mod tests {
         for _ in 0..12 {
             let next = written(&snapshots, &mut at_index(7));
             snapshots.sweep(&named).unwrap();
-            assert_eq!(snapshots.whole_files().len(), 2);
+            assert_eq!(snapshots.complete_files().len(), 2);
             named = next;
         }
         std::fs::remove_dir_all(&snapshots.folder).unwrap();

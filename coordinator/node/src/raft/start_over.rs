@@ -65,7 +65,7 @@ pub fn finish(config: &Config) -> Result<(), DataError> {
     super::identity::point_after_quarantine();
 
     let mut identity = Identity::open_locked(folder, &config.node_id, lock)?;
-    identity.belongs_to(&plan.cluster_id, plan.members)?;
+    identity.bind_to_cluster(&plan.cluster_id, plan.members)?;
     super::identity::point_before_end();
 
     std::fs::remove_file(&path).and_then(|()| std::fs::File::open(folder)?.sync_all()).map_err(failed)?;

@@ -117,7 +117,7 @@ impl RaftLog {
 mod tests {
     use super::*;
     use crate::raft::log::Entries;
-    use coordinator_core::replica::TruncationPoint;
+    use coordinator_core::replica::LogPosition;
     use raft::eraftpb::{Entry, HardState};
     use std::path::Path;
 
@@ -183,7 +183,7 @@ mod tests {
         let void = log(folder.path(), 100, 70, None);
         void.replace_state(&named(5)).unwrap();
         let after = void.recovered(ConfState::default()).unwrap();
-        assert_eq!((after.truncated, after.last), (TruncationPoint { index: 80, term: 5 }, after.truncated));
+        assert_eq!((after.truncated, after.last), (LogPosition { index: 80, term: 5 }, after.truncated));
         assert_eq!((after.hard_state.term, after.hard_state.vote, after.hard_state.commit), (5, 0, 80));
         let folder = tempfile::tempdir().unwrap();
         let committed = log(folder.path(), 100, 90, None);
@@ -207,6 +207,6 @@ mod tests {
         (snapshot.mut_metadata().index, snapshot.data) = (100, vec![8].into());
         log.replace_state(&snapshot).unwrap();
         let after = log.recovered(ConfState::default()).unwrap();
-        assert_eq!((after.truncated, after.last), (TruncationPoint { index: 100, term: 3 }, after.truncated));
+        assert_eq!((after.truncated, after.last), (LogPosition { index: 100, term: 3 }, after.truncated));
     }
 }

@@ -42,7 +42,7 @@ pub enum Incomplete {
 /// an earlier contact with a peer (`has_participated`).
 pub fn lost_log(data_dir: &Path, has_participated: bool) -> Option<String> {
     let folder = data_dir.join("raft");
-    let had_one = has_participated || !Snapshots::new(data_dir).whole_files().is_empty();
+    let had_one = has_participated || !Snapshots::new(data_dir).complete_files().is_empty();
     let has_none = log_end::files(&folder).is_ok_and(|files| files.is_empty());
     (had_one && has_none).then(|| format!("the log in {} is gone", folder.display()))
 }
@@ -140,7 +140,7 @@ pub fn open_copy(data_dir: &Path, end: &LogEnd) -> Result<RaftLog, String> {
             format!("can't copy the log in {} to a temporary folder (TMPDIR): {e}", folder.display())
         })?;
     if matches!(end, LogEnd::Torn { .. }) {
-        log_end::check(scratch.path(), &scratch.path().join("cut")).map_err(|e| e.to_string())?;
+        log_end::check_and_cut(scratch.path(), &scratch.path().join("cut")).map_err(|e| e.to_string())?;
     }
 
     // Errors name the real folder, because the scratch folder is gone by the time they are read.

@@ -104,11 +104,11 @@ struct Peer {
 /// Receives what handshakes reveal, and remembers the peers' processes across restarts.
 pub trait Listener: Send + Sync {
     /// Reports that a peer has refused this node for good.
-    fn verdict(&self, verdict: RefusalEffect, why: String);
+    fn on_refusal(&self, verdict: RefusalEffect, why: String);
     /// Durably records the boot counter and nonce of a peer's process that takes part in Raft.
-    fn boot(&self, raft_id: u64, boot: (u64, u64));
+    fn record_boot(&self, raft_id: u64, boot: (u64, u64));
     /// The boot counter and nonce that were last recorded for a peer.
-    fn boot_before(&self, raft_id: u64) -> Option<(u64, Option<u64>)>;
+    fn recorded_boot(&self, raft_id: u64) -> Option<(u64, Option<u64>)>;
 }
 
 /// The connections to all peers.
@@ -188,14 +188,14 @@ impl Transport {
     /// The clock that measures a peer's silence. It leaves out pauses of this process. The owner thread reads
     /// it every tick.
     pub fn now_ms(&self) -> u64 {
-        let (awake_ms, _was_paused) = self.awake.lock().look(self.began.elapsed().as_millis() as u64);
+        let (awake_ms, _was_paused) = self.awake.lock().advance(self.began.elapsed().as_millis() as u64);
         awake_ms
     }
 
     /// Begins and ends connections, so that there is one to every other member of the *roster*, which is the list in
     /// the member directory.
     pub fn follow_roster(self: &Arc<Self>) {
-        let members = self.directory.talked_to();
+        let members = self.directory.members_to_connect();
         let wanted: HashMap<u64, Member> = members
             .into_iter()
             .filter(|m| {
@@ -220,7 +220,7 @@ impl Transport {
                 let added_at_ms = self.now_ms();
                 let end = self.end.child_token();
                 let state = PeerState {
-                    record: PeerRecord::of(self.listener.boot_before(raft_id)),
+                    record: PeerRecord::of(self.listener.recorded_boot(raft_id)),
                     ..PeerState::default()
                 };
                 let peer =
@@ -245,12 +245,12 @@ impl Transport {
             let to = message.to;
             let Some(peer) = peers.get(&to) else {
                 // A member whose record the machine has not applied yet.
-                self.inbox.tell(Input::Unreachable(to));
+                self.inbox.send(Input::Unreachable(to));
                 continue;
             };
             let lost = !peer.state.lock().connected || !peer.queue.put(message);
             if lost {
-                self.inbox.tell(Input::Unreachable(to));
+                self.inbox.send(Input::Unreachable(to));
             }
         }
     }
@@ -508,10 +508,10 @@ impl Transport {
                     if pulse.knows_leader {
                         self.note_participation(peer, boot);
                     }
-                    peer.state.lock().record.hear(boot, pulse.synced);
+                    peer.state.lock().record.record_synced(boot, pulse.synced);
                     peer.state.lock().damaged = pulse.release.request.is_some();
                     peer.state.lock().cannot_persist = pulse.trouble != Trouble::default();
-                    self.inbox.tell(Input::Pulse(raft_id, pulse));
+                    self.inbox.send(Input::Pulse(raft_id, pulse));
                     let echo = postcard::to_stdvec(&(sent, now_us())).map_err(invalid)?;
                     writer.write_all(&frame(KIND_ECHO, &echo)).await?;
                 }
@@ -597,7 +597,7 @@ impl Transport {
             // A refused connection tells the replica that the peer has exited, but only if the peer's own connection to
             // this node has ended too. Otherwise the peer is alive, perhaps behind a firewall.
             if refused && peer.state.lock().boot_heard_ms.is_none() {
-                self.inbox.tell(Input::Refused(peer.raft_id));
+                self.inbox.send(Input::Refused(peer.raft_id));
             }
 
             let error: Option<std::io::Error> = result.err();
@@ -606,7 +606,7 @@ impl Transport {
             let was_connected = std::mem::take(&mut peer.state.lock().connected);
             if was_connected {
                 program::passing!(warn, peer = %peer.member.node_id, why, "lost the connection to a peer");
-                self.inbox.tell(Input::Unreachable(peer.raft_id));
+                self.inbox.send(Input::Unreachable(peer.raft_id));
             } else {
                 failed_attempts = failed_attempts.saturating_add(1);
                 if failed_attempts == self.retry_limit.max(1) {
@@ -695,7 +695,7 @@ impl Transport {
         if let Some(verdict) = verdict
             && self.pulse.read().last_term == last_term
         {
-            self.listener.verdict(verdict, format!("{} says: {why}", peer.member.node_id));
+            self.listener.on_refusal(verdict, format!("{} says: {why}", peer.member.node_id));
         }
 
         let why = format!("refused: {why}");

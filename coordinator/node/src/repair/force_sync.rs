@@ -162,7 +162,7 @@ pub async fn sync_state(
         why,
         "replacing this node's state with the majority's; the node stops serving reads"
     );
-    node.leave_reads(Some("its state is being replaced with the majority's (force_sync)".into()));
+    node.set_reads_blocked(Some("its state is being replaced with the majority's (force_sync)".into()));
     if node.view().role == Role::Leader {
         // A state that may be wrong must not lead. Without another leader there is no majority.
         let _ = node.transfer(None).await;
@@ -173,12 +173,12 @@ pub async fn sync_state(
         Ok(()) => {
             operation.set_detail("restarting the process with the fetched state");
             // Cancelling this token makes the process restart.
-            node.restart().cancel();
+            node.restart_token().cancel();
         }
         Err(why) => {
             program::passing!(error, why, "the state was not replaced; nothing was changed");
             discard_fetched(&config.data_dir);
-            node.leave_reads(None);
+            node.set_reads_blocked(None);
         }
     }
     prepared
@@ -267,7 +267,7 @@ async fn attempt(
     }
 
     let log_folder = config.data_dir.join("raft");
-    let judged = tokio::task::spawn_blocking(move || log_end::judge(&log_folder));
+    let judged = tokio::task::spawn_blocking(move || log_end::check_read_only(&log_folder));
     let damaged = match judged.await.map_err(|e| e.to_string())?.map_err(|e| e.to_string())? {
         LogEnd::Damaged { file, offset, why } => Some(format!("{} at byte {offset}: {why}", file.display())),
         LogEnd::Whole | LogEnd::Torn { .. } => None,

@@ -22,7 +22,7 @@ use crate::raft::log_end::{self, LogEnd};
 use crate::raft::snapshots::{SnapshotName, Snapshots};
 use crate::raft::stored_state;
 use coordinator_core::machine::Machine;
-use coordinator_core::replica::TruncationPoint;
+use coordinator_core::replica::LogPosition;
 use program::stop_mark::StopMark;
 use raft::eraftpb::{ConfState, HardState, Snapshot};
 use serde::Serialize;
@@ -90,7 +90,7 @@ pub fn examine(data_dir: &Path) -> Result<ExaminedSurvivor, RecoverError> {
     if let Some(why) = stored_state::lost_log(data_dir, identity.has_participated()) {
         return Err(unusable(format!("{why}; use another survivor")));
     }
-    let end = log_end::judge(&data_dir.join("raft"))?;
+    let end = log_end::check_read_only(&data_dir.join("raft"))?;
     if let LogEnd::Damaged { offset, why, .. } = &end {
         return Err(unusable(format!("its log is damaged at byte {offset}: {why}; use another survivor")));
     }
@@ -176,7 +176,7 @@ pub fn found(examined: ExaminedSurvivor, others_may_run: bool) -> Result<String,
         commit: survivor.last_index,
         ..HardState::default()
     };
-    let at = TruncationPoint { index: survivor.last_index, term: survivor.last_term };
+    let at = LogPosition { index: survivor.last_index, term: survivor.last_term };
     coordinator_store::failpoint!("recover_before_log");
     let log = RaftLog::open(&stage.join("raft"))?;
     log.begin_at(&snapshot, at, &hard_state).map_err(unusable)?;

@@ -34,7 +34,7 @@ pub fn check(folder: &Path) -> Result<u64, String> {
     let damaged = |file: PathBuf, offset, why: &str| {
         Err(format!("the log is damaged in {} at byte {offset}: {why}", file.display()))
     };
-    match log_end::judge(&raft).map_err(|error| error.to_string())? {
+    match log_end::check_read_only(&raft).map_err(|error| error.to_string())? {
         LogEnd::Whole => {}
         LogEnd::Torn { file, offset, .. } => return damaged(file, offset, "its last record is torn"),
         LogEnd::Damaged { file, offset, why } => return damaged(file, offset, &why),

@@ -43,7 +43,7 @@ pub async fn recover_state(node: &Node, config: &Config) {
         return;
     }
 
-    let force_sync_command = node.command("force-sync");
+    let force_sync_command = node.repair_command_line("force-sync");
     let mut pause = FIRST_PAUSE;
     loop {
         match may_begin(&config.data_dir, jiff::Timestamp::now()) {

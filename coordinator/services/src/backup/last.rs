@@ -59,7 +59,7 @@ impl Verified {
 }
 
 /// Restores the metric and the checks of the last backup from the file.
-pub fn recall(data_dir: &Path, telemetry: &Telemetry) {
+pub fn publish_saved(data_dir: &Path, telemetry: &Telemetry) {
     let path = data_dir.join(FILE);
     let text = match std::fs::read(&path) {
         Ok(text) => text,
@@ -90,7 +90,7 @@ pub fn record(data_dir: &Path, created_at: Timestamp, verified: Option<Verified>
 
 /// Merges a peer's record of the last backup into this node's, keeping the newer times. A record with a time in the
 /// future is ignored, because it would silence the alert about a missing backup.
-pub fn learn(data_dir: &Path, peer_record: LastBackup, telemetry: &Telemetry) {
+pub fn merge_peer_record(data_dir: &Path, peer_record: LastBackup, telemetry: &Telemetry) {
     let latest = Timestamp::now() + CLOCK_MARGIN;
     let is_plausible = |record: &LastBackup| {
         record.created_at <= latest && record.verified.is_none_or(|verified| verified.created_at <= latest)
@@ -111,7 +111,7 @@ pub fn learn(data_dir: &Path, peer_record: LastBackup, telemetry: &Telemetry) {
 }
 
 /// Tells each member of the last backup: once, and again after it was unreachable.
-pub async fn tell_members(node: Node, data_dir: PathBuf) {
+pub async fn send_to_members(node: Node, data_dir: PathBuf) {
     // The record that each member has received, by Raft id.
     let mut delivered = BTreeMap::new();
     loop {
@@ -175,12 +175,12 @@ mod tests {
     fn the_last_backup_outlives_a_restart() {
         let folder = tempfile::tempdir().unwrap();
         let telemetry = Telemetry::new("n1").unwrap();
-        recall(folder.path(), &telemetry);
+        publish_saved(folder.path(), &telemetry);
         assert!(shown(&telemetry).ends_with(" 0"), "{}", shown(&telemetry));
         let at = Timestamp::from_millisecond(1_700_000_000_500).unwrap();
         record(folder.path(), at, None, &telemetry);
         let restarted = Telemetry::new("n1").unwrap();
-        recall(folder.path(), &restarted);
+        publish_saved(folder.path(), &restarted);
         assert!(shown(&restarted).ends_with(" 1700000000.5"), "{}", shown(&restarted));
         assert_eq!(shown(&telemetry), shown(&restarted));
     }
@@ -203,7 +203,7 @@ mod tests {
             ((future, None), (40, Some(30))),
             ((50, Some(future)), (40, Some(30))),
         ] {
-            learn(folder.path(), backup(told), &telemetry);
+            merge_peer_record(folder.path(), backup(told), &telemetry);
             assert!(read_record(folder.path()) == Some(backup(kept)), "{told:?}");
         }
     }
@@ -213,7 +213,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join(FILE), "{").unwrap();
         let telemetry = Telemetry::new("n1").unwrap();
-        recall(folder.path(), &telemetry);
+        publish_saved(folder.path(), &telemetry);
         assert!(shown(&telemetry).ends_with(" 0"));
     }
 }

@@ -143,7 +143,7 @@ pub fn preview(options: &RestoreOptions, progress: OnProgress) -> Result<Restore
     let tasks = archive.tasks();
     archive
         .machine
-        .begin_anew(archive.manifest.created_at.as_millisecond(), members)
+        .prepare_restored_state(archive.manifest.created_at.as_millisecond(), members)
         .map_err(BackupError::Refused)?;
     Ok(RestorePreview { manifest: archive.manifest, tasks, members: restore_id::listed(&voters) })
 }
@@ -238,7 +238,7 @@ fn write_all(
     // Write the new cluster's first snapshot once. Every node gets a copy of it.
     let VerifiedArchive { manifest, mut machine, .. } = archive;
     let backup_time_ms = manifest.created_at.as_millisecond();
-    machine.begin_anew(backup_time_ms, founding.membership()).map_err(BackupError::Refused)?;
+    machine.prepare_restored_state(backup_time_ms, founding.membership()).map_err(BackupError::Refused)?;
     let snapshots = Snapshots::new(scratch);
     let snapshot = snapshots.write_machine(&mut machine).map_err(|e| BackupError::Refused(e.to_string()))?;
     let snapshot_path = snapshots.path(&snapshot.file).unwrap_or_default();

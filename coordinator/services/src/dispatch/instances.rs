@@ -66,7 +66,7 @@ impl Dispatch {
             let process = spec.instance.as_deref().unwrap_or("(it sends no `instance`)");
             format!("process {process} on host {}", spec.host.as_deref().unwrap_or("(not named)"))
         };
-        Some(match self.last_seen_ms(worker_id) {
+        Some(match self.contact_age_ms(worker_id) {
             Some(ms) => format!("{holder}, last heard {:.1} s ago", ms as f64 / 1000.0),
             None => holder,
         })
@@ -116,7 +116,7 @@ impl Dispatch {
     /// Records a registration, and ends the calls of the process that had the id before.
     pub fn registered(&self, worker_id: &str) {
         // A node that does not lead has no tracker, and nothing to record.
-        let _ = self.with_tracker(|tracker, now_ms| tracker.heard(worker_id, &[], now_ms));
+        let _ = self.with_tracker(|tracker, now_ms| tracker.note_contact(worker_id, &[], now_ms));
         self.worker_changed(worker_id);
     }
 }

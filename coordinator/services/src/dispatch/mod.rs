@@ -114,7 +114,7 @@ impl State {
     /// The time by which a worker's silence is measured. It leaves out periods in which this process was paused,
     /// which show as gaps between the frequent calls from the leader's loops.
     fn now_ms(&mut self, started: Instant) -> u64 {
-        let (now_ms, was_stopped) = self.awake.look(started.elapsed().as_millis() as u64);
+        let (now_ms, was_stopped) = self.awake.advance(started.elapsed().as_millis() as u64);
         if was_stopped && let Some(tracker) = self.tracker.as_mut() {
             tracker.resume(now_ms);
         }
@@ -177,8 +177,8 @@ impl Dispatch {
     ) -> Result<HeartbeatAnswer, DispatchError> {
         self.must_own(worker_id, heartbeat.instance.as_deref()).await?;
         self.with_tracker(|tracker, now_ms| {
-            tracker.heard(worker_id, &heartbeat.tokens, now_ms);
-            tracker.hear_tests(&heartbeat.tests);
+            tracker.note_contact(worker_id, &heartbeat.tokens, now_ms);
+            tracker.note_running_tests(&heartbeat.tests);
         })?;
         self.node().read_barrier().await?;
         let comparison = self.compare_leases(worker_id, &heartbeat.tokens);
@@ -228,12 +228,12 @@ impl Dispatch {
     }
 
     /// Records that the results of these leases were accepted, which frees their slots for the worker's waiting calls.
-    pub fn reported(&self, worker_id: &str, tokens: &[u64]) {
+    pub fn note_accepted_results(&self, worker_id: &str, tokens: &[u64]) {
         let note = |tracker: &mut LeaseTracker, now_ms| {
             if !tokens.is_empty() {
-                tracker.heard(worker_id, &[], now_ms);
+                tracker.note_contact(worker_id, &[], now_ms);
             }
-            tracker.reported(worker_id, tokens, now_ms);
+            tracker.note_accepted_results(worker_id, tokens, now_ms);
         };
         // A node that does not lead has no tracker, and nothing to record.
         if self.with_tracker(note).is_ok() {
@@ -293,8 +293,8 @@ impl Dispatch {
     }
 
     /// Milliseconds since the worker's last call; none on a node that does not lead.
-    pub fn last_seen_ms(&self, worker_id: &str) -> Option<u64> {
-        self.with_tracker(|tracker, now_ms| tracker.last_seen_ms(worker_id, now_ms)).ok().flatten()
+    pub fn contact_age_ms(&self, worker_id: &str) -> Option<u64> {
+        self.with_tracker(|tracker, now_ms| tracker.contact_age_ms(worker_id, now_ms)).ok().flatten()
     }
 
     /// How long no worker at all has called this leader. `None` until that exceeds two heartbeat intervals.
@@ -402,8 +402,8 @@ impl Dispatch {
     ) -> Result<(OpenCall, oneshot::Receiver<PollWakeup>), DispatchError> {
         let (sender, wakeup) = oneshot::channel();
         let id_and_term = self.with_tracker(|tracker, now_ms| {
-            tracker.heard(worker_id, &request.tokens, now_ms);
-            tracker.heard(worker_id, &request.reporting, now_ms);
+            tracker.note_contact(worker_id, &request.tokens, now_ms);
+            tracker.note_contact(worker_id, &request.reporting, now_ms);
             let id = tracker.begin_call(worker_id, request.slots, &request.tokens, &request.reporting)?;
             Some((id, tracker.term()))
         })?;
@@ -429,7 +429,7 @@ impl Dispatch {
         let now_ms = state.now_ms(self.inner.started);
         let State { tracker: Some(tracker), waiting, .. } = &mut *state else { return };
         for (worker, leases) in leases {
-            for (call, tokens) in tracker.settle(worker, &leases, now_ms) {
+            for (call, tokens) in tracker.distribute_leases(worker, &leases, now_ms) {
                 let sent = waiting.remove(&call).map(|sender| sender.send(PollWakeup { tokens, leadership }));
                 if !matches!(sent, Some(Ok(()))) {
                     tracker.end_call(call, false);

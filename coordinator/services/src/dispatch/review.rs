@@ -36,7 +36,7 @@ pub enum HoldsUnavailable {
 impl Dispatch {
     /// Postpones automatic holds for as long as this store keeps the previous release's database. A hold would rule
     /// out a return to that release.
-    pub fn keep_way_back(&self, store: &Arc<Store>) {
+    pub fn postpone_holds_while_downgrade_is_possible(&self, store: &Arc<Store>) {
         self.inner.store.get_or_init(|| Arc::downgrade(store));
     }
 

@@ -92,7 +92,7 @@ impl Comparisons {
                     // Compare the records again without the usual pause. A comparison from before the fork was
                     // known has failed, because it waited for an index that both sides share.
                     *self.last_ended.lock().await = None;
-                    return self.explain().await;
+                    return self.compare_with_peer().await;
                 }
                 Ok((description, _)) => self.node.describe_forked_tasks(description),
                 Err(why) => self.node.describe_forked_tasks(format!("its tasks are not compared yet: {why}")),

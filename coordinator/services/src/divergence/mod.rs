@@ -55,12 +55,12 @@ impl Comparisons {
     /// Starts a comparison in the background, unless one is running.
     pub fn spawn(self: Arc<Self>) {
         if self.last_ended.try_lock().is_ok() {
-            tokio::spawn(async move { self.explain().await });
+            tokio::spawn(async move { self.compare_with_peer().await });
         }
     }
 
     /// Compares this node with a peer, and saves what differs. A failure is logged: it must not stop a repair.
-    pub async fn explain(&self) {
+    pub async fn compare_with_peer(&self) {
         let mut last = self.last_ended.lock().await;
         if last.is_some_and(|at| at.elapsed() < PAUSE) {
             return;

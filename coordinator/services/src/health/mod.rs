@@ -117,7 +117,7 @@ pub fn live(vitals: &Vitals) -> Health {
 }
 
 /// Makes a stuck node pass its liveness probe, and says why it must not be killed.
-pub fn spared(mut live: Health, why: &str) -> Health {
+pub fn pass_liveness_despite_stall(mut live: Health, why: &str) -> Health {
     live.checks.push(check("restart", HealthStatus::Degraded, format!("do not kill this node: {why}")));
     Health { status: HealthStatus::Degraded, ..live }
 }

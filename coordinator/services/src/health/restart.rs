@@ -7,19 +7,20 @@
 use crate::daemons::KeptHolds;
 use api::holds::{NODE_PAUSE, TakeOverState};
 use coordinator_core::members::MemberStatus;
-use coordinator_core::members::checks::{may_stop_voting, unsound};
+use coordinator_core::members::checks::{may_stop_voting, why_unhealthy};
 use jiff::Timestamp;
 
 /// Why the cluster needs this node's process. `None` if the node is not a voter, or if the other voters are a
 /// healthy majority without it.
-pub fn needed(members: &[MemberStatus]) -> Option<String> {
+pub fn why_cluster_needs_node(members: &[MemberStatus]) -> Option<String> {
     let this_node = members.iter().find(|member| member.own && member.voter)?;
     let voters: Vec<u64> =
         members.iter().filter(|member| member.voter).map(|member| member.raft_id).collect();
 
     // The members' lag is ignored, because only a leader knows it.
-    let is_sound =
-        |member: &MemberStatus| unsound(&MemberStatus { lag_entries: Some(0), ..member.clone() }).is_none();
+    let is_sound = |member: &MemberStatus| {
+        why_unhealthy(&MemberStatus { lag_entries: Some(0), ..member.clone() }).is_none()
+    };
     let is_sound_member = |id| members.iter().any(|member| member.raft_id == id && is_sound(member));
     (!may_stop_voting(&voters, this_node.raft_id, is_sound_member))
         .then(|| "the other voters are no healthy majority".into())

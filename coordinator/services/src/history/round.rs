@@ -139,7 +139,7 @@ impl<'a> Round<'a> {
             format!("can't complete or compare the history; retrying: {error}"),
             "Fix what the error names.",
         );
-        if self.store.history_wanted() {
+        if self.store.history_may_be_incomplete() {
             let lacks_space = matches!(error, StoreError::NoSpace { .. }) || error.is_blocked();
             let remedy = if lacks_space {
                 "Free space on that file system, or enlarge it"
@@ -171,7 +171,7 @@ impl<'a> Round<'a> {
         let node = &self.keeper.node;
         let store = self.store;
         if node.check_own_state().is_err() || !census::can_count(node, store) {
-            if store.history_wanted() {
+            if store.history_may_be_incomplete() {
                 let text = format!(
                     "waiting for the node to catch up with the log; it is at index {}",
                     node.applied_index()
@@ -187,7 +187,8 @@ impl<'a> Round<'a> {
 
         let is_caught_up = node.view().leader.is_some() && wait(&self.stop, node.read_barrier())?.is_ok();
         // Missing tasks stop counting once retention has passed them, so its progress calls for a new comparison.
-        let pruned_through = if store.history_wanted() { store.coverage().pruned_through } else { 0 };
+        let pruned_through =
+            if store.history_may_be_incomplete() { store.coverage().pruned_through } else { 0 };
         let peers = wait(&self.stop, self.ask_peers())?;
         let inputs = Inputs { peers, is_caught_up, pruned_through };
 
@@ -195,7 +196,9 @@ impl<'a> Round<'a> {
             self.memory.force_comparison();
             let results = self.gather(&inputs.peers)?;
             self.conclude(&results, is_caught_up)?;
-            if results.has_failed && (store.history_wanted() || store.coverage().gap_after.is_some()) {
+            if results.has_failed
+                && (store.history_may_be_incomplete() || store.coverage().gap_after.is_some())
+            {
                 return Ok(self.back_off());
             }
             self.memory.failures = 0;
@@ -203,7 +206,7 @@ impl<'a> Round<'a> {
             self.memory.settled_with = (!is_waiting).then(|| inputs.clone());
         }
 
-        if store.history_wanted() {
+        if store.history_may_be_incomplete() {
             return Ok(2 * SHORT_PAUSE);
         }
         if is_caught_up {
@@ -252,18 +255,18 @@ impl<'a> Round<'a> {
         let store = self.store;
         self.recount_absent()?;
         // If the history counted as complete but tasks are missing, mark it as incomplete and start a new round.
-        if !store.history_wanted() && !store.coverage().missing(&self.absent).is_empty() {
+        if !store.history_may_be_incomplete() && !store.coverage().missing(&self.absent).is_empty() {
             store.doubt_history()?;
             return Err(StoreError::Interrupted);
         }
-        if store.history_wanted() && !self.absent.is_empty() {
+        if store.history_may_be_incomplete() && !self.absent.is_empty() {
             self.keeper.check_room(0)?;
         }
 
         let mut results = PeerResults::default();
         for peer in peers {
             // Skip the remaining peers once a gap is filled. A history that had no gap is compared with every peer.
-            if results.has_whole_copy && self.absent.is_empty() && store.history_wanted() {
+            if results.has_whole_copy && self.absent.is_empty() && store.history_may_be_incomplete() {
                 break;
             }
             match self.copy_from_peer(peer, &mut results) {
@@ -412,8 +415,8 @@ impl<'a> Round<'a> {
             coverage.inherited_through = 0;
         })?;
 
-        if missing.is_empty() && !(broke_off && store.history_wanted()) {
-            let was_wanted = store.history_wanted();
+        if missing.is_empty() && !(broke_off && store.history_may_be_incomplete()) {
+            let was_wanted = store.history_may_be_incomplete();
             store.update_history(self.generation, HistoryStatus::default(), |coverage| {
                 coverage.was_whole = true;
                 if has_ended {
@@ -442,7 +445,7 @@ impl<'a> Round<'a> {
             0 => "verdicts of tests and events may be missing".to_owned(),
             count => format!("{count} finished tasks are missing or incomplete (numbers {missing})"),
         };
-        let give_up = format!("To go on without these tasks: `{}`.", node.command("accept-loss"));
+        let give_up = format!("To go on without these tasks: `{}`.", node.repair_command_line("accept-loss"));
 
         if !results.obstacles.is_empty() || !is_caught_up {
             let why = if results.obstacles.is_empty() {
@@ -459,7 +462,7 @@ impl<'a> Round<'a> {
         let mut instruction = format!(
             "If a backup has them, unpack it into a new folder in {} and run `{} --from FOLDER`.",
             self.keeper.live.config().data_dir.join("quarantine").display(),
-            node.command("import-history")
+            node.repair_command_line("import-history")
         );
         let kept: Vec<String> =
             self.keeper.last_copies().iter().take(3).map(|entry| name_of(entry)).collect();
@@ -513,7 +516,7 @@ impl<'a> Round<'a> {
         if self.memory.failures == 0 {
             self.memory.stalled_since = None;
         }
-        if !self.store.history_wanted() {
+        if !self.store.history_may_be_incomplete() {
             return Ok(());
         }
         self.store.update_history(self.generation, HistoryStatus::new(state, text), |_| ())

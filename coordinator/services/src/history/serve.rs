@@ -117,7 +117,7 @@ impl HistorySource {
     /// The rows of `table` that follow the log index `after`, as a Parquet file that is already unlinked.
     pub async fn slice(&self, table: String, after: u64) -> Result<(Headers<4>, File), HistoryError> {
         // Only peers of earlier releases ask for slices, and they assume that what they get is complete.
-        if self.store.history_wanted() {
+        if self.store.history_may_be_incomplete() {
             return Err(HistoryError::Refused("this node's history is incomplete".into()));
         }
         let scratch = Scratch::new(&self.folder).map_err(HistoryError::Refused)?;

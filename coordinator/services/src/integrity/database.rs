@@ -61,7 +61,7 @@ pub(super) fn check(
         if may_continue { Ok(()) } else { Err(StoreError::Interrupted) }
     });
     // Clear the store's request for a check, which this check's own reads may have set.
-    store.take_doubt();
+    store.take_check_request();
 
     match outcome.unwrap_or_else(|error| outcome_of_error(&error)) {
         _ if stop.is_cancelled() => Outcome::Stopped,
@@ -92,7 +92,7 @@ fn examine(node: &Node, store: &Store, step: Step) -> Result<Outcome, StoreError
         return Ok(Outcome::Damaged(checked, why));
     }
 
-    if store.history_wanted() {
+    if store.history_may_be_incomplete() {
         let why = format!("the history is incomplete: {}", store.history().detail);
         return Ok(Outcome::CouldNotRun(checked, why));
     }

@@ -42,7 +42,7 @@ impl Integrity {
             format!("its database was deleted, and a restart would lose its history; the check that saves it was {}", result.check.detail),
             format!(
                 "Don't restart it. A large database takes minutes to save; otherwise fix what the error names, and the node tries again. If a peer has the whole history, you can instead run `{}`.",
-                inner.node.command("rebuild-db")
+                inner.node.repair_command_line("rebuild-db")
             ),
         );
     }

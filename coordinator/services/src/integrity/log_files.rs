@@ -93,9 +93,10 @@ pub(super) fn check(folder: &Path, node: &Node, pace: DutyCycle, stop: &Cancella
             Outcome::CouldNotRun(checked, format!("{}; {why}", unread.join("; ")))
         }
         Err(LogReadError::Unavailable(why)) => Outcome::CouldNotRun(checked, why),
-        Err(LogReadError::Damaged(why)) => {
-            Outcome::Damaged(checked, format!("{why}; to replace the log: {}", node.command("force-sync")))
-        }
+        Err(LogReadError::Damaged(why)) => Outcome::Damaged(
+            checked,
+            format!("{why}; to replace the log: {}", node.repair_command_line("force-sync")),
+        ),
     }
 }
 
@@ -114,7 +115,7 @@ fn read(file: &Path, write_duration: impl Fn() -> Duration, stop: &CancellationT
         // A write that began before the last pause would have lasted longer than that pause.
         let earlier_write_ended = write_duration() < REREAD_PAUSE;
         let bypass_page_cache = last_bad_offset.is_some();
-        let (bad_offset, why) = match log_end::look(file, bypass_page_cache) {
+        let (bad_offset, why) = match log_end::count_records(file, bypass_page_cache) {
             Ok(Ok(records)) => return Content::Sound(records),
             Ok(Err((offset, why))) => (offset, format!("the record at byte {offset} is invalid: {why}")),
             // The log has purged the file meanwhile, so none of its records are needed.

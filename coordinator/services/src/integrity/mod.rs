@@ -175,11 +175,14 @@ impl Integrity {
                 let detail = match part {
                     Part::Log => why,
                     Part::Machine => {
-                        format!("{why}; to replace the state: {}", inner.node.command("force-sync"))
+                        format!(
+                            "{why}; to replace the state: {}",
+                            inner.node.repair_command_line("force-sync")
+                        )
                     }
                     Part::Db => format!(
                         "{why}; to rebuild it while the node serves: {}",
-                        inner.node.command("rebuild-db")
+                        inner.node.repair_command_line("rebuild-db")
                     ),
                 };
                 program::diagnosed!(
@@ -235,7 +238,7 @@ impl Integrity {
     /// Forgets the last result of a part, because a repair has made it outdated.
     pub fn forget(&self, part: Part) {
         self.inner.last.lock()[part as usize] = None;
-        self.inner.telemetry.integrity_forgotten(part as usize);
+        self.inner.telemetry.clear_damage(part as usize);
     }
 
     /// Checks the state in memory: each record against its hash, and then all records against the checksum.
@@ -361,7 +364,7 @@ impl Integrity {
                 integrity.check(Part::Log, brisk, stop, &drop);
                 log_checked_at = Some(Instant::now());
             }
-            if integrity.inner.node.take_state_doubt() {
+            if integrity.inner.node.take_state_check_request() {
                 integrity.check(Part::Machine, brisk, stop, &drop);
             }
         });
@@ -378,7 +381,7 @@ impl Integrity {
         self.repeat_on_thread("retention", &stop, move |integrity, stop| {
             // Check the database if a read has met a sign of damage, unless the damage is already known.
             if db_checked_at.is_none_or(|at| at.elapsed() >= DOUBT_PAUSE)
-                && integrity.inner.store.take_doubt()
+                && integrity.inner.store.take_check_request()
                 && integrity.last(Part::Db).is_none_or(|last| last.sound)
             {
                 integrity.inner.scrubbing.lock().current_pass.cancel();

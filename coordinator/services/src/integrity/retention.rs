@@ -250,7 +250,7 @@ impl Integrity {
             format!(
                 "Check the date on the node's host, and correct it if it is wrong. If it is right, run `{}` on any \
                  host, which deletes the history that is older than db_retention_days.",
-                self.inner.node.command("clean-up")
+                self.inner.node.repair_command_line("clean-up")
             ),
         );
     }

@@ -145,7 +145,7 @@ impl SelfRepair {
         // Then ask for an integrity check, which reports the damage. A deleted replacement is a new fault instead.
         let exists = |name: &SnapshotName| snapshots.path(&name.file).is_some_and(|path| path.exists());
         match snapshots.damaged().filter(|name| *name == damaged || exists(name)) {
-            Some(_) => snapshots.doubt(),
+            Some(_) => snapshots.request_check(),
             // Reset the attempts, so that a successful repair does not delay the next repair. While a snapshot is
             // damaged, the state exists only in memory.
             None => self.inner.attempts.lock()[RepairTarget::Snapshot as usize] = Attempts::default(),
@@ -319,7 +319,7 @@ impl SelfRepair {
             self.inner.integrity.forget(Part::Db);
         }
         tracing::info!(index, tasks, "the database was rebuilt from memory");
-        let history_follows = store.history_wanted();
+        let history_follows = store.history_may_be_incomplete();
         Ok(Rebuilt { index, tasks, quarantined: health.quarantined, history_follows })
     }
 

@@ -9,7 +9,7 @@ mod ranking;
 use super::error::StoreContext;
 use super::row::INLINE_TEST_BYTES;
 use super::runs::{Condition, RECENT_VERDICTS, runs_of_same_code};
-use super::select::{all, numbers, one_of, whole_rows};
+use super::select::{all, numbers, one_of, unpacked_rows};
 use super::table::TESTS;
 use super::{Store, StoreError};
 use api::run::TestOutcome;
@@ -122,7 +122,8 @@ fn with_names(
 
         // The column holds only the beginning of a long name.
         if trend.test.len() > INLINE_TEST_BYTES
-            && let Some(row) = whole_rows(connection, TESTS, &format!("rowid = {}", series.row_id))?.first()
+            && let Some(row) =
+                unpacked_rows(connection, TESTS, &format!("rowid = {}", series.row_id))?.first()
         {
             row.text("test").clone_into(&mut trend.test);
         }

@@ -64,14 +64,14 @@ fn a_rebuilt_file_and_a_peers_history_make_one() {
     let (taker, _) = open(&folder.path().join("b").join("db.duckdb"));
     taker.rebuild(history.index(), history.machine.effects_for_rebuild(), Rebuild::Merge);
     taker.wait_for(history.index(), LIMIT).unwrap();
-    assert!(taker.history_wanted());
+    assert!(taker.history_may_be_incomplete());
     let file = folder.path().join("slice.parquet");
     for table in Store::tables().0 {
         giver.export_slice(table, 0, u64::MAX, &file).unwrap();
         taker.import(table, &file, LIMIT).unwrap();
     }
     taker.history_restored(0).unwrap();
-    assert!(!taker.history_wanted());
+    assert!(!taker.history_may_be_incomplete());
     assert_eq!(ids(&taker), ids(&giver));
     assert_eq!(taker.prints(0..100).unwrap(), giver.prints(0..100).unwrap());
     for id in ids(&giver) {

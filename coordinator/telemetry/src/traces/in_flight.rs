@@ -72,7 +72,7 @@ impl InFlight {
     /// Records the spans of the peers that have caught up, and forgets the entries that are done or overdue.
     ///
     /// `match_indexes` has each member's Raft id and match index. It is empty if this node does not lead.
-    pub fn matched(
+    pub fn record_acknowledgements(
         &mut self,
         traces: &Traces,
         own_raft_id: u64,

@@ -123,7 +123,7 @@ impl Traces {
     }
 
     /// Sets this node's Raft id.
-    pub fn member(&self, raft_id: u64) {
+    pub fn set_raft_id(&self, raft_id: u64) {
         if let Some(enabled) = &self.0 {
             enabled.raft_id.store(raft_id, Ordering::Relaxed);
         }
@@ -174,7 +174,14 @@ impl Traces {
     /// Writes the log lines of an applied entry, each within its task's trace, and records the entry's spans. Only the
     /// node that proposed the entry records `task.queue` and `task.failed`.
     #[inline]
-    pub fn tell(&self, index: u64, term: u64, effects: &[Effect], applying: Applying, proposed_here: bool) {
+    pub fn log_applied(
+        &self,
+        index: u64,
+        term: u64,
+        effects: &[Effect],
+        applying: Applying,
+        proposed_here: bool,
+    ) {
         match &self.0 {
             Some(enabled) => enabled.log_applied(index, term, effects, applying, proposed_here),
             None => task_log::applied(index, term, effects),
@@ -276,7 +283,7 @@ impl Enabled {
         }
     }
 
-    /// Does the work of [`Traces::tell`] while tracing is on.
+    /// Does the work of [`Traces::log_applied`] while tracing is on.
     fn log_applied(
         &self,
         index: u64,

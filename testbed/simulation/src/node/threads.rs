@@ -67,7 +67,7 @@ impl World {
                 running.heard_peer = true;
                 running.replica.step(message);
             }
-            Input::Refused(from) => running.replica.on_refused(from, true),
+            Input::Refused(from) => running.replica.on_connection_refused(from, true),
             Input::Pulse(from, pulse) => {
                 if pulse.leads {
                     running.replica.meet_leader(from, pulse.term, pulse.end.index);

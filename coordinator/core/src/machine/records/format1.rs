@@ -141,7 +141,7 @@ impl From<HeadV1> for Head {
             // computes checksums of the current format, and the two nodes would seem to have diverged.
             checkpoints: Vec::new(),
             last_run: 0,
-            standing_hash: 0,
+            cluster_state_hash: 0,
         }
     }
 }

@@ -47,7 +47,7 @@ fn a_worker_that_crashes_between_many_passes_is_named_and_keeps_its_work() {
 
     farm.run(301, 0, sound);
     assert_eq!(crashing(&farm), []);
-    assert!(farm.ever_named.is_empty() && farm.machine.held_workers().is_empty());
+    assert!(farm.ever_named.is_empty() && farm.machine.throttled_workers().is_empty());
 }
 
 #[test]

@@ -8,7 +8,7 @@
 //! write's outcome is unknown.
 
 use crate::error::NodeError;
-use crate::raft::driver::{Driver, Waiting};
+use crate::raft::driver::{Driver, DriverState};
 use coordinator_core::members::checks::quorum;
 use coordinator_core::replica::{OlderEntries, VoterSets};
 use raft::StateRole;
@@ -65,7 +65,7 @@ impl Durability {
 
 impl<O: OlderEntries> Driver<O> {
     /// Whether this member said in its last pulse, however old, that its log is damaged or removed.
-    pub(super) fn has_lost_log(&self, raft_id: u64, waiting: &Waiting) -> bool {
+    pub(super) fn has_lost_log(&self, raft_id: u64, waiting: &DriverState) -> bool {
         if raft_id == self.raft_id {
             waiting.damage.is_some()
         } else {
@@ -80,7 +80,7 @@ impl<O: OlderEntries> Driver<O> {
 
     /// Publishes the durable index. Must run before the turn's committed entries go to the applier, which
     /// answers their clients.
-    pub(in crate::raft) fn publish_durability(&self, waiting: &Waiting) {
+    pub(in crate::raft) fn publish_durability(&self, waiting: &DriverState) {
         let Durability { is_impaired, progress } = &self.fitness.settings.durability;
         let was_impaired = is_impaired.load(Ordering::Relaxed);
         let is_lost = |id: &u64| self.has_lost_log(*id, waiting);
@@ -130,7 +130,7 @@ impl<O: OlderEntries> Driver<O> {
 
     /// Returns why writes must be refused, if a set of voters has no majority that answers, can write and has intact
     /// logs. The message names each voter of that set that falls short.
-    fn lack_of_majority(&self, sets: &VoterSets, waiting: &Waiting) -> Option<String> {
+    fn lack_of_majority(&self, sets: &VoterSets, waiting: &DriverState) -> Option<String> {
         let fault = |id: u64| match id {
             _ if self.has_lost_log(id, waiting) => Some("has lost its log"),
             _ if !self.answers(id) => Some("does not answer"),

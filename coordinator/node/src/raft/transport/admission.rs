@@ -6,7 +6,7 @@ use crate::raft::handshake::{HANDSHAKE, Handshake, Refusal, RefusalEffect};
 use crate::raft::inbox::Input;
 use axum::http::HeaderMap;
 use coordinator_core::machine::version::MACHINE_VERSION;
-use coordinator_core::replica::TruncationPoint;
+use coordinator_core::replica::LogPosition;
 use std::sync::Arc;
 
 /// Which side opened a connection.
@@ -54,7 +54,7 @@ impl Transport {
 
         let raft_id = coordinator_core::members::raft_id(&handshake.node_id, &handshake.incarnation);
         let Some(peer) = self.peer(raft_id) else {
-            return Err(match self.directory.removed(raft_id) {
+            return Err(match self.directory.removal_reason(raft_id) {
                 Some(why) => Refusal { verdict: Some(RefusalEffect::Removed), ..Refusal::from(why) },
                 None => Refusal::from(format!(
                     "node {} with incarnation {} is not a member of this cluster",
@@ -98,7 +98,7 @@ impl Transport {
             return Refusal { may_be_late: false, ..refusal };
         };
 
-        let entry = TruncationPoint { index, term };
+        let entry = LogPosition { index, term };
         let is_fork = match peer.state.lock().compared {
             Some((compared_entry, is_fork)) if compared_entry == entry => Some(is_fork),
             _ => None,
@@ -116,14 +116,14 @@ impl Transport {
             },
             // The owner thread has not compared this entry yet.
             None => {
-                self.inbox.tell(Input::Compare(peer.raft_id, entry));
+                self.inbox.send(Input::Compare(peer.raft_id, entry));
                 Refusal { verdict: None, ..refusal }
             }
         }
     }
 
     /// Records the owner thread's answer to [`Input::Compare`].
-    pub fn set_compared(&self, raft_id: u64, entry: TruncationPoint, is_fork: bool) {
+    pub fn set_compared(&self, raft_id: u64, entry: LogPosition, is_fork: bool) {
         if let Some(peer) = self.peer(raft_id) {
             peer.state.lock().compared = Some((entry, is_fork));
         }
@@ -131,10 +131,10 @@ impl Transport {
 
     /// Records on disk that the peer's process `boot` (its boot counter and nonce) takes part in Raft.
     pub(super) fn note_participation(&self, peer: &Peer, boot: (u64, u64)) {
-        if peer.state.lock().record.takes_part(boot) {
+        if peer.state.lock().record.record_participant(boot) {
             let listener = Arc::clone(&self.listener);
             let raft_id = peer.raft_id;
-            self.runtime.spawn_blocking(move || listener.boot(raft_id, boot));
+            self.runtime.spawn_blocking(move || listener.record_boot(raft_id, boot));
         }
     }
 }

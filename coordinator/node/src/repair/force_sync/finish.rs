@@ -61,7 +61,7 @@ pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<Sy
         Some(_) => SyncOutcome::NewIncarnation,
         // The node's vote was lost with its log, so it must not vote under its old name.
         None if lost_log(data_dir, identity.has_participated()).is_some() => SyncOutcome::NewIncarnation,
-        None => match log_end::judge(&data_dir.join("raft")).map_err(|e| e.to_string())? {
+        None => match log_end::check_read_only(&data_dir.join("raft")).map_err(|e| e.to_string())? {
             LogEnd::Whole => swap(data_dir, &plan, &fetched_file, identity)?,
             LogEnd::Damaged { .. } => SyncOutcome::NewIncarnation,
             LogEnd::Torn { .. } => {
@@ -291,6 +291,6 @@ mod tests {
         let fetched = Snapshots::new(&folder(data_dir.path()));
         fetched.write_machine(&mut Machine::new()).unwrap();
         give_up(data_dir.path(), "a test");
-        assert!(fetched.whole_files().is_empty());
+        assert!(fetched.complete_files().is_empty());
     }
 }
