@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 pub const MAX_PAGE_BYTES: usize = 128 << 20;
 /// The limit for every other answer.
 pub const MAX_BYTES: usize = 8 << 20;
-/// How much of a refusal is read.
+/// How much of an error response's body is read.
 const EXCERPT_BYTES: usize = 16 << 10;
 
 /// Why an answer can't be read.
@@ -19,10 +19,10 @@ pub enum BodyError {
     /// The connection failed or timed out.
     #[error("{}", program::error_chain(.0))]
     Broken(reqwest::Error),
-    /// It is over this limit.
+    /// The body is larger than this limit, in bytes.
     #[error("the answer is larger than {} MiB; check the address, or ask for less", .0.div_ceil(1 << 20))]
     TooLarge(usize),
-    /// It is not the expected JSON.
+    /// The body is not the expected JSON.
     #[error("the answer is not the expected JSON: {0}")]
     Unexpected(String),
 }
@@ -43,7 +43,7 @@ async fn fill(body: &mut Vec<u8>, mut response: Response, limit: usize) -> Resul
     Ok(())
 }
 
-/// The whole body, if it has at most `limit` bytes.
+/// Reads the complete body, if it has at most `limit` bytes.
 pub async fn read(response: Response, limit: usize) -> Result<Vec<u8>, BodyError> {
     let mut body = Vec::new();
     fill(&mut body, response, limit).await.map(|()| body)
@@ -54,32 +54,31 @@ pub async fn text(response: Response, limit: usize) -> Result<String, BodyError>
     Ok(String::from_utf8_lossy(&read(response, limit).await?).into_owned())
 }
 
-/// A JSON body of at most [`MAX_BYTES`].
+/// Reads and parses a JSON body of at most [`MAX_BYTES`].
 pub async fn json<T: DeserializeOwned>(response: Response) -> Result<T, BodyError> {
     let body = read(response, MAX_BYTES).await?;
     serde_json::from_slice(&body)
         .map_err(|error| BodyError::Unexpected(api::name::one_line(&error.to_string(), 300)))
 }
 
-/// The beginning of a body, as far as it arrives.
+/// Reads the beginning of a body. If the connection fails, returns the part that has arrived.
 pub async fn excerpt(response: Response) -> Vec<u8> {
     let mut body = Vec::new();
     let _ = fill(&mut body, response, EXCERPT_BYTES).await;
     body
 }
 
-/// The status of a refusal and what it says, on one short line.
+/// Describes an error response on one short line, with its status and the beginning of its body.
 pub async fn refusal(response: Response) -> String {
     refusal_without(&Secrets::default(), response).await
 }
 
-/// The status and the text of a refusal, with any of `secrets` hidden that the server has echoed.
+/// Like [`refusal`], but hides each of `secrets` that the server has repeated in the body.
 pub async fn refusal_without(secrets: &Secrets, response: Response) -> String {
     let status = response.status();
-    match api::name::one_line(&secrets.hide(&String::from_utf8_lossy(&excerpt(response).await)), 300) {
-        said if said.is_empty() => status.to_string(),
-        said => format!("{status}: {said}"),
-    }
+    let beginning = excerpt(response).await;
+    let message = api::name::one_line(&secrets.hide(&String::from_utf8_lossy(&beginning)), 300);
+    if message.is_empty() { status.to_string() } else { format!("{status}: {message}") }
 }
 
 #[cfg(test)]

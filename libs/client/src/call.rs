@@ -24,8 +24,9 @@ use serde::de::DeserializeOwned;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// The first and the longest pause between two attempts.
+/// The first pause between two attempts. Each further pause is twice as long.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
+/// The longest pause between two attempts.
 const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 /// How long a candidate may take to issue a ticket at first. A follower waits up to 1.5 s for a leader.
 const TICKET_LIMIT: Duration = Duration::from_secs(2);
@@ -33,7 +34,7 @@ const TICKET_LIMIT: Duration = Duration::from_secs(2);
 /// What another attempt could bring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Prospect {
-    /// Nothing: this is the cluster's answer.
+    /// Another attempt is useless, because the failure is the cluster's answer.
     Final,
     /// This candidate will not change its answer, but another one may serve.
     Elsewhere,
@@ -45,28 +46,41 @@ enum Prospect {
 
 /// A copy of a change that has left this process.
 #[derive(Clone, Copy)]
-struct Sent {
-    at: Instant,
-    expires: Instant,
+struct SentCopy {
+    sent_at: Instant,
+    /// When the receiver starts to refuse the copy as too late.
+    expires_at: Instant,
+    /// The ticket from which the expiry time was set. `None` if the copy was sent without a ticket.
     ticket: Option<Ticket>,
 }
 
+/// What a call knows once at least one of its copies may have taken effect.
+struct Doubt {
+    /// The first such copy, but with the expiry time of the latest one.
+    copy: SentCopy,
+    /// The error that tells the caller that the outcome is unknown.
+    error: ClientError,
+}
+
+/// One call, with what its attempts have found out so far.
 pub(crate) struct Call<'a> {
     client: &'a Client,
     request: Request<'a>,
     repeat: Repeat,
+    /// The kind of change that the request makes. `None` if the request needs no ticket.
     change: Option<Change>,
+    /// The key that all copies carry. `None` for a submission, and for a request that needs no ticket.
     key: Option<u64>,
     began: Instant,
-    /// The copy of the present attempt.
-    sent: Option<Sent>,
-    /// The first copy that may have taken effect, and the error that says so.
-    doubt: Option<(Sent, ClientError)>,
+    /// The copy that the current attempt has sent. `None` until it is sent, and always for a GET.
+    current_copy: Option<SentCopy>,
+    /// Set once a copy may have taken effect.
+    doubt: Option<Doubt>,
     /// The log index in the ticket of the first copy that may have reached a leader. Later copies send it as
     /// `after_index`. A refused copy counts too, because a request with several steps may be refused after some of
     /// them.
     first_index: Option<u64>,
-    /// The last prospect of each candidate that was tried.
+    /// The name of each candidate that was tried, with the prospect after its last failure.
     prospects: Vec<(String, Prospect)>,
     /// The refusal that best explains why the call failed.
     refusal: Option<ClientError>,
@@ -84,7 +98,7 @@ impl<'a> Call<'a> {
             change,
             key: change.filter(|change| *change != Change::Submission).map(|_| fresh_key()),
             began: Instant::now(),
-            sent: None,
+            current_copy: None,
             doubt: None,
             first_index: None,
             prospects: Vec::new(),
@@ -93,10 +107,11 @@ impl<'a> Call<'a> {
         }
     }
 
+    /// Makes attempts until one succeeds, the cluster refuses for good, or the call has to give up.
     pub async fn run<T: DeserializeOwned>(mut self) -> Result<T, ClientError> {
         let shared = &self.client.shared;
         let mut pause = FIRST_PAUSE;
-        let mut may_renew = true;
+        let mut has_renewed_ticket = false;
         loop {
             let to = shared.candidates.next(self.began, self.request.suits_any_member());
             let failed = match self.attempt(&to).await {
@@ -111,23 +126,24 @@ impl<'a> Call<'a> {
 
             // The first time that the request expires, retry at once with a new ticket, if time remains. The usual
             // cause is a ticket from an earlier leader, so this does not count as a failure of the candidate.
-            if has_expired(&failed) && self.left() > pause && std::mem::take(&mut may_renew) {
+            if has_expired(&failed) && self.time_left() > pause && !has_renewed_ticket {
+                has_renewed_ticket = true;
                 *lock(&shared.ticket) = None;
                 continue;
             }
 
-            let prospect = self.prospect(&to, &failed);
+            let prospect = self.judge_failure(&to, &failed);
             if prospect == Prospect::Final {
                 *lock(&shared.contact) = Contact::answered_now();
                 return Err(self.final_error(error_of(&to, failed)));
             }
             lock(&shared.contact).is_unreachable = prospect == Prospect::Unknown;
-            self.move_on(&to, &failed, prospect);
-            self.note(&to, failed, prospect);
+            self.update_shared_state(&to, &failed, prospect);
+            self.record_failure(&to, failed, prospect);
             self.client.resolve(&to.address).await;
 
             let must_not_repeat = self.doubt.is_some() && self.repeat == Repeat::Never;
-            if must_not_repeat || self.is_hopeless() || self.left() <= pause {
+            if must_not_repeat || self.is_hopeless() || self.time_left() <= pause {
                 return Err(self.give_up().await);
             }
             tokio::time::sleep(pause).await;
@@ -135,58 +151,62 @@ impl<'a> Call<'a> {
         }
     }
 
-    fn left(&self) -> Duration {
+    /// The time until the call's deadline.
+    fn time_left(&self) -> Duration {
         self.client.deadline.saturating_sub(self.began.elapsed())
     }
 
+    /// Gets a ticket if the request needs one, sends one copy to the candidate, and reads the answer.
     async fn attempt<T: DeserializeOwned>(&mut self, to: &Candidate) -> Result<T, Failed> {
-        self.sent = None;
+        self.current_copy = None;
         let held = match self.change {
-            Some(change) => Box::pin(self.ticket(to, change)).await?,
+            Some(change) => Box::pin(self.get_ticket(to, change)).await?,
             None => HeldTicket::new(None, self.began),
         };
 
         let now = Instant::now();
-        let lifetime = held.lifetime(self.request.body.map_or(0, <[u8]>::len)).min(self.left());
-        let sent = Sent { at: now, expires: now + lifetime, ticket: held.ticket };
-        self.sent = (self.request.method != Method::GET).then_some(sent);
+        let lifetime = held.lifetime(self.request.body.map_or(0, <[u8]>::len)).min(self.time_left());
+        let copy = SentCopy { sent_at: now, expires_at: now + lifetime, ticket: held.ticket };
+        self.current_copy = (self.request.method != Method::GET).then_some(copy);
 
-        let first = self.doubt.as_ref().map(|(first, _)| first);
+        // If an earlier copy may have taken effect, the order counts as sent when that copy was.
+        let first_sent_at = self.doubt.as_ref().map_or(now, |doubt| doubt.copy.sent_at);
         let after_index = self.first_index;
-        let order = held.order(self.key, first.map_or(now, |first| first.at), sent.expires);
+        let order = held.order(self.key, first_sent_at, copy.expires_at);
         let request = Request { order: order.map(|order| Order { after_index, ..order }), ..self.request };
 
         if self.repeat == Repeat::Never {
-            return self.client.exchange(to, request, self.left()).await;
+            return self.client.exchange(to, request, self.time_left()).await;
         }
 
         // For an order to the leader, stop waiting when this copy expires: by then it has either begun or never will,
         // and the next copy finds out which. For any other request, wait until the call's deadline.
         let limit =
-            if order.is_some() && self.change == Some(Change::Cluster) { lifetime } else { self.left() };
+            if order.is_some() && self.change == Some(Change::Cluster) { lifetime } else { self.time_left() };
         self.client.exchange_unless_replaced(to, request, limit).await
     }
 
     /// Returns a ticket for the change, from the client's cache or from the candidate. A ticket for a change to one
     /// process is never cached, because only that process accepts it.
-    async fn ticket(&self, to: &Candidate, change: Change) -> Result<HeldTicket, Failed> {
+    async fn get_ticket(&self, to: &Candidate, change: Change) -> Result<HeldTicket, Failed> {
         let cache = (change != Change::Process).then_some(&self.client.shared.ticket);
         // Use the cached answer while it is fresh. An answer without a ticket applies only to the address that gave it.
         if let Some(cache) = cache
-            && let Some((held, asked)) = &*lock(cache)
+            && let Some((held, asked_address)) = &*lock(cache)
             && held.is_fresh()
-            && (held.ticket.is_some() || *asked == to.address)
+            && (held.ticket.is_some() || *asked_address == to.address)
         {
             return Ok(*held);
         }
 
         // A candidate that has already failed in this call may just be slow, so it gets more time with each attempt.
-        let is_again = self.prospect_of(to).is_some();
-        let limit = if is_again { TICKET_LIMIT + self.began.elapsed() } else { TICKET_LIMIT };
+        let has_failed_before = self.last_prospect_of(to).is_some();
+        let limit = if has_failed_before { TICKET_LIMIT + self.began.elapsed() } else { TICKET_LIMIT };
         let question = Request::new(&Method::GET, change.ticket_path());
-        let asked = Instant::now();
+        let asked_at = Instant::now();
         let untraced = Client { traceparent: None, ..self.client.clone() };
-        let ticket = match untraced.exchange_unless_replaced(to, question, limit.min(self.left())).await {
+        let ticket = match untraced.exchange_unless_replaced(to, question, limit.min(self.time_left())).await
+        {
             Ok(ticket) => Some(ticket),
             // Continue without a ticket if the route is unavailable: an earlier version lacks it, and a proxy may block
             // it.
@@ -199,14 +219,15 @@ impl<'a> Call<'a> {
             Err(failed) => return Err(failed),
         };
 
-        let held = HeldTicket::new(ticket, asked);
+        let held = HeldTicket::new(ticket, asked_at);
         if let Some(cache) = cache {
             *lock(cache) = Some((held, to.address.clone()));
         }
         Ok(held)
     }
 
-    fn prospect(&self, to: &Candidate, failed: &Failed) -> Prospect {
+    /// Decides what another attempt could bring after this failure of the candidate `to`.
+    fn judge_failure(&self, to: &Candidate, failed: &Failed) -> Prospect {
         use ErrorCode::*;
         match failed {
             Failed::Unconnected(_) | Failed::Broken { .. } => Prospect::Unknown,
@@ -218,7 +239,7 @@ impl<'a> Call<'a> {
             }
             Failed::Foreign { .. } => Prospect::Elsewhere,
             // After an unreadable answer, try another candidate only if no change was sent.
-            Failed::Unexpected(_) if self.sent.is_none() => Prospect::Elsewhere,
+            Failed::Unexpected(_) if self.current_copy.is_none() => Prospect::Elsewhere,
             Failed::Unexpected(_) => Prospect::Final,
             Failed::Problem { lacks_quorum: true, .. } if !self.client.waits_for_quorum => {
                 Prospect::Elsewhere
@@ -230,32 +251,34 @@ impl<'a> Call<'a> {
                 Unauthorized | UnknownEndpoint if !self.request.path.starts_with("/api/auth/") => {
                     Prospect::Elsewhere
                 }
-                Internal if self.sent.is_none() => Prospect::Elsewhere,
+                Internal if self.current_copy.is_none() => Prospect::Elsewhere,
                 _ => Prospect::Final,
             },
         }
     }
 
     /// Updates the cached ticket and the choice of candidates, which all calls of this client share, after a failure.
-    fn move_on(&self, from: &Candidate, failed: &Failed, prospect: Prospect) {
+    fn update_shared_state(&self, from: &Candidate, failed: &Failed, prospect: Prospect) {
         let shared = &self.client.shared;
-        // `problem` is set only for a temporary refusal by a node. After any other failure, the candidate is unusable.
-        let problem = match failed {
+        let temporary_refusal = match failed {
             Failed::Problem { problem, .. } if prospect == Prospect::Later => Some(problem),
             _ => None,
         };
+        // After any failure other than a node's temporary refusal, the candidate is unusable.
+        let is_unusable = temporary_refusal.is_none();
+
         // Drop the cached ticket if the request expired, if the candidate is unusable, or if the change has a key.
-        if has_expired(failed) || problem.is_none() || self.key.is_some() {
+        if has_expired(failed) || is_unusable || self.key.is_some() {
             *lock(&shared.ticket) = None;
         }
-        shared.candidates.failed(from, problem.is_none());
-        if let Some(leader) = problem.and_then(|problem| problem.leader.as_deref()) {
+        shared.candidates.failed(from, is_unusable);
+        if let Some(leader) = temporary_refusal.and_then(|problem| problem.leader.as_deref()) {
             shared.candidates.prefer(Candidate::at(leader));
         }
     }
 
     /// Records a failed attempt, so that the call's final error can explain it.
-    fn note(&mut self, to: &Candidate, failed: Failed, prospect: Prospect) {
+    fn record_failure(&mut self, to: &Candidate, failed: Failed, prospect: Prospect) {
         let name = to.name();
         self.failures.note(
             &name,
@@ -265,38 +288,41 @@ impl<'a> Call<'a> {
         self.prospects.retain(|(known, _)| *known != name);
         self.prospects.push((name.clone(), prospect));
 
+        // Unless the connection failed, the copy may have reached a leader. Keep the index of the first valid ticket.
         if !matches!(failed, Failed::Unconnected(_)) {
-            let ticket = self.sent.and_then(|sent| sent.ticket).filter(|ticket| *ticket != Ticket::default());
+            let ticket =
+                self.current_copy.and_then(|copy| copy.ticket).filter(|ticket| *ticket != Ticket::default());
             self.first_index = self.first_index.or(ticket.map(|ticket| ticket.index));
         }
 
-        if let Some(sent) = self.sent
+        if let Some(copy) = self.current_copy
             && may_have_happened(&failed)
         {
             let error = match failed {
                 Failed::Problem { problem, .. } => ClientError::Problem(problem),
                 other => ClientError::UnknownOutcome { address: name, why: reason(&other).to_owned() },
             };
-            let first = self.doubt.take().map_or(sent, |(first, _)| first);
-            self.doubt = Some((Sent { expires: sent.expires, ..first }, error));
+            let first_copy = self.doubt.take().map_or(copy, |doubt| doubt.copy);
+            self.doubt = Some(Doubt { copy: SentCopy { expires_at: copy.expires_at, ..first_copy }, error });
             return;
         }
 
         // Keep the refusal that best explains the call's failure. A node's error replaces any earlier refusal, unless
         // its code says only that the node could not answer. Any other answer is kept only if there is no refusal yet.
-        let explains = match &failed {
+        let is_best_refusal = match &failed {
             Failed::Problem { problem, .. } => !matches!(
                 problem.code,
                 ErrorCode::Unavailable | ErrorCode::UnknownOutcome | ErrorCode::RequestTimeout
             ),
             _ => prospect != Prospect::Unknown && self.refusal.is_none(),
         };
-        if explains {
+        if is_best_refusal {
             self.refusal = Some(error_of(to, failed));
         }
     }
 
-    fn prospect_of(&self, candidate: &Candidate) -> Option<Prospect> {
+    /// The prospect after the candidate's last failure. `None` if it has not failed in this call.
+    fn last_prospect_of(&self, candidate: &Candidate) -> Option<Prospect> {
         let name = candidate.name();
         self.prospects.iter().find(|(known, _)| *known == name).map(|(_, prospect)| *prospect)
     }
@@ -304,14 +330,19 @@ impl<'a> Call<'a> {
     /// Whether more attempts are useless: every candidate was tried, at least one refused permanently, and none may
     /// serve later.
     fn is_hopeless(&self) -> bool {
-        let has = |wanted| self.prospects.iter().any(|(_, prospect)| *prospect == wanted);
+        let [mut to_try, records, members] = self.client.shared.candidates.lists();
+        to_try.extend(records);
+        // After a refusal for lack of a quorum, the members must be tried too: the refusing node may be the only one
+        // that is isolated.
         let lacks_quorum = self.refusal.as_ref().and_then(ClientError::code) == Some(ErrorCode::NoLeader);
-        // The first two lists are the given addresses and their DNS records. After a refusal for lack of a quorum, the
-        // third list, the members, must be tried too: the refusing node may be the only one that is isolated.
-        let lists = self.client.shared.candidates.lists().into_iter().take(if lacks_quorum { 3 } else { 2 });
-        has(Prospect::Elsewhere)
-            && !has(Prospect::Later)
-            && lists.flatten().all(|it| self.prospect_of(&it).is_some())
+        if lacks_quorum {
+            to_try.extend(members);
+        }
+
+        let any_has = |wanted| self.prospects.iter().any(|(_, prospect)| *prospect == wanted);
+        any_has(Prospect::Elsewhere)
+            && !any_has(Prospect::Later)
+            && to_try.iter().all(|candidate| self.last_prospect_of(candidate).is_some())
     }
 
     /// Chooses the error to return after a final answer. This is normally `error`. But if an earlier copy may have
@@ -319,8 +350,8 @@ impl<'a> Call<'a> {
     /// unknown: such a refusal does not show that the earlier copy had no effect.
     fn final_error(self, error: ClientError) -> ClientError {
         match self.doubt {
-            Some((_, unknown)) if self.key.is_none() && error.code().is_some_and(ErrorCode::retryable) => {
-                unknown
+            Some(doubt) if self.key.is_none() && error.code().is_some_and(ErrorCode::retryable) => {
+                doubt.error
             }
             _ => error,
         }
@@ -329,15 +360,15 @@ impl<'a> Call<'a> {
     /// Chooses the error to return when no more attempts are made: an unknown outcome if a copy may have taken effect,
     /// otherwise the best refusal, otherwise that the cluster is unreachable.
     async fn give_up(self) -> ClientError {
-        let Some((sent, unknown)) = self.doubt else {
+        let Some(doubt) = self.doubt else {
             return self.refusal.unwrap_or_else(|| self.client.unreachable(&self.failures, self.began));
         };
-        if self.key.is_some() && sent.ticket.is_some() {
+        if self.key.is_some() && doubt.copy.ticket.is_some() {
             // Wait until the last copy in doubt has expired, so that it can't take effect after the caller's next
             // change.
-            tokio::time::sleep_until(sent.expires.into()).await;
+            tokio::time::sleep_until(doubt.copy.expires_at.into()).await;
         }
-        unknown
+        doubt.error
     }
 }
 
@@ -351,10 +382,12 @@ fn may_have_happened(failed: &Failed) -> bool {
     }
 }
 
+/// Whether a node refused the copy as too late, so that the copy did nothing.
 fn has_expired(failed: &Failed) -> bool {
     matches!(failed, Failed::Problem { problem, .. } if problem.code == ErrorCode::RequestTimeout)
 }
 
+/// Describes the failure, for an error message.
 fn reason(failed: &Failed) -> &str {
     match failed {
         Failed::Problem { problem, .. } => &problem.detail,

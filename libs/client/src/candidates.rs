@@ -37,6 +37,7 @@ pub(crate) struct Candidate {
 }
 
 impl Candidate {
+    /// Creates the candidate for a plain address, which is tied to no DNS record and no cluster id.
     pub fn at(address: &str) -> Candidate {
         Candidate { address: address.to_owned(), record: None, member_of: None }
     }
@@ -53,55 +54,67 @@ impl Candidate {
 /// What all clones of a client know about the ways to their cluster.
 #[derive(Debug)]
 pub(crate) struct Candidates {
+    /// The addresses with which the client was created. Never empty.
     given: Vec<String>,
+    /// Whether the client asks the cluster for its members. False for a client of one node.
     learns_members: bool,
     learned: Mutex<Learned>,
 }
 
+/// What the client has found out from responses, failures and DNS lookups.
 #[derive(Debug, Default)]
 struct Learned {
     /// The leader, or else the candidate that has served a request. It gets the requests until it fails.
     preferred: Option<Candidate>,
+    /// The candidates for the DNS records of the given host names.
     records: Vec<Candidate>,
+    /// When the last DNS lookup of each given address began.
     resolved_at: HashMap<String, Instant>,
+    /// The members that the cluster has last listed.
     members: Vec<Candidate>,
-    members_at: Option<Instant>,
+    /// When the cluster last listed its members.
+    members_listed_at: Option<Instant>,
     /// Each candidate's last failure, oldest first.
     failures: Vec<Failure>,
     /// The time of the first failure since a request was last served.
     failing_since: Option<Instant>,
 }
 
+/// One candidate's last failure.
 #[derive(Debug)]
 struct Failure {
+    /// The [`Candidate::name`] of the candidate.
     name: String,
     at: Instant,
     /// Whether to avoid the candidate for [`AVOIDANCE`], as after a failed connection. False if a coordinator has
     /// refused the request but may serve it later.
     is_unusable: bool,
+    /// Whether the candidate came from the list of members.
     is_of_member: bool,
 }
 
 impl Learned {
     /// The index of the candidate's last failure in `failures`. As a sort key, it puts candidates without a failure
     /// first, and then the candidate whose failure is oldest.
-    fn failure_of(&self, candidate: &Candidate) -> Option<usize> {
+    fn failure_index(&self, candidate: &Candidate) -> Option<usize> {
         let name = candidate.name();
         self.failures.iter().position(|failure| failure.name == name)
     }
 
+    /// Whether the candidate was unusable within the last [`AVOIDANCE`].
     fn avoids(&self, candidate: &Candidate) -> bool {
-        let failure = self.failure_of(candidate).map(|at| &self.failures[at]);
+        let failure = self.failure_index(candidate).map(|index| &self.failures[index]);
         failure.is_some_and(|failure| failure.is_unusable && failure.at.elapsed() < AVOIDANCE)
     }
 }
 
 impl Candidates {
-    /// `given` must not be empty.
+    /// Creates the candidates of a client that may use any node of the cluster. `given` must not be empty.
     pub fn of_cluster(given: Vec<String>) -> Candidates {
         Candidates { given, learns_members: true, learned: Mutex::default() }
     }
 
+    /// Creates the candidates of a client that talks to one node, and never to other members.
     pub fn of_node(address: &str) -> Candidates {
         Candidates { learns_members: false, ..Candidates::of_cluster(vec![address.to_owned()]) }
     }
@@ -126,20 +139,27 @@ impl Candidates {
             return preferred.clone();
         }
 
-        let given = self.given.iter().map(|address| Candidate::at(address)).chain(learned.records.clone());
-        let given =
-            given.min_by_key(|it| learned.failure_of(it)).unwrap_or_else(|| Candidate::at(&self.given[0]));
+        let given_and_records =
+            self.given.iter().map(|address| Candidate::at(address)).chain(learned.records.clone());
+        let best_given = given_and_records
+            .min_by_key(|it| learned.failure_index(it))
+            .unwrap_or_else(|| Candidate::at(&self.given[0]));
 
         // A member is tried only if the call or the failures have lasted for `MEMBERS_AFTER`, and even the best given
         // candidate has failed in that time. After a member has failed, a given candidate is next.
-        let since = learned.failing_since.map_or(call_began, |since| since.min(call_began));
-        let is_members_turn = any_member
-            && since.elapsed() >= MEMBERS_AFTER
-            && learned.failure_of(&given).is_some_and(|at| learned.failures[at].at >= since)
-            && learned.failures.last().is_some_and(|last| !last.is_of_member);
-        let members =
-            learned.members.iter().filter(|it| is_members_turn && !self.given.contains(&it.address));
-        members.min_by_key(|it| learned.failure_of(it)).cloned().unwrap_or(given)
+        let trying_since = learned.failing_since.map_or(call_began, |since| since.min(call_began));
+        let has_tried_long = trying_since.elapsed() >= MEMBERS_AFTER;
+        let best_given_has_failed = learned
+            .failure_index(&best_given)
+            .is_some_and(|index| learned.failures[index].at >= trying_since);
+        let given_failed_last = learned.failures.last().is_some_and(|last| !last.is_of_member);
+        let is_members_turn = any_member && has_tried_long && best_given_has_failed && given_failed_last;
+        if !is_members_turn {
+            return best_given;
+        }
+
+        let other_members = learned.members.iter().filter(|it| !self.given.contains(&it.address));
+        other_members.min_by_key(|it| learned.failure_index(it)).cloned().unwrap_or(best_given)
     }
 
     /// Sends the next requests to this candidate, unless it was unusable a short while ago.
@@ -150,6 +170,7 @@ impl Candidates {
         }
     }
 
+    /// Whether the candidate was unusable within the last [`AVOIDANCE`].
     pub fn avoids(&self, candidate: &Candidate) -> bool {
         lock(&self.learned).avoids(candidate)
     }
@@ -175,18 +196,19 @@ impl Candidates {
 
     /// Whether the next request should ask for the members.
     pub fn wants_members(&self) -> bool {
-        self.learns_members && lock(&self.learned).members_at.is_none_or(|at| at.elapsed() >= REFRESH)
+        self.learns_members && lock(&self.learned).members_listed_at.is_none_or(|at| at.elapsed() >= REFRESH)
     }
 
-    /// Replaces the members with those in the header [`api::MEMBERS`].
-    pub fn learn_members(&self, header: &str) {
+    /// Replaces the members with those in the header [`api::MEMBERS`], which holds the cluster's id and then the
+    /// members' addresses, separated by spaces.
+    pub fn replace_members(&self, header: &str) {
         let mut words = header.split(' ');
         let member_of = words.next().map(Arc::from);
         let addresses = words.filter(|word| api::name::fault_of_address(word).is_none()).take(MAX_LEARNED);
         let mut learned = lock(&self.learned);
         learned.members =
             addresses.map(|it| Candidate { member_of: member_of.clone(), ..Candidate::at(it) }).collect();
-        learned.members_at = Some(Instant::now());
+        learned.members_listed_at = Some(Instant::now());
     }
 }
 
@@ -254,7 +276,7 @@ mod tests {
     #[test]
     fn members_take_turns_with_a_balancer_and_get_no_call_that_is_about_one_node() {
         let candidates = Candidates::of_cluster(vec!["balancer:1".into()]);
-        candidates.learn_members("cluster a:1 not/an/address b:1");
+        candidates.replace_members("cluster a:1 not/an/address b:1");
         let began = Instant::now() - MEMBERS_AFTER;
         for expected in ["balancer:1", "a:1", "balancer:1", "b:1", "balancer:1", "a:1"] {
             assert_eq!(candidates.next(began, false).address, "balancer:1");

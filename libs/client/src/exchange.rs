@@ -1,4 +1,5 @@
-//! One request to one candidate, and the ways in which it can fail.
+//! One request to one candidate, and the ways in which it can fail. A *candidate* is an address at which a node may
+//! answer.
 
 use crate::candidates::Candidate;
 use crate::{Client, body, error_chain};
@@ -11,13 +12,17 @@ use std::time::{Duration, Instant};
 /// How long a member may take to confirm its cluster.
 const CONFIRMATION_LIMIT: Duration = Duration::from_secs(2);
 
+/// An HTTP request that is not yet tied to an address.
 #[derive(Clone, Copy)]
 pub(crate) struct Request<'a> {
     pub method: &'a Method,
     /// The path with its query.
     pub path: &'a str,
+    /// The body, as JSON.
     pub body: Option<&'a [u8]>,
+    /// The key that the caller of [`Client::post_keyed`] has chosen.
     pub idempotency_key: Option<&'a str>,
+    /// For a change, the expiry time and the key that make it take effect once and never late.
     pub order: Option<Order>,
 }
 
@@ -29,10 +34,11 @@ impl<'a> Request<'a> {
     /// True if every member gives the same answer to this request. False if the request is about the node that receives
     /// it, such as `/api/status`.
     pub fn suits_any_member(&self) -> bool {
-        const OF_ONE_NODE: [&str; 8] =
+        const NODE_SPECIFIC: [&str; 8] =
             ["admin", "backup", "config", "debug", "health", "logs", "report", "status"];
+        // The resource is the segment after `/api/`.
         let resource = self.path.split(['/', '?']).nth(2);
-        resource.is_some_and(|it| !OF_ONE_NODE.contains(&it)) && !self.path.contains("consistency=local")
+        resource.is_some_and(|it| !NODE_SPECIFIC.contains(&it)) && !self.path.contains("consistency=local")
     }
 }
 
@@ -40,7 +46,7 @@ impl<'a> Request<'a> {
 pub(crate) enum Failed {
     /// No connection to the cluster was made, so nothing was sent.
     Unconnected(String),
-    /// The request may have arrived, but no complete answer did.
+    /// The request may have arrived, but no complete answer did. `out_of_time` is true if the time limit ended the wait.
     Broken { why: String, out_of_time: bool },
     /// A coordinator refused the request.
     Problem { problem: Problem, lacks_quorum: bool },
@@ -51,7 +57,8 @@ pub(crate) enum Failed {
 }
 
 impl Client {
-    /// Sends one request and reads its answer within `limit`. Learns the members and the leader from the headers.
+    /// Sends one request and reads its answer within `limit`. If the answer's headers name the members or the
+    /// leader, updates the client's candidates.
     pub(crate) async fn exchange<T: DeserializeOwned>(
         &self,
         to: &Candidate,
@@ -69,7 +76,7 @@ impl Client {
         let path = request.path;
         let candidates = &self.shared.candidates;
         let url = format!("{}://{}{path}", crate::http::scheme(self.secure), to.address);
-        let response = self.build(to, &url, request).timeout(limit).send().await.map_err(|e| {
+        let response = self.build_request(to, &url, request).timeout(limit).send().await.map_err(|e| {
             let out_of_time = e.is_timeout();
             let no_connection = e.is_connect();
             // The URL is left out, because the final message already starts with the address.
@@ -81,7 +88,7 @@ impl Client {
         let status = response.status();
         let lacks_quorum = header(api::NO_QUORUM).is_some();
         if let Some(members) = header(api::MEMBERS) {
-            candidates.learn_members(members);
+            candidates.replace_members(members);
         }
         if status.is_success()
             && let Some(leader) = header(api::SERVED_BY)
@@ -134,12 +141,15 @@ impl Client {
         if confirms { Ok(()) } else { Err("it did not confirm that it is a member of this cluster".into()) }
     }
 
-    fn build(&self, to: &Candidate, url: &str, request: Request<'_>) -> reqwest::RequestBuilder {
+    /// Builds the HTTP request for a candidate, with its credentials, body and headers.
+    fn build_request(&self, to: &Candidate, url: &str, request: Request<'_>) -> reqwest::RequestBuilder {
         let http = to.record.as_ref().map_or(&self.http, |(_, http)| http);
         let mut builder = self.access.authorize(http.request(request.method.clone(), url));
         if let Some(body) = request.body {
             builder = builder.header("content-type", "application/json").body(body.to_vec());
         }
+
+        // The value `?` asks the node to list the members in its answer.
         let order = request.order.map(|order| order.to_string());
         for (name, value) in [
             (api::order::HEADER, order.as_deref()),

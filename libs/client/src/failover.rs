@@ -22,8 +22,10 @@ use tokio::time::{Instant, sleep_until};
 
 /// How long a request waits before another node is asked. With the default timers, an election is over by then.
 const PATIENCE: Duration = Duration::from_millis(500);
-const ROUND: Duration = Duration::from_millis(FAILOVER_WAIT_MS);
-const ANSWER_LIMIT: Duration = ROUND.saturating_add(Duration::from_secs(5));
+/// How long a round lasts if no informant reports a replacement.
+const ROUND_DURATION: Duration = Duration::from_millis(FAILOVER_WAIT_MS);
+/// How long an informant may take to answer. It may hold the question for a whole round.
+const ANSWER_LIMIT: Duration = ROUND_DURATION.saturating_add(Duration::from_secs(5));
 
 /// Receives the informant that reports the suspect's replacement. The channel closes when the round is over.
 type Round = watch::Receiver<Option<Candidate>>;
@@ -56,12 +58,14 @@ impl Client {
     }
 
     /// Returns when an informant reports that the suspect has been replaced. The next request goes to that informant,
-    /// because the next address in the list might be another name of the suspect.
+    /// because the next address in the list might be another name of the suspect. `any_member` is true if any member of
+    /// the cluster can answer the waiting request.
     async fn until_replaced(&self, suspect: &Candidate, any_member: bool) {
         // The call joins a running round at once, but starts a round only after it has waited for `PATIENCE`.
-        let mut asks_at = Some(Instant::now() + PATIENCE);
+        let patience_ends_at = Instant::now() + PATIENCE;
+        let mut may_start_round = false;
         loop {
-            if let Some(mut round) = self.round_on(suspect, asks_at.is_none())
+            if let Some(mut round) = self.join_or_start_round(suspect, may_start_round)
                 && let Some(informant) =
                     round.wait_for(Option::is_some).await.ok().and_then(|found| found.clone())
             {
@@ -73,15 +77,17 @@ impl Client {
                 }
                 return self.shared.candidates.prefer(informant);
             }
-            if let Some(at) = asks_at.take() {
-                sleep_until(at).await;
+            if !may_start_round {
+                sleep_until(patience_ends_at).await;
+                may_start_round = true;
             }
         }
     }
 
     /// Returns the running round of questions about `suspect`. If there is none and `may_start` is true, starts one.
-    fn round_on(&self, suspect: &Candidate, may_start: bool) -> Option<Round> {
+    fn join_or_start_round(&self, suspect: &Candidate, may_start: bool) -> Option<Round> {
         let mut rounds = lock(&self.shared.suspects.rounds);
+        // Drop the rounds that are over. `has_changed` fails once the channel is closed.
         rounds.retain(|(_, round)| round.has_changed().is_ok());
         if let Some((_, round)) = rounds.iter().find(|(known, _)| *known == suspect.name()) {
             return Some(round.clone());
@@ -90,11 +96,11 @@ impl Client {
         if !may_start {
             return None;
         }
-        let (verdict, round) = watch::channel(None);
+        let (sender, round) = watch::channel(None);
         rounds.push((suspect.name(), round.clone()));
         let client = Client { traceparent: None, ..self.clone() };
         let suspect = suspect.clone();
-        tokio::spawn(async move { verdict.send_replace(client.run_round(suspect).await) });
+        tokio::spawn(async move { sender.send_replace(client.run_round(suspect).await) });
         Some(round)
     }
 
@@ -110,10 +116,10 @@ impl Client {
         // An informant may be frozen too, so the client asks as many at once as the cluster can lose nodes: two of five,
         // for example. It asks one more for each list that lacks the suspect, because an entry of that list may be the
         // suspect under another name.
-        let nodes = lists.iter().map(Vec::len).max().unwrap_or(1);
-        let aliases =
+        let node_count = lists.iter().map(Vec::len).max().unwrap_or(1);
+        let lists_without_suspect =
             lists.iter().filter(|list| !list.is_empty() && list.iter().all(|it| it.name() != suspect));
-        let at_once = ((nodes - 1) / 2).max(1) + aliases.count();
+        let at_once = ((node_count - 1) / 2).max(1) + lists_without_suspect.count();
 
         let mut names = HashSet::from([suspect.to_owned()]);
         let mut informants: Vec<Candidate> =
@@ -121,6 +127,7 @@ impl Client {
         // Different processes begin at different nodes.
         let first = std::process::id() as usize % informants.len().max(1);
         informants.rotate_left(first);
+        // Informants that were unusable a short while ago come last. Within each group, given addresses precede members.
         informants.sort_by_key(|it| (self.shared.candidates.avoids(it), it.member_of.is_some()));
         (informants, at_once)
     }
@@ -128,19 +135,20 @@ impl Client {
     /// Runs one round. Returns the first informant that reports the replacement, or `None` if the round ends without
     /// one.
     async fn run_round(&self, suspect: Candidate) -> Option<Candidate> {
-        let ends_at = Instant::now() + ROUND;
+        let ends_at = Instant::now() + ROUND_DURATION;
         self.resolve(&suspect.address).await;
         let (informants, at_once) = self.informants(&suspect.name());
         let address = suspect.address;
         let is_first_request = !self.shared.suspects.is_past_first_request.swap(true, Ordering::Relaxed);
         let body = serde_json::to_vec(&Suspicion { address, is_first_request }).unwrap_or_default();
 
+        // Deal the informants out to `at_once` tasks, each of which asks its share one after another.
         let mut questions = JoinSet::new();
         for first in 0..at_once {
-            let some: Vec<Candidate> = informants.iter().skip(first).step_by(at_once).cloned().collect();
+            let share: Vec<Candidate> = informants.iter().skip(first).step_by(at_once).cloned().collect();
             let client = self.clone();
             let body = body.clone();
-            questions.spawn(async move { client.ask_in_turn(&some, &body, ends_at).await });
+            questions.spawn(async move { client.ask_in_turn(&share, &body, ends_at).await });
         }
 
         while let Some(answer) = questions.join_next().await {
@@ -223,7 +231,7 @@ mod tests {
         for given in [[alias.clone(), other.clone()], [other.clone(), alias]] {
             let client = Client::new(given).unwrap();
             assert!(
-                tokio::time::timeout(ROUND, client.until_replaced(&Candidate::at(&leader), true))
+                tokio::time::timeout(ROUND_DURATION, client.until_replaced(&Candidate::at(&leader), true))
                     .await
                     .is_ok()
             );
@@ -241,9 +249,12 @@ mod tests {
             }
             let client = Client::new(addresses.clone()).unwrap();
             assert!(
-                tokio::time::timeout(ROUND, client.until_replaced(&Candidate::at(&addresses[0]), true))
-                    .await
-                    .is_ok()
+                tokio::time::timeout(
+                    ROUND_DURATION,
+                    client.until_replaced(&Candidate::at(&addresses[0]), true)
+                )
+                .await
+                .is_ok()
             );
             assert_ne!(
                 client.shared.candidates.next(std::time::Instant::now(), true).address,

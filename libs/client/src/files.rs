@@ -17,8 +17,11 @@ pub async fn wait_for<'a>(files: impl IntoIterator<Item = (&'a str, Option<&'a P
         let missing = Reason::WaitingForFile.about(key);
         while matches!(path.try_exists(), Ok(false)) {
             let path = program::input::full_path(path);
-            missing.raise(format!("waiting for {} (`{key}`), which does not exist", path.display()),
-format!("Put the file there, and the start continues. If `{key}` is wrong, correct it and restart."));
+            let message = format!("waiting for {} (`{key}`), which does not exist", path.display());
+            let remedy = format!(
+                "Put the file there, and the start continues. If `{key}` is wrong, correct it and restart."
+            );
+            missing.raise(message, remedy);
             tokio::time::sleep(PAUSE).await;
         }
         missing.clear();

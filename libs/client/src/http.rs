@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 /// The variable that holds a token.
 pub const TOKEN_VARIABLE: &str = "HOLDFAST_TOKEN";
-/// Files are reread at this interval.
+/// How often the files with the token and the certificate authorities are read again.
 const REREAD: Duration = Duration::from_secs(5);
 /// The largest token that is read from a file.
 const MAX_TOKEN_BYTES: u64 = 16 * 1024;
@@ -103,29 +103,41 @@ enum Token {
 /// The parsed content of a file. The file is reread every [`REREAD`], so that renewing it needs no restart.
 struct Reread<T> {
     path: PathBuf,
+    /// Reads and parses the file.
     read: fn(&Path) -> Result<T, AccessError>,
-    /// When the file was last read, and its last valid content.
-    present: Mutex<(Instant, T)>,
+    cache: Mutex<Cached<T>>,
+}
+
+/// The last valid content of a file.
+struct Cached<T> {
+    /// When the file was last read, whether or not its content was valid then.
+    read_at: Instant,
+    content: T,
 }
 
 impl<T: Clone> Reread<T> {
     fn new(path: &Path, read: fn(&Path) -> Result<T, AccessError>) -> Result<Arc<Self>, AccessError> {
-        let present = Mutex::new((Instant::now(), read(path)?));
-        Ok(Arc::new(Reread { path: path.to_owned(), read, present }))
+        let cache = Mutex::new(Cached { read_at: Instant::now(), content: read(path)? });
+        Ok(Arc::new(Reread { path: path.to_owned(), read, cache }))
     }
 
-    fn present(&self) -> T {
-        let mut present = self.present.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        if present.0.elapsed() >= REREAD {
-            present.0 = Instant::now();
+    /// Reads the file again if that is due, and returns its last valid content. While the file is unusable, a raised
+    /// condition says so.
+    fn refresh_and_get(&self) -> T {
+        let mut cache = self.cache.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        if cache.read_at.elapsed() >= REREAD {
+            cache.read_at = Instant::now();
             let unusable = program::condition::Reason::FileUnusable.about(self.path.display());
-            let failure = (self.read)(&self.path).map(|new| present.1 = new).err();
-            unusable.set(
-                failure.map(|error| format!("still using what the file held before: {error}")),
-                "Put a valid file there. No restart is needed.",
-            );
+            let failure = match (self.read)(&self.path) {
+                Ok(content) => {
+                    cache.content = content;
+                    None
+                }
+                Err(error) => Some(format!("still using what the file held before: {error}")),
+            };
+            unusable.set(failure, "Put a valid file there. No restart is needed.");
         }
-        present.1.clone()
+        cache.content.clone()
     }
 }
 
@@ -138,6 +150,7 @@ impl<T> std::fmt::Debug for Reread<T> {
 /// The certificate authorities in a file. Each new connection is verified against the file's current content.
 type Authorities = Reread<Trust>;
 
+/// Verifies the certificates of servers against a set of authorities.
 #[derive(Clone)]
 struct Trust {
     verifier: Arc<WebPkiServerVerifier>,
@@ -181,6 +194,7 @@ pub fn certified_hosts(error: &(dyn std::error::Error + 'static)) -> Vec<String>
     presented.iter().filter_map(host).collect()
 }
 
+/// Finds the TLS library's error among an error and its causes.
 fn tls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a rustls::Error> {
     if let Some(tls) = error.downcast_ref() {
         return Some(tls);
@@ -202,7 +216,7 @@ impl ServerCertVerifier for Authorities {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let trust = self.present();
+        let trust = self.refresh_and_get();
         match trust.verifier.verify_server_cert(certificate, chain, name, ocsp, now) {
             // `BadSignature` also means an unknown authority: if a new authority has the name of the old one, the
             // library takes the old one for the issuer, and then finds the signature wrong.
@@ -221,7 +235,7 @@ impl ServerCertVerifier for Authorities {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.present().verifier.verify_tls12_signature(message, certificate, signature)
+        self.refresh_and_get().verifier.verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -230,11 +244,11 @@ impl ServerCertVerifier for Authorities {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.present().verifier.verify_tls13_signature(message, certificate, signature)
+        self.refresh_and_get().verifier.verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.present().verifier.supported_verify_schemes()
+        self.refresh_and_get().verifier.supported_verify_schemes()
     }
 }
 
@@ -242,7 +256,9 @@ impl ServerCertVerifier for Authorities {
 #[derive(Clone, Default)]
 pub struct Access {
     token: Option<Token>,
+    /// The trusted certificate authorities. If `None`, the system's authorities are trusted.
     ca: Option<Arc<Authorities>>,
+    /// Whether to connect directly even if the environment names a proxy.
     ignores_proxies: bool,
     /// The addresses that were given with the user and password of a reverse proxy.
     logins: Arc<[reqwest::Url]>,
@@ -297,12 +313,12 @@ impl Access {
     }
 
     /// Adds the login that was given for the request's host and port.
-    fn log_in(&self, request: reqwest::RequestBuilder) -> reqwest::RequestBuilder {
-        let is_for = |login: &&reqwest::Url| {
+    fn add_login(&self, request: reqwest::RequestBuilder) -> reqwest::RequestBuilder {
+        let has_same_origin = |login: &&reqwest::Url| {
             let copy = request.try_clone().and_then(|copy| copy.build().ok());
             copy.is_some_and(|copy| copy.url().origin() == login.origin())
         };
-        match self.logins.iter().find(is_for).and_then(basic_login) {
+        match self.logins.iter().find(has_same_origin).and_then(basic_login) {
             Some(login) => request.header(reqwest::header::AUTHORIZATION, format!("Basic {login}")),
             None => request,
         }
@@ -347,24 +363,25 @@ impl Access {
         Ok(builder.tls_backend_preconfigured(trusting.with_no_client_auth()))
     }
 
-    /// The present token.
+    /// The current token.
     pub fn token(&self) -> Option<String> {
         match self.token.as_ref()? {
             Token::Fixed(text) => Some(text.clone()),
-            Token::File(file) => Some(file.present()),
+            Token::File(file) => Some(file.refresh_and_get()),
         }
     }
 
-    /// When the present token says that it expires, in Unix seconds. Its signature is not checked.
+    /// When the current token says that it expires, in Unix seconds. Its signature is not checked.
     pub fn token_expiry(&self) -> Option<i64> {
         self.claims()?["exp"].as_i64()
     }
 
-    /// The only worker that the present token says it is valid for. Its signature is not checked.
+    /// The only worker that the current token says it is valid for. Its signature is not checked.
     pub fn token_worker_id(&self) -> Option<String> {
         self.claims()?["worker_id"].as_str().map(str::to_owned)
     }
 
+    /// Decodes the token's payload, which is the second of the three parts of a JWT.
     fn claims(&self) -> Option<serde_json::Value> {
         use base64::Engine;
         let claims =
@@ -374,7 +391,7 @@ impl Access {
 
     /// Adds the proxy's login and the token to a request, if there are any.
     pub fn authorize(&self, request: reqwest::RequestBuilder) -> reqwest::RequestBuilder {
-        let request = self.log_in(request);
+        let request = self.add_login(request);
         match self.token() {
             Some(token) => request.bearer_auth(token),
             None => request,
@@ -392,8 +409,8 @@ fn basic_login(url: &reqwest::Url) -> Option<String> {
 /// Returns `host:port` of every address, and whether the addresses are https. Logins are removed, because messages show
 /// the addresses.
 pub fn addresses(given: impl IntoIterator<Item = String>) -> Result<(Vec<String>, bool), AccessError> {
-    let mut plain = Vec::new();
-    let mut secure = Vec::new();
+    let mut plain_hosts = Vec::new();
+    let mut secure_hosts = Vec::new();
     let mut all = Vec::new();
     let given: Vec<String> = given.into_iter().collect();
     for address in given.iter().flat_map(|text| program::input::list(text)) {
@@ -403,23 +420,23 @@ pub fn addresses(given: impl IntoIterator<Item = String>) -> Result<(Vec<String>
         }
         let host = match address.strip_prefix("https://") {
             Some(host) => {
-                secure.push(host.to_owned());
+                secure_hosts.push(host.to_owned());
                 host
             }
             None => {
                 let host = address.strip_prefix("http://").unwrap_or(address);
-                plain.push(host.to_owned());
+                plain_hosts.push(host.to_owned());
                 host
             }
         };
         all.push(host.to_owned());
     }
 
-    match (plain.first(), secure.first()) {
+    match (plain_hosts.first(), secure_hosts.first()) {
         (Some(plain), Some(secure)) => {
             Err(AccessError::Mixed { secure: without_credentials(secure), plain: without_credentials(plain) })
         }
-        (_, secure) => Ok((all, secure.is_some())),
+        _ => Ok((all, !secure_hosts.is_empty())),
     }
 }
 
@@ -428,8 +445,8 @@ fn trimmed(address: &str) -> &str {
     address.trim().trim_matches(['"', '\'']).trim_end_matches('/')
 }
 
-/// The URL of a service, without a slash at the end, or what is wrong with the address. Scheme and port are
-/// optional, and a proxy's login or path may be part of it.
+/// Turns an address into the URL of a service, without a slash at the end, or explains what is wrong with the address.
+/// The scheme and the port are optional, and the address may include a proxy's login or path.
 pub fn base_url(address: &str) -> Result<String, String> {
     let address = trimmed(address);
     let (scheme, rest) = address.split_once("://").unwrap_or(("http", address));
@@ -462,6 +479,7 @@ fn read_token(path: &Path) -> Result<String, AccessError> {
     }
 }
 
+/// Checks that the text has the form of a token. The error explains why it does not.
 fn check_token(token: &str) -> Result<(), String> {
     if token.is_empty() {
         return Err("it is empty".into());
@@ -484,20 +502,21 @@ fn read_ca_and_system(path: &Path) -> Result<Trust, AccessError> {
     Ok(Trust { verifier, includes_system: true })
 }
 
+/// Creates a verifier that trusts the authorities in the PEM file at `path`, and also `others`.
 fn read_ca_with(
     path: &Path,
     others: Vec<CertificateDer<'static>>,
 ) -> Result<Arc<WebPkiServerVerifier>, AccessError> {
     const WHAT: &str = "certificate authority";
     let failed = |source| AccessError::File { what: WHAT, path: path.to_owned(), source };
-    let content = |why: String| AccessError::Content { what: WHAT, path: path.to_owned(), why };
+    let invalid = |why: String| AccessError::Content { what: WHAT, path: path.to_owned(), why };
     let pem = program::input::read(path).map_err(failed)?;
-    let unreadable = || content(program::pem::explain(&pem, program::pem::PemContent::Certificate));
+    let unreadable = || invalid(program::pem::explain(&pem, program::pem::PemContent::Certificate));
 
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(&pem) {
         let certificate = certificate.map_err(|_| unreadable())?;
-        roots.add(certificate).map_err(|e| content(e.to_string()))?;
+        roots.add(certificate).map_err(|e| invalid(e.to_string()))?;
     }
     if roots.is_empty() {
         return Err(unreadable());
@@ -506,9 +525,10 @@ fn read_ca_with(
     roots.add_parsable_certificates(others);
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let built = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
-    built.map_err(|e| content(e.to_string()))
+    built.map_err(|e| invalid(e.to_string()))
 }
 
+/// Loads the system's certificate authorities. Fails if there are none.
 fn system_roots() -> Result<Vec<reqwest::Certificate>, AccessError> {
     let found = rustls_native_certs::load_native_certs();
     if found.certs.is_empty() {
@@ -564,7 +584,7 @@ mod tests {
         assert!(trusts(&old) && !trusts(&new));
         for renewed in [new.pem(), "half of a fi".into()] {
             std::fs::write(file.path(), renewed).unwrap();
-            authorities.present.lock().unwrap().0 -= REREAD;
+            authorities.cache.lock().unwrap().read_at -= REREAD;
             assert!(trusts(&new) && !trusts(&old));
         }
     }

@@ -60,9 +60,9 @@ pub enum ClientError {
     /// No address answered before the deadline; nothing was done.
     #[error("no coordinator did this within {waited_ms} ms (tried {addresses}): {last}")]
     Unreachable {
-        /// How long it tried.
+        /// How long the client tried.
         waited_ms: u128,
-        /// The addresses.
+        /// The client's addresses, separated by commas.
         addresses: String,
         /// The last failure of each address that was tried.
         last: String,
@@ -70,7 +70,7 @@ pub enum ClientError {
     /// The connection broke after the request was sent: it may have happened.
     #[error("{address}: the connection failed after the request was sent; it may have happened: {why}")]
     UnknownOutcome {
-        /// Who was asked.
+        /// The address to which the request was sent.
         address: String,
         /// What failed.
         why: String,
@@ -78,9 +78,9 @@ pub enum ClientError {
     /// The answer is not what was expected.
     #[error("{address}: the answer can't be read: {why}")]
     Malformed {
-        /// Who answered.
+        /// The address that answered.
         address: String,
-        /// What is wrong with it.
+        /// What is wrong with the answer.
         why: String,
     },
     /// No usable address was given.
@@ -106,22 +106,28 @@ impl ClientError {
     }
 }
 
-/// A client of one cluster. Cheap to clone; clones share what they learn.
+/// A client of one cluster. Cheap to clone; clones share what they find out about the leader and the other nodes.
 #[derive(Debug, Clone)]
 pub struct Client {
     http: reqwest::Client,
     access: Access,
+    /// Whether the client uses HTTPS.
     secure: bool,
     shared: Arc<Shared>,
+    /// The time limit of each call, including its retries.
     deadline: Duration,
+    /// Whether a call keeps trying until its deadline while the cluster has no quorum.
     waits_for_quorum: bool,
     /// Goes with every request as the header `traceparent`.
     traceparent: Option<Arc<str>>,
 }
 
+/// The state that a client shares with its clones.
 #[derive(Debug)]
 struct Shared {
+    /// The addresses to try, and which of them have failed.
     candidates: Candidates,
+    /// The nodes that keep requests waiting, and may be frozen.
     suspects: failover::Suspects,
     /// The leader's last ticket, and the address that was asked for it. Reusing the ticket saves later changes a round
     /// trip.
@@ -230,12 +236,12 @@ impl Client {
         &self.access
     }
 
-    /// Whether it speaks https.
+    /// Whether the client uses HTTPS.
     pub fn is_secure(&self) -> bool {
         self.secure
     }
 
-    /// The addresses it was given, `host:port`.
+    /// The addresses with which the client was created, each as `host:port`.
     pub fn addresses(&self) -> &[String] {
         self.shared.candidates.given()
     }
@@ -298,6 +304,7 @@ impl Client {
         Call::new(self, request, repeat).run().await
     }
 
+    /// Creates the error for a call that no address has served.
     fn unreachable(&self, failures: &FailuresByAddress, started: Instant) -> ClientError {
         ClientError::Unreachable {
             waited_ms: started.elapsed().as_millis(),
@@ -314,11 +321,12 @@ impl Client {
         let mut failures = FailuresByAddress::default();
         let mut refusal = None;
         for address in self.addresses() {
-            let url = |path| format!("{}://{address}{path}", crate::http::scheme(self.secure));
-            let note = || self.access.proxy_note(&url(path));
+            let url_of = |path| format!("{}://{address}{path}", crate::http::scheme(self.secure));
+            let proxy_note = || self.access.proxy_note(&url_of(path));
             let send = async |path, limit| {
                 let sent =
-                    tokio::time::timeout(limit, self.access.authorize(self.http.get(url(path))).send()).await;
+                    tokio::time::timeout(limit, self.access.authorize(self.http.get(url_of(path))).send())
+                        .await;
                 let sent = sent.map_err(|_| format!("no answer within {} s", Duration::as_secs(&limit)))?;
                 sent.map_err(|error| error_chain(&error.without_url()))
             };
@@ -334,10 +342,10 @@ impl Client {
                     let status = answer.status();
                     match serde_json::from_slice::<Problem>(&body::excerpt(answer).await) {
                         Ok(problem) => refusal = refusal.or(Some(problem)),
-                        Err(_) => failures.note(address, &format!("status {status}{}", note()), false),
+                        Err(_) => failures.note(address, &format!("status {status}{}", proxy_note()), false),
                     }
                 }
-                Err(why) => failures.note(address, &(why + &note()), false),
+                Err(why) => failures.note(address, &(why + &proxy_note()), false),
             }
         }
 
@@ -350,15 +358,17 @@ impl Client {
 /// The last attempt of a call often fails only because the call has run out of time. That says nothing about the
 /// address, so it does not replace an earlier reason.
 #[derive(Debug, Default)]
-struct FailuresByAddress(Vec<(String, String)>);
+struct FailuresByAddress {
+    reasons: Vec<(String, String)>,
+}
 
 impl FailuresByAddress {
     /// Records why `address` has failed. `out_of_time` is true if the attempt ended at the call's time limit.
     fn note(&mut self, address: &str, why: &str, out_of_time: bool) {
-        match self.0.iter_mut().find(|(known, _)| known == address) {
+        match self.reasons.iter_mut().find(|(known, _)| known == address) {
             Some(_) if out_of_time => {}
             Some((_, before)) => *before = why.to_owned(),
-            None => self.0.push((address.to_owned(), why.to_owned())),
+            None => self.reasons.push((address.to_owned(), why.to_owned())),
         }
     }
 }
@@ -366,14 +376,14 @@ impl FailuresByAddress {
 impl std::fmt::Display for FailuresByAddress {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Addresses with the same reason are listed together: `a:1, b:1: refused; c:1: timed out`.
-        let mut reasons: Vec<(&str, Vec<&str>)> = Vec::new();
-        for (address, why) in &self.0 {
-            match reasons.iter_mut().find(|(known, _)| known == why) {
+        let mut by_reason: Vec<(&str, Vec<&str>)> = Vec::new();
+        for (address, why) in &self.reasons {
+            match by_reason.iter_mut().find(|(known, _)| known == why) {
                 Some((_, addresses)) => addresses.push(address),
-                None => reasons.push((why, vec![address])),
+                None => by_reason.push((why, vec![address])),
             }
         }
-        let groups = reasons.iter().map(|(why, addresses)| format!("{}: {why}", addresses.join(", ")));
+        let groups = by_reason.iter().map(|(why, addresses)| format!("{}: {why}", addresses.join(", ")));
         f.write_str(&groups.collect::<Vec<_>>().join("; "))
     }
 }

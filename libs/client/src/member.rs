@@ -32,8 +32,11 @@ pub async fn confirm(
 ) -> Result<(), Unconfirmed> {
     let question = http.get(format!("{base_url}/api/health/live")).header(api::CLUSTER, cluster_id);
     let answer = question.timeout(limit).send().await.map_err(Unconfirmed::Silent)?;
-    let confirms = answer.headers().get(api::CLUSTER).is_some_and(|said| said == "member" || said == "none");
-    let denies = answer.headers().contains_key(api::CLUSTER);
+
+    // A node answers in the same header: `member` if it is in this cluster, or `none` if it is in no cluster.
+    let confirms =
+        answer.headers().get(api::CLUSTER).is_some_and(|value| value == "member" || value == "none");
+    let has_cluster_header = answer.headers().contains_key(api::CLUSTER);
     let status = answer.status();
     let text = body::excerpt(answer).await;
     if confirms || serde_json::from_slice::<api::cluster::Health>(&text).is_ok() {
@@ -41,7 +44,7 @@ pub async fn confirm(
     }
 
     Err(match serde_json::from_slice::<Problem>(&text) {
-        Ok(problem) if denies && problem.code == ErrorCode::Unavailable => {
+        Ok(problem) if has_cluster_header && problem.code == ErrorCode::Unavailable => {
             Unconfirmed::Stranger("a node of another cluster")
         }
         Ok(problem) => Unconfirmed::Refused(status.as_u16(), api::name::one_line(&problem.to_string(), 200)),

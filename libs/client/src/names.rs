@@ -16,6 +16,7 @@ const MAX_RUNNING: usize = 64;
 
 /// How many lookups of each name are running.
 static RUNNING: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
+/// Wakes the lookups that wait for a [`Turn`].
 static TURN_ENDED: Condvar = Condvar::new();
 
 /// Why a name has no address.
@@ -55,7 +56,7 @@ pub fn lookup_blocking(address: &str, limit: Duration) -> Result<Vec<SocketAddr>
     }
 
     let (sender, answer) = std::sync::mpsc::channel();
-    begin(ask_system, address, limit, move |found| drop(sender.send(found)))?;
+    spawn_lookup(ask_system, address, limit, move |found| drop(sender.send(found)))?;
     answer.recv_timeout(limit).unwrap_or_else(|_| Err(no_answer(limit)))
 }
 
@@ -64,8 +65,10 @@ pub fn resolver(limit: Duration) -> Arc<dyn reqwest::dns::Resolve> {
     Arc::new(Resolver { ask: ask_system, limit })
 }
 
+/// A blocking function that resolves `host:port`. It is [`ask_system`], except in tests.
 type Ask = fn(&str) -> Result<Vec<SocketAddr>>;
 
+/// The resolver that [`resolver`] gives to an HTTP client.
 struct Resolver {
     ask: Ask,
     limit: Duration,
@@ -86,13 +89,14 @@ impl reqwest::dns::Resolve for Resolver {
     }
 }
 
+/// Like [`lookup`], but resolves the name with `ask`.
 async fn lookup_with(ask: Ask, address: &str, limit: Duration) -> Result<Vec<SocketAddr>> {
     if let Ok(literal) = address.parse() {
         return Ok(vec![literal]);
     }
 
     let (sender, answer) = tokio::sync::oneshot::channel();
-    begin(ask, address, limit, move |found| drop(sender.send(found)))?;
+    spawn_lookup(ask, address, limit, move |found| drop(sender.send(found)))?;
     match tokio::time::timeout(limit, answer).await {
         Ok(Ok(found)) => found,
         _ => Err(no_answer(limit)),
@@ -100,7 +104,7 @@ async fn lookup_with(ask: Ask, address: &str, limit: Duration) -> Result<Vec<Soc
 }
 
 /// Starts the thread of one lookup. The thread ends without a result if it gets no [`Turn`] within `limit`.
-fn begin(
+fn spawn_lookup(
     ask: Ask,
     address: &str,
     limit: Duration,
@@ -109,7 +113,7 @@ fn begin(
     let address = address.to_owned();
     let work = move || {
         if let Some(_turn) = Turn::take(&address, limit) {
-            deliver(ask(&address).map_err(blame_name));
+            deliver(ask(&address).map_err(mark_if_unresolved));
         }
     };
     std::thread::Builder::new().name("lookup".into()).spawn(work).map(drop)
@@ -124,7 +128,7 @@ fn no_answer(limit: Duration) -> Error {
 }
 
 /// Wraps an error in [`Unresolved::Failed`] if it means that the name does not resolve.
-fn blame_name(error: Error) -> Error {
+fn mark_if_unresolved(error: Error) -> Error {
     // The resolver's own answers have no errno. An error with an errno, such as EMFILE, says nothing about the name,
     // and neither does a malformed address. Both are returned unchanged.
     if error.raw_os_error().is_some() || error.kind() == ErrorKind::InvalidInput {
@@ -134,34 +138,37 @@ fn blame_name(error: Error) -> Error {
 }
 
 /// The right to run one lookup of a name.
-struct Turn<'a>(&'a str);
+struct Turn<'a> {
+    address: &'a str,
+}
 
 impl<'a> Turn<'a> {
+    /// Waits until fewer than [`MAX_RUNNING`] lookups of the name run. Returns `None` if that takes longer than `limit`.
     fn take(address: &'a str, limit: Duration) -> Option<Turn<'a>> {
         let deadline = Instant::now() + limit;
-        let mut counts = running();
+        let mut counts = lock_running();
         while counts.get(address).is_some_and(|count| *count >= MAX_RUNNING) {
             let left = deadline.checked_duration_since(Instant::now())?;
             counts = TURN_ENDED.wait_timeout(counts, left).unwrap_or_else(PoisonError::into_inner).0;
         }
 
         *counts.entry(address.to_owned()).or_default() += 1;
-        Some(Turn(address))
+        Some(Turn { address })
     }
 }
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        let mut counts = running();
-        match counts.get_mut(self.0) {
+        let mut counts = lock_running();
+        match counts.get_mut(self.address) {
             Some(count) if *count > 1 => *count -= 1,
-            _ => drop(counts.remove(self.0)),
+            _ => drop(counts.remove(self.address)),
         }
         TURN_ENDED.notify_all();
     }
 }
 
-fn running() -> MutexGuard<'static, BTreeMap<String, usize>> {
+fn lock_running() -> MutexGuard<'static, BTreeMap<String, usize>> {
     RUNNING.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

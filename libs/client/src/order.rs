@@ -1,5 +1,8 @@
 //! The sender's side of an [`Order`]: a change takes effect once, and not after the sender has given up.
 //!
+//! The sender first asks for a [`Ticket`], which is a reading of the clock of the receiver (the ticket's *issuer*). From
+//! the ticket, it computes when the order expires on that clock.
+//!
 //! [`Client`](crate::Client) does this by itself. A program that addresses one node or daemon uses [`send`].
 
 use api::order::{Change, HEADER, Order, Ticket};
@@ -18,11 +21,14 @@ const SLOWEST_BYTES_PER_MS: u64 = 10;
 pub(crate) struct HeldTicket {
     /// `None` if the server's version does not support orders.
     pub ticket: Option<Ticket>,
+    /// When the answer arrived.
     received: Instant,
+    /// How long the answer took to arrive.
     round_trip: Duration,
 }
 
 impl HeldTicket {
+    /// Records an answer that has just arrived, to a request that was sent at `asked`.
     pub fn new(ticket: Option<Ticket>, asked: Instant) -> HeldTicket {
         HeldTicket { ticket, received: Instant::now(), round_trip: asked.elapsed() }
     }
@@ -41,16 +47,18 @@ impl HeldTicket {
     /// ticket arrived, so the order expires no later on the issuer's clock than on ours.
     pub fn order(&self, key: Option<u64>, sent: Instant, expires: Instant) -> Option<Order> {
         let Ticket { issuer, term, clock_ms, .. } = self.ticket?;
-        let [sent_ms, expires_ms] =
-            [sent, expires].map(|at| match at.checked_duration_since(self.received) {
-                Some(later) => clock_ms.saturating_add(later.as_millis() as u64),
-                None => clock_ms.saturating_sub((self.received - at).as_millis() as u64 + 1),
-            });
+        let on_issuers_clock = |at: Instant| match at.checked_duration_since(self.received) {
+            Some(later) => clock_ms.saturating_add(later.as_millis() as u64),
+            // The `+ 1` makes an earlier time round down too.
+            None => clock_ms.saturating_sub((self.received - at).as_millis() as u64 + 1),
+        };
+        let sent_ms = on_issuers_clock(sent);
+        let expires_ms = on_issuers_clock(expires);
         Some(Order { issuer, term, sent_ms, expires_ms, key, after_index: None })
     }
 }
 
-/// Draws the key of a new order.
+/// Returns a random key for a new order.
 pub(crate) fn fresh_key() -> u64 {
     RandomState::new().hash_one(std::process::id())
 }
@@ -96,19 +104,16 @@ async fn send_once(
         // Without a ticket, the change is sent without an order, as an old server needs. But a server error may be
         // temporary, so it yields the all-zero ticket, which is valid nowhere. The server then refuses the change
         // instead of applying it unprotected.
-        let void = answer.status().is_server_error().then(Ticket::default);
+        let fallback_ticket = answer.status().is_server_error().then(Ticket::default);
         let ticket = match crate::body::json(answer).await {
             Err(crate::body::BodyError::Broken(error)) => return Err(error),
-            read => read.ok().or(void),
+            read => read.ok().or(fallback_ticket),
         };
 
         let held = HeldTicket::new(ticket, asked);
         let now = Instant::now();
-        order = held.order(
-            Some(fresh_key()),
-            now,
-            now + held.lifetime(0).min(limit.saturating_sub(asked.elapsed())),
-        );
+        let lifetime = held.lifetime(0).min(limit.saturating_sub(asked.elapsed()));
+        order = held.order(Some(fresh_key()), now, now + lifetime);
     }
 
     let mut request = RequestBuilder::from_parts(http.clone(), request);

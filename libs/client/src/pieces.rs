@@ -13,12 +13,14 @@ use std::time::Instant;
 
 /// Why one node did not serve a call.
 enum Failure {
+    /// The node answered with this error.
     Refused(Problem),
+    /// No answer from a coordinator arrived, for this reason.
     NoAnswer(String),
 }
 
 impl Client {
-    /// Stores a packed piece. The client's deadline applies to each address.
+    /// Stores a compressed piece under its hash `piece`. The client's deadline applies to each address.
     pub async fn put_piece(&self, piece: &str, packed: &[u8]) -> Result<(), ClientError> {
         let with_piece =
             |request: RequestBuilder| request.header("content-type", CONTENT_TYPE).body(packed.to_vec());
@@ -33,7 +35,8 @@ impl Client {
             .map_err(|error| ClientError::Malformed { address: path, why: error.to_string() })
     }
 
-    /// Fetches a packed piece for the worker that holds the lease `token`. `was_damaged` makes the node check its copy.
+    /// Fetches a compressed piece for the worker whose lease has the fencing token `token`. If `was_damaged` is true,
+    /// the node checks its copy of the piece.
     pub async fn get_piece(
         &self,
         worker_id: &str,
@@ -55,24 +58,24 @@ impl Client {
         method: Method,
         path: &str,
         hash: &str,
-        complete: impl Fn(RequestBuilder) -> RequestBuilder,
+        add_body: impl Fn(RequestBuilder) -> RequestBuilder,
     ) -> Result<Vec<u8>, ClientError> {
         let started = Instant::now();
         let mut failures = FailuresByAddress::default();
         let mut refusal = None;
-        let mut of_earlier_release = None;
+        let mut missing_route = None;
 
         for node in self.nodes_in_turn(hash) {
             let url = format!("{}://{}{path}", crate::http::scheme(self.secure), node.address);
             let http = node.record.as_ref().map_or(&self.http, |(_, http)| http);
-            let request = complete(self.access.authorize(http.request(method.clone(), url)));
+            let request = add_body(self.access.authorize(http.request(method.clone(), url)));
             match read_answer(request.timeout(self.deadline)).await {
                 Ok(body) => return Ok(body),
                 Err(Failure::Refused(problem)) => match problem.code {
                     // Both codes mean that the node lacks the route: an earlier version checks the content type before
                     // it looks for the route.
                     ErrorCode::UnknownEndpoint | ErrorCode::UnsupportedMediaType => {
-                        of_earlier_release = Some(Problem::new(ErrorCode::UnknownEndpoint, problem.detail));
+                        missing_route = Some(Problem::new(ErrorCode::UnknownEndpoint, problem.detail));
                     }
                     // The node has asked its peers, so another one would answer the same.
                     ErrorCode::UnknownPiece => return Err(ClientError::Problem(problem)),
@@ -87,7 +90,7 @@ impl Client {
         }
 
         // Report the missing route only if every node has answered. A node that has not answered may have the route.
-        let refusal = if failures.0.is_empty() { refusal.or(of_earlier_release) } else { refusal };
+        let refusal = if failures.reasons.is_empty() { refusal.or(missing_route) } else { refusal };
         Err(refusal.map_or_else(|| self.unreachable(&failures, started), ClientError::Problem))
     }
 
@@ -103,6 +106,7 @@ impl Client {
     }
 }
 
+/// Sends the request, and returns the body of a successful response.
 async fn read_answer(request: RequestBuilder) -> Result<Vec<u8>, Failure> {
     let response =
         request.send().await.map_err(|error| Failure::NoAnswer(error_chain(&error.without_url())))?;

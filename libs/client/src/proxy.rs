@@ -9,11 +9,12 @@ use hyper_util::client::proxy::matcher::Matcher;
 const HTTP: [&str; 4] = ["HTTP_PROXY", "http_proxy", "ALL_PROXY", "all_proxy"];
 const HTTPS: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"];
 /// The addresses of this machine, which are reached directly whatever `no_proxy` says. So are its host names.
-const HERE: &str = "localhost,127.0.0.0/8,::1,0.0.0.0,::,::ffff:127.0.0.0/104";
+const LOCAL_ADDRESSES: &str = "localhost,127.0.0.0/8,::1,0.0.0.0,::,::ffff:127.0.0.0/104";
 
 /// The name and the value of an environment variable.
 type Variable = (&'static str, String);
 
+/// The proxy for each scheme, with the variable that names it, and the hosts that need no proxy.
 pub(crate) struct Proxies {
     http: Option<Variable>,
     https: Option<Variable>,
@@ -28,16 +29,17 @@ impl Proxies {
 
     /// Reads the proxy settings through `variable`. `own_names` are this machine's names, which are reached directly.
     fn read(variable: impl Fn(&str) -> Option<String>, own_names: &[String]) -> Proxies {
-        let first = |names: &[&'static str]| {
-            let set = |name: &&'static str| Some((*name, variable(name).filter(|value| !value.is_empty())?));
-            let found = names.iter().find_map(set)?;
+        let first_set = |names: &[&'static str]| {
+            let if_set =
+                |name: &&'static str| Some((*name, variable(name).filter(|value| !value.is_empty())?));
+            let found = names.iter().find_map(if_set)?;
             // Ignore the variables in a CGI script, where REQUEST_METHOD is set. There, the sender of a request could
             // set HTTP_PROXY.
             variable("REQUEST_METHOD").is_none().then_some(found)
         };
-        let listed = first(&["NO_PROXY", "no_proxy"]).map(|(_, hosts)| hosts).unwrap_or_default();
-        let direct = format!("{HERE},{},{listed}", own_names.join(","));
-        Proxies { http: first(&HTTP), https: first(&HTTPS), direct }
+        let listed = first_set(&["NO_PROXY", "no_proxy"]).map(|(_, hosts)| hosts).unwrap_or_default();
+        let direct = format!("{LOCAL_ADDRESSES},{},{listed}", own_names.join(","));
+        Proxies { http: first_set(&HTTP), https: first_set(&HTTPS), direct }
     }
 
     /// Makes `builder` use these proxies and no others.
@@ -50,20 +52,21 @@ impl Proxies {
         proxies.fold(builder.no_proxy(), |builder, proxy| builder.proxy(proxy.no_proxy(direct.clone())))
     }
 
-    /// What to add to the error of a request to `url`; nothing if it took no proxy.
+    /// Returns a note for the error of a request to `url`. The note is empty if the request used no proxy.
     pub(crate) fn hint(&self, url: &str) -> String {
-        let value = |proxy: &Option<Variable>| proxy.as_ref().map(|(_, url)| url.clone()).unwrap_or_default();
+        let url_of =
+            |proxy: &Option<Variable>| proxy.as_ref().map(|(_, url)| url.clone()).unwrap_or_default();
         let proxies =
-            Matcher::builder().http(value(&self.http)).https(value(&self.https)).no(&self.direct).build();
+            Matcher::builder().http(url_of(&self.http)).https(url_of(&self.https)).no(&self.direct).build();
         let Ok(url) = url.parse::<http::Uri>() else { return String::new() };
         let variable = if url.scheme_str() == Some("https") { &self.https } else { &self.http };
-        let (Some(taken), Some((variable, _))) = (proxies.intercept(&url), variable) else {
+        let (Some(used_proxy), Some((variable_name, _))) = (proxies.intercept(&url), variable) else {
             return String::new();
         };
 
         format!(
-            " (through the proxy {}, which {variable} names; hosts that are reached without it belong in no_proxy)",
-            taken.uri().to_string().trim_end_matches('/')
+            " (through the proxy {}, which {variable_name} names; hosts that are reached without it belong in no_proxy)",
+            used_proxy.uri().to_string().trim_end_matches('/')
         )
     }
 }

@@ -9,7 +9,10 @@ use prometheus::proto::{self, LabelPair, MetricFamily, MetricType};
 
 /// The histogram series that a program exports from its start.
 #[derive(Debug, Default)]
-pub struct EmptyHistograms(Vec<(&'static Metric, Vec<LabelPair>)>);
+pub struct EmptyHistograms {
+    /// Each series, as its metric and its labels.
+    series: Vec<(&'static Metric, Vec<LabelPair>)>,
+}
 
 impl EmptyHistograms {
     /// Adds one series. `labels` are all of its labels, as Prometheus names them.
@@ -20,25 +23,28 @@ impl EmptyHistograms {
             pair.set_value((*value).to_owned());
             pair
         };
-        self.0.push((metric, labels.iter().map(pair).collect()));
+        self.series.push((metric, labels.iter().map(pair).collect()));
     }
 
     /// Appends each series that `families` still lacks, with a count of 0.
     pub fn fill(&self, families: &mut Vec<MetricFamily>) {
-        for (metric, labels) in &self.0 {
+        for (metric, labels) in &self.series {
             let name = metric.prometheus_name();
             let at = families.iter().position(|family| family.name() == name).unwrap_or_else(|| {
                 families.push(empty_family(metric));
                 families.len() - 1
             });
-            let series = families[at].mut_metric();
-            if !series.iter().any(|one| labels.iter().all(|label| one.get_label().contains(label))) {
-                series.push(empty_series(metric, labels));
+            let exported = families[at].mut_metric();
+            let is_exported =
+                exported.iter().any(|series| labels.iter().all(|label| series.get_label().contains(label)));
+            if !is_exported {
+                exported.push(empty_series(metric, labels));
             }
         }
     }
 }
 
+/// Creates the entry of a histogram that has no series yet. Prometheus calls all series of one metric a *family*.
 fn empty_family(metric: &Metric) -> MetricFamily {
     let mut family = MetricFamily::default();
     family.set_name(metric.prometheus_name());

@@ -2,7 +2,8 @@
 //!
 //! The functions here return instruments that the caller records into. Those in [`observed`] register a callback.
 
-/// Begins the instrument that `$metric` declares, with the meter's method `$kind`.
+/// Begins the instrument that `$metric` declares, with the meter's method `$kind`. For example,
+/// `declared!(meter.u64_counter(metric))` gives a counter's builder with the metric's name, unit and description.
 macro_rules! declared {
     ($meter:ident.$kind:ident($metric:ident)) => {
         $meter.$kind($metric.name).with_unit($metric.unit).with_description($metric.help)

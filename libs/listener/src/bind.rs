@@ -7,7 +7,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use tokio::net::TcpListener;
 
-/// Connections that wait to be accepted, at most.
+/// The most connections that may wait to be accepted.
 const BACKLOG: i32 = 1024;
 /// The pause between two attempts to bind.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -15,10 +15,10 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Listens on a port of `host`, or of all addresses of this machine if none is given.
 pub async fn listen(host: Option<&str>, port: u16) -> Result<TcpListener> {
     match host {
-        None | Some("::") => match everywhere(Domain::IPV6, (Ipv6Addr::UNSPECIFIED, port).into()) {
+        None | Some("::") => match listen_on_wildcard(Domain::IPV6, (Ipv6Addr::UNSPECIFIED, port).into()) {
             Err(error) if !matches!(error.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied) => {
                 // The system has no IPv6.
-                everywhere(Domain::IPV4, (Ipv4Addr::UNSPECIFIED, port).into())
+                listen_on_wildcard(Domain::IPV4, (Ipv4Addr::UNSPECIFIED, port).into())
             }
             outcome => outcome,
         },
@@ -27,7 +27,7 @@ pub async fn listen(host: Option<&str>, port: u16) -> Result<TcpListener> {
 }
 
 /// Listens on a wildcard address. An IPv6 socket also accepts IPv4, whatever the system's default is.
-fn everywhere(domain: Domain, address: SocketAddr) -> Result<TcpListener> {
+fn listen_on_wildcard(domain: Domain, address: SocketAddr) -> Result<TcpListener> {
     let socket = Socket::new(domain, Type::STREAM, None)?;
     if domain == Domain::IPV6 {
         socket.set_only_v6(false)?;
@@ -45,7 +45,7 @@ pub async fn listen_when_possible(host: Option<&str>, port: u16, key: &str) -> R
     let missing = Reason::WaitingForAddress.about(key);
     loop {
         let error = match listen(host, port).await {
-            Err(error) if may_come(&error) => error,
+            Err(error) if address_may_appear(&error) => error,
             outcome => {
                 missing.clear();
                 return outcome;
@@ -59,7 +59,7 @@ pub async fn listen_when_possible(host: Option<&str>, port: u16, key: &str) -> R
 }
 
 /// True if the address may become available later. An error without an OS error code comes from the resolver.
-fn may_come(error: &Error) -> bool {
+fn address_may_appear(error: &Error) -> bool {
     error.kind() == ErrorKind::AddrNotAvailable || error.raw_os_error().is_none()
 }
 
@@ -85,7 +85,7 @@ mod tests {
         // 192.0.2.0/24 belongs to documentation: no host has it.
         for host in ["192.0.2.1", "no-such-host.invalid"] {
             let error = listen(Some(host), 0).await.unwrap_err();
-            assert!(may_come(&error), "{host}: {error:?}");
+            assert!(address_may_appear(&error), "{host}: {error:?}");
         }
     }
 }

@@ -18,13 +18,13 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// How long a client may take to send its body.
 pub const BODY_LIMIT: Duration = Duration::from_secs(30);
-/// This much of each body does not count against [`ALL_KIB`].
-const SMALL_BYTES: usize = 64 * 1024;
+/// This much of each body does not count against [`BUDGET_KIB`].
+const UNCHARGED_BYTES: usize = 64 * 1024;
 /// The memory budget that all bodies share, in KiB.
-const ALL_KIB: usize = 128 * 1024;
+const BUDGET_KIB: usize = 128 * 1024;
 
 /// The unused part of the budget, with one permit per KiB.
-static ROOM: Semaphore = Semaphore::const_new(ALL_KIB);
+static BUDGET: Semaphore = Semaphore::const_new(BUDGET_KIB);
 
 /// Middleware: later layers get a fully read body of at most `most_bytes`.
 pub async fn whole(State(most_bytes): State<usize>, request: Request, next: Next) -> Response {
@@ -51,14 +51,15 @@ pub async fn read(
         return Err(too_large());
     }
 
-    let mut gather = std::pin::pin!(gather(Limited::new(body, most_bytes), &ROOM));
+    let mut gathering = std::pin::pin!(gather(Limited::new(body, most_bytes), &BUDGET));
     // Most bodies arrive together with their headers. Poll once first, and start a timer only if the body is
     // incomplete.
-    let gathered = match futures_util::poll!(gather.as_mut()) {
+    let gathered = match futures_util::poll!(gathering.as_mut()) {
         Poll::Ready(done) => Ok(done),
-        Poll::Pending => Box::pin(tokio::time::timeout(limit, gather)).await,
+        Poll::Pending => Box::pin(tokio::time::timeout(limit, gathering)).await,
     };
 
+    // The outer error is the timeout, the inner error is a failed read, and `None` means that the budget is used up.
     match gathered {
         Ok(Ok(Some(body))) => Ok(body),
         Ok(Ok(None)) => {
@@ -80,7 +81,8 @@ pub async fn read(
 /// A body that returns its share of the memory budget when it is dropped.
 struct BudgetedBody {
     bytes: Vec<u8>,
-    _room: Option<SemaphorePermit<'static>>,
+    /// The body's share of the budget, with one permit per KiB.
+    permits: Option<SemaphorePermit<'static>>,
 }
 
 impl AsRef<[u8]> for BudgetedBody {
@@ -90,8 +92,11 @@ impl AsRef<[u8]> for BudgetedBody {
 }
 
 /// Reads the complete body, or returns `None` if the budget is used up. Only bytes that have arrived count.
-async fn gather(mut body: Limited<Body>, room: &'static Semaphore) -> Result<Option<Bytes>, axum::BoxError> {
-    let mut budgeted = BudgetedBody { bytes: Vec::new(), _room: None };
+async fn gather(
+    mut body: Limited<Body>,
+    budget: &'static Semaphore,
+) -> Result<Option<Bytes>, axum::BoxError> {
+    let mut budgeted = BudgetedBody { bytes: Vec::new(), permits: None };
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame?.into_data() else { continue };
         // A body that arrives in a single frame is returned as it is, without using the budget.
@@ -99,15 +104,13 @@ async fn gather(mut body: Limited<Body>, room: &'static Semaphore) -> Result<Opt
             return Ok(Some(data));
         }
 
-        let kib = |bytes: usize| (bytes.max(SMALL_BYTES) - SMALL_BYTES).div_ceil(1024);
-        let before = budgeted.bytes.len();
-        let more = kib(before + data.len()) - kib(before);
-        match room.try_acquire_many(more as u32) {
-            Ok(taken) => match &mut budgeted._room {
-                Some(all) => all.merge(taken),
-                none => *none = Some(taken),
-            },
-            Err(_) => return Ok(None),
+        let charged_kib = |bytes: usize| bytes.saturating_sub(UNCHARGED_BYTES).div_ceil(1024);
+        let bytes_before = budgeted.bytes.len();
+        let more_kib = charged_kib(bytes_before + data.len()) - charged_kib(bytes_before);
+        let Ok(more_permits) = budget.try_acquire_many(more_kib as u32) else { return Ok(None) };
+        match &mut budgeted.permits {
+            Some(permits) => permits.merge(more_permits),
+            none => *none = Some(more_permits),
         }
         budgeted.bytes.extend_from_slice(&data);
     }

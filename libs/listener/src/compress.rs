@@ -4,7 +4,7 @@ use axum::body::HttpBody;
 use axum::http::Response;
 use tower_http::compression::{CompressionLayer, CompressionLevel, Predicate};
 
-/// A shorter body fits into one packet anyway.
+/// The shortest body that is compressed. A shorter one fits into one packet anyway.
 const LEAST_BYTES: u64 = 1_400;
 
 /// Selects long responses of a known length. Streams are not compressed, because their events would wait in the
@@ -18,6 +18,7 @@ impl Predicate for LongAndWhole {
     }
 }
 
+/// Creates the middleware that compresses responses.
 pub fn layer() -> CompressionLayer<LongAndWhole> {
     CompressionLayer::new().quality(CompressionLevel::Fastest).compress_when(LongAndWhole)
 }

@@ -55,6 +55,7 @@ pub const IDLE_LIMIT: Duration = Duration::from_secs(120);
 pub const WRITE_LIMIT: Duration = Duration::from_secs(60);
 /// The most fields of a head.
 pub const MAX_HEADERS: usize = 100;
+/// The largest head of a request.
 pub const MAX_HEAD_BYTES: usize = 64 * 1024;
 /// The pause after `accept` has failed, which mostly means that no file descriptor is left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -62,14 +63,17 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The limit on open connections, and their current count.
 #[derive(Debug)]
 pub struct Limit {
-    /// The limit that the program asks for. The effective limit is lower if `share` allows fewer connections.
+    /// The limit that the program asks for. The effective limit is lower if `capacity` allows fewer connections.
     wanted: AtomicUsize,
     /// The process's limit of open files at its start.
     descriptors: u64,
-    share: Share,
+    /// How many connections those descriptors allow.
+    capacity: Capacity,
+    /// How many connections are open, including those on the reserve.
     open: AtomicUsize,
     /// The open connections of each address that has any.
     by_address: Mutex<HashMap<IpAddr, usize>>,
+    /// How many connections have arrived beyond the limit, whether or not the reserve then served them.
     refused: AtomicU64,
     overflow: OnceLock<Arc<dyn Overflow>>,
 }
@@ -82,19 +86,19 @@ pub trait Overflow: std::fmt::Debug + Send + Sync {
 
 /// How many connections the process's file descriptors allow: `most` normal ones, and `reserve` more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Share {
+struct Capacity {
     most: usize,
     reserve: usize,
 }
 
-impl Share {
+impl Capacity {
     /// PURE. Connections get half of the descriptors beyond [`FOR_FILES`], but at least an eighth of all. The log, the
     /// snapshots and the database must never run out of descriptors, and a follower needs a second descriptor for each
     /// request that it forwards.
-    fn of(descriptors: u64) -> Share {
+    fn for_descriptors(descriptors: u64) -> Capacity {
         let most = (descriptors.saturating_sub(FOR_FILES) / 2).max(descriptors / 8);
         let reserve = descriptors / 16;
-        Share { most: most as usize, reserve: (reserve as usize).min(RESERVE) }
+        Capacity { most: most as usize, reserve: (reserve as usize).min(RESERVE) }
     }
 }
 
@@ -108,7 +112,7 @@ impl Limit {
         Arc::new(Limit {
             wanted: AtomicUsize::new(most),
             descriptors,
-            share: Share::of(descriptors),
+            capacity: Capacity::for_descriptors(descriptors),
             open: AtomicUsize::new(0),
             by_address: Mutex::default(),
             refused: AtomicU64::new(0),
@@ -132,13 +136,14 @@ impl Limit {
         self.wanted.store(most, Ordering::Relaxed);
     }
 
+    /// The effective limit: what the program asks for, or less if the file descriptors allow less.
     pub fn most(&self) -> usize {
-        self.wanted.load(Ordering::Relaxed).min(self.share.most)
+        self.wanted.load(Ordering::Relaxed).min(self.capacity.most)
     }
 
     /// The process's limit of open files, if that allows fewer connections than the program asks for.
     pub fn binding_file_limit(&self) -> Option<u64> {
-        (self.share.most < self.wanted.load(Ordering::Relaxed)).then_some(self.descriptors)
+        (self.capacity.most < self.wanted.load(Ordering::Relaxed)).then_some(self.descriptors)
     }
 
     /// The address that holds the most connections, and how many.
@@ -163,13 +168,13 @@ impl Limit {
     /// Counts a new connection. Returns `None` if even the reserve is full.
     fn enter(self: &Arc<Self>, from: IpAddr) -> Option<OpenConnection> {
         *self.by_address.lock().entry(from).or_default() += 1;
-        let before = self.open.fetch_add(1, Ordering::AcqRel);
+        let open_before = self.open.fetch_add(1, Ordering::AcqRel);
         let most = self.most();
-        let slot = OpenConnection { limit: Arc::clone(self), is_beyond: before >= most, from };
-        if before >= most {
+        let slot = OpenConnection { limit: Arc::clone(self), is_on_reserve: open_before >= most, from };
+        if slot.is_on_reserve {
             self.refused.fetch_add(1, Ordering::Relaxed);
         }
-        (before < most.saturating_add(self.share.reserve)).then_some(slot)
+        (open_before < most.saturating_add(self.capacity.reserve)).then_some(slot)
     }
 }
 
@@ -177,7 +182,7 @@ impl Limit {
 struct OpenConnection {
     limit: Arc<Limit>,
     /// True if the connection arrived beyond the limit, and so is on the reserve.
-    is_beyond: bool,
+    is_on_reserve: bool,
     from: IpAddr,
 }
 
@@ -225,7 +230,8 @@ pub fn serve(
     tls: Option<Tls>,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    Box::pin(accept(listener, routes, limit, tls, false, stop))
+    let allows_local_http = false;
+    Box::pin(accept(listener, routes, limit, tls, allows_local_http, stop))
 }
 
 /// As [`serve`], but TLS is optional for clients on this machine, whose requests cross no network.
@@ -236,12 +242,14 @@ pub fn serve_with_local_http(
     tls: Option<Tls>,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    Box::pin(accept(listener, routes, limit, tls, true, stop))
+    let allows_local_http = true;
+    Box::pin(accept(listener, routes, limit, tls, allows_local_http, stop))
 }
 
 /// Whether a client on this machine begins with something other than a TLS handshake.
 async fn is_local_http(tcp: &TcpStream, from: IpAddr) -> bool {
     const HANDSHAKE_RECORD: u8 = 22;
+    // The first byte keeps this value if the client is remote or sends nothing, so such a client has to use TLS.
     let mut first = [HANDSHAKE_RECORD];
     if from.is_loopback() || tcp.local_addr().is_ok_and(|own| own.ip().to_canonical() == from) {
         let _ = tokio::time::timeout(HEAD_LIMIT, tcp.peek(&mut first)).await;
@@ -249,6 +257,7 @@ async fn is_local_http(tcp: &TcpStream, from: IpAddr) -> bool {
     first != [HANDSHAKE_RECORD]
 }
 
+/// Accepts connections until `stop`, serves each in its own task, and then waits for those tasks.
 async fn accept(
     listener: TcpListener,
     routes: Routes,
@@ -288,7 +297,8 @@ async fn accept(
         let tls = tls.clone();
         tasks.spawn(async move {
             let is_plain = allows_local_http && tls.is_some() && is_local_http(&tcp, slot.from).await;
-            connection(tcp, slot, routes, tls.filter(|_| !is_plain), LIMITS, stop).await;
+            let tls = if is_plain { None } else { tls };
+            connection(tcp, slot, routes, tls, TIMEOUTS, stop).await;
         });
     }
 
@@ -297,25 +307,28 @@ async fn accept(
     tasks.wait().await;
 }
 
+/// Serves one connection, after the TLS handshake if `tls` is set.
 async fn connection<S>(
     stream: S,
     slot: OpenConnection,
     routes: Routes,
     tls: Option<Tls>,
-    limits: Limits,
+    timeouts: Timeouts,
     stop: CancellationToken,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let stream = WriteTimeout::new(stream, limits.write);
+    let stream = WriteTimeout::new(stream, timeouts.write);
     let Some(tls) = tls else {
-        return serve_http(stream, slot, routes, limits.head, false, stop).await;
+        let certified = false;
+        return serve_http(stream, slot, routes, timeouts.head, certified, stop).await;
     };
-    match tokio::time::timeout(limits.head, tls().accept(stream)).await {
+    match tokio::time::timeout(timeouts.head, tls().accept(stream)).await {
         Ok(Ok(stream)) => {
             // The handshake has verified any client certificate, so a trusted authority has signed it.
-            let certified = stream.get_ref().1.peer_certificates().is_some();
-            serve_http(stream, slot, routes, limits.head, certified, stop).await;
+            let (_, session) = stream.get_ref();
+            let certified = session.peer_certificates().is_some();
+            serve_http(stream, slot, routes, timeouts.head, certified, stop).await;
         }
         Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
         Err(_) => tracing::debug!("a TLS handshake took too long"),
@@ -324,12 +337,14 @@ async fn connection<S>(
 
 /// How long a client may take.
 #[derive(Clone, Copy)]
-struct Limits {
+struct Timeouts {
+    /// The time for the TLS handshake, and again for each request's head.
     head: Duration,
+    /// For how long the client may read nothing while its answer waits.
     write: Duration,
 }
 
-const LIMITS: Limits = Limits { head: HEAD_LIMIT, write: WRITE_LIMIT };
+const TIMEOUTS: Timeouts = Timeouts { head: HEAD_LIMIT, write: WRITE_LIMIT };
 
 /// Serves the HTTP requests of one connection. `certified` is true if the client has presented a valid certificate.
 async fn serve_http<S>(
@@ -343,12 +358,12 @@ async fn serve_http<S>(
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let phase = Arc::new(AtomicU8::new(WAITING));
-    let paced = HeadTimeoutStream {
+    let timed_stream = HeadTimeoutStream {
         stream,
         phase: Arc::clone(&phase),
         head_limit,
         deadline: Some(Box::pin(tokio::time::sleep(head_limit))),
-        begun: false,
+        head_has_begun: false,
     };
 
     // An upgraded connection outlives this task and must still count against the limit, so the slot is shared.
@@ -358,10 +373,10 @@ async fn serve_http<S>(
         probe::options_as_get(&mut request);
         let is_probe = probe::is_probe(request.uri().path());
         phase.store(if is_probe { PROBED } else { SERVING }, Ordering::Release);
-        let of_peer = request.uri().path().starts_with("/raft/");
-        let is_always_served = of_peer || is_probe;
-        let answer = if slot.is_beyond && !is_always_served && slot.limit.turns_away(&request) {
-            Either::Left(std::future::ready(crowded(&slot.limit)))
+        let is_from_peer = request.uri().path().starts_with("/raft/");
+        let is_always_served = is_from_peer || is_probe;
+        let answer = if slot.is_on_reserve && !is_always_served && slot.limit.turns_away(&request) {
+            Either::Left(std::future::ready(overloaded_response(&slot.limit)))
         } else {
             Either::Right(routes.answer(request, &|request| {
                 if certified {
@@ -397,7 +412,7 @@ async fn serve_http<S>(
         .max_headers(MAX_HEADERS)
         .max_buf_size(MAX_HEAD_BYTES);
 
-    let connection = builder.serve_connection(TokioIo::new(paced), service).with_upgrades();
+    let connection = builder.serve_connection(TokioIo::new(timed_stream), service).with_upgrades();
     tokio::pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
@@ -417,7 +432,7 @@ pub struct ConnectionPermit(#[allow(dead_code)] Arc<OpenConnection>);
 
 /// The response to a request beyond the limit. It names no other client's address, because the sender has not been
 /// authenticated.
-fn crowded(limit: &Limit) -> Response {
+fn overloaded_response(limit: &Limit) -> Response {
     let origin = match limit.binding_file_limit() {
         Some(files) => format!("the server may open only {files} files"),
         None => "on a coordinator, `max_concurrent_connections`".to_owned(),
@@ -444,7 +459,7 @@ const UPGRADED: u8 = 2;
 const PROBED: u8 = 3;
 
 /// The response to a client whose headers arrived too slowly, as it is sent.
-fn too_slow(limit: Duration) -> Vec<u8> {
+fn head_timeout_response(limit: Duration) -> Vec<u8> {
     let why = format!("the request's headers were not complete after {} s", limit.as_secs_f64());
     let problem = Problem::new(ErrorCode::RequestTimeout, why);
     let body = serde_json::to_string(&problem).unwrap_or_default();
@@ -456,11 +471,13 @@ fn too_slow(limit: Duration) -> Vec<u8> {
 /// byte, or for the first request from the start of the connection.
 struct HeadTimeoutStream<S> {
     stream: S,
+    /// The connection's phase: [`WAITING`], [`SERVING`], [`UPGRADED`] or [`PROBED`].
     phase: Arc<AtomicU8>,
     head_limit: Duration,
+    /// The timer of the head that is being read, once that timer has started.
     deadline: Option<Pin<Box<tokio::time::Sleep>>>,
     /// True once a part of the head has arrived.
-    begun: bool,
+    head_has_begun: bool,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for HeadTimeoutStream<S> {
@@ -471,32 +488,33 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for HeadTimeoutStream<S> {
     ) -> Poll<std::io::Result<()>> {
         if self.phase.load(Ordering::Acquire) == PROBED {
             self.deadline = None;
-            self.begun = false;
+            self.head_has_begun = false;
             return Poll::Pending;
         }
 
-        let filled = buffer.filled().len();
+        let filled_before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
         if self.phase.load(Ordering::Acquire) != WAITING {
             self.deadline = None;
-            self.begun = false;
+            self.head_has_begun = false;
             return read;
         }
 
         // Most heads arrive in one read, so the timer starts only when a second read is needed.
-        if self.begun {
+        if self.head_has_begun {
             let limit = self.head_limit;
             self.deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
         }
         // Some clients send an empty line after a body; it starts no request.
-        self.begun |= buffer.filled()[filled..].iter().any(|byte| !b"\r\n".contains(byte));
+        self.head_has_begun |= buffer.filled()[filled_before..].iter().any(|byte| !b"\r\n".contains(byte));
 
-        let over = self.deadline.as_mut().is_some_and(|deadline| deadline.as_mut().poll(context).is_ready());
-        if over && read.is_pending() {
-            if self.begun {
+        let is_overdue =
+            self.deadline.as_mut().is_some_and(|deadline| deadline.as_mut().poll(context).is_ready());
+        if is_overdue && read.is_pending() {
+            if self.head_has_begun {
                 // Try the write only once. The answer fits into the socket's buffer, unless the client has left earlier
                 // answers unread, and such a client is not worth waiting for.
-                let answer = too_slow(self.head_limit);
+                let answer = head_timeout_response(self.head_limit);
                 let _ = Pin::new(&mut self.stream).poll_write(context, &answer);
                 let _ = Pin::new(&mut self.stream).poll_flush(context);
             }

@@ -9,15 +9,16 @@ use x509_parser::certificate::X509Certificate;
 /// The most issuers that are followed from a certificate. Cross-signed authorities can form a cycle.
 const MAX_DEPTH: usize = 8;
 
-/// A certificate authority.
+/// A certificate authority. Authorities are ordered by their expiry, the earliest first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Authority {
+    /// When the authority's certificate expires, as Unix time in seconds.
     not_after_s: i64,
     name: String,
 }
 
 impl Authority {
-    fn of(certificate: &X509Certificate<'_>) -> Authority {
+    fn from_certificate(certificate: &X509Certificate<'_>) -> Authority {
         Authority {
             not_after_s: certificate.validity().not_after.timestamp(),
             name: certificate.subject().to_string(),
@@ -30,11 +31,11 @@ impl Authority {
     /// the version that expires last counts.
     pub fn first_to_expire_in_chain(certificates: &[CertificateDer<'_>]) -> Option<Authority> {
         let all = parse(certificates);
-        let path = std::iter::successors(all.first(), |below| {
-            let issuers = all[1..].iter().filter(|it| it.is_ca() && it.subject() == below.issuer());
+        let chain = std::iter::successors(all.first(), |issued| {
+            let issuers = all[1..].iter().filter(|it| it.is_ca() && it.subject() == issued.issuer());
             issuers.max_by_key(|it| it.validity().not_after.timestamp())
         });
-        path.skip(1).take(MAX_DEPTH).map(Authority::of).min()
+        chain.skip(1).take(MAX_DEPTH).map(Authority::from_certificate).min()
     }
 
     /// Returns the authority in a PEM file that expires last. A client can't tell which of the authorities its servers
@@ -45,7 +46,7 @@ impl Authority {
         }
         let pem = program::input::read(file).ok()?;
         let certificates = Vec::from_iter(CertificateDer::pem_slice_iter(&pem).map_while(Result::ok));
-        parse(&certificates).iter().map(Authority::of).max()
+        parse(&certificates).iter().map(Authority::from_certificate).max()
     }
 
     /// Publishes this authority's expiry in the program's checks. The entry lapses unless each round of checks repeats
@@ -61,6 +62,7 @@ impl Authority {
     }
 }
 
+/// Parses the certificates, and leaves out those that are malformed.
 fn parse<'a>(certificates: &'a [CertificateDer<'_>]) -> Vec<X509Certificate<'a>> {
     certificates.iter().filter_map(|der| Some(x509_parser::parse_x509_certificate(der).ok()?.1)).collect()
 }

@@ -22,13 +22,14 @@ use std::net::{IpAddr, Ipv6Addr};
 /// Refuses a request that has a foreign `Host` or a foreign `Origin`. `is_own` says whether a name is this program's.
 pub fn check_source<B>(request: &Request<B>, is_own: impl Fn(&str) -> bool) -> Result<(), Problem> {
     let headers = request.headers();
-    let by_page = headers.contains_key(header::ORIGIN);
+    let is_from_web_page = headers.contains_key(header::ORIGIN);
     // Our own programs and health probes may use any name. A request from a web page never may.
-    let any_name = !by_page && (headers.contains_key(BY_PROGRAM) || is_probe(request.uri().path()));
-    if !any_name {
+    let may_use_any_name =
+        !is_from_web_page && (headers.contains_key(BY_PROGRAM) || is_probe(request.uri().path()));
+    if !may_use_any_name {
         check_host(headers, is_own)?;
     }
-    if by_page { check_origin(headers) } else { Ok(()) }
+    if is_from_web_page { check_origin(headers) } else { Ok(()) }
 }
 
 /// Refuses a request whose `Host` is neither an IP address nor a name that `is_own` accepts.
@@ -58,15 +59,15 @@ fn check_origin(headers: &HeaderMap) -> Result<(), Problem> {
     let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("unreadable"));
     let origin = text(header::ORIGIN).unwrap_or_default();
     let host = text(header::HOST).unwrap_or_default();
-    let (default_port, origin_host) = match origin.split_once("://") {
+    let (default_port, origin_authority) = match origin.split_once("://") {
         Some(("http", rest)) => ("80", rest),
         Some(("https", rest)) => ("443", rest),
         _ => return forbidden(format!("origin `{}` is not this program", shown(origin))),
     };
 
-    let (asked, asked_port) = split_port(host, default_port);
-    let (from, from_port) = split_port(origin_host, default_port);
-    if asked.is_empty() || !asked.eq_ignore_ascii_case(from) || asked_port != from_port {
+    let (host_name, host_port) = split_port(host, default_port);
+    let (origin_name, origin_port) = split_port(origin_authority, default_port);
+    if host_name.is_empty() || !host_name.eq_ignore_ascii_case(origin_name) || host_port != origin_port {
         let origin = shown(origin);
         let host = shown(host);
         return forbidden(format!("origin `{origin}` does not match the requested host `{host}`"));
@@ -85,10 +86,11 @@ pub fn check_content_type<B: Body>(request: &Request<B>) -> Result<(), Problem> 
         return Ok(());
     }
 
-    let named = value.map(|v| v.to_str().unwrap_or("unreadable"));
-    let essence = named.and_then(|v| v.split(';').next()).unwrap_or("").trim().to_ascii_lowercase();
-    let why = match named {
-        Some(_) if essence == "application/json" || essence.ends_with("+json") => return Ok(()),
+    let content_type = value.map(|v| v.to_str().unwrap_or("unreadable"));
+    // The media type is the content type without parameters such as `; charset=utf-8`.
+    let media_type = content_type.and_then(|v| v.split(';').next()).unwrap_or("").trim().to_ascii_lowercase();
+    let why = match content_type {
+        Some(_) if media_type == "application/json" || media_type.ends_with("+json") => return Ok(()),
         None if request.body().is_end_stream() => return Ok(()),
         None => "the body has no content type; send `content-type: application/json`".to_owned(),
         Some(other) => {
@@ -107,7 +109,7 @@ fn shown(text: &str) -> String {
     text.chars().take(80).flat_map(char::escape_debug).collect()
 }
 
-/// Host and port, the port filled in if it is missing.
+/// Splits `host:port` into the host and the port. If the port is missing, returns `default_port` for it.
 fn split_port<'a>(authority: &'a str, default_port: &'a str) -> (&'a str, &'a str) {
     match authority.rsplit_once(':') {
         Some((host, port)) if !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit()) => (host, port),

@@ -13,6 +13,9 @@
 //! - [`compress`] compresses responses with gzip.
 //! - [`passwords`] verifies passwords, and limits the attempts to log in.
 //! - [`answer`] makes error responses.
+//! - [`expiry`] reports when certificates expire.
+//! - [`scrapes`] notes whether Prometheus collects the metrics.
+//! - [`time`] parses times and durations.
 
 pub mod answer;
 pub mod bind;

@@ -13,14 +13,19 @@ use std::time::{Duration, Instant};
 /// A booting machine may get its name late, so an unknown name is looked up again after this interval.
 const REREAD: Duration = Duration::from_secs(1);
 
-/// Names that are ours, beside every IP address.
+/// The host names under which this program may be reached. IP addresses are always allowed, and are not listed here.
 #[derive(Debug, Default)]
-pub struct Names(Mutex<NameCache>);
+pub struct Names {
+    cache: Mutex<NameCache>,
+}
 
 #[derive(Debug, Default)]
 struct NameCache {
+    /// The names from the config.
     configured: Vec<String>,
+    /// Every accepted name, including the short forms.
     all: BTreeSet<String>,
+    /// When this machine's names were last read.
     read_at: Option<Instant>,
 }
 
@@ -34,24 +39,25 @@ impl Names {
 
     /// Replaces the configured names.
     pub fn set<T: AsRef<str>>(&self, configured: impl IntoIterator<Item = T>) {
-        let mut known = self.0.lock();
-        known.configured = configured.into_iter().map(|name| plain(name.as_ref())).collect();
-        known.read();
+        let mut cache = self.cache.lock();
+        cache.configured = configured.into_iter().map(|name| plain(name.as_ref())).collect();
+        cache.rebuild();
     }
 
     /// True if `name` is one of the names. Case and a trailing dot are ignored.
     pub fn has(&self, name: &str) -> bool {
         let name = plain(name);
-        let mut known = self.0.lock();
-        if !known.all.contains(&name) && known.read_at.is_none_or(|at| at.elapsed() >= REREAD) {
-            known.read();
+        let mut cache = self.cache.lock();
+        if !cache.all.contains(&name) && cache.read_at.is_none_or(|at| at.elapsed() >= REREAD) {
+            cache.rebuild();
         }
-        known.all.contains(&name)
+        cache.all.contains(&name)
     }
 }
 
 impl NameCache {
-    fn read(&mut self) {
+    /// Reads this machine's names, and computes `all` from them and the configured names.
+    fn rebuild(&mut self) {
         let names = self.configured.iter().cloned().chain(machine::names());
         let mut all = BTreeSet::from(["localhost".to_owned()]);
         for name in names.filter(|name| !name.is_empty() && name.parse::<IpAddr>().is_err()) {

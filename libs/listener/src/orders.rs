@@ -1,6 +1,7 @@
 //! The receiver's side of an [`Order`], which is a request that takes effect at most once and expires. A client may
 //! send an order several times, and each of those requests is a *copy*. The [`OrderBook`] issues tickets, refuses
-//! expired copies, and gives the same answer to all other copies of an order.
+//! expired copies, and gives the same answer to all other copies of an order. A *ticket* is a reading of this process's
+//! clock, from which a client sets an order's expiry time.
 //!
 //! Invariant: a full book refuses no new order and lets none run twice. It forgets its oldest answers, and from then on
 //! refuses the orders that are old enough to have been among them.
@@ -34,19 +35,32 @@ pub struct OrderBook {
     issuer: u64,
     /// The zero of the clock that tickets and orders refer to.
     origin: Instant,
+    /// Computes an order's *id* from its term, its key and its path.
     hasher: RandomState,
     entries: Arc<Mutex<Entries>>,
 }
 
+/// The answers that an [`OrderBook`] remembers.
 #[derive(Debug, Default)]
 struct Entries {
-    /// The orders that are running or finished.
+    /// The answer of each running or finished order, by the order's id.
     answers: HashMap<u64, Answer>,
-    /// The id, time of arrival and size of each finished order, oldest first.
-    finished: VecDeque<(u64, u64, usize)>,
+    /// The finished orders, oldest first.
+    finished: VecDeque<FinishedOrder>,
+    /// The memory that is charged for all finished orders.
     bytes: usize,
     /// The latest arrival time of any order whose answer has been forgotten.
-    forgotten_ms: Option<u64>,
+    forgotten_up_to_ms: Option<u64>,
+}
+
+/// What is needed to forget a finished order's answer later.
+#[derive(Debug)]
+struct FinishedOrder {
+    id: u64,
+    /// When the first copy arrived, on the book's clock.
+    arrived_ms: u64,
+    /// The memory that is charged for the answer.
+    bytes: usize,
 }
 
 impl Entries {
@@ -60,14 +74,14 @@ impl Entries {
         }
 
         let bytes = ENTRY_BYTES + answer.body().len();
-        self.finished.push_back((id, arrived_ms, bytes));
+        self.finished.push_back(FinishedOrder { id, arrived_ms, bytes });
         self.bytes += bytes;
         while self.bytes > MAX_BYTES
-            && let Some((id, arrived_ms, bytes)) = self.finished.pop_front()
+            && let Some(oldest) = self.finished.pop_front()
         {
-            self.answers.remove(&id);
-            self.bytes -= bytes;
-            self.forgotten_ms = self.forgotten_ms.max(Some(arrived_ms));
+            self.answers.remove(&oldest.id);
+            self.bytes -= oldest.bytes;
+            self.forgotten_up_to_ms = self.forgotten_up_to_ms.max(Some(oldest.arrived_ms));
         }
     }
 }
@@ -130,19 +144,21 @@ impl OrderBook {
         let answer = {
             let mut entries = self.entries.lock();
             // Refuse an unknown order that was sent no later than a forgotten order arrived. It may have run already.
-            if !entries.answers.contains_key(&id) && Some(order.sent_ms) <= entries.forgotten_ms {
+            let may_be_forgotten =
+                entries.forgotten_up_to_ms.is_some_and(|up_to_ms| order.sent_ms <= up_to_ms);
+            if may_be_forgotten && !entries.answers.contains_key(&id) {
                 return refuse(&too_late(
                     "the request is older than the answers that this process remembers",
                 ));
             }
-            entries.answers.entry(id).or_insert_with(|| self.remembered(id, work)).clone()
+            entries.answers.entry(id).or_insert_with(|| self.shared_answer(id, work)).clone()
         };
-        let _finisher = Finisher(answer.clone());
+        let _finisher = Finisher { answer: answer.clone() };
         answer.await.map(Body::from)
     }
 
     /// Wraps `work` in a future that all copies can await, and that records the answer when `work` ends.
-    fn remembered(&self, id: u64, work: impl Future<Output = Response> + Send + 'static) -> Answer {
+    fn shared_answer(&self, id: u64, work: impl Future<Output = Response> + Send + 'static) -> Answer {
         let entries = Arc::clone(&self.entries);
         let arrived_ms = self.clock_ms();
         let answer = async move {
@@ -159,15 +175,17 @@ impl OrderBook {
 
 /// If a connection closes before its order is answered, this guard finishes the order in a new task. The next copy then
 /// gets the order's answer.
-struct Finisher(Answer);
+struct Finisher {
+    answer: Answer,
+}
 
 impl Drop for Finisher {
     fn drop(&mut self) {
         if !std::thread::panicking()
-            && self.0.peek().is_none()
+            && self.answer.peek().is_none()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            runtime.spawn(self.0.clone());
+            runtime.spawn(self.answer.clone());
         }
     }
 }

@@ -21,13 +21,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
-/// Verifications that run at once.
+/// The most passwords that are verified at once.
 pub const PARALLEL: usize = 2;
-/// Logins that run or wait.
+/// The most logins that may run or wait.
 const MAX_LOGINS: usize = 16;
 /// The most logins from one address that may run or wait.
 const MAX_FROM_ONE: usize = MAX_LOGINS / 2;
-/// Failures in a row that cost nothing.
+/// How many logins may fail in a row before the first pause.
 pub const FREE_FAILURES: u32 = 5;
 /// The pause after [`FREE_FAILURES`] failures. It doubles with each further failure.
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
@@ -42,9 +42,10 @@ pub const MAX_PASSWORD_BYTES: usize = 1024;
 /// Why a login failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
-    /// Name or password are wrong; which one is not said.
+    /// The name or the password is wrong. The error does not reveal which.
     #[error("the name or the password is wrong")]
     Wrong,
+    /// This name has failed too often from this address, and is refused until `wait` has passed.
     #[error("too many failed logins under this name from your address; try again in {} s", .wait.as_secs().max(1))]
     Paused { wait: Duration },
     /// Too many logins at once.
@@ -54,10 +55,12 @@ pub enum LoginError {
 
 /// The users' passwords and the recent failures.
 pub struct Passwords {
+    /// The password hash of each user, by name.
     hashes: HashMap<String, String>,
     /// Verified in place of the hash of a user that does not exist.
     decoy: String,
     attempts: Arc<Mutex<Attempts>>,
+    /// One permit for each of the [`PARALLEL`] verifications that may run.
     turns: Arc<Semaphore>,
 }
 
@@ -83,22 +86,22 @@ impl Passwords {
         let hash = known.unwrap_or_else(|| self.decoy.clone());
 
         let turn = Arc::clone(&self.turns).acquire_owned().await.map_err(|_| LoginError::Busy)?;
-        let verified = tokio::task::spawn_blocking(move || {
+        let verification = tokio::task::spawn_blocking(move || {
             let verified = verify(&hash, &password);
             // Released only here: the work continues if the client disconnects, and must still count against the limits.
             drop((turn, slot));
             verified
         });
 
-        let right = verified.await.unwrap_or(false) && is_known;
+        let is_correct = verification.await.unwrap_or(false) && is_known;
         let failures = &mut self.attempts.lock().failures;
-        if right {
+        if is_correct {
             failures.remove(&key);
             return Ok(());
         }
         // Restart the pause, so that it counts from the answer and not from the start of the attempt.
-        if let Some((_, last)) = failures.get_mut(&key) {
-            *last = Instant::now();
+        if let Some(streak) = failures.get_mut(&key) {
+            streak.last_at = Instant::now();
         }
         Err(LoginError::Wrong)
     }
@@ -140,11 +143,19 @@ fn network_of(address: IpAddr) -> IpAddr {
 /// A user name and the address that tried it.
 type Key = (String, IpAddr);
 
+/// The attempts of one [`Key`] since its last success.
+#[derive(Debug, Clone, Copy)]
+struct FailureStreak {
+    count: u32,
+    /// When the latest attempt began or was refused.
+    last_at: Instant,
+}
+
+/// The failed and the unfinished attempts to log in.
 #[derive(Debug, Default)]
 struct Attempts {
-    /// The number of attempts since the last success, and the time of the latest attempt.
-    failures: HashMap<Key, (u32, Instant)>,
-    /// Logins that run or wait.
+    failures: HashMap<Key, FailureStreak>,
+    /// How many logins of each key are running or waiting.
     running: HashMap<Key, usize>,
 }
 
@@ -171,42 +182,49 @@ impl Attempts {
         let mut all = attempts.lock();
         if let Some(wait) = all.pause_of(key, now) {
             // While an attempt of this key is still being verified, it may yet succeed. So answer `Busy`, not `Paused`.
-            let decided = !all.running.contains_key(key);
-            return Err(if decided { LoginError::Paused { wait } } else { LoginError::Busy });
+            let may_yet_succeed = all.running.contains_key(key);
+            return Err(if may_yet_succeed { LoginError::Busy } else { LoginError::Paused { wait } });
         }
 
-        let from_there = all.running.iter().filter(|((_, from), _)| *from == key.1);
-        let own: usize = from_there.map(|(_, count)| count).sum();
-        if own >= MAX_FROM_ONE || all.running.values().sum::<usize>() >= MAX_LOGINS {
+        let (_, address) = key;
+        let same_address = all.running.iter().filter(|((_, from), _)| from == address);
+        let logins_from_address: usize = same_address.map(|(_, count)| count).sum();
+        if logins_from_address >= MAX_FROM_ONE || all.running.values().sum::<usize>() >= MAX_LOGINS {
             return Err(LoginError::Busy);
         }
 
-        all.note(key, now);
+        all.count_failure(key, now);
         *all.running.entry(key.clone()).or_default() += 1;
         Ok(Slot { attempts: Arc::clone(attempts), key: key.clone() })
     }
 
     /// How long this user name must still wait at this address, if it is paused.
     fn pause_of(&self, key: &Key, now: Instant) -> Option<Duration> {
-        let (count, last) = *self.failures.get(key)?;
-        let over = count.checked_sub(FREE_FAILURES)?;
-        let pause = FIRST_PAUSE.saturating_mul(1 << over.min(10)).min(LONGEST_PAUSE);
-        pause.checked_sub(now.saturating_duration_since(last)).filter(|left| !left.is_zero())
+        let FailureStreak { count, last_at } = *self.failures.get(key)?;
+        let doublings = count.checked_sub(FREE_FAILURES)?;
+        let pause = FIRST_PAUSE.saturating_mul(1 << doublings.min(10)).min(LONGEST_PAUSE);
+        pause.checked_sub(now.saturating_duration_since(last_at)).filter(|left| !left.is_zero())
     }
 
     /// Counts one failure of `key`. If the table is full, another entry is evicted.
-    fn note(&mut self, key: &Key, now: Instant) {
+    fn count_failure(&mut self, key: &Key, now: Instant) {
         let mut inherited = 0;
         if self.failures.len() >= MAX_REMEMBERED && !self.failures.contains_key(key) {
             // Evict the entry with the fewest failures. Otherwise a flood of new names would erase the count of the
             // name that is under attack.
-            let least = self.failures.iter().min_by_key(|(_, entry)| **entry).map(|(key, _)| key.clone());
+            let least = self
+                .failures
+                .iter()
+                .min_by_key(|(_, streak)| (streak.count, streak.last_at))
+                .map(|(key, _)| key.clone());
             // A new entry inherits the count of the one it evicts, so a client gains nothing by getting its
             // own evicted.
-            inherited = least.and_then(|key| self.failures.remove(&key)).map_or(0, |(count, _)| count);
+            inherited = least.and_then(|key| self.failures.remove(&key)).map_or(0, |streak| streak.count);
         }
-        let entry = self.failures.entry(key.clone()).or_insert((inherited, now));
-        *entry = (entry.0.saturating_add(1), now);
+        let streak =
+            self.failures.entry(key.clone()).or_insert(FailureStreak { count: inherited, last_at: now });
+        streak.count = streak.count.saturating_add(1);
+        streak.last_at = now;
     }
 }
 
@@ -270,15 +288,15 @@ mod tests {
         let mut attempts = Attempts::default();
         let begin = Instant::now();
         for _ in 0..FREE_FAILURES - 1 {
-            attempts.note(&ann, begin);
+            attempts.count_failure(&ann, begin);
         }
         assert_eq!(attempts.pause_of(&ann, begin), None);
-        attempts.note(&ann, begin);
+        attempts.count_failure(&ann, begin);
         assert_eq!(attempts.pause_of(&ann, begin), Some(FIRST_PAUSE));
         assert_eq!(attempts.pause_of(&bob, begin), None, "another name");
         assert_eq!(attempts.pause_of(&ann, begin + FIRST_PAUSE), None, "the pause is over");
         for _ in 0..20 {
-            attempts.note(&ann, begin);
+            attempts.count_failure(&ann, begin);
         }
         assert_eq!(attempts.pause_of(&ann, begin), Some(LONGEST_PAUSE));
     }
@@ -287,19 +305,21 @@ mod tests {
     fn what_is_remembered_is_bounded_and_the_worst_stays() {
         let (mut attempts, begin) = (Attempts::default(), Instant::now());
         let worst = ("ann".to_owned(), address("192.0.2.66"));
-        (0..2 * FREE_FAILURES).for_each(|_| attempts.note(&worst, begin));
+        (0..2 * FREE_FAILURES).for_each(|_| attempts.count_failure(&worst, begin));
         for i in 0..3 * MAX_REMEMBERED {
             let key = (format!("name-{i}"), worst.1);
-            attempts.note(&key, begin + Duration::from_millis(i as u64));
+            attempts.count_failure(&key, begin + Duration::from_millis(i as u64));
         }
         assert_eq!(attempts.failures.len(), MAX_REMEMBERED);
         assert!(attempts.failures.contains_key(&worst));
         // Pushed out by others and back again: its count is no lower than theirs was.
         attempts.failures.remove(&worst);
-        attempts.failures.insert(("one-more".into(), worst.1), (FREE_FAILURES, begin));
-        attempts.failures.values_mut().for_each(|entry| entry.0 = FREE_FAILURES);
-        attempts.note(&worst, begin);
-        assert!(attempts.failures[&worst].0 > FREE_FAILURES);
+        attempts
+            .failures
+            .insert(("one-more".into(), worst.1), FailureStreak { count: FREE_FAILURES, last_at: begin });
+        attempts.failures.values_mut().for_each(|entry| entry.count = FREE_FAILURES);
+        attempts.count_failure(&worst, begin);
+        assert!(attempts.failures[&worst].count > FREE_FAILURES);
     }
 
     #[test]

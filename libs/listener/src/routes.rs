@@ -13,6 +13,7 @@ use tower::Service;
 /// A fast path that is tried before the router. It returns `Err` with the request if the router has to answer.
 pub type Shortcut = Arc<dyn Fn(Request) -> Result<BoxFuture<'static, Response>, Request> + Send + Sync>;
 
+/// The router and the shortcut with which a listener answers requests.
 #[derive(Clone)]
 pub struct Routes {
     pub router: Router,
@@ -28,7 +29,7 @@ impl From<Router> for Routes {
 }
 
 impl Routes {
-    /// These routes, until `successor` is set.
+    /// Returns routes that answer as these do until `successor` is set, and as the successor does afterwards.
     pub fn until(self, successor: Arc<OnceLock<Routes>>) -> Routes {
         Routes { successor: Some(successor), ..self }
     }
@@ -40,10 +41,10 @@ impl Routes {
         // Keep only the connection's extensions. The first router has stored its path parameters in an extension, and
         // this router would add to them instead of replacing them.
         let earlier = std::mem::take(&mut parts.extensions);
-        keep::<RemoteAddress>(&earlier, &mut parts.extensions);
-        keep::<CertifiedPeer>(&earlier, &mut parts.extensions);
-        keep::<ConnectionPermit>(&earlier, &mut parts.extensions);
-        keep::<hyper::upgrade::OnUpgrade>(&earlier, &mut parts.extensions);
+        copy_extension::<RemoteAddress>(&earlier, &mut parts.extensions);
+        copy_extension::<CertifiedPeer>(&earlier, &mut parts.extensions);
+        copy_extension::<ConnectionPermit>(&earlier, &mut parts.extensions);
+        copy_extension::<hyper::upgrade::OnUpgrade>(&earlier, &mut parts.extensions);
         self.answer(Request::from_parts(parts, body), &|_| {})
     }
 
@@ -55,11 +56,11 @@ impl Routes {
         annotate: &dyn Fn(&mut Request),
     ) -> impl Future<Output = Response> + use<> {
         let current = self.successor.as_deref().and_then(OnceLock::get).unwrap_or(self);
-        let taken = match &current.shortcut {
+        let shortcut_answer = match &current.shortcut {
             Some(shortcut) => shortcut(request),
             None => Err(request),
         };
-        match taken {
+        match shortcut_answer {
             Ok(answer) => Either::Left(answer),
             Err(mut request) => {
                 annotate(&mut request);
@@ -70,7 +71,7 @@ impl Routes {
     }
 }
 
-fn keep<T: Clone + Send + Sync + 'static>(from: &Extensions, to: &mut Extensions) {
+fn copy_extension<T: Clone + Send + Sync + 'static>(from: &Extensions, to: &mut Extensions) {
     if let Some(extension) = from.get::<T>() {
         to.insert(extension.clone());
     }

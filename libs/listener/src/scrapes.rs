@@ -17,11 +17,12 @@ pub fn is_from(product: &str, headers: &HeaderMap) -> bool {
     headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(product.as_bytes()))
 }
 
-/// A middleware. It has to wrap the guard and the access check, so that it sees their refusals.
+/// Middleware that records the status with which each scrape is answered. It has to wrap [`crate::guard`] and the
+/// access check, so that it sees their refusals.
 pub async fn note(request: Request, next: Next) -> Response {
-    let counts = request.uri().path().ends_with("/metrics") && is_scrape(request.headers());
+    let is_metrics_scrape = request.uri().path().ends_with("/metrics") && is_scrape(request.headers());
     let response = next.run(request).await;
-    if counts {
+    if is_metrics_scrape {
         SCRAPES.answered(response.status().as_u16(), Instant::now());
         if response.status().is_success() {
             SCRAPES.arrived(Instant::now());

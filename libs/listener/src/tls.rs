@@ -21,15 +21,15 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A certificate or key that can't be used.
 #[derive(Debug, thiserror::Error)]
-#[error("`{key}` {path}: {why}")]
+#[error("`{config_key}` {path}: {why}")]
 pub struct TlsError {
     /// The config key that names the file.
-    key: &'static str,
+    config_key: &'static str,
     path: PathBuf,
     why: String,
 }
 
-/// The certificate in force.
+/// The paths of a certificate and its private key, and what was last loaded from them.
 #[derive(Debug)]
 pub struct Tls {
     cert: PathBuf,
@@ -43,6 +43,7 @@ struct Material {
     config: Arc<ServerConfig>,
     /// The earliest expiry in the chain, as Unix time.
     not_after_s: i64,
+    /// The host names that the certificate was issued for.
     names: Vec<String>,
 }
 
@@ -72,15 +73,15 @@ impl Tls {
 
     /// Reads the files again whenever they changed, until `end`.
     async fn watch(self: Arc<Self>, end: CancellationToken) {
-        let mut seen = self.stamps();
+        let mut last_stamps = self.stamps();
         let name = format!("the certificate {} on {}", self.cert.display(), program::machine::host_name());
         while tokio::time::timeout(CHECK_INTERVAL, end.cancelled()).await.is_err() {
             crate::expiry::publish_certificate(&name, self.not_after_s());
-            let now = self.stamps();
-            if now == seen {
+            let stamps = self.stamps();
+            if stamps == last_stamps {
                 continue;
             }
-            seen = now;
+            last_stamps = stamps;
 
             let unusable = Reason::FileUnusable.about("certificate");
             match read(&self.cert, &self.key) {
@@ -106,21 +107,26 @@ impl Tls {
     }
 }
 
+/// Reads the certificate chain and the private key from their PEM files, and checks that they belong together.
 fn read(cert: &Path, key: &Path) -> Result<Material, TlsError> {
     // This fails only if a provider is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let wrong = |key: &'static str, path: &Path, why: String| TlsError { key, path: path.to_owned(), why };
-    let of_cert = |why: String| wrong("cert_path", cert, why);
-    let of_key = |why: String| wrong("key_path", key, why);
+    let file_error = |config_key: &'static str, path: &Path, why: String| TlsError {
+        config_key,
+        path: path.to_owned(),
+        why,
+    };
+    let cert_error = |why: String| file_error("cert_path", cert, why);
+    let key_error = |why: String| file_error("key_path", key, why);
 
-    let pem = program::input::read(cert).map_err(|e| of_cert(e.to_string()))?;
+    let pem = program::input::read(cert).map_err(|e| cert_error(e.to_string()))?;
     let chain: Vec<CertificateDer<'static>> =
         CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().unwrap_or_default();
     let Some(first) = chain.first() else {
-        return Err(of_cert(program::pem::explain(&pem, PemContent::Certificate)));
+        return Err(cert_error(program::pem::explain(&pem, PemContent::Certificate)));
     };
-    let (_, own) = x509_parser::parse_x509_certificate(first)
-        .map_err(|e| of_cert(format!("its first certificate can't be read: {e}")))?;
+    let (_, server_certificate) = x509_parser::parse_x509_certificate(first)
+        .map_err(|e| cert_error(format!("its first certificate can't be read: {e}")))?;
 
     // The chain is valid only until the first of its certificates expires.
     let not_after_s = chain
@@ -129,22 +135,25 @@ fn read(cert: &Path, key: &Path) -> Result<Material, TlsError> {
             Some(x509_parser::parse_x509_certificate(der).ok()?.1.validity().not_after.timestamp())
         })
         .fold(i64::MAX, i64::min);
-    let alternatives = own.subject_alternative_name().ok().flatten();
-    let names = (alternatives.iter().flat_map(|extension| &extension.value.general_names))
-        .filter_map(
-            |name| if let GeneralName::DNSName(name) = name { Some((*name).to_owned()) } else { None },
-        )
-        .collect();
+
+    let mut names = Vec::new();
+    if let Ok(Some(extension)) = server_certificate.subject_alternative_name() {
+        for alternative in &extension.value.general_names {
+            if let GeneralName::DNSName(name) = alternative {
+                names.push((*name).to_owned());
+            }
+        }
+    }
 
     program::private::warn_if_exposed("key_path", key);
-    let pem = program::input::read(key).map_err(|e| of_key(e.to_string()))?;
+    let pem = program::input::read(key).map_err(|e| key_error(e.to_string()))?;
     let private = PrivateKeyDer::from_pem_slice(&pem)
-        .map_err(|_| of_key(program::pem::explain(&pem, PemContent::PrivateKey)))?;
+        .map_err(|_| key_error(program::pem::explain(&pem, PemContent::PrivateKey)))?;
 
     let mut config = ServerConfig::builder()
         .with_no_client_auth()
         .with_single_cert(chain, private)
-        .map_err(|e| of_key(format!("does not go with the certificate {}: {e}", cert.display())))?;
+        .map_err(|e| key_error(format!("does not go with the certificate {}: {e}", cert.display())))?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(Material { config: Arc::new(config), not_after_s, names })
 }

@@ -28,15 +28,15 @@ impl<S> WriteTimeout<S> {
     }
 
     /// Passes on the result of a write, or fails if writes have been blocked for `limit`.
-    fn within<T>(&mut self, context: &mut Context<'_>, written: Poll<Result<T>>) -> Poll<Result<T>> {
+    fn apply_timeout<T>(&mut self, context: &mut Context<'_>, written: Poll<Result<T>>) -> Poll<Result<T>> {
         if written.is_ready() {
             self.blocked_timer = None;
             return written;
         }
 
         let limit = self.limit;
-        let over = self.blocked_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
-        if over.as_mut().poll(context).is_pending() {
+        let timer = self.blocked_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
+        if timer.as_mut().poll(context).is_pending() {
             return Poll::Pending;
         }
         Poll::Ready(Err(Error::new(ErrorKind::TimedOut, "the client does not read the response")))
@@ -56,7 +56,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeout<S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.within(context, written)
+        self.apply_timeout(context, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<()>> {
@@ -84,7 +84,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
         }
 
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
-        self.within(context, written)
+        self.apply_timeout(context, written)
     }
 
     fn is_write_vectored(&self) -> bool {

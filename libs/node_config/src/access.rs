@@ -62,7 +62,7 @@ pub struct User {
 
 /// The config's access keys, with the secrets read from their files.
 pub struct Settings {
-    /// Signs tokens; none without `enable_auth`.
+    /// The secrets that sign and verify tokens. `None` unless `enable_auth` is set.
     pub token_keys: Option<Keyring>,
     /// Who may log in.
     pub users: Vec<User>,
@@ -101,6 +101,7 @@ pub fn token_keys(config: &Config) -> Result<Keyring, AccessError> {
     }
 }
 
+/// Returns the single token secret, from its file or else from the config. Fails if it is missing or too weak.
 fn jwt_secret(config: &Config) -> Result<String, AccessError> {
     let (key, secret) = match (&config.jwt_secret_file, &config.jwt_secret) {
         (Some(path), _) => ("jwt_secret_file", secret_file("jwt_secret_file", path)?),
@@ -113,7 +114,7 @@ fn jwt_secret(config: &Config) -> Result<String, AccessError> {
     fault_of_secret(&secret).map_or(Ok(secret), |why| Err(AccessError::Setting { key, why }))
 }
 
-/// A secret from its file: one line, without the white space round it.
+/// Reads a secret from its file, without the surrounding white space. `key` is the config key that names the file.
 pub fn secret_file(key: &'static str, path: &Path) -> Result<String, AccessError> {
     let failed = |why: String| AccessError::Secret { key, path: path.to_owned(), why };
     let text = program::input::read_text(path).map_err(|e| failed(e.to_string()))?;
@@ -121,6 +122,7 @@ pub fn secret_file(key: &'static str, path: &Path) -> Result<String, AccessError
     fault_of_secret(&secret).map_or(Ok(secret), |why| Err(failed(why)))
 }
 
+/// Explains why the secret is refused. Returns `None` if it is acceptable.
 pub(crate) fn fault_of_secret(secret: &str) -> Option<String> {
     if secret == EXAMPLE_SECRET {
         return Some("is the example from the documentation, which everybody knows; generate one with `openssl rand -hex 32`".into());
@@ -140,6 +142,7 @@ pub fn role_of(user: &AuthUser) -> Role {
         .unwrap_or(Role::Viewer)
 }
 
+/// The warning for a secret that is accepted, but is shorter than [`GOOD_SECRET_BYTES`].
 fn too_short(secret: &str) -> String {
     format!(
         "has {} bytes, and RFC 7518 requires {GOOD_SECRET_BYTES}; it still works, but replace it: `openssl rand -hex 32`",
@@ -151,9 +154,10 @@ fn too_short(secret: &str) -> String {
 pub fn check(config: &Config, found: &mut Findings) {
     check_tls(config, found);
 
-    let checks_peers =
-        config.names_cluster_secret() || config.enable_auth || config.enable_tls && config.ca_path.is_some();
-    if config.enable_redundancy && !checks_peers && !config.allow_insecure_network {
+    let verifies_peer_certificates = config.enable_tls && config.ca_path.is_some();
+    let authenticates_peers =
+        config.names_cluster_secret() || config.enable_auth || verifies_peer_certificates;
+    if config.enable_redundancy && !authenticates_peers && !config.allow_insecure_network {
         found.warn(
             "cluster_secret_file",
             "is missing: anyone who can reach this port can join, read everything and take over the cluster; set a secret (or ca_path with enable_tls)",

@@ -10,6 +10,7 @@ use api::name::{self, is_loopback};
 use api::protection::Safeguard;
 use program::secrets::without_login;
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 const MAX_PEERS: usize = 1_024;
 /// Sums and multiples of a longer timer could overflow.
@@ -18,27 +19,29 @@ const MAX_TIMER_MS: u64 = 1_000_000_000_000_000;
 /// Checks every value, also against the others.
 pub fn check(config: &Config) -> Findings {
     let mut found = Findings::default();
-    node(config, &mut found);
-    peers(config, &mut found);
-    timers(config, &mut found);
-    limits(config, &mut found);
-    logs(config, &mut found);
-    access(config, &mut found);
-    database(config, &mut found);
-    network(config, &mut found);
-    export(config, &mut found);
-    left_out(config, &mut found);
+    check_node(config, &mut found);
+    check_peers(config, &mut found);
+    check_timers(config, &mut found);
+    check_limits(config, &mut found);
+    check_logs(config, &mut found);
+    crate::access::check(config, &mut found);
+    check_database(config, &mut found);
+    check_network(config, &mut found);
+    check_export(config, &mut found);
+    check_left_out(config, &mut found);
     found
 }
 
-fn left_out(config: &Config, found: &mut Findings) {
+/// Checks that `left_out` names only safeguards that a cluster may do without.
+fn check_left_out(config: &Config, found: &mut Findings) {
     let known = Safeguard::OPTIONAL.map(Safeguard::as_str);
     for name in config.left_out.iter().filter(|name| !known.contains(&name.as_str())) {
         found.fault("left_out", format!("`{name}` can't be left out; choose from {}", known.join(", ")));
     }
 }
 
-fn node(config: &Config, found: &mut Findings) {
+/// Checks the node's id, addresses, ports and data directory.
+fn check_node(config: &Config, found: &mut Findings) {
     let id = &config.node_id;
     let ends_with_number =
         id.rsplit_once('-').is_some_and(|(_, n)| !n.is_empty() && n.bytes().all(|b| b.is_ascii_digit()));
@@ -94,7 +97,8 @@ fn node(config: &Config, found: &mut Findings) {
     }
 }
 
-fn export(config: &Config, found: &mut Findings) {
+/// Checks the keys of the OpenTelemetry export.
+fn check_export(config: &Config, found: &mut Findings) {
     if !(0.0..=1.0).contains(&config.trace_sample_ratio) {
         found.fault("trace_sample_ratio", format!("is {}; must be 0 to 1", config.trace_sample_ratio));
     }
@@ -122,7 +126,7 @@ fn export(config: &Config, found: &mut Findings) {
     }
 }
 
-fn peers(config: &Config, found: &mut Findings) {
+fn check_peers(config: &Config, found: &mut Findings) {
     if config.peers.len() > MAX_PEERS {
         return found
             .fault("peers", format!("has {} entries; at most {MAX_PEERS} are allowed", config.peers.len()));
@@ -165,23 +169,28 @@ fn peers(config: &Config, found: &mut Findings) {
         return;
     }
 
-    let own = config.address();
+    check_cluster_layout(config, found);
+}
+
+/// Checks the cluster that this node forms with its peers: its size, and whether the peers can reach this node.
+fn check_cluster_layout(config: &Config, found: &mut Findings) {
+    let own_address = config.address();
     // `peers` may list this node itself. An entry without an id is recognized only by its address. If the address
     // differs, the entry counts as another node here, although it may be this node under another name.
     let others = config.peers.iter().filter(|p| match &p.id {
         Some(id) => *id != config.node_id,
-        None => p.address() != own,
+        None => p.address() != own_address,
     });
-    let mut remote = false;
+    let mut has_remote_peer = false;
     let mut count = 1;
     for peer in others {
         count += 1;
-        remote |= !is_loopback(&peer.host);
+        has_remote_peer |= !is_loopback(&peer.host);
     }
     // Note an even cluster size only if the count is certain, which means that no entry may be this node under another
     // name.
-    let known = config.peers.iter().all(|p| p.id.is_some() || p.address() == own);
-    if known && count % 2 == 0 {
+    let is_count_certain = config.peers.iter().all(|p| p.id.is_some() || p.address() == own_address);
+    if is_count_certain && count % 2 == 0 {
         found.note(
             "peers",
             format!(
@@ -191,7 +200,7 @@ fn peers(config: &Config, found: &mut Findings) {
         );
     }
 
-    if remote && is_loopback(&config.host) {
+    if has_remote_peer && is_loopback(&config.host) {
         found.warn(
             "host",
             format!("is {}, but peers are on other machines: this address is advertised to them, and they would connect to themselves", config.host),
@@ -200,114 +209,94 @@ fn peers(config: &Config, found: &mut Findings) {
 }
 
 /// The first timer that no node can run with, and why.
-fn timer_out_of_bounds(least: u64, most: u64, beat: u64) -> Option<(&'static str, String)> {
-    if beat == 0 {
+fn timer_out_of_bounds(
+    election_min: u64,
+    election_max: u64,
+    heartbeat: u64,
+) -> Option<(&'static str, String)> {
+    if heartbeat == 0 {
         return Some(("heartbeat_interval", "must be at least 1 ms".into()));
     }
-    let all = [("heartbeat_interval", beat), ("election_timeout_min", least), ("election_timeout_max", most)];
+    let all = [
+        ("heartbeat_interval", heartbeat),
+        ("election_timeout_min", election_min),
+        ("election_timeout_max", election_max),
+    ];
     let (key, ms) = all.into_iter().find(|(_, ms)| *ms > MAX_TIMER_MS)?;
     Some((key, format!("is {ms} ms; must be at most {MAX_TIMER_MS} ms")))
 }
 
-fn timers(config: &Config, found: &mut Findings) {
-    let least = config.election_timeout_min;
-    let most = config.election_timeout_max;
-    let beat = config.heartbeat_interval;
-    if let Some((key, why)) = timer_out_of_bounds(least, most, beat) {
+fn check_timers(config: &Config, found: &mut Findings) {
+    let election_min = config.election_timeout_min;
+    let election_max = config.election_timeout_max;
+    let heartbeat = config.heartbeat_interval;
+    if let Some((key, why)) = timer_out_of_bounds(election_min, election_max, heartbeat) {
         return found.fault(key, why);
     }
 
-    if least < 2 * beat {
+    if election_min < 2 * heartbeat {
         found.fault(
             "election_timeout_min",
-            format!("is {least} ms; must be at least twice `heartbeat_interval` ({beat} ms), or every late heartbeat starts an election"),
+            format!("is {election_min} ms; must be at least twice `heartbeat_interval` ({heartbeat} ms), or every late heartbeat starts an election"),
         );
-    } else if least < 3 * beat {
+    } else if election_min < 3 * heartbeat {
         found.warn(
             "heartbeat_interval",
-            format!("is {beat} ms, more than a third of `election_timeout_min` ({least} ms): two late heartbeats start an election"),
+            format!("is {heartbeat} ms, more than a third of `election_timeout_min` ({election_min} ms): two late heartbeats start an election"),
         );
-    } else if least > 10 * beat {
+    } else if election_min > 10 * heartbeat {
         found.warn(
             "heartbeat_interval",
-            format!("is {beat} ms, less than a tenth of `election_timeout_min` ({least} ms): more traffic than failover needs"),
+            format!("is {heartbeat} ms, less than a tenth of `election_timeout_min` ({election_min} ms): more traffic than failover needs"),
         );
     }
 
-    if most <= least {
+    if election_max <= election_min {
         found.fault(
             "election_timeout_max",
-            format!("is {most} ms; must be above `election_timeout_min` ({least} ms)"),
+            format!("is {election_max} ms; must be above `election_timeout_min` ({election_min} ms)"),
         );
-    } else if most < least + least / 2 {
+    } else if election_max < election_min + election_min / 2 {
         found.warn(
             "election_timeout_max",
-            format!("is {most} ms, close to `election_timeout_min` ({least} ms): nodes campaign at the same time and split their votes; twice as long is usual"),
+            format!("is {election_max} ms, close to `election_timeout_min` ({election_min} ms): nodes campaign at the same time and split their votes; twice as long is usual"),
         );
     }
 
-    range(
-        found,
-        "election_timeout_min",
-        least,
-        150,
-        600,
-        "ms",
-        "a slow disk or a busy machine looks like a dead leader",
-        "a dead leader is noticed late",
-    );
-    range(
-        found,
-        "election_timeout_max",
-        most,
-        300,
-        1200,
-        "ms",
-        "a slow disk or a busy machine looks like a dead leader",
-        "a dead leader is noticed late",
-    );
-    range(
-        found,
-        "heartbeat_interval",
-        beat,
-        30,
-        200,
-        "ms",
-        "more traffic than failover needs",
-        "a dead leader is noticed late",
-    );
+    let false_alarm = "a slow disk or a busy machine looks like a dead leader";
+    let needless_traffic = "more traffic than failover needs";
+    warn_if_outside(found, "election_timeout_min", election_min, 150..=600, false_alarm);
+    warn_if_outside(found, "election_timeout_max", election_max, 300..=1200, false_alarm);
+    warn_if_outside(found, "heartbeat_interval", heartbeat, 30..=200, needless_traffic);
 
-    if !beat.is_multiple_of(10) {
+    if !heartbeat.is_multiple_of(10) {
         found.note(
             "heartbeat_interval",
-            format!("is {beat} ms; the clock ticks every 10 ms, so it is rounded up"),
+            format!("is {heartbeat} ms; the clock ticks every 10 ms, so it is rounded up"),
         );
     }
 }
 
-/// Warns of a timer outside its recommended range. `below` and `above` are the consequences on either side.
-#[allow(clippy::too_many_arguments)]
-fn range(
+/// Warns of a timer outside its recommended range. `if_too_short` is the consequence of a value below the range.
+fn warn_if_outside(
     found: &mut Findings,
     key: &'static str,
-    value: u64,
-    least: u64,
-    most: u64,
-    unit: &str,
-    below: &str,
-    above: &str,
+    value_ms: u64,
+    recommended_ms: RangeInclusive<u64>,
+    if_too_short: &str,
 ) {
-    let why = if value < least {
-        below
-    } else if value > most {
-        above
+    let (least, most) = recommended_ms.into_inner();
+    let why = if value_ms < least {
+        if_too_short
+    } else if value_ms > most {
+        "a dead leader is noticed late"
     } else {
         return;
     };
-    found.warn(key, format!("is {value} {unit}; {least} to {most} {unit} are recommended: {why}"));
+    found.warn(key, format!("is {value_ms} ms; {least} to {most} ms are recommended: {why}"));
 }
 
-fn limits(config: &Config, found: &mut Findings) {
+fn check_limits(config: &Config, found: &mut Findings) {
     for (key, value, least) in [
         ("max_batch_size", config.max_batch_size as u64, 1),
         ("max_memory_mb", config.max_memory_mb, 64),
@@ -380,7 +369,7 @@ fn limits(config: &Config, found: &mut Findings) {
     }
 }
 
-fn logs(config: &Config, found: &mut Findings) {
+fn check_logs(config: &Config, found: &mut Findings) {
     if let Err(why) = config.log_format.parse::<otlp::log_format::LogFormat>() {
         found.fault("log_format", why);
     }
@@ -399,11 +388,7 @@ fn logs(config: &Config, found: &mut Findings) {
     }
 }
 
-fn access(config: &Config, found: &mut Findings) {
-    crate::access::check(config, found);
-}
-
-fn database(config: &Config, found: &mut Findings) {
+fn check_database(config: &Config, found: &mut Findings) {
     for (key, value) in &config.db_pragma {
         match key.as_str() {
             "journal_mode" | "synchronous" => found.warn("db_pragma", format!("`{key}` is an SQLite setting and is ignored: DuckDB always syncs its write-ahead log")),
@@ -418,7 +403,8 @@ fn database(config: &Config, found: &mut Findings) {
     }
 }
 
-fn network(config: &Config, found: &mut Findings) {
+/// Warns if other machines can reach the node without authentication.
+fn check_network(config: &Config, found: &mut Findings) {
     let bound = config.bind_host();
     if !config.allow_insecure_network && !config.enable_auth && !bound.is_some_and(is_loopback) {
         // A cluster secret keeps strangers from joining, but not from doing the rest.

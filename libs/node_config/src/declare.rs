@@ -26,7 +26,7 @@ pub enum Reload {
 /// One key of the config.
 #[derive(Debug, Clone, Copy)]
 pub struct Key {
-    /// Its name in the file.
+    /// The key's name in the config file.
     pub name: &'static str,
     /// The key's section in the documentation.
     pub section: &'static str,
@@ -38,12 +38,12 @@ pub struct Key {
     pub reload: Reload,
     /// The recommended values; empty if there is nothing to recommend.
     pub recommended: &'static str,
-    /// What it means.
+    /// The key's description in the documentation.
     pub meaning: &'static str,
 }
 
 impl Key {
-    /// The name in the environment.
+    /// The name of the environment variable that sets this key.
     pub fn env(&self) -> String {
         variable(self.name)
     }
@@ -55,10 +55,13 @@ fn variable(key: &str) -> String {
 
 /// A type that a key may have.
 pub(super) trait KeyType: DeserializeOwned {
+    /// The value of [`Key::kind`] for keys of this type.
     const KIND: &'static str;
+    /// The value of [`Key::text`] for keys of this type.
     const TEXT: bool = false;
 }
 
+// Implements `KeyType` from lines of the form `type: KIND;` or `type: KIND, TEXT;`.
 macro_rules! key_types {
     ($($kind:ty: $name:literal $(, $text:literal)?;)+) => {
         $(impl KeyType for $kind {

@@ -18,7 +18,7 @@ pub fn effective(config: &Config) -> Map<String, Value> {
     map
 }
 
-/// Removes the secrets in a document.
+/// Replaces the secrets in `value`, at any depth. `key` is the name under which `value` is stored.
 pub fn remove_secrets(key: &str, value: &mut Value) {
     match value {
         Value::Null => {}

@@ -13,7 +13,7 @@ use std::ffi::OsString;
 /// What the names of our variables begin with.
 pub const PREFIX: &str = "HOLDFAST_";
 /// What follows the prefix in the variables of clients and workers.
-const OF_CLIENTS: [&str; 6] = ["COORDINATORS", "TOKEN", "TOKEN_FILE", "CA", "MONITOR_CA", "PROFILE"];
+const CLIENT_VARIABLES: [&str; 6] = ["COORDINATORS", "TOKEN", "TOKEN_FILE", "CA", "MONITOR_CA", "PROFILE"];
 
 /// The variables of a process, by name.
 pub type Environment = BTreeMap<String, String>;
@@ -28,6 +28,9 @@ pub fn of_this_process() -> Environment {
 ///
 /// A value that reads as a JSON number, boolean, list or object is taken as that, unless the key's value is text
 /// (a node id of `7` stays text). An empty variable sets nothing.
+///
+/// `has_file` says whether a config file was given. Each entry that is added to `warnings` is the name of a variable or
+/// key, and the warning about it.
 pub fn overlay(
     object: &mut Map<String, Value>,
     environment: &Environment,
@@ -38,12 +41,13 @@ pub fn overlay(
     for key in KEYS {
         // Without a config file, the key's name also works without the prefix.
         let bare = (!has_file).then(|| key.name.to_uppercase());
-        let set = [Some(key.env()), bare].into_iter().flatten().find_map(|name| {
+        let first_set = [Some(key.env()), bare].into_iter().flatten().find_map(|name| {
             let value = environment.get(&name)?;
-            (!unquoted(value).is_empty() && !is_of_a_service(&name, value)).then_some((name, value))
+            (!unquoted(value).is_empty() && !is_service_variable(&name, value)).then_some((name, value))
         });
-        let Some((name, literal)) = set else { continue };
+        let Some((name, literal)) = first_set else { continue };
 
+        // `literal` is the variable's value as it is, and `text` is the value without surrounding quotes.
         let text = unquoted(literal);
         let value = match serde_json::from_str::<Value>(text) {
             Ok(value) if !key.text && !value.is_string() && !value.is_null() => value,
@@ -69,7 +73,7 @@ pub fn overlay(
     // A node id keeps its quotes if the data directory was created with them. Otherwise the node's id would change.
     if let Some(literal) = sources.get("node_id").map(|name| &environment[name])
         && literal != unquoted(literal)
-        && was_founded_as(literal, object)
+        && data_dir_has_node_id(literal, object)
     {
         warnings.push((
             "node_id".into(),
@@ -81,7 +85,7 @@ pub fn overlay(
 }
 
 /// True if `identity.json` in the config's data directory contains exactly this node id.
-fn was_founded_as(node_id: &str, config: &Map<String, Value>) -> bool {
+fn data_dir_has_node_id(node_id: &str, config: &Map<String, Value>) -> bool {
     let data_dir = config.get("data_dir").and_then(Value::as_str).unwrap_or_default();
     let identity = std::fs::read_to_string(format!("{data_dir}/identity.json")).unwrap_or_default();
     identity.contains(&Value::from(node_id).to_string())
@@ -92,30 +96,32 @@ fn was_founded_as(node_id: &str, config: &Map<String, Value>) -> bool {
 pub(super) fn ignored(environment: &Environment, has_file: bool) -> Vec<Remark> {
     let known: Vec<String> = KEYS.iter().map(|key| key.name.to_owned()).collect();
     let warn = |key: String, text: String| Remark { grade: Grade::Warning, key, text };
-    let mut of_services = Vec::new();
+    let mut service_variables = Vec::new();
     let mut remarks = Vec::new();
     for (name, value) in environment {
-        let rest = name.strip_prefix(PREFIX);
-        let key = rest.unwrap_or(name).to_lowercase();
+        let after_prefix = name.strip_prefix(PREFIX);
+        let key = after_prefix.unwrap_or(name).to_lowercase();
         let is_key = known.contains(&key);
         // A name without the prefix can set a key only if there is no config file.
-        let looks_like_ours = rest.is_some() || is_key && !has_file;
-        if is_of_a_service(name, value) && looks_like_ours {
-            of_services.push(name.clone());
-        } else if let Some(rest) = rest.filter(|rest| !is_key && !OF_CLIENTS.contains(rest))
-            && let Some(meant) = nearest(&rest.to_lowercase(), &known)
+        let looks_like_ours = after_prefix.is_some() || (is_key && !has_file);
+        if is_service_variable(name, value) && looks_like_ours {
+            service_variables.push(name.clone());
+        } else if let Some(after_prefix) = after_prefix
+            && !is_key
+            && !CLIENT_VARIABLES.contains(&after_prefix)
+            && let Some(meant) = nearest(&after_prefix.to_lowercase(), &known)
         {
             let text = format!("sets no key; did you mean `{PREFIX}{}`?", meant.to_uppercase());
             remarks.push(warn(name.clone(), text));
         }
     }
 
-    if !of_services.is_empty() {
-        let verb = if of_services.len() == 1 { "is" } else { "are" };
+    if !service_variables.is_empty() {
+        let verb = if service_variables.len() == 1 { "is" } else { "are" };
         let text = format!(
             "{verb} ignored: Kubernetes sets such variables for a Service; `enableServiceLinks: false` in the pod's spec turns them off"
         );
-        remarks.push(warn(of_services.join("`, `"), text));
+        remarks.push(warn(service_variables.join("`, `"), text));
     }
     remarks
 }
@@ -123,7 +129,7 @@ pub(super) fn ignored(environment: &Environment, has_file: bool) -> Vec<Remark> 
 /// True if Kubernetes has set this variable for a Service. It describes each Service to every pod of the namespace, in
 /// variables that begin with the Service's name. A Service called `holdfast` causes
 /// `HOLDFAST_PORT=tcp://10.0.0.1:8080`.
-fn is_of_a_service(name: &str, value: &str) -> bool {
+fn is_service_variable(name: &str, value: &str) -> bool {
     let is_url = || ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme));
     name.ends_with("_SERVICE_HOST")
         || name.contains("_SERVICE_PORT")

@@ -18,7 +18,7 @@ pub struct Unique<V>(pub BTreeMap<String, V>);
 
 impl<'de, V: Deserialize<'de>> Deserialize<'de> for Unique<V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Keys(PhantomData)).map(Unique)
+        deserializer.deserialize_map(UniqueKeysVisitor(PhantomData)).map(Unique)
     }
 }
 
@@ -50,9 +50,9 @@ pub(crate) fn alternatives<'de, D: Deserializer<'de>>(
 }
 
 /// The visitor for [`Unique`].
-struct Keys<V>(PhantomData<V>);
+struct UniqueKeysVisitor<V>(PhantomData<V>);
 
-impl<'de, V: Deserialize<'de>> Visitor<'de> for Keys<V> {
+impl<'de, V: Deserialize<'de>> Visitor<'de> for UniqueKeysVisitor<V> {
     type Value = BTreeMap<String, V>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -90,11 +90,13 @@ impl Work {
     }
 }
 
+/// Keeps the first [`MAX_NAMED_WORKERS`] entries of a list.
 fn cut_list<T>(list: &mut Vec<T>) {
     list.truncate(MAX_NAMED_WORKERS);
     list.shrink_to_fit();
 }
 
+/// Shortens a text to one line of at most [`MAX_TEXT_CHARS`] characters.
 fn cut_text(text: &mut String) {
     *text = crate::name::one_line(text, MAX_TEXT_CHARS);
 }

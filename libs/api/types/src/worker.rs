@@ -11,6 +11,9 @@
 //! A worker id belongs to one process at a time. Each process identifies itself in every call, in the field `instance`.
 //! If a second process registers under the same worker id, it is refused with `worker_id_taken` until the first one has
 //! stopped, or has been silent for two heartbeats.
+//!
+//! A *trait* is one label, resource or task type as text, such as `os=linux`. When no worker fits a task, [`misfit`]
+//! compares the traits of the task with those of the workers.
 
 use crate::Problem;
 use crate::task::{ReportedStatus, Requirements, TaskState};
@@ -103,6 +106,7 @@ pub struct Register {
     pub host: Option<String>,
 }
 
+/// The task types of a worker that registers without naming any.
 fn default_types() -> Vec<String> {
     vec!["command".into(), "noop".into()]
 }
@@ -415,7 +419,7 @@ pub fn misfit(kind: &str, requirements: &Requirements, workers: &[WorkerRecord])
         .iter()
         .filter(is_running)
         .map(|worker| (likeness(&wanted_traits, worker), worker))
-        .max_by(|a, b| a.0.total_cmp(&b.0));
+        .max_by(|(one_score, _), (other_score, _)| one_score.total_cmp(other_score));
     let Some((_, closest)) = closest else { return Some("no worker is running".to_owned()) };
 
     let shown_traits = most_relevant_traits(&wanted_traits, closest);
@@ -469,21 +473,21 @@ fn traits_of_task(kind: &str, requirements: &Requirements) -> Vec<String> {
     let labels = |set: &BTreeMap<String, String>| -> Vec<String> {
         set.iter().map(|(key, value)| format!("{key}={value}")).collect()
     };
-    let mut wanted = labels(&requirements.labels);
+    let mut traits = labels(&requirements.labels);
 
     let choices: Vec<String> = requirements.any_of.iter().map(|set| labels(set).join("+")).collect();
     match &choices[..] {
         [] => {}
-        [only] => wanted.push(only.clone()),
-        several => wanted.push(format!("one of {}", several.join(" | "))),
+        [only] => traits.push(only.clone()),
+        several => traits.push(format!("one of {}", several.join(" | "))),
     }
-    wanted.extend(requirements.resources.iter().map(|(key, amount)| format!("{key}={amount}")));
+    traits.extend(requirements.resources.iter().map(|(key, amount)| format!("{key}={amount}")));
 
     // A default type is worth naming only if the task requires nothing else.
-    if wanted.is_empty() || !default_types().iter().any(|known| known == kind) {
-        wanted.push(format!("type {kind}"));
+    if traits.is_empty() || !default_types().iter().any(|known| known == kind) {
+        traits.push(format!("type {kind}"));
     }
-    wanted
+    traits
 }
 
 /// Lists a worker's *traits*: its labels, its resources and, unless they are the default ones, its task types.

@@ -50,13 +50,13 @@ async fn ask(stream: &mut TcpStream, path: &str) -> String {
 #[test]
 fn clients_leave_descriptors_for_files_and_peers() {
     for descriptors in [64, 160, 256, 1_024, 4_096, 65_536] {
-        let Share { most, reserve } = Share::of(descriptors);
+        let Capacity { most, reserve } = Capacity::for_descriptors(descriptors);
         // Each client may cost a second one; the Prometheus port has its own share.
         let taken = (2 * most + reserve + most.min(64) + reserve) as u64;
         assert!(most >= 8 && taken + (descriptors / 2).min(128) <= descriptors, "{descriptors}: {most}");
     }
-    assert!(Share::of(65_536).most >= 10_000, "the default of a coordinator");
-    assert_eq!(Share::of(u64::MAX).reserve, RESERVE);
+    assert!(Capacity::for_descriptors(65_536).most >= 10_000, "the default of a coordinator");
+    assert_eq!(Capacity::for_descriptors(u64::MAX).reserve, RESERVE);
 }
 
 #[test]
@@ -152,7 +152,7 @@ async fn oversized_heads_are_refused() {
 #[tokio::test]
 async fn a_slow_head_is_cut_off_and_an_idle_connection_is_not() {
     let head_limit = Duration::from_millis(200);
-    let limits = Limits { head: head_limit, ..LIMITS };
+    let limits = Timeouts { head: head_limit, ..TIMEOUTS };
     let (mut client, server) = tokio::io::duplex(1024);
     let limit = Limit::new(1);
     let router = Router::new().route("/", get(|| async { "served" }));
@@ -192,7 +192,7 @@ fn answering(
     pipe_bytes: usize,
     tls: Option<Tls>,
 ) -> (tokio::io::DuplexStream, Arc<Limit>, tokio::task::JoinHandle<()>) {
-    let limits = Limits { write: Duration::from_millis(200), ..LIMITS };
+    let limits = Timeouts { write: Duration::from_millis(200), ..TIMEOUTS };
     let (client, server) = tokio::io::duplex(pipe_bytes);
     let limit = Limit::new(1);
     let router = Router::new().route("/", get(move || async move { "s".repeat(bytes) }));

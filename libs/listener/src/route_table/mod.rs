@@ -19,13 +19,13 @@ pub type SchemaOf = fn(&mut Vec<(String, RefOr<Schema>)>) -> RefOr<Schema>;
 /// The content of a request's or a response's body.
 #[derive(Clone, Copy)]
 pub enum Content {
-    /// Nothing.
+    /// There is no body.
     Empty,
-    /// JSON of a type.
+    /// JSON of the type whose schema this function gives.
     Json(SchemaOf),
     /// JSON of any shape.
     AnyJson,
-    /// Something else, by its content type.
+    /// A body of this content type, which is not JSON.
     Other(&'static str),
 }
 
@@ -34,7 +34,7 @@ pub enum Content {
 pub struct Body {
     /// The body's content.
     pub content: Content,
-    /// May it be left out?
+    /// False if the body may be left out.
     pub required: bool,
 }
 
@@ -57,6 +57,7 @@ pub struct Route<S> {
     pub errors: Vec<ErrorCode>,
     /// The handler that serves the route.
     pub handler: MethodRouter<S>,
+    /// The same method as `method`, in the form that the router needs.
     filter: MethodFilter,
 }
 
@@ -137,31 +138,31 @@ pub trait Describe<S>: Sized {
     /// The route that is described.
     fn route_mut(&mut self) -> &mut Route<S>;
 
-    /// The parameters of its query.
+    /// Adds the fields of `T` as the parameters of the route's query.
     fn query<T: IntoParams>(mut self) -> Self {
         self.route_mut().params.extend(T::into_params(|| Some(ParameterIn::Query)));
         self
     }
 
-    /// A JSON body that has to be there.
+    /// Declares that the request must have a JSON body of type `T`.
     fn takes<T: ToSchema>(mut self) -> Self {
         self.route_mut().body = Some(Body { content: Content::Json(schema_of::<T>), required: true });
         self
     }
 
-    /// A JSON body that may be left out.
+    /// Declares that the request may have a JSON body of type `T`.
     fn may_take<T: ToSchema>(mut self) -> Self {
         self.route_mut().body = Some(Body { content: Content::Json(schema_of::<T>), required: false });
         self
     }
 
-    /// A JSON body of any shape.
+    /// Declares that the request must have a JSON body, of any shape.
     fn takes_json(mut self) -> Self {
         self.route_mut().body = Some(Body { content: Content::AnyJson, required: true });
         self
     }
 
-    /// A body of this content type, which is not JSON.
+    /// Declares that the request must have a body of this content type, which is not JSON.
     fn takes_bytes(mut self, content_type: &'static str) -> Self {
         self.route_mut().body = Some(Body { content: Content::Other(content_type), required: true });
         self
@@ -188,7 +189,7 @@ pub trait Describe<S>: Sized {
 /// Returns a reference to the schema of `T`. Adds that schema to `all`, with the schemas that it refers to.
 pub fn schema_of<T: ToSchema>(all: &mut Vec<(String, RefOr<Schema>)>) -> RefOr<Schema> {
     let name = T::name().into_owned();
-    if !all.iter().any(|(had, _)| *had == name) {
+    if !all.iter().any(|(known, _)| *known == name) {
         all.push((name.clone(), T::schema()));
         T::schemas(all);
     }

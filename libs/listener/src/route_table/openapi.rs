@@ -49,7 +49,9 @@ pub struct Terms {
 #[derive(Default)]
 pub struct Document {
     paths: Paths,
+    /// The named schemas that the routes refer to. A name may appear more than once.
     schemas: Vec<(String, RefOr<Schema>)>,
+    /// The name of each group of routes, with its description.
     tags: BTreeMap<&'static str, Option<&'static str>>,
 }
 
@@ -84,10 +86,11 @@ impl Document {
         }
         if let Some(body) = &route.body {
             let required = if body.required { Required::True } else { Required::False };
-            let content = content(body.content, &mut self.schemas);
-            let built =
-                content.into_iter().fold(RequestBodyBuilder::new(), |b, (kind, c)| b.content(kind, c));
-            operation = operation.request_body(Some(built.required(Some(required)).build()));
+            let mut request_body = RequestBodyBuilder::new();
+            if let Some((content_type, content)) = describe_content(body.content, &mut self.schemas) {
+                request_body = request_body.content(content_type, content);
+            }
+            operation = operation.request_body(Some(request_body.required(Some(required)).build()));
         }
 
         operation = if terms.needs_token {
@@ -168,6 +171,8 @@ fn method_of<S>(route: &Route<S>) -> HttpMethod {
     }
 }
 
+/// Describes a route's responses: the regular ones, and one for each other status in `errors`. `problem` is the schema
+/// of an error's body.
 fn responses<S>(
     route: &Route<S>,
     errors: &[ErrorCode],
@@ -175,21 +180,23 @@ fn responses<S>(
     schemas: &mut Vec<(String, RefOr<Schema>)>,
 ) -> utoipa::openapi::Responses {
     let mut all = ResponsesBuilder::new();
-    let mut said = BTreeSet::new();
+    let mut described_statuses = BTreeSet::new();
     for (status, what, _) in &route.answers {
-        if !said.insert(*status) {
+        if !described_statuses.insert(*status) {
             continue;
         }
         // One status may be listed several times, with different content types. They form one response.
-        let forms = route.answers.iter().filter(|(other, _, _)| other == status);
-        let built = forms
-            .filter_map(|(_, _, given)| content(*given, schemas))
-            .fold(ResponseBuilder::new().description(*what), |r, (kind, c)| r.content(kind, c));
-        all = all.response(status.to_string(), built.build());
+        let mut response = ResponseBuilder::new().description(*what);
+        for (_, _, variant) in route.answers.iter().filter(|(other, _, _)| other == status) {
+            if let Some((content_type, content)) = describe_content(*variant, schemas) {
+                response = response.content(content_type, content);
+            }
+        }
+        all = all.response(status.to_string(), response.build());
     }
 
     for (status, codes) in by_status(errors) {
-        if said.contains(&status) {
+        if described_statuses.contains(&status) {
             continue;
         }
         let what =
@@ -202,6 +209,7 @@ fn responses<S>(
     all.build()
 }
 
+/// Groups error codes by their HTTP status, without duplicates.
 fn by_status(errors: &[ErrorCode]) -> BTreeMap<u16, Vec<ErrorCode>> {
     let mut by_status: BTreeMap<u16, Vec<ErrorCode>> = BTreeMap::new();
     for code in errors {
@@ -213,7 +221,8 @@ fn by_status(errors: &[ErrorCode]) -> BTreeMap<u16, Vec<ErrorCode>> {
     by_status
 }
 
-fn content(
+/// Returns the content type and the OpenAPI description of a body, or `None` for an empty body.
+fn describe_content(
     content: Content,
     schemas: &mut Vec<(String, RefOr<Schema>)>,
 ) -> Option<(&'static str, utoipa::openapi::Content)> {
@@ -224,7 +233,7 @@ fn content(
     };
     let (kind, schema) = match content {
         Content::Empty => return None,
-        Content::Json(of) => ("application/json", of(schemas)),
+        Content::Json(add_schema) => ("application/json", add_schema(schemas)),
         Content::AnyJson => ("application/json", any()),
         Content::Other(kind) => {
             (kind, RefOr::T(Schema::Object(ObjectBuilder::new().schema_type(Type::String).build())))
@@ -247,6 +256,7 @@ fn operation_id<S>(route: &Route<S>) -> String {
     format!("{}_{path}", route.method.to_ascii_lowercase())
 }
 
+/// Returns the names of a path's parameters, such as `id` for `/api/tasks/{id}`.
 fn path_parameters(path: &str) -> Vec<String> {
     path.split('/').filter_map(|part| Some(part.strip_prefix('{')?.strip_suffix('}')?.to_owned())).collect()
 }
