@@ -137,7 +137,8 @@ impl ListCommand {
             (tone(task.state), cells)
         });
         let header = ["TASK", "TYPE", "STATE", "PRIO", "TRY", "WORKER", "CREATED", "ERROR"];
-        print::table_of_states(header, 2, rows);
+        let state_column = 2;
+        print::table_of_states(header, state_column, rows);
 
         if let Some(next) = next {
             print::say(&format!("there are more: --after {next}"));
@@ -166,14 +167,14 @@ impl ListCommand {
 /// Returns the task with this id, or else the only task whose id begins with it.
 async fn find(client: &Client, id: &str) -> Result<TaskRecord, CliError> {
     let path = |id: &str| format!("/api/tasks/{}", percent_encode(id));
-    let unknown = match crate::history_read::get(client, &path(id)).await {
+    let not_found_error = match crate::history_read::get(client, &path(id)).await {
         Err(CliError::Client(error)) if error.code() == Some(api::ErrorCode::UnknownTask) => error,
         found => return found,
     };
 
     // A node of an earlier release refuses the search, which then counts as having found nothing.
     let ids = ids_with_prefix(client, id).await.unwrap_or_default();
-    let full_id = id_prefix::only(id, &ids, unknown.into())?;
+    let full_id = id_prefix::only(id, &ids, not_found_error.into())?;
     crate::history_read::get(client, &path(&full_id)).await
 }
 
@@ -183,14 +184,15 @@ async fn find(client: &Client, id: &str) -> Result<TaskRecord, CliError> {
 async fn ids_with_prefix(client: &Client, prefix: &str) -> Result<BTreeSet<String>, CliError> {
     let prefix = percent_encode(prefix);
     let mut ids = BTreeSet::new();
-    for list in ["tasks", "results"] {
-        let mut after = String::new();
+    for route in ["tasks", "results"] {
+        let mut after_parameter = String::new();
         while ids.len() < 2 {
-            let path = format!("/api/{list}?id_prefix={prefix}&limit={}{after}", id_prefix::MAX_LISTED);
+            let path =
+                format!("/api/{route}?id_prefix={prefix}&limit={}{after_parameter}", id_prefix::MAX_LISTED);
             let page: TaskPage = crate::history_read::get(client, &path).await?;
             ids.extend(page.tasks.into_iter().map(|task| task.task_id));
             let Some(next) = page.next else { break };
-            after = format!("&after={}", percent_encode(&next));
+            after_parameter = format!("&after={}", percent_encode(&next));
         }
     }
     Ok(ids)
@@ -259,9 +261,10 @@ fn show_attempts(task: &TaskRecord) {
         (attempt_tone(attempt.outcome), cells)
     });
     let header = ["TRY", "WORKER", "TOKEN", "ASSIGNED", "STARTED", "FINISHED", "OUTCOME", "ERROR"];
+    let outcome_column = 6;
 
     print::out("");
-    print::table_of_states(header, 6, rows);
+    print::table_of_states(header, outcome_column, rows);
 }
 
 fn attempt_tone(outcome: Option<AttemptOutcome>) -> Tone {
@@ -315,6 +318,7 @@ impl RetryCommand {
             limit: Some(RETRY_MAX),
         };
 
+        // One request retries at most `RETRY_MAX` tasks, so it is repeated until none are left.
         let mut retried = 0;
         loop {
             let answer = retry_many(&client, &filter).await?;
@@ -355,7 +359,7 @@ impl ManyCommand {
         let client = self.cluster.client()?.without_waiting_for_quorum();
 
         let mut answers = Vec::new();
-        let mut code = 0;
+        let mut exit_code = 0;
         for task_id in &self.task_ids {
             let path = format!("/api/tasks/{}/{verb}", percent_encode(task_id));
             match client.post::<_, TaskStanding>(&path, &json!({}), repeat).await {
@@ -368,7 +372,7 @@ impl ManyCommand {
                 }
                 Err(error) => {
                     let error = CliError::from(error);
-                    code = code.max(error.exit_code());
+                    exit_code = exit_code.max(error.exit_code());
                     answers.push(json!({ "task_id": task_id, "error": error.to_string() }));
                     if !self.cluster.json {
                         print::say(&format!("{task_id}: {error}"));
@@ -383,6 +387,6 @@ impl ManyCommand {
         if self.cluster.json {
             print::json(&json!({ "tasks": answers }));
         }
-        Ok(code)
+        Ok(exit_code)
     }
 }

@@ -21,7 +21,9 @@ use triage::verdict::{IncidentSummary, MonitorAnswer, Verdict};
 use triage::{Cause, Observer, Scraper, Severity};
 
 const DEFAULT_MONITOR: &str = "http://127.0.0.1:8090";
+/// The variable that stands for `--monitor-ca`.
 pub const CA_VARIABLE: &str = "HOLDFAST_MONITOR_CA";
+/// The variable that stands for `--monitor-token-file`.
 pub const TOKEN_FILE_VARIABLE: &str = "HOLDFAST_MONITOR_TOKEN_FILE";
 /// How long the monitor, or a node, may take to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
@@ -118,29 +120,31 @@ pub async fn ask_monitor(
     ids: &[String],
     addresses: &[String],
 ) -> Result<SourcedVerdict, String> {
-    let shown = program::input::without_credentials(url);
-    let proxy = client::http::proxy_note(url);
-    let failed = |why: String| format!("the monitor at {shown} {why}{proxy}");
+    let shown_url = program::input::without_credentials(url);
+    let proxy_note = client::http::proxy_note(url);
+    let describe_failure = |why: String| format!("the monitor at {shown_url} {why}{proxy_note}");
 
     let builder = access.builder(url.starts_with("https")).map_err(|e| e.to_string())?;
     let http = builder.timeout(ANSWER_LIMIT).build().map_err(|e| e.to_string())?;
     let request = access.authorize(http.get(format!("{url}/api/incidents")));
 
     let response = request.send().await.map_err(|error| {
-        failed(crate::incidents::tls_fault(&error).unwrap_or_else(|| "does not answer".into()))
+        describe_failure(crate::incidents::tls_fault(&error).unwrap_or_else(|| "does not answer".into()))
     })?;
     if let Some(why) = crate::incidents::refusal(&response, "--monitor-token-file") {
-        return Err(failed(why));
+        return Err(describe_failure(why));
     }
 
     let answer: MonitorAnswer = client::body::json(response)
         .await
-        .map_err(|_| failed("gives an answer that can't be read".into()))?;
+        .map_err(|_| describe_failure("gives an answer that can't be read".into()))?;
     let monitor_faults = answer.monitor_faults.clone();
+    // This command knows a cluster id only if a node has answered it.
     let is_blind = answer.sees_no_cluster() && !ids.is_empty();
     let limits = answer.limits.as_ref().map(Limits::with_changes);
 
-    let verdict = answer.verdict_on(ids, addresses).map_err(failed)?;
+    let verdict = answer.verdict_on(ids, addresses).map_err(describe_failure)?;
+    // Fill in the facts that a monitor of an earlier release leaves out.
     let verdict = triage::evidence::released::verdict(verdict, &[], jiff::Timestamp::now());
     Ok(SourcedVerdict {
         verdict,
@@ -212,24 +216,24 @@ impl SourcedVerdict {
     /// Chooses the monitor's verdict, or else the verdict of the command's own `round`.
     ///
     /// A blind monitor's incidents are added to the command's own verdict, because they say why the monitor is blind.
-    pub fn best(of_monitor: Result<Self, String>, round: &Round) -> Self {
-        let blind = match of_monitor {
+    pub fn best(monitor_answer: Result<Self, String>, round: &Round) -> Self {
+        let from_blind_monitor = match monitor_answer {
             Ok(found) if found.is_blind => found,
             Ok(found) => return found,
             Err(why) => return SourcedVerdict::own(round, why),
         };
 
-        let mut own = SourcedVerdict::own(round, "the monitor gets no node's report".into());
-        for mut incident in blind.verdict.incidents {
-            let is_known = own.verdict.incidents.iter().any(|known| known.cause == incident.cause);
+        let mut combined = SourcedVerdict::own(round, "the monitor gets no node's report".into());
+        for mut incident in from_blind_monitor.verdict.incidents {
+            let is_known = combined.verdict.incidents.iter().any(|known| known.cause == incident.cause);
             if !is_known {
                 attribute_to_monitor(&mut incident);
-                own.verdict.incidents.push(incident);
+                combined.verdict.incidents.push(incident);
             }
         }
 
-        own.verdict.next_step = own.verdict.next_step.or(blind.verdict.next_step);
-        SourcedVerdict { monitor_faults: blind.monitor_faults, ..own }
+        combined.verdict.next_step = combined.verdict.next_step.or(from_blind_monitor.verdict.next_step);
+        SourcedVerdict { monitor_faults: from_blind_monitor.monitor_faults, ..combined }
     }
 
     /// Makes the verdict of the command's own `round`. `monitor_error` says why the monitor's verdict is not used.

@@ -86,9 +86,11 @@ impl WorkerCommand {
         // The process id tells this process from a second one that is waiting for the same worker id.
         let place = std::process::id().to_string();
         let origin = Origin { service: SERVICE, name: worker_id.clone(), place, node_id: None };
-        let export = Export::from_environment(&origin, 0.0);
+        let sampling_ratio = 0.0;
+        let export = Export::from_environment(&origin, sampling_ratio);
         otlp::log_format::init(&export, SERVICE, false).map_err(CliError::Usage)?;
 
+        // Keep the tasks from reading the worker's token out of its memory.
         worker::secrets::close_memory();
         let outcome = self.work(worker_id, &export).await;
         export.shutdown(FLUSH_LIMIT).await;
@@ -112,6 +114,7 @@ impl WorkerCommand {
             [("--token-file", self.cluster.token_file.as_deref()), ("--ca", self.cluster.ca.as_deref())];
         client::files::wait_for(files).await;
 
+        // Keep checking whether the worker would start again after a reboot.
         program::checks::repeat(|| program::checks::reboot::publish("the worker"));
         let client = self.cluster.client()?;
         let shutdown = Shutdown::from_signals(self.drain_seconds.map(Duration::from_secs))
@@ -126,6 +129,7 @@ impl WorkerCommand {
 
         let mut labels = BTreeMap::from_iter(self.labels);
         if let Some((key, value)) = self.only_label {
+            // `ONLY_LABEL` names the label that a task must require in order to run on this worker.
             labels.insert(ONLY_LABEL.to_owned(), key.clone());
             labels.insert(key, value);
         }

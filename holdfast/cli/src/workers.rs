@@ -51,19 +51,20 @@ impl WorkersCommand {
     pub async fn run(self) -> Result<u8, CliError> {
         let path =
             |worker: &str, verb: &str| format!("/api/workers/{}/{verb}", program::percent_encode(worker));
-        let by = Some(super::maintenance::author());
+        let author = Some(super::maintenance::author());
 
         match self {
             WorkersCommand::List { cluster } => list(&cluster).await?,
             WorkersCommand::Hold { cluster, worker, why } => {
                 let message =
                     format!("worker {worker} is held until you release it; its running tasks finish");
-                send_change(&cluster, &path(&worker, "hold"), &HoldWorker { by, why }, &message).await?;
+                send_change(&cluster, &path(&worker, "hold"), &HoldWorker { by: author, why }, &message)
+                    .await?;
                 warn_if_none_is_active(&cluster).await?;
             }
             WorkersCommand::Release { cluster, worker } => {
                 let message = format!("worker {worker} is released");
-                let body = HoldWorker { by, why: None };
+                let body = HoldWorker { by: author, why: None };
                 send_change(&cluster, &path(&worker, "release"), &body, &message).await?;
             }
             WorkersCommand::AutoHold { cluster, state } => {
@@ -112,6 +113,7 @@ async fn send_change(
 async fn list(cluster: &ClusterArgs) -> Result<(), CliError> {
     let client = cluster.client()?;
     let WorkerList { workers } = client.get("/api/workers").await?;
+    // `Work` has the holds, and what the cluster has found out about bad workers.
     let work: Work = match client.get("/api/work").await {
         // A node of an earlier release can't hold workers.
         Err(error) if error.code() == Some(ErrorCode::UnknownEndpoint) => Work::default(),
@@ -127,7 +129,12 @@ async fn list(cluster: &ClusterArgs) -> Result<(), CliError> {
         print::out("no worker is registered; run `holdfast worker` on a host that can run your tasks");
     } else {
         let rows = workers.iter().map(|worker| (tone(worker.state), row(worker)));
-        print::table_of_states(["WORKER", "STATE", "SLOTS", "HOST", "LABELS AND RESOURCES"], 1, rows);
+        let state_column = 1;
+        print::table_of_states(
+            ["WORKER", "STATE", "SLOTS", "HOST", "LABELS AND RESOURCES"],
+            state_column,
+            rows,
+        );
     }
 
     // An empty line separates the notes from the table.

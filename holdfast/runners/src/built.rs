@@ -11,15 +11,15 @@ use std::time::Duration;
 use trees::{Role, Root, Selection};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// Our folder in a target folder.
+/// The name of Holdfast's own folder inside a target folder.
 pub const OWN_FOLDER: &str = "holdfast";
 /// Files that cargo puts at the top of a target folder.
-const AT_THE_TOP: [&str; 2] = ["CACHEDIR.TAG", ".rustc_info.json"];
-/// Makes the folder of `CARGO_TARGET_TMPDIR` exist on the worker, without sending what is in it.
-const IN_TEMPORARY_FOLDER: &str = "tmp/.keep";
+const TARGET_FOLDER_MARKERS: [&str; 2] = ["CACHEDIR.TAG", ".rustc_info.json"];
+/// An empty file that makes the folder of `CARGO_TARGET_TMPDIR` exist on the worker, without sending what is in it.
+const TEMPORARY_FOLDER_PLACEHOLDER: &str = "tmp/.keep";
 /// How much of a program is searched for the names of the libraries that it loads. They stand near the file's start.
 const HEAD_BYTES: u64 = 1 << 20;
-/// A list or description that no run has used for this long is deleted.
+/// A file that [`keep`] has written is deleted once no run has used it for this long.
 const KEPT_FOR: Duration = Duration::from_secs(7 * 86_400);
 
 /// What a build has left for the tests.
@@ -37,53 +37,80 @@ impl Built {
     /// Returns a root for each target folder, and one for the toolchain's standard library if a test program loads it.
     pub fn roots(self) -> io::Result<Vec<Root>> {
         let mut roots = Vec::new();
+        roots.extend(self.standard_library_root());
+        for (folder, paths) in self.files_by_target_folder() {
+            roots.push(target_folder_root(folder, paths)?);
+        }
+        Ok(roots)
+    }
+
+    /// Returns the root with the toolchain's standard library, if a test program loads that library.
+    ///
+    /// The tests of a procedural macro do, for example.
+    fn standard_library_root(&self) -> Option<Root> {
+        if !self.test_programs.iter().any(|program| loads_standard_library(program)) {
+            return None;
+        }
+
+        for folder in &self.library_folders {
+            if target_folder_of(folder).is_some() {
+                continue;
+            }
+            let std_names: Vec<PathBuf> =
+                libraries_in(folder).filter(|name| name.to_string_lossy().starts_with("libstd-")).collect();
+            if !std_names.is_empty() {
+                return Some(Root::new(folder, Role::Programs, Selection::Named(std_names)));
+            }
+        }
+        None
+    }
+
+    /// Returns the shared libraries that the build has made and that the tests may load.
+    fn built_libraries(&self) -> Vec<PathBuf> {
+        let mut libraries = Vec::new();
+        for folder in &self.library_folders {
+            // The libraries beside the test programs are procedural macros, which only the compiler loads.
+            let is_beside_programs =
+                self.test_programs.iter().any(|program| program.parent() == Some(folder));
+            if target_folder_of(folder).is_some() && !is_beside_programs {
+                libraries.extend(libraries_in(folder).map(|name| folder.join(name)));
+            }
+        }
+        libraries
+    }
+
+    /// Returns the files to send from each target folder, as paths relative to that folder.
+    fn files_by_target_folder(&self) -> BTreeMap<PathBuf, BTreeSet<PathBuf>> {
+        // If a test program is in no target folder, the program's own folder serves as one.
         let mut by_target: BTreeMap<PathBuf, BTreeSet<PathBuf>> = BTreeMap::new();
         for program in &self.test_programs {
             let folder = target_folder_of(program).or(program.parent()).unwrap_or(program);
             by_target.entry(folder.to_owned()).or_default();
         }
 
-        // The tests of a procedural macro, for example, load the toolchain's standard library.
-        let loads_std = self.test_programs.iter().any(|program| loads_standard_library(program));
-        let mut libraries = Vec::new();
-        for folder in &self.library_folders {
-            let names = libraries_in(folder);
-            if target_folder_of(folder).is_some() {
-                // Skip the folder that holds the test programs. Its libraries are procedural macros, which only the
-                // compiler loads.
-                let is_beside_programs =
-                    self.test_programs.iter().any(|program| program.parent() == Some(folder));
-                if !is_beside_programs {
-                    libraries.extend(names.map(|name| folder.join(name)));
-                }
-            } else if loads_std {
-                let std: Vec<PathBuf> =
-                    names.filter(|name| name.to_string_lossy().starts_with("libstd-")).collect();
-                if !std.is_empty() && roots.is_empty() {
-                    roots.push(Root::new(folder, Role::Programs, Selection::Named(std)));
-                }
-            }
-        }
-
+        let libraries = self.built_libraries();
         for path in self.test_programs.iter().chain(&self.others).chain(&libraries) {
-            let known = by_target.keys().rfind(|folder| path.starts_with(folder)).map(PathBuf::as_path);
-            let Some(folder) = target_folder_of(path).or(known).map(Path::to_owned) else { continue };
+            let known_folder =
+                by_target.keys().rfind(|folder| path.starts_with(folder)).map(PathBuf::as_path);
+            let Some(folder) = target_folder_of(path).or(known_folder).map(Path::to_owned) else { continue };
             let relative = path.strip_prefix(&folder).unwrap_or(path).to_owned();
             by_target.entry(folder).or_default().insert(relative);
         }
-
-        for (folder, mut paths) in by_target {
-            let in_temporary = folder.join(IN_TEMPORARY_FOLDER);
-            if in_temporary.parent().is_some_and(Path::is_dir) {
-                std::fs::File::options().create(true).append(true).open(in_temporary)?;
-                paths.insert(IN_TEMPORARY_FOLDER.into());
-            }
-            let list = keep(&folder, &serde_json::to_vec(&paths)?)?;
-            let list = list.strip_prefix(&folder).unwrap_or(&list).to_owned();
-            roots.push(Root::new(folder, Role::Programs, Selection::NamedIn(list)));
-        }
-        Ok(roots)
+        by_target
     }
+}
+
+/// Writes the list of `paths` into the target folder, and returns the root that selects the files on that list.
+fn target_folder_root(folder: PathBuf, mut paths: BTreeSet<PathBuf>) -> io::Result<Root> {
+    let placeholder = folder.join(TEMPORARY_FOLDER_PLACEHOLDER);
+    if placeholder.parent().is_some_and(Path::is_dir) {
+        std::fs::File::options().create(true).append(true).open(placeholder)?;
+        paths.insert(TEMPORARY_FOLDER_PLACEHOLDER.into());
+    }
+
+    let list_file = keep(&folder, &serde_json::to_vec(&paths)?)?;
+    let relative_list_file = list_file.strip_prefix(&folder).unwrap_or(&list_file).to_owned();
+    Ok(Root::new(folder, Role::Programs, Selection::NamedIn(relative_list_file)))
 }
 
 /// Writes JSON into our folder in a target folder, and returns the file. It is named after its content, so runs at the
@@ -106,6 +133,7 @@ pub fn keep(target_folder: &Path, json: &[u8]) -> io::Result<PathBuf> {
     Ok(file)
 }
 
+/// Deletes the files of [`keep`] that no run has used for [`KEPT_FOR`].
 fn delete_unused(folder: &Path) {
     for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
         let name = entry.file_name();
@@ -119,10 +147,14 @@ fn delete_unused(folder: &Path) {
     }
 }
 
+/// Returns cargo's target folder that contains `path`, if there is one.
 fn target_folder_of(path: &Path) -> Option<&Path> {
-    path.ancestors().skip(1).find(|folder| AT_THE_TOP.iter().any(|name| folder.join(name).is_file()))
+    path.ancestors()
+        .skip(1)
+        .find(|folder| TARGET_FOLDER_MARKERS.iter().any(|name| folder.join(name).is_file()))
 }
 
+/// Returns the file names of the shared libraries in a folder.
 fn libraries_in(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let names = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.file_name());
     names.filter(|name| is_library(&name.to_string_lossy())).map(PathBuf::from)

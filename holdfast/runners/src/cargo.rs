@@ -38,9 +38,9 @@ for argument; do printf '%s\0' "$argument"; done >"$at/arguments"
 "$program" --list --format terse "$@" >"$at/tests" 2>"$at/said"; echo $? >"$at/code"
 "#;
 /// The suffix of the script, beside each program, that sets the environment which cargo gives it.
-const ENVIRONMENT: &str = ".environment";
+const ENVIRONMENT_SCRIPT_SUFFIX: &str = ".environment";
 /// Variables that the listing itself changes. They are not restored for the tests.
-const OF_THE_LISTING: [&str; 6] = ["PATH", "PWD", "OLDPWD", "SHLVL", "_", "RUST_RECURSION_COUNT"];
+const LISTING_ONLY_VARIABLES: [&str; 6] = ["PATH", "PWD", "OLDPWD", "SHLVL", "_", "RUST_RECURSION_COUNT"];
 /// Cargo's options that select test programs. Without any of them, all programs run.
 const TARGET_OPTIONS: [&str; 10] = [
     "--lib",
@@ -55,13 +55,15 @@ const TARGET_OPTIONS: [&str; 10] = [
     "--all-targets",
 ];
 /// The test programs' options that enable `#[ignore]` tests. They must be passed on to each batch.
-const IGNORED: [&str; 2] = ["--ignored", "--include-ignored"];
+const IGNORED_TEST_OPTIONS: [&str; 2] = ["--ignored", "--include-ignored"];
+/// Makes cargo describe what it builds in JSON, and print its diagnostics as usual.
 const JSON_MESSAGES: &str = "--message-format=json-render-diagnostics";
 /// The exit code of a program in which a test has failed.
 const TEST_FAILED: i32 = 101;
 /// The crate behind `#[serial]`. Its locks work only within one process.
 const SERIAL_TEST: &str = "serial_test";
 
+/// Cargo's JSON message about a program that it has built.
 #[derive(Deserialize)]
 struct BuildArtifact {
     executable: PathBuf,
@@ -70,6 +72,7 @@ struct BuildArtifact {
     target: Target,
 }
 
+/// The library, binary, test, example or benchmark from which a program was built.
 #[derive(Deserialize)]
 struct Target {
     name: String,
@@ -88,6 +91,8 @@ impl Target {
 }
 
 impl BuildArtifact {
+    /// Returns the name of the package.
+    ///
     /// A package id is `URL#name@version`, `URL#version` if the URL ends with the name, or `name version (URL)`.
     fn package(&self) -> &str {
         let id = self.package_id.as_str();
@@ -100,6 +105,14 @@ impl BuildArtifact {
     fn short_name(&self) -> String {
         let name = &self.target.name;
         if self.target.is_library() { name.clone() } else { format!("{}::{name}", self.package()) }
+    }
+
+    /// The short name, or `package::kind/program` if `name_uses` counts several programs with that short name.
+    fn unique_name(&self, name_uses: &HashMap<String, usize>) -> String {
+        match name_uses.get(&self.short_name()) {
+            Some(2..) => format!("{}::{}/{}", self.package(), self.target.section(), self.target.name),
+            _ => self.short_name(),
+        }
     }
 
     /// The name that release 7f9347b gave this program. That release used the folder's name instead of the package's.
@@ -117,6 +130,7 @@ impl BuildArtifact {
             || read_toml(&self.manifest_path).is_some_and(|manifest| manifest.get("example").is_some())
     }
 
+    /// Whether the manifest sets `harness = false` for this target.
     fn has_own_harness(&self) -> bool {
         let manifest = read_toml(&self.manifest_path);
         let is_this =
@@ -132,80 +146,83 @@ impl BuildArtifact {
 /// Builds the test programs and asks each for its tests. Arguments after `--` go to the programs.
 pub fn list(request: &ListRequest, folder: &Path) -> Result<Listing, ListError> {
     let ListRequest { program, arguments, cwd, .. } = request;
-    let name = || format!("{} test", program.display());
-    let start = |source| ListError::Start { program: name(), source };
-    let of_cargo = arguments.split(|argument| argument == "--").next().unwrap_or_default();
-    if of_cargo.iter().any(|argument| argument == "--doc") {
+    let command_name = || format!("{} test", program.display());
+    let start_error = |source| ListError::Start { program: command_name(), source };
+    let cargo_arguments = arguments.split(|argument| argument == "--").next().unwrap_or_default();
+    if cargo_arguments.iter().any(|argument| argument == "--doc") {
         let why = "tests in documentation can't be distributed: run them with `cargo test --doc`";
         return Err(ListError::Usage(why.to_owned()));
     }
 
     // Cargo builds the programs, and starts each through our script, which is set as its `runner`.
-    let note = folder.join("note.sh");
-    std::fs::write(&note, RECORDING_SCRIPT).map_err(start)?;
+    let script = folder.join("note.sh");
+    std::fs::write(&script, RECORDING_SCRIPT).map_err(start_error)?;
     let option = |argument: &String| argument.split('=').next().unwrap_or_default().to_owned();
-    let chooses = of_cargo.iter().any(|argument| TARGET_OPTIONS.contains(&option(argument).as_str()));
-    let built = Command::new(program)
+    let selects_targets =
+        cargo_arguments.iter().any(|argument| TARGET_OPTIONS.contains(&option(argument).as_str()));
+    let build = Command::new(program)
         .args(["test", "--no-fail-fast", JSON_MESSAGES, "--config"])
-        .arg(format!("target.'cfg(all())'.runner=['/bin/sh','{}']", note.display()))
-        .args((!chooses).then_some("--tests"))
+        .arg(format!("target.'cfg(all())'.runner=['/bin/sh','{}']", script.display()))
+        .args((!selects_targets).then_some("--tests"))
         .args(arguments)
         .current_dir(cwd)
         .stdin(Stdio::null())
         .stderr(Stdio::inherit())
         .output()
-        .map_err(start)?;
+        .map_err(start_error)?;
     let refused = |output: &str| ListError::Refused {
-        program: name(),
-        ended: built.status.to_string(),
+        program: command_name(),
+        ended: build.status.to_string(),
         output: output.to_owned(),
     };
-    if !built.status.success() {
+    if !build.status.success() {
         return Err(refused("cargo says above why"));
     }
 
+    // Find the test programs in cargo's messages.
     let mut listing = Listing { start: Some(STARTUP_TIME), ..Listing::default() };
     let mut programs = HashMap::new();
-    let lines = built.stdout.split(|byte| *byte == b'\n');
-    for built in lines.filter_map(|line| serde_json::from_slice::<BuildArtifact>(line).ok()) {
-        if built.target.is_library() && !chooses {
+    let lines = build.stdout.split(|byte| *byte == b'\n');
+    for artifact in lines.filter_map(|line| serde_json::from_slice::<BuildArtifact>(line).ok()) {
+        if artifact.target.is_library() && !selects_targets {
             listing.remark = Some("tests in documentation are not included: `cargo test --doc` runs them");
         }
-        programs.insert(built.executable.clone(), built);
+        programs.insert(artifact.executable.clone(), artifact);
     }
-    let mut messages = String::from_utf8_lossy(&built.stdout).into_owned();
+    let mut messages = String::from_utf8_lossy(&build.stdout).into_owned();
 
     // `cargo test` fails if an example does not compile, but `--tests` builds none.
-    if !chooses && programs.values().any(BuildArtifact::has_examples) {
-        let mut build = Command::new(program);
-        let built = build
+    if !selects_targets && programs.values().any(BuildArtifact::has_examples) {
+        let examples_build = Command::new(program)
             .args(["test", "--no-run", JSON_MESSAGES])
-            .args(of_cargo)
+            .args(cargo_arguments)
             .current_dir(cwd)
             .output()
-            .map_err(start)?;
-        if !built.status.success() {
-            let ended = built.status.to_string();
-            let output = end_of(&built.stderr);
-            return Err(ListError::Refused { program: name(), ended, output });
+            .map_err(start_error)?;
+        if !examples_build.status.success() {
+            let ended = examples_build.status.to_string();
+            let output = end_of(&examples_build.stderr);
+            return Err(ListError::Refused { program: command_name(), ended, output });
         }
-        messages.push_str(&String::from_utf8_lossy(&built.stdout));
+        messages.push_str(&String::from_utf8_lossy(&examples_build.stdout));
     }
 
-    let entries = std::fs::read_dir(folder).map_err(start)?.flatten().map(|entry| entry.path());
-    let mut noted: Vec<PathBuf> = entries.filter(|path| path.is_dir()).collect();
-    noted.sort();
-    if noted.is_empty() && !programs.is_empty() {
+    // Read what the script has recorded, which is one folder for each program.
+    let entries = std::fs::read_dir(folder).map_err(start_error)?.flatten().map(|entry| entry.path());
+    let mut record_folders: Vec<PathBuf> = entries.filter(|path| path.is_dir()).collect();
+    record_folders.sort();
+    if record_folders.is_empty() && !programs.is_empty() {
         return Err(refused(
             "it did not start the programs as asked: does its configuration name a `runner`?",
         ));
     }
-    let noted: io::Result<Vec<ProgramInvocation>> =
-        noted.iter().map(|at| ProgramInvocation::read(at)).collect();
-    let noted = noted.map_err(start)?;
-    add_tests(&mut listing, &noted, &programs).map_err(start)?;
-    add_lanes(&mut listing, request, &noted, &messages);
-    listing.built.roots = loaded::by(&noted, &messages).roots().map_err(start)?;
+    let invocations: io::Result<Vec<ProgramInvocation>> =
+        record_folders.iter().map(|record_folder| ProgramInvocation::read(record_folder)).collect();
+    let invocations = invocations.map_err(start_error)?;
+
+    add_tests(&mut listing, &invocations, &programs).map_err(start_error)?;
+    add_lanes(&mut listing, request, &invocations, &messages);
+    listing.built.roots = loaded::by(&invocations, &messages).roots().map_err(start_error)?;
     Ok(listing)
 }
 
@@ -214,15 +231,18 @@ pub fn list(request: &ListRequest, folder: &Path) -> Result<Listing, ListError> 
 fn add_lanes(
     listing: &mut Listing,
     request: &ListRequest,
-    noted: &[ProgramInvocation],
+    invocations: &[ProgramInvocation],
     build_messages: &str,
 ) {
-    let of_run = request.variable("RUST_TEST_THREADS");
-    if noted.iter().any(|noted| noted.test_threads().or(of_run.as_deref()) == Some("1")) {
+    let threads_of_run = request.variable("RUST_TEST_THREADS");
+    if invocations
+        .iter()
+        .any(|invocation| invocation.test_threads().or(threads_of_run.as_deref()) == Some("1"))
+    {
         return listing.make_serial();
     }
     if build_messages.contains(&format!("\"name\":\"{SERIAL_TEST}\"")) {
-        let programs = noted.iter().map(|noted| noted.program.as_path());
+        let programs = invocations.iter().map(|invocation| invocation.program.as_path());
         let serial: HashSet<&Path> = programs.filter(|program| mentions(program, SERIAL_TEST)).collect();
         let tests = listing.tests.iter().filter(|listed| serial.contains(Path::new(&listed.place)));
         listing.lanes = tests.map(|listed| (listed.test.clone(), 0)).collect();
@@ -232,52 +252,52 @@ fn add_lanes(
 /// Adds the tests of each program. Programs that would share a name are called `package::kind/program`.
 fn add_tests(
     listing: &mut Listing,
-    noted: &[ProgramInvocation],
+    invocations: &[ProgramInvocation],
     programs: &HashMap<PathBuf, BuildArtifact>,
 ) -> io::Result<()> {
-    let mut uses: HashMap<String, usize> = HashMap::new();
-    let with_tests = noted.iter().filter_map(|noted| {
-        programs.get(&noted.program).filter(|built| !noted.listed.is_empty() || built.has_own_harness())
-    });
-    with_tests.for_each(|built| *uses.entry(built.short_name()).or_default() += 1);
+    // Count how many programs with tests have each short name.
+    let mut name_uses: HashMap<String, usize> = HashMap::new();
+    for invocation in invocations {
+        if let Some(artifact) = programs.get(&invocation.program)
+            && (!invocation.listed.is_empty() || artifact.has_own_harness())
+        {
+            *name_uses.entry(artifact.short_name()).or_default() += 1;
+        }
+    }
 
-    for noted in noted {
-        let place = noted.program.display().to_string();
-        let built = programs.get(&noted.program);
-        let binary = built.map_or(place.clone(), |built| match uses.get(&built.short_name()) {
-            Some(2..) => format!("{}::{}/{}", built.package(), built.target.section(), built.target.name),
-            _ => built.short_name(),
-        });
-        noted.keep_environment()?;
+    for invocation in invocations {
+        let place = invocation.program.display().to_string();
+        let artifact = programs.get(&invocation.program);
+        let program_name = match artifact {
+            Some(artifact) => artifact.unique_name(&name_uses),
+            None => place.clone(),
+        };
+        invocation.write_environment_script()?;
 
-        let lists_tests = noted.tests().is_ok_and(|mut tests| tests.next().is_some());
-        match noted.tests() {
-            _ if !lists_tests && built.is_some_and(BuildArtifact::has_own_harness) => {
-                match noted.failed_and_changed() {
-                    Some(message) => {
-                        let output = end_of(noted.said.as_bytes());
-                        listing.broken.push(CollectionError { place: binary, message, output });
-                    }
-                    None => listing.tests.push(ListedTest { test: binary, place }),
-                }
+        // A program with its own harness that lists no tests counts as one test.
+        let lists_tests = invocation.tests().is_ok_and(|mut tests| tests.next().is_some());
+        if !lists_tests && artifact.is_some_and(BuildArtifact::has_own_harness) {
+            match invocation.error_if_listing_changed_files() {
+                Some(message) => listing.broken.push(invocation.collection_error(program_name, message)),
+                None => listing.tests.push(ListedTest { test: program_name, place }),
             }
-            Ok(tests) => {
-                let former = built.map(BuildArtifact::former_name).filter(|former| *former != binary);
-                for name in tests {
-                    let test = format!("{binary}{SEPARATOR}{name}");
-                    listing
-                        .renamed
-                        .extend(former.iter().map(|old| (format!("{old}{SEPARATOR}{name}"), test.clone())));
-                    listing.tests.push(ListedTest { test, place: place.clone() });
-                }
-            }
+            continue;
+        }
+
+        let names = match invocation.tests() {
+            Ok(names) => names,
             Err(message) => {
-                listing.broken.push(CollectionError {
-                    place: binary,
-                    message,
-                    output: end_of(noted.said.as_bytes()),
-                });
+                listing.broken.push(invocation.collection_error(program_name, message));
+                continue;
             }
+        };
+        let former_name = artifact.map(BuildArtifact::former_name).filter(|former| *former != program_name);
+        for name in names {
+            let test = format!("{program_name}{SEPARATOR}{name}");
+            if let Some(former_name) = &former_name {
+                listing.renamed.push((format!("{former_name}{SEPARATOR}{name}"), test.clone()));
+            }
+            listing.tests.push(ListedTest { test, place: place.clone() });
         }
     }
     Ok(())
@@ -293,7 +313,9 @@ fn is_whole_program(tests: &[&str]) -> bool {
 struct ProgramInvocation {
     program: PathBuf,
     cwd: String,
+    /// The `NAME=value` pairs that cargo gave the program, each followed by a NUL byte.
     environment: String,
+    /// The arguments that cargo gave the program, each followed by a NUL byte.
     arguments: String,
     /// The exit code of the program when it was called with `--list`.
     code: String,
@@ -301,6 +323,7 @@ struct ProgramInvocation {
     listed: String,
     /// The standard error of that call.
     said: String,
+    /// When that call began.
     began_at: Option<SystemTime>,
 }
 
@@ -320,6 +343,12 @@ impl ProgramInvocation {
         })
     }
 
+    /// Builds the error for a program whose tests can't be listed. It quotes the end of the program's standard error.
+    fn collection_error(&self, program_name: String, message: String) -> CollectionError {
+        CollectionError { place: program_name, message, output: end_of(self.said.as_bytes()) }
+    }
+
+    /// Returns the names of the tests that the program listed, or an error message if its output is no such list.
     fn tests(&self) -> Result<impl Iterator<Item = &str>, String> {
         let is_list =
             self.listed.lines().all(|line| line.ends_with(": test") || line.ends_with(": benchmark"));
@@ -333,7 +362,7 @@ impl ProgramInvocation {
     ///
     /// A program that ignores `--list` has already run its tests during the listing. If they failed and wrote a file,
     /// such as a missing snapshot, running them again could pass only because of that file.
-    fn failed_and_changed(&self) -> Option<String> {
+    fn error_if_listing_changed_files(&self) -> Option<String> {
         if self.code == "0" {
             return None;
         }
@@ -354,12 +383,12 @@ impl ProgramInvocation {
     }
 
     /// Writes a script beside the program that restores the directory, variables and arguments which cargo gave it.
-    fn keep_environment(&self) -> io::Result<()> {
+    fn write_environment_script(&self) -> io::Result<()> {
         let mut script = format!("cd {}\n", quoted(&self.cwd));
         for (name, value) in self.environment.split('\0').filter_map(|pair| pair.split_once('=')) {
             let is_name = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
             let is_new = std::env::var(name).ok().as_deref() != Some(value);
-            if is_name && is_new && !OF_THE_LISTING.contains(&name) {
+            if is_name && is_new && !LISTING_ONLY_VARIABLES.contains(&name) {
                 script.push_str(&format!("export {name}={}\n", quoted(value)));
             }
         }
@@ -372,40 +401,41 @@ impl ProgramInvocation {
     }
 }
 
+/// Returns the path of the script that restores cargo's environment for this program.
 fn environment_of(program: &Path) -> PathBuf {
     let mut name = program.as_os_str().to_owned();
-    name.push(ENVIRONMENT);
+    name.push(ENVIRONMENT_SCRIPT_SUFFIX);
     name.into()
 }
 
 /// Writes a script that runs the batch's programs one after the other, each with its own output file. Tests run
 /// one at a time, because a batch has one slot, and because libtest then prints which test is running.
 pub fn start(batch: &TestBatch, folder: &Path, view: &View) -> io::Result<Start> {
-    let of_programs = batch.arguments.iter().skip_while(|argument| *argument != "--");
-    let ignored = of_programs.filter(|argument| IGNORED.contains(&argument.as_str()));
+    let program_arguments = batch.arguments.iter().skip_while(|argument| *argument != "--");
+    let ignored = program_arguments.filter(|argument| IGNORED_TEST_OPTIONS.contains(&argument.as_str()));
     let ignored: String = ignored.map(|argument| format!("{argument} ")).collect();
 
     let mut script = String::from("export CARGO_TERM_COLOR=never\n");
     for (at, (program, tests)) in by_program(&BatchContext::widen(batch)).into_iter().enumerate() {
-        let kept = environment_of(Path::new(program));
-        if !view.locate(&kept).is_file() {
+        let environment_script = environment_of(Path::new(program));
+        if !view.locate(&environment_script).is_file() {
             let why = format!(
                 "{program} is not here: workers need the programs that were built where the run was started"
             );
             return Err(io::Error::other(why));
         }
 
-        let names: Vec<String> = tests.iter().map(|test| quoted(own_name(test))).collect();
+        let names: Vec<String> = tests.iter().map(|test| quoted(name_in_program(test))).collect();
         let arguments = if is_whole_program(&tests) {
             "\"$@\"".to_owned()
         } else {
             format!("--exact --color never --test-threads 1 {ignored}{}", names.join(" "))
         };
-        let [kept, output] =
-            [kept, folder.join(at.to_string())].map(|file| quoted(&file.display().to_string()));
+        let environment_script = quoted(&environment_script.display().to_string());
+        let output = quoted(&folder.join(at.to_string()).display().to_string());
         let program = quoted(program);
         script.push_str(&format!(
-            "(. {kept} && exec {program} {arguments}) >{output} 2>&1\n\
+            "(. {environment_script} && exec {program} {arguments}) >{output} 2>&1\n\
              code=$?; echo $code $([ $code -gt 128 ] && kill -l $code) >{output}.code\n"
         ));
     }
@@ -429,7 +459,8 @@ fn by_program(batch: &TestBatch) -> Vec<(&str, Vec<&str>)> {
     places
 }
 
-fn own_name(test: &str) -> &str {
+/// Returns a test's name without its package and program.
+fn name_in_program(test: &str) -> &str {
     test.split_once(SEPARATOR).map_or(test, |(_, name)| name)
 }
 
@@ -439,6 +470,7 @@ pub fn junit_names(test: &str) -> (String, String) {
     (binary.to_owned(), name.to_owned())
 }
 
+/// Quotes text for the shell.
 fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
@@ -447,14 +479,18 @@ fn quoted(text: &str) -> String {
 /// the last name if no verdict follows it.
 pub fn running(batch: &TestBatch, folder: &Path) -> Option<String> {
     let programs = by_program(batch);
+
+    // The programs run one after the other, so the running one is the last that has an output file.
     let at = (0..programs.len()).rev().find(|at| folder.join(at.to_string()).exists())?;
-    let end = last_lines(&folder.join(at.to_string()))?;
-    let (name, verdict) = end.rsplit_once("test ")?.1.split_once(" ... ")?;
-    programs[at]
-        .1
-        .iter()
-        .find(|test| verdict.is_empty() && own_name(test) == name)
-        .map(|test| (*test).to_owned())
+    let (_, tests) = &programs[at];
+
+    let output_end = last_lines(&folder.join(at.to_string()))?;
+    let (_, last_test_line) = output_end.rsplit_once("test ")?;
+    let (name, verdict) = last_test_line.split_once(" ... ")?;
+    if !verdict.is_empty() {
+        return None;
+    }
+    tests.iter().find(|test| name_in_program(test) == name).map(|test| (*test).to_owned())
 }
 
 /// The verdicts that the programs printed.
@@ -466,41 +502,47 @@ pub fn read(
 ) -> BatchResult {
     let mut tests = Vec::new();
     let mut failed_program = None;
-    let mut why = format!("its program did not begin ({})", ended.text);
+    let mut why_no_verdict = format!("its program did not begin ({})", ended.text);
     for (at, (place, wanted)) in by_program(&BatchContext::widen(batch)).into_iter().enumerate() {
         let Ok(output) = std::fs::read(folder.join(at.to_string())) else { continue };
         let output = String::from_utf8_lossy(&output);
 
-        // The script wrote the exit code, followed by the signal's name if the code is above 128.
-        let code = std::fs::read_to_string(folder.join(format!("{at}.code"))).ok();
-        let mut words = code.iter().flat_map(|code| code.split_whitespace());
-        let code: Option<i32> = words.next().and_then(|code| code.parse().ok());
-        let signal_name = words.next().map(|name| format!(" (SIG{name})")).unwrap_or_default();
-        let text = code.map_or(ended.text.clone(), |code| format!("exit code {code}{signal_name}"));
-        let signal = if code.is_some() { None } else { ended.signal };
-        let ended = RunnerExit { code, signal, text, output: output.to_string() };
+        let program_exit = read_program_exit(&folder.join(format!("{at}.code")), &output, ended);
 
         let found = if is_whole_program(&wanted) {
-            ended.verdict(wanted[0]).into_iter().collect()
+            program_exit.verdict(wanted[0]).into_iter().collect()
         } else {
-            verdicts(&output, &wanted, &ended)
+            verdicts(&output, &wanted, &program_exit)
         };
 
         // If no verdict explains a bad exit code, the program itself has failed.
         let explains = |test: &TestResult| match test.outcome {
-            TestOutcome::Failed => code == Some(TEST_FAILED) || is_whole_program(&wanted),
+            TestOutcome::Failed => program_exit.code == Some(TEST_FAILED) || is_whole_program(&wanted),
             outcome => outcome == TestOutcome::Error,
         };
-        if code != Some(0) && !found.is_empty() && !found.iter().any(explains) {
-            failed_program = Some(super::failed_command(place, &ended));
+        if program_exit.code != Some(0) && !found.is_empty() && !found.iter().any(explains) {
+            failed_program = Some(super::failed_command(place, &program_exit));
         }
         if found.len() < wanted.len() {
-            why = format!("{place} said last: {}", last_line(&output));
+            why_no_verdict = format!("{place} said last: {}", last_line(&output));
         }
         tests.extend(found);
     }
 
-    conclude(batch, tests, &why, failed_program, supplement)
+    conclude(batch, tests, &why_no_verdict, failed_program, supplement)
+}
+
+/// Reads how one program ended. If the script wrote no exit code for it, the program ended together with the script.
+fn read_program_exit(code_file: &Path, output: &str, script_exit: &RunnerExit) -> RunnerExit {
+    // The script wrote the exit code, followed by the signal's name if the code is above 128.
+    let content = std::fs::read_to_string(code_file).unwrap_or_default();
+    let mut words = content.split_whitespace();
+    let code: Option<i32> = words.next().and_then(|word| word.parse().ok());
+    let signal_name = words.next().map(|name| format!(" (SIG{name})")).unwrap_or_default();
+
+    let text = code.map_or(script_exit.text.clone(), |code| format!("exit code {code}{signal_name}"));
+    let signal = if code.is_some() { None } else { script_exit.signal };
+    RunnerExit { code, signal, text, output: output.to_owned() }
 }
 
 /// Parses the verdicts in libtest's output. libtest prints only the total duration, so each test gets an equal share.
@@ -508,16 +550,18 @@ pub fn read(
 /// The output of a test's child processes can come between the test's name and its verdict. So the verdict is also
 /// taken from the list of failures, which a program prints if it runs to its end.
 fn verdicts(output: &str, wanted: &[&str], ended: &RunnerExit) -> Vec<TestResult> {
-    let mut by_name: BTreeMap<&str, &str> = wanted.iter().map(|test| (own_name(test), *test)).collect();
-    let end = output.lines().find_map(|line| line.strip_prefix("test result: "));
-    let took =
-        end.and_then(|end| end.rsplit_once("finished in ")).map(|(_, took)| took.trim_end_matches('s'));
+    let mut by_name: BTreeMap<&str, &str> =
+        wanted.iter().map(|test| (name_in_program(test), *test)).collect();
+    let summary_line = output.lines().find_map(|line| line.strip_prefix("test result: "));
+    let took = summary_line
+        .and_then(|line| line.rsplit_once("finished in "))
+        .map(|(_, took)| took.trim_end_matches('s'));
     let seconds = took.and_then(|took| took.parse::<f64>().ok()).unwrap_or(0.0) / wanted.len().max(1) as f64;
-    let listed = output.rsplit_once("\nfailures:\n").map_or("", |(_, names)| names);
-    let failed: HashSet<&str> = listed.lines().map_while(|line| line.strip_prefix("    ")).collect();
+    let failure_list = output.rsplit_once("\nfailures:\n").map_or("", |(_, names)| names);
+    let failed: HashSet<&str> = failure_list.lines().map_while(|line| line.strip_prefix("    ")).collect();
 
     let mut tests = Vec::new();
-    let mut open = None;
+    let mut unfinished_test = None;
     for line in output.lines() {
         let Some((name, verdict)) = line.split_once("test ").and_then(|(_, rest)| rest.split_once(" ... "))
         else {
@@ -526,38 +570,38 @@ fn verdicts(output: &str, wanted: &[&str], ended: &RunnerExit) -> Vec<TestResult
         let name = name.strip_suffix(" - should panic").unwrap_or(name);
         let Some(test) = by_name.remove(name) else { continue };
 
-        open = None;
+        unfinished_test = None;
         let (outcome, message) = match verdict.split_once(", ").unwrap_or((verdict, "")) {
             ("ignored", why) => {
                 (TestOutcome::Skipped, Some(if why.is_empty() { "ignored" } else { why }.to_owned()))
             }
             _ if failed.contains(name) || verdict == "FAILED" => (TestOutcome::Failed, None),
-            _ if end.is_some() || verdict == "ok" => (TestOutcome::Passed, None),
+            _ if summary_line.is_some() || verdict == "ok" => (TestOutcome::Passed, None),
             _ => {
-                open = Some(test);
+                unfinished_test = Some(test);
                 continue;
             }
         };
 
-        let shown = (outcome == TestOutcome::Failed).then(|| section(output, name));
-        let message = message.or_else(|| shown.as_deref().map(panic_message));
+        let printed = (outcome == TestOutcome::Failed).then(|| printed_by_test(output, name));
+        let message = message.or_else(|| printed.as_deref().map(panic_message));
         tests.push(TestResult {
             test: test.to_owned(),
             outcome,
             seconds,
             message,
-            output: shown,
+            output: printed,
             case: None,
         });
     }
 
     // A test that began but has no verdict was running when the program ended.
-    tests.extend(open.map(|test| ended.while_running(test.to_owned())));
+    tests.extend(unfinished_test.map(|test| ended.while_running(test.to_owned())));
     tests
 }
 
 /// What a failed test printed.
-fn section(output: &str, name: &str) -> String {
+fn printed_by_test(output: &str, name: &str) -> String {
     let head = format!("---- {name} stdout ----\n");
     let Some(at) = output.find(&head) else { return String::new() };
     let rest = &output[at + head.len()..];
@@ -685,13 +729,13 @@ test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; 
         );
         for program in &batch.places {
             let environment = "OUT_DIR=a'b\0PATH=/x\0odd.name=1".into();
-            let noted = ProgramInvocation {
+            let invocation = ProgramInvocation {
                 program: program.into(),
                 cwd: "/p".into(),
                 environment,
                 ..ProgramInvocation::default()
             };
-            noted.keep_environment().unwrap();
+            invocation.write_environment_script().unwrap();
             let kept = std::fs::read_to_string(format!("{program}.environment")).unwrap();
             assert_eq!(kept, "cd '/p'\nexport OUT_DIR='a'\\''b'\n");
         }
@@ -707,12 +751,12 @@ test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; 
     #[test]
     fn a_program_that_lists_no_tests_is_not_passed_over() {
         let tests = |code: &str, listed: &str| {
-            let noted = ProgramInvocation {
+            let invocation = ProgramInvocation {
                 code: code.into(),
                 listed: listed.into(),
                 ..ProgramInvocation::default()
             };
-            noted.tests().map(|tests| tests.map(str::to_owned).collect::<Vec<_>>())
+            invocation.tests().map(|tests| tests.map(str::to_owned).collect::<Vec<_>>())
         };
         assert_eq!(tests("0", "a::b: test\nc: benchmark\n").unwrap(), ["a::b"]);
         assert_eq!(tests("0", "").unwrap(), [""; 0]);

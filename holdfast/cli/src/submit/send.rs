@@ -52,26 +52,28 @@ pub struct SendError {
     pub source: ClientError,
 }
 
+/// The body of one request.
 #[derive(Serialize)]
 struct Batch<'a> {
     tasks: Vec<&'a NewTask>,
 }
 
-/// Submits all tasks. Each batch is retried for up to `give_up`.
+/// Submits all tasks. Each batch is retried for up to `give_up_after`.
 ///
-/// Pass the tasks' run as `unattended` if the cluster would finish it for being idle while a batch is held up.
+/// The cluster finishes a run that no client follows once the run is idle, which can happen between two batches. If the
+/// tasks belong to such a run, pass it as `run_to_keep_open`.
 pub async fn send(
     client: &Client,
     tasks: &[OutgoingTask],
-    unattended: Option<&StartedRun>,
-    give_up: Duration,
+    run_to_keep_open: Option<&StartedRun>,
+    give_up_after: Duration,
     screen: &Screen,
 ) -> Result<SendOutcome, SendError> {
     let mut sent = SendOutcome::default();
     for part in batches(tasks) {
         screen.set_activity(format!("{} of {} tasks submitted", sent.taken, tasks.len()));
         let batch = Batch { tasks: part.iter().map(|task| &task.body).collect() };
-        let answer = send_batch(client, &batch, unattended, give_up, screen).await;
+        let answer = send_batch(client, &batch, run_to_keep_open, give_up_after, screen).await;
         let answer = answer.map_err(|source| SendError { sent, total: tasks.len(), source })?;
 
         sent.taken += part.len();
@@ -80,19 +82,19 @@ pub async fn send(
     Ok(sent)
 }
 
-/// Submits one batch, and keeps an unattended run open in the meantime.
+/// Submits one batch, and keeps `run_to_keep_open` from being finished in the meantime.
 async fn send_batch(
     client: &Client,
     batch: &Batch<'_>,
-    unattended: Option<&StartedRun>,
-    give_up: Duration,
+    run_to_keep_open: Option<&StartedRun>,
+    give_up_after: Duration,
     screen: &Screen,
 ) -> Result<BatchSubmitted, ClientError> {
     let started = Instant::now();
-    let time_left = || give_up.saturating_sub(started.elapsed());
+    let time_left = || give_up_after.saturating_sub(started.elapsed());
     loop {
         let sending = until_taken(client, "/api/tasks/batch", batch, time_left(), screen);
-        let Some(run) = unattended else { return sending.await };
+        let Some(run) = run_to_keep_open else { return sending.await };
         let answer = tokio::select! {
             answer = sending => answer,
             never = run.keep_open() => match never {},
@@ -111,15 +113,15 @@ async fn send_batch(
     }
 }
 
-/// Repeats an idempotent request until the cluster takes or refuses it, or until `give_up` has passed.
+/// Repeats an idempotent request until the cluster takes or refuses it, or until `give_up_after` has passed.
 pub async fn until_taken<B: Serialize, T: DeserializeOwned>(
     client: &Client,
     path: &str,
     body: &B,
-    give_up: Duration,
+    give_up_after: Duration,
     screen: &Screen,
 ) -> Result<T, ClientError> {
-    let client = client.with_deadline(TRY_LIMIT.min(give_up.max(Duration::from_millis(100))));
+    let client = client.with_deadline(TRY_LIMIT.min(give_up_after.max(Duration::from_millis(100))));
     let started = Instant::now();
     let mut has_warned = false;
     loop {
@@ -128,12 +130,12 @@ pub async fn until_taken<B: Serialize, T: DeserializeOwned>(
             Err(error) => error,
         };
 
-        if !is_worth_retrying(&error) || started.elapsed() + PAUSE >= give_up {
+        if !is_worth_retrying(&error) || started.elapsed() + PAUSE >= give_up_after {
             return Err(error);
         }
 
         // The first failure is printed at once, and later ones only after a long silence.
-        let left = give_up.saturating_sub(started.elapsed()).as_secs();
+        let left = give_up_after.saturating_sub(started.elapsed()).as_secs();
         let status = format!("not submitted yet, retrying for {left} s: {error}");
         if !has_warned {
             screen.remark(&status);

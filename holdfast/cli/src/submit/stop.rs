@@ -11,7 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
 /// The process exits this long after a signal, even if it is stuck on a pipe with no reader or on a hung disk.
-const LIMIT: Duration = Duration::from_secs(5);
+const EXIT_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Reports the first signal that asks this process to end.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl Stop {
             });
             let _ = sender.send(first_signal.await);
 
-            tokio::time::sleep(LIMIT).await;
+            tokio::time::sleep(EXIT_DEADLINE).await;
             std::process::exit(EXIT_UNKNOWN.into());
         });
         Ok(Stop(receiver))

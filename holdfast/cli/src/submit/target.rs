@@ -73,15 +73,15 @@ impl Target {
         }
     }
 
-    /// Lets `document` write to the destination. A regular file is emptied first.
-    pub fn write(&self, document: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {
+    /// Lets `write_document` write to the destination. A regular file is emptied first.
+    pub fn write(&self, write_document: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {
         let file = match self {
             Target::File(path) => &open_emptied(path)?,
             Target::Stream(file) | Target::StandardOutput(file) => file,
         };
-        let mut to = BufWriter::new(file);
-        document(&mut to)?;
-        to.flush()
+        let mut writer = BufWriter::new(file);
+        write_document(&mut writer)?;
+        writer.flush()
     }
 
     /// Whether this is a regular file, in which a later document replaces an earlier one.
@@ -108,7 +108,8 @@ async fn open_stream(path: &Path, metadata: &Metadata) -> io::Result<File> {
             Err(error) => error,
         };
 
-        if !metadata.file_type().is_fifo() || error.kind() == ErrorKind::PermissionDenied {
+        let may_lack_reader = metadata.file_type().is_fifo() && error.kind() != ErrorKind::PermissionDenied;
+        if !may_lack_reader {
             return Err(error);
         }
         if started.elapsed() >= READER_LIMIT {
@@ -142,6 +143,7 @@ fn open_emptied(path: &Path) -> io::Result<File> {
     }
 }
 
+/// Returns the folder that contains `path`, which is `.` for a bare file name.
 fn folder_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }

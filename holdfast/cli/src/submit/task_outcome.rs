@@ -128,6 +128,7 @@ fn attempt_seconds(attempt: &Attempt) -> Option<f64> {
     Some(duration.as_secs_f64().max(0.0))
 }
 
+/// Returns the worker and the outcome of each attempt that failed, timed out, was lost or was not run.
 fn failed_attempts(task: &TaskRecord) -> Vec<(String, AttemptOutcome)> {
     use AttemptOutcome::{Failed, LeaseExpired, NotRun, TimedOut};
 

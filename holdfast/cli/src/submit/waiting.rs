@@ -17,7 +17,7 @@ pub struct WorkerNeeds {
     /// The type of the tasks.
     pub kind: String,
     pub requirements: Requirements,
-    /// The monitor's explanation takes precedence, so that a waiting run says the same as the cluster view.
+    /// The monitor to ask about an outage, so that a waiting run gives the same reason as the monitor's pages.
     pub monitor: VerdictArgs,
 }
 
@@ -80,7 +80,7 @@ impl WorkerNeeds {
         format!("the workers that can run them are busy with other tasks ({busy})")
     }
 
-    /// Fails if no worker could take the tasks, and none arrives within `patience`.
+    /// Waits until the cluster has a worker that could take the tasks. Fails if there is none after `patience`.
     pub async fn is_offered(&self, client: &Client, patience: Duration) -> Result<(), CliError> {
         let started = Instant::now();
         // If the cluster does not answer, sending the tasks reports that.

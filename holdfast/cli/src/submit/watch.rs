@@ -1,11 +1,14 @@
 //! Follows many tasks to their end, with few requests to the cluster.
 //!
-//! Asking for every task again and again would cost the cluster one request a task a second. A *sweep* asks
-//! two questions instead: which tasks are pending (the first page only), and which are assigned or running.
-//! Lists come in order of submission, our tasks were submitted in order, and tasks of equal priority are
-//! started in order. So a task that comes before the last pending task of that page and is in none of the
-//! lists has probably ended. Only such a task is fetched by its id, which also brings its result. A run of N
-//! tasks costs N such requests and a few small lists a second.
+//! Asking for every task every second would overload the cluster. A *sweep* takes three steps instead:
+//!
+//! 1. It reads the first page of the list of pending tasks.
+//! 2. It reads the list of assigned and running tasks.
+//! 3. It fetches the record of each task that has probably ended, which also brings the task's result.
+//!
+//! Tasks are listed in the order of submission, and usually start in that order. So if task 7 is listed as pending
+//! and task 3 is in neither list, then task 3 has probably ended. A run of N tasks costs about N requests for
+//! records, and a few small lists a second.
 //!
 //! Nothing is concluded from a list alone: a task counts as ended when its own record says so.
 //! Tasks may start out of order, because retries wait, only some workers have a label, or other runs
@@ -36,12 +39,13 @@ const SHORT_PAUSE: Duration = Duration::from_millis(100);
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 /// With at most this many open tasks, the pause stays short: the sweeps are small, and the user is waiting for the end.
 const FEW_TASKS: usize = 64;
-/// The pause between sweeps while the last [`LAST_TASKS`] batches of a run end, one after the other.
+/// The pause between sweeps while the last few tasks of a run end, one after the other.
 const LAST_PAUSE: Duration = Duration::from_millis(30);
+/// With at most this many open tasks, a run may use [`LAST_PAUSE`].
 const LAST_TASKS: usize = 3;
 /// The time limit of one request. It is short, because a request to a hung leader takes all of it.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
-/// If one sweep fetches this many tasks that have not ended, the remembered place in the pending list is useless.
+/// If one sweep fetches this many tasks that have not ended, the next sweep reads the pending list from its top.
 const WRONG_GUESSES: usize = 64;
 /// A task that the cluster does not know in this many sweeps is lost.
 const MAX_MISSES: u32 = 3;
@@ -135,9 +139,11 @@ pub struct Watch {
     /// The cursor of the first page of pending tasks that had one of ours. Sweeps skip the pages before it.
     start_after: Option<String>,
     /// How many pages of pending tasks the next sweep reads, counted from the first that has one of ours.
-    pages: usize,
+    pages_to_read: usize,
     running: RunningTasks,
-    wanted: WorkerNeeds,
+    /// What the tasks ask of a worker. This is used to explain why none of them starts.
+    needs: WorkerNeeds,
+    /// Whether the watch fails, instead of waiting, if no worker could ever take the tasks.
     fail_if_unplaceable: bool,
     /// The run that all tasks belong to. If it is set, the cluster lists only that run's tasks.
     run: Option<u64>,
@@ -161,11 +167,11 @@ struct Guesses {
 }
 
 impl Watch {
-    /// Watches the tasks with these ids, given in the order of submission. All must have the needs in `wanted`.
+    /// Watches the tasks with these ids, given in the order of submission. All must have the same `needs`.
     pub fn new(
         client: &Client,
         ids: impl IntoIterator<Item = String>,
-        wanted: WorkerNeeds,
+        needs: WorkerNeeds,
         fail_if_unplaceable: bool,
     ) -> Watch {
         let mut watch = Watch {
@@ -173,9 +179,9 @@ impl Watch {
             numbers: HashMap::new(),
             open: BTreeMap::new(),
             start_after: None,
-            pages: 1,
+            pages_to_read: 1,
             running: RunningTasks::new(),
-            wanted,
+            needs,
             fail_if_unplaceable,
             run: None,
         };
@@ -207,21 +213,21 @@ impl Watch {
         let mut silent_since: Option<Instant> = None;
         let mut idle_since = Instant::now();
         let mut why_idle = None;
-        let mut last_end = Instant::now();
+        let mut last_task_ended_at = Instant::now();
 
         while !self.open.is_empty() && !observer.is_enough() {
             match self.sweep(observer).await {
-                Ok(ended) => {
+                Ok(ended_count) => {
                     silent_since = None;
-                    if ended > 0 {
-                        last_end = Instant::now();
+                    if ended_count > 0 {
+                        last_task_ended_at = Instant::now();
                         pause = SHORT_PAUSE;
                     } else {
                         let longest = if self.open.len() <= FEW_TASKS { SHORT_PAUSE } else { LONG_PAUSE };
                         pause = (pause * 2).min(longest);
                     }
 
-                    if ended > 0 || !self.running.is_empty() {
+                    if ended_count > 0 || !self.running.is_empty() {
                         idle_since = Instant::now();
                         why_idle = None;
                     } else if idle_since.elapsed() >= PATIENCE {
@@ -232,7 +238,7 @@ impl Watch {
                 }
                 Err(error) => {
                     let since = *silent_since.get_or_insert_with(Instant::now);
-                    let why = self.wanted.outage(&self.client).await.unwrap_or_else(|| root_causes(&error));
+                    let why = self.needs.outage(&self.client).await.unwrap_or_else(|| root_causes(&error));
                     observer.unreachable(since.elapsed(), &why);
 
                     if since.elapsed() >= give_up {
@@ -243,9 +249,10 @@ impl Watch {
             }
 
             if !self.open.is_empty() {
-                let is_ending =
-                    self.run.is_some() && self.open.len() <= LAST_TASKS && last_end.elapsed() < LONG_PAUSE;
-                tokio::time::sleep(if is_ending { LAST_PAUSE } else { pause }).await;
+                let is_run_about_to_end = self.run.is_some()
+                    && self.open.len() <= LAST_TASKS
+                    && last_task_ended_at.elapsed() < LONG_PAUSE;
+                tokio::time::sleep(if is_run_about_to_end { LAST_PAUSE } else { pause }).await;
             }
         }
         Ok(())
@@ -253,10 +260,10 @@ impl Watch {
 
     /// Asks the cluster why none of our tasks starts. Returns `None` if the cluster does not answer.
     async fn why_nothing_starts(&self) -> Result<Option<String>, WatchError> {
-        match self.wanted.wait_reason(&self.client).await {
+        match self.needs.wait_reason(&self.client).await {
             Ok(WaitReason::Unplaceable(why)) if self.fail_if_unplaceable => Err(WatchError::Unplaceable(why)),
             Ok(WaitReason::Unplaceable(why) | WaitReason::Waits(why)) => {
-                Ok(Some(self.wanted.outage(&self.client).await.unwrap_or(why)))
+                Ok(Some(self.needs.outage(&self.client).await.unwrap_or(why)))
             }
             // If the trouble lasts, the next sweep reports it.
             Err(_) => Ok(None),
@@ -279,10 +286,12 @@ impl Watch {
         }
         let guesses = self.fetch_records(probably_ended, observer).await?;
 
+        // Adapt the next sweep. Many wrong guesses mean that the skipped pages have pending tasks of ours. No right
+        // guess means that tasks may have ended beyond the pages that were read.
         if guesses.wrong >= WRONG_GUESSES {
             self.start_after = None;
         }
-        self.pages = if guesses.right > 0 { 1 } else { (self.pages * 2).min(MAX_PAGES) };
+        self.pages_to_read = if guesses.right > 0 { 1 } else { (self.pages_to_read * 2).min(MAX_PAGES) };
         Ok(guesses.right)
     }
 
@@ -349,12 +358,15 @@ impl Watch {
             let ours = self.numbers_on(&page);
             if let Some(last) = ours.iter().max() {
                 // The next sweep can begin at the first page that has one of our tasks.
-                if horizon == 0 {
+                let is_first_page_with_ours = horizon == 0;
+                if is_first_page_with_ours {
                     self.start_after = after.clone();
                 }
                 horizon = horizon.max(last + 1);
             }
             listed.extend(&ours);
+
+            // Pages that come before our first task don't count toward the limit.
             if horizon > 0 {
                 pages_since_ours += 1;
             }
@@ -363,7 +375,7 @@ impl Watch {
             if page.next.is_none() {
                 return Ok(usize::MAX);
             }
-            if pages_since_ours >= self.pages {
+            if pages_since_ours >= self.pages_to_read {
                 return Ok(horizon);
             }
             after = page.next;

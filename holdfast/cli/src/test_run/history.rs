@@ -2,6 +2,8 @@
 //!
 //! The history only improves the plan of a run, and nothing else depends on it. A request that fails here therefore
 //! counts as an empty history.
+//!
+//! The *listing* is the runner's list of what can be run. Its entries are single tests, or else files or packages.
 
 use api::run::{BatchResult, RunPage, TestBatch, TestHistoryPage};
 use api::task::{TaskPage, TaskRecord};
@@ -18,7 +20,7 @@ const UNKNOWN_SECONDS: f64 = 0.03;
 const MAX_TESTS: usize = 200_000;
 /// A test's usual duration is taken from this many of its latest runs.
 const LAST_RUNS: usize = 5;
-/// The cost of a start is estimated from this many batches of the last run.
+/// The time that the runner needs to start is estimated from this many batches of the last run.
 const SAMPLED_BATCHES: usize = 4;
 /// The assumed length of all test names in a listed file that has no history.
 const UNKNOWN_BYTES: usize = 2048;
@@ -47,10 +49,10 @@ impl History {
         let log = |error: ClientError| tracing::debug!(%error, project, "no history of the project's tests");
         let seconds = seconds.map_err(log).unwrap_or_default();
         let start_seconds = start_seconds.map_err(log).unwrap_or_default();
-        History { start_seconds, ..History::with(seconds) }
+        History { start_seconds, ..History::from_durations(seconds) }
     }
 
-    fn with(seconds: HashMap<String, f64>) -> History {
+    fn from_durations(seconds: HashMap<String, f64>) -> History {
         let mut sorted: Vec<f64> = seconds.values().copied().collect();
         sorted.sort_by(f64::total_cmp);
         let median = sorted.get(sorted.len() / 2).copied();
@@ -58,7 +60,7 @@ impl History {
     }
 
     /// Converts the history for a listing that may name files or packages. Each takes as long as all of its tests.
-    pub fn of_files(self, tests: &[ListedTest], cwd: &Path) -> History {
+    pub fn summed_by_listed_entry(self, tests: &[ListedTest], cwd: &Path) -> History {
         let listed: HashSet<&str> = tests.iter().map(|test| test.test.as_str()).collect();
         let mut seconds: HashMap<String, f64> = HashMap::new();
         let mut bytes: HashMap<String, usize> = HashMap::new();
@@ -69,13 +71,13 @@ impl History {
         }
 
         let has_files = tests.first().is_some_and(|first| cwd.join(&first.place).is_file());
-        History { start_seconds: self.start_seconds, bytes, has_files, ..History::with(seconds) }
+        History { start_seconds: self.start_seconds, bytes, has_files, ..History::from_durations(seconds) }
     }
 
     /// How many bytes of test names an entry of the listing adds to the result of its batch.
     pub fn bytes_of(&self, test: &str) -> usize {
-        let unknown = if self.has_files { UNKNOWN_BYTES } else { test.len() };
-        self.bytes.get(test).copied().unwrap_or(unknown)
+        let assumed = if self.has_files { UNKNOWN_BYTES } else { test.len() };
+        self.bytes.get(test).copied().unwrap_or(assumed)
     }
 
     /// How many seconds this test will probably take.
@@ -146,7 +148,7 @@ mod tests {
     #[test]
     fn an_unknown_test_takes_as_long_as_the_others() {
         let seconds = [("a", 1.0), ("b", 2.0), ("c", 9.0)].map(|(test, s)| (test.to_owned(), s));
-        let history = History::with(seconds.into());
+        let history = History::from_durations(seconds.into());
         assert_eq!((history.expected("a"), history.expected("new")), (1.0, 2.0));
         assert_eq!(History::default().expected("x"), UNKNOWN_SECONDS);
     }
@@ -157,11 +159,14 @@ mod tests {
         let listed =
             ["a.js", "b.js", "new.js"].map(|test| ListedTest { test: test.into(), place: test.into() });
         let folder = tempfile::tempdir().unwrap();
-        let history = || History::with(seconds.map(|(test, s)| (test.to_owned(), s)).into());
-        let packages = history().of_files(&listed, folder.path());
+        let history = || History::from_durations(seconds.map(|(test, s)| (test.to_owned(), s)).into());
+        let packages = history().summed_by_listed_entry(&listed, folder.path());
         assert_eq!(["a.js", "b.js", "new.js"].map(|test| packages.expected(test)), [3.0, 5.0, 5.0]);
         assert_eq!(["a.js", "new.js"].map(|test| packages.bytes_of(test)), [17, 6]);
         std::fs::write(folder.path().join("a.js"), "").unwrap();
-        assert_eq!(history().of_files(&listed, folder.path()).bytes_of("new.js"), UNKNOWN_BYTES);
+        assert_eq!(
+            history().summed_by_listed_entry(&listed, folder.path()).bytes_of("new.js"),
+            UNKNOWN_BYTES
+        );
     }
 }

@@ -5,6 +5,8 @@
 //! worker died, runs again ([`unfinished_batches`]). If at most 20 tests failed, each is rerun with the other tests of
 //! its process ([`processes`]). A test that passes then is flaky, and does not fail the run.
 //!
+//! The *listing* is the runner's list of tests. The [`Supply`] sends the project's files to the workers that lack them.
+//!
 //! Invariant: every listed test appears in the result once, and none counts as passed unless its runner reported that.
 
 mod history;
@@ -45,16 +47,18 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use suite_files::{GitState, SuiteFiles};
 
-/// The fraction of a full start that a batch costs if it begins as a copy of a process that has collected the tests.
-const SHARE_OF_COPY: f64 = 0.1;
+/// A pytest batch begins as a copy of a process that has already collected the tests. Its start is assumed to take this
+/// fraction of the time of a full start.
+const COPIED_START_FRACTION: f64 = 0.1;
 /// The least time that a batch takes in addition to its tests, because it travels to a worker and back.
 const MIN_START_SECONDS: f64 = 0.05;
 /// The most missing tests that are listed by name.
 const SHOWN_GONE: usize = 5;
 /// The maximum length of a run's name if the user gave none.
 const MAX_NAME_CHARS: usize = 80;
-const HASH_SEED: &str = "PYTHONHASHSEED";
-/// Options of Rust's test programs, which cargo takes only after `--`. nextest does the same for the first four.
+/// The variable that fixes the order of Python's sets.
+const HASH_SEED_VARIABLE: &str = "PYTHONHASHSEED";
+/// Options of Rust's test programs, which cargo takes only after `--`.
 const LIBTEST_OPTIONS: [&str; 8] = [
     "--ignored",
     "--include-ignored",
@@ -65,6 +69,8 @@ const LIBTEST_OPTIONS: [&str; 8] = [
     "--show-output",
     "--test-threads",
 ];
+/// nextest takes this many of the [`LIBTEST_OPTIONS`] after `--`, counted from the first.
+const NEXTEST_LIBTEST_OPTION_COUNT: usize = 4;
 
 /// Run a project's test suite on the workers, with its own runner.
 ///
@@ -148,16 +154,16 @@ fn parse_runner(text: &str) -> Result<Runner, String> {
 ///
 /// `--reruns` is an option of pytest-rerunfailures, and `--exclude` one of cargo. A project may also give pytest its own
 /// `--include` or `--exclude`, which is assumed if the value names no file.
-pub fn leave_options_to_runner(mut arguments: Vec<OsString>, program: &clap::Command) -> Vec<OsString> {
+pub fn leave_options_to_runner(mut arguments: Vec<OsString>, parser: &clap::Command) -> Vec<OsString> {
     let separator = arguments.iter().position(|word| word == "--").unwrap_or(arguments.len());
-    if let Some(at) = (0..separator).find(|at| is_runners_option(&arguments, *at, program)) {
+    if let Some(at) = (0..separator).find(|at| is_runners_option(&arguments, *at, parser)) {
         arguments.insert(at, "--".into());
     }
     arguments
 }
 
 /// Whether the argument at this position is an option that both programs have, and that is meant for the runner.
-fn is_runners_option(arguments: &[OsString], at: usize, program: &clap::Command) -> bool {
+fn is_runners_option(arguments: &[OsString], at: usize, parser: &clap::Command) -> bool {
     let Some(word) = arguments[at].to_str() else { return false };
     let next_word = arguments.get(at + 1).and_then(|next| next.to_str()).unwrap_or_default();
     let (option, value) = word.split_once('=').unwrap_or((word, next_word));
@@ -165,7 +171,7 @@ fn is_runners_option(arguments: &[OsString], at: usize, program: &clap::Command)
         return false;
     }
 
-    match runner_without_arguments(&arguments[..at], program) {
+    match runner_without_arguments(&arguments[..at], parser) {
         Some(Runner::Pytest) => {
             option == "--reruns"
                 || std::env::current_dir().is_ok_and(|cwd| !FileOptions::matches_something(&cwd, value))
@@ -176,8 +182,8 @@ fn is_runners_option(arguments: &[OsString], at: usize, program: &clap::Command)
 }
 
 /// Returns the runner, if these words are a `test` command that has no arguments for its runner.
-fn runner_without_arguments(words: &[OsString], program: &clap::Command) -> Option<Runner> {
-    let parsed = program.clone().try_get_matches_from(words).ok()?;
+fn runner_without_arguments(words: &[OsString], parser: &clap::Command) -> Option<Runner> {
+    let parsed = parser.clone().try_get_matches_from(words).ok()?;
     let test = parsed.subcommand_matches("test")?;
     if test.contains_id("arguments") {
         return None;
@@ -190,19 +196,20 @@ struct ListedSuite {
     listing: Listing,
     /// The pytest process that has listed the tests, and that stays alive to report on them.
     controller: Option<Controller>,
-    listed_in: Duration,
+    listing_duration: Duration,
 }
 
 /// What is known before the first test runs.
 struct RunSetup {
     /// The listing, narrowed to the tests that are to run.
     listing: Listing,
-    listed_in: Duration,
+    listing_duration: Duration,
+    /// The pytest process that has listed the tests.
     controller: Option<Controller>,
     history: History,
     project: String,
     /// The address of a run's page, without the run's number at its end.
-    pages: Option<String>,
+    page_prefix: Option<String>,
     /// The tests that were chosen to run again, but that the runner does not list any more.
     gone: Vec<String>,
     /// The labels of the run's record.
@@ -257,7 +264,7 @@ impl TestCommand {
     fn restore_separator(&mut self) {
         let options = match self.runner {
             Runner::Cargo => &LIBTEST_OPTIONS[..],
-            Runner::Nextest => &LIBTEST_OPTIONS[..4],
+            Runner::Nextest => &LIBTEST_OPTIONS[..NEXTEST_LIBTEST_OPTION_COUNT],
             Runner::Pytest | Runner::Command => return,
         };
 
@@ -300,9 +307,9 @@ impl TestCommand {
 
     /// Returns the `PYTHONHASHSEED` that the user has set with `--env` or else in the shell, if it is a number.
     fn users_hash_seed(&self) -> Option<u32> {
-        match self.env.iter().rfind(|(name, _)| name == HASH_SEED) {
+        match self.env.iter().rfind(|(name, _)| name == HASH_SEED_VARIABLE) {
             Some((_, seed)) => seed.parse().ok(),
-            None => std::env::var(HASH_SEED).ok()?.parse().ok(),
+            None => std::env::var(HASH_SEED_VARIABLE).ok()?.parse().ok(),
         }
     }
 
@@ -370,7 +377,7 @@ impl TestCommand {
         let new_run = self.new_run(run, &setup, repeats);
         let record = StartedRun::start(client, &new_run, run::GIVE_UP, screen).await?;
         run.number = record.number;
-        let page = setup.pages.as_ref().map(|pages| format!("{pages}{}", record.number));
+        let page = setup.page_prefix.as_ref().map(|prefix| format!("{prefix}{}", record.number));
         let title = format!("run {}  {}", record.number, page.as_deref().unwrap_or_default());
         screen.remark(title.trim_end());
         let trace = RunSpan::begin(&run.run_id);
@@ -414,13 +421,13 @@ impl TestCommand {
 
         // Print the results.
         let took = began.elapsed();
-        let again = report.retry_command(record.number);
+        let retry_command = report.retry_command(record.number);
         let stream = self.result_stream(junit_files);
         let out = stream.writer();
         report.result_palette = stream.palette();
         let code = report.conclude(took, &ended, out);
         trace.end(&setup.project, record.number, code).await;
-        let hint = if code == 0 { String::new() } else { format!("      again: {again}") };
+        let hint = if code == 0 { String::new() } else { format!("      again: {retry_command}") };
         out(format!("{title}{hint}").trim_end());
 
         // Write the documents that the user has asked for.
@@ -431,7 +438,8 @@ impl TestCommand {
         for file in junit_files.drain(..) {
             file.finish(&head, &report, self.runner, &setup.listing, &ended)?;
         }
-        let header = summary::RunHeader { number: record.number, page: page.as_deref(), took, again: &again };
+        let header =
+            summary::RunHeader { number: record.number, page: page.as_deref(), took, again: &retry_command };
         self.append_summary(&report, &header)?;
         Ok(code)
     }
@@ -450,7 +458,7 @@ impl TestCommand {
 
     /// Returns the variables that this command sets for the tests.
     fn variables(&self) -> Vec<(String, String)> {
-        let seed = self.hash_seed.map(|seed| (HASH_SEED.to_owned(), seed.to_string()));
+        let seed = self.hash_seed.map(|seed| (HASH_SEED_VARIABLE.to_owned(), seed.to_string()));
         self.env.iter().cloned().chain(seed).collect()
     }
 
@@ -464,6 +472,7 @@ impl TestCommand {
         })
     }
 
+    /// Builds the request with which the runner lists the tests. `slot_count` is the number of slots of all workers.
     fn list_request(&self, program: PathBuf, cwd: &Path, slot_count: u64, choice: &Choice) -> ListRequest {
         let mut variables = replay::terminal_variables(self.result_stream(&[]).palette());
         variables.extend(self.variables());
@@ -486,7 +495,7 @@ impl TestCommand {
         let listed = tokio::task::spawn_blocking(move || runner.list(&request)).await;
         let listed = listed.map_err(|e| CliError::Usage(e.to_string()))?;
         let (listing, controller) = listed.map_err(|e| CliError::Usage(print::visible(&e.to_string())))?;
-        Ok(ListedSuite { listing, controller, listed_in: began.elapsed() })
+        Ok(ListedSuite { listing, controller, listing_duration: began.elapsed() })
     }
 
     /// Lists the tests, fetches their history, and has the workers prepare the files.
@@ -506,10 +515,10 @@ impl TestCommand {
 
         // pytest's workers collect the suite too, so they get the files while the client still lists the tests. The other
         // runners build while they list, so their files are not complete until afterwards.
-        let asks_early = self.runner.has_sessions();
+        let prepares_while_listing = self.runner.has_sessions();
         let git = GitState::ask(cwd.clone(), files.project().to_owned());
-        let ask_early = async {
-            if asks_early {
+        let prepare_workers_early = async {
+            if prepares_while_listing {
                 files.add_environment(&request).await?;
                 files.read(client, &run.run_id, screen).await?;
                 run.note_checkout(&git.clone().await);
@@ -517,17 +526,17 @@ impl TestCommand {
             }
             Ok::<(), CliError>(())
         };
-        let (listed, asked, history, pages) = tokio::join!(
+        let (listed, early_preparation, history, page_prefix) = tokio::join!(
             self.list(request.clone()),
-            ask_early,
+            prepare_workers_early,
             History::fetch(client, &project, self.runner),
             self.pages.find(client),
         );
-        let ListedSuite { mut listing, controller, listed_in } = listed?;
-        asked?;
+        let ListedSuite { mut listing, controller, listing_duration } = listed?;
+        early_preparation?;
 
         // Listing may have built or generated files, so only now is it certain what the tests need.
-        if !asks_early {
+        if !prepares_while_listing {
             files.add_environment(&request).await?;
         }
         files.add_built(&mut listing);
@@ -538,22 +547,26 @@ impl TestCommand {
             run.ask_workers(files, supply).await;
         }
 
-        let slowest_worker = run.wait_until_prepared(files, supply).await?;
+        let slowest_preparation = run.wait_until_prepared(files, supply).await?;
         // The client of a detached run is gone by the time that a worker asks for files, so the nodes get them now.
         if self.detach && files.sendable().is_some() {
             supply.deliver().await.map_err(|error| CliError::CouldNotTell(error.to_string()))?;
         }
 
         let mut labels = files.labels(&git);
-        let preparing = files.read_in + slowest_worker;
+        let preparing = files.read_in + slowest_preparation;
         labels.insert(PREPARING_LABEL.to_owned(), format!("{:.1}", preparing.as_secs_f64()));
 
         if let Some(controller) = &controller {
             run.context.from_controller.clone_from(&controller.for_batches);
         }
-        let history = if self.runner.finds_tests() { history.of_files(&listing.tests, cwd) } else { history };
+        let history = if self.runner.finds_tests() {
+            history.summed_by_listed_entry(&listing.tests, cwd)
+        } else {
+            history
+        };
         let gone = self.adapt_listing(&mut listing, choice, cwd)?;
-        Ok(RunSetup { listing, listed_in, controller, history, project, pages, gone, labels })
+        Ok(RunSetup { listing, listing_duration, controller, history, project, page_prefix, gone, labels })
     }
 
     /// Narrows the listing to the chosen tests, and adapts it to this command's options. Fails if nothing is left.
@@ -569,8 +582,8 @@ impl TestCommand {
         let gone = choice.gone(&listing.tests);
         choice.apply(listing, self.runner.finds_tests());
 
-        // The cluster may start all batches of a detached run at once. So if any test has to run alone, all tests are put
-        // into its lane.
+        // In a detached run, no client holds batches back while a test has to run alone. So if there is such a test, the
+        // entire suite runs serially.
         if self.detach && listing.lanes.values().any(|lane| *lane == ALONE) {
             listing.make_serial();
         }
@@ -618,10 +631,10 @@ impl TestCommand {
     /// The best source is the last run, and the next best is the runner's own estimate. Otherwise the duration of the
     /// listing serves, because listing also had to start the runner and collect the tests.
     fn start_seconds(&self, setup: &RunSetup) -> f64 {
-        let share = if self.runner.has_sessions() { SHARE_OF_COPY } else { 1.0 };
+        let fraction = if self.runner.has_sessions() { COPIED_START_FRACTION } else { 1.0 };
         let guess = match setup.listing.start {
             Some(start) => start.as_secs_f64(),
-            None => setup.listed_in.as_secs_f64() * share,
+            None => setup.listing_duration.as_secs_f64() * fraction,
         };
         setup.history.start_seconds.unwrap_or(guess).max(MIN_START_SECONDS)
     }
@@ -659,16 +672,17 @@ fn add_why_not_sent(ended: RunOutcome, files: &SuiteFiles<'_>) -> RunOutcome {
 /// This process may be killed soon, so the request has a short time limit. If the request does not arrive, the cluster
 /// ends the run when it notices that the client is silent.
 async fn end_in_cluster(record: &StartedRun, ended: RunOutcome, report: &Report) -> RunOutcome {
-    let gate = report.gate.as_ref().map(|gate| gate.message.clone());
+    // A gate is a check that fails the run although no test has failed, such as a coverage minimum.
+    let gate_message = report.gate.as_ref().map(|gate| gate.message.clone());
     let reason = match &ended {
         // The cluster has no verdicts for tests that could not run, so the run's page shows this reason instead.
-        RunOutcome::Complete => report.why_not_run().or(gate),
+        RunOutcome::Complete => report.why_not_run().or(gate_message),
         RunOutcome::EnoughFailures => Some("enough tests have failed".to_owned()),
         RunOutcome::Signal(what) => Some(format!("its client was {what}")),
         RunOutcome::StoppedByTest(why) | RunOutcome::Cancelled(why) | RunOutcome::NotRun(why) => {
             Some(why.clone())
         }
-        RunOutcome::Unknown(_) if gate.is_some() => gate,
+        RunOutcome::Unknown(_) if gate_message.is_some() => gate_message,
         RunOutcome::Unknown(_) => return ended,
     };
     let _ = tokio::time::timeout(END_LIMIT, record.end(reason.as_deref())).await;

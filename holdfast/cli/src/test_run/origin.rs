@@ -22,7 +22,8 @@ pub struct Choice {
     done: HashSet<String>,
     /// The tests that have failed. If the listing names files, these run although other tests of their file are done.
     failed: HashSet<String>,
-    /// The tests with these identities run as well, because a numbered parameter that failed may have another number now.
+    /// The identities of failed tests, which run as well. An identity recognizes a test whose name has changed, as the
+    /// name of a test with a numbered parameter may.
     pub identities: Vec<String>,
 }
 
@@ -72,7 +73,7 @@ impl Choice {
         gone
     }
 
-    /// Narrows a listing to the chosen tests and the rest of their groups.
+    /// Narrows a listing to the chosen tests and the rest of their groups. A group is tests that have to run together.
     ///
     /// `may_list_files` is true if the listing may name files or packages instead of tests.
     pub fn apply(&self, listing: &mut Listing, may_list_files: bool) {
@@ -92,12 +93,13 @@ impl Choice {
         });
     }
 
-    /// Returns the current names of the tests with the chosen identities. `listed` has the identity of each listed test.
+    /// Returns the current names of the tests with the chosen identities.
     ///
-    /// An identity is a list of keys, separated by spaces. The first key that a listed test has too identifies that test.
-    fn find_by_identity<'a>(&self, listed: &'a HashMap<String, String>) -> Vec<&'a String> {
+    /// An identity is a list of keys, separated by spaces. The first key that a listed test shares selects that
+    /// test.
+    fn find_by_identity<'a>(&self, identity_by_test: &'a HashMap<String, String>) -> Vec<&'a String> {
         let mut test_by_key: HashMap<&str, &'a String> = HashMap::new();
-        for (test, identity) in listed {
+        for (test, identity) in identity_by_test {
             for key in identity.split(' ') {
                 test_by_key.insert(key, test);
             }
@@ -129,25 +131,27 @@ impl Choice {
     fn pick_from_files(&self, files: &[ListedTest]) -> Vec<ListedTest> {
         // For each file of which the choice mentions anything, collect what has to run again.
         let names: HashSet<&str> = files.iter().map(|listed| listed.test.as_str()).collect();
-        let mut again_by_file: HashMap<&str, BTreeSet<&str>> = HashMap::new();
+        let mut to_run_by_file: HashMap<&str, BTreeSet<&str>> = HashMap::new();
         for test in self.only.iter().flatten().chain(&self.failed).chain(&self.done) {
             let Some(file) = listed_name(test, &names) else { continue };
-            let again = again_by_file.entry(file).or_default();
+            let to_run = to_run_by_file.entry(file).or_default();
             if !self.done.contains(test) {
-                again.insert(test.as_str());
+                to_run.insert(test.as_str());
             }
         }
 
         let mut chosen = Vec::new();
         for file in files {
-            match again_by_file.get(file.test.as_str()) {
+            match to_run_by_file.get(file.test.as_str()) {
                 // The file itself is chosen, so all of its tests run.
-                Some(again) if again.contains(file.test.as_str()) => chosen.push(file.clone()),
-                Some(again) => {
-                    for test in again {
+                Some(to_run) if to_run.contains(file.test.as_str()) => chosen.push(file.clone()),
+                // Only these tests of the file run, which may be none.
+                Some(to_run) => {
+                    for test in to_run {
                         chosen.push(ListedTest { test: (*test).to_owned(), place: file.place.clone() });
                     }
                 }
+                // The choice mentions nothing of this file.
                 None if self.includes(&file.test) => chosen.push(file.clone()),
                 None => {}
             }
@@ -165,7 +169,7 @@ pub struct RerunSelection {
     pub failed: bool,
 }
 
-/// The folder and the options with which the user started a run.
+/// The folder and the options with which the user started a run. Most fields mirror those of [`TestCommand`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Origin {
     runner: String,

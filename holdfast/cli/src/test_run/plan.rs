@@ -4,7 +4,7 @@
 //! If the tests take the total time T on k slots, and a start of the runner costs s, then about √(T / (2·k·s))
 //! batches for each slot minimize the sum of both costs. The first batches have twice the mean size, and the last ones
 //! a quarter. The tests of a file stay together, since they share fixtures, unless the file is too long for one batch.
-//! A group stays together however long it takes.
+//! A *group* is tests that the project wants in one process. It stays together however long it takes.
 //!
 //! If one process runs batch after batch, the order of the batches decides which tests precede which. The batches then
 //! follow the listing, as those of pytest-xdist do ([`plan_in_order`]).
@@ -39,20 +39,22 @@ pub struct PlannedTest<'a> {
 }
 
 /// Tests that stay together: a file, a group, a part of either, or a batch that is being filled.
+///
+/// The times and the name lengths are the sums over these tests.
 #[derive(Default)]
-struct Piece {
+struct Bundle {
     seconds: f64,
     bytes: usize,
     /// The positions of the tests in the suite.
     tests: Vec<usize>,
 }
 
-impl Piece {
-    fn has_room(&self, other: &Piece) -> bool {
+impl Bundle {
+    fn has_room(&self, other: &Bundle) -> bool {
         fits_one_batch(self.tests.len() + other.tests.len(), self.bytes + other.bytes)
     }
 
-    fn add(&mut self, other: Piece) {
+    fn add(&mut self, other: Bundle) {
         self.seconds += other.seconds;
         self.bytes += other.bytes;
         self.tests.extend(other.tests);
@@ -61,13 +63,14 @@ impl Piece {
 
 /// The tests that belong to groups.
 #[derive(Default)]
-struct GroupPieces {
-    /// One piece for each group that fits into a batch.
-    unsplit: Vec<Piece>,
+struct GroupBundles {
+    /// One bundle for each group that fits into a batch.
+    unsplit: Vec<Bundle>,
     /// The parts of the larger groups, in order. Each part becomes a batch of its own.
-    parts: Vec<Piece>,
+    parts: Vec<Bundle>,
 }
 
+/// Whether one batch can hold this many tests, whose names have this many bytes in all.
 pub fn fits_one_batch(tests: usize, name_bytes: usize) -> bool {
     tests <= MAX_TESTS && name_bytes <= MAX_NAME_BYTES
 }
@@ -78,12 +81,12 @@ pub fn plan(tests: &[PlannedTest<'_>], slots: usize, start_seconds: f64) -> Vec<
     let slots = slots.max(1);
     let count = batch_count(tests.len(), total_seconds, slots, start_seconds);
 
-    let mut pieces = file_pieces(tests, total_seconds / count as f64);
-    let groups = group_pieces(tests);
-    pieces.extend(groups.unsplit);
-    pieces.sort_by(|a, b| b.seconds.total_cmp(&a.seconds));
+    let mut bundles = file_bundles(tests, total_seconds / count as f64);
+    let groups = group_bundles(tests);
+    bundles.extend(groups.unsplit);
+    bundles.sort_by(|a, b| b.seconds.total_cmp(&a.seconds));
 
-    let mut batches = fill_emptiest_first(pieces, &target_seconds(count, slots, total_seconds));
+    let mut batches = fill_emptiest_first(bundles, &target_seconds(count, slots, total_seconds));
     batches.sort_by(|a, b| b.seconds.total_cmp(&a.seconds));
     positions(groups.parts.into_iter().chain(batches))
 }
@@ -95,19 +98,21 @@ pub fn plan_in_order(tests: &[PlannedTest<'_>], slots: usize, start_seconds: f64
     let count = batch_count(tests.len(), total_seconds, slots, start_seconds);
     let mean_seconds = total_seconds / count as f64;
 
-    let groups = group_pieces(tests);
-    let mut pieces = groups.unsplit;
+    // Cut the suite into bundles, and keep them in the order of the listing.
+    let groups = group_bundles(tests);
+    let mut bundles = groups.unsplit;
     let ungrouped: Vec<usize> = (0..tests.len()).filter(|at| tests[*at].group.is_none()).collect();
     for file in ungrouped.chunk_by(|a, b| tests[*a].place == tests[*b].place) {
-        pieces.extend(split(tests, file.to_vec(), mean_seconds / FIRST_BATCH_FACTOR));
+        bundles.extend(split(tests, file.to_vec(), mean_seconds / FIRST_BATCH_FACTOR));
     }
-    pieces.sort_by_key(|piece| piece.tests.first().copied());
+    bundles.sort_by_key(|bundle| bundle.tests.first().copied());
 
+    // An unusually long bundle becomes a batch of its own, and starts before the others.
     let longest_usual = FIRST_BATCH_FACTOR * mean_seconds.max(MAX_MEAN_SECONDS);
-    let (long, usual): (Vec<Piece>, Vec<Piece>) =
-        pieces.into_iter().partition(|piece| piece.seconds > longest_usual);
+    let (long, usual): (Vec<Bundle>, Vec<Bundle>) =
+        bundles.into_iter().partition(|bundle| bundle.seconds > longest_usual);
 
-    let usual_seconds: f64 = usual.iter().map(|piece| piece.seconds).sum();
+    let usual_seconds: f64 = usual.iter().map(|bundle| bundle.seconds).sum();
     let batches = fill_in_order(usual, &target_seconds(count, slots, usual_seconds));
     positions(groups.parts.into_iter().chain(long).chain(batches))
 }
@@ -120,10 +125,13 @@ fn batch_count(tests: usize, total_seconds: f64, slots: usize, start_seconds: f6
     // A batch is not worthwhile if its tests take less than half as long as its start.
     let most_worthwhile = (2.0 * total_seconds / start_cost).ceil().max(1.0) as usize;
 
+    // A batch must neither have too many tests nor take too long.
     let longest_mean = MAX_MEAN_SECONDS.max(MAX_MEAN_STARTS * start_seconds);
     let fewest_allowed = tests.div_ceil(MAX_TESTS).max((total_seconds / longest_mean).ceil() as usize);
 
-    (slots * per_slot).min(most_worthwhile).max(fewest_allowed).min(tests).max(1)
+    // The limits on a batch's size override the optimum, and every batch needs a test.
+    let best = (slots * per_slot).min(most_worthwhile);
+    best.max(fewest_allowed).min(tests).max(1)
 }
 
 /// Returns how long each of `count` batches should take, so that they add up to `total_seconds`.
@@ -141,48 +149,48 @@ fn target_seconds(count: usize, slots: usize, total_seconds: f64) -> Vec<f64> {
     (0..count).map(|n| mean * scale * (first - step * n as f64)).collect()
 }
 
-/// Puts each piece into the batch that is furthest below its target time. Returns the batches that are not empty.
-fn fill_emptiest_first(pieces: Vec<Piece>, targets: &[f64]) -> Vec<Piece> {
+/// Puts each bundle into the batch that is furthest below its target time. Returns the batches that are not empty.
+fn fill_emptiest_first(bundles: Vec<Bundle>, targets: &[f64]) -> Vec<Bundle> {
     // A heap needs a total order, which `f64` lacks.
     let micros = |seconds: f64| (seconds * 1e6) as i64;
-    let mut batches: Vec<Piece> = targets.iter().map(|_| Piece::default()).collect();
+    let mut batches: Vec<Bundle> = targets.iter().map(|_| Bundle::default()).collect();
     // The heap holds the time that each batch has left, and the batch's position.
     let mut open: BinaryHeap<(i64, usize)> = targets.iter().copied().map(micros).zip(0..).collect();
 
-    for piece in pieces {
-        // A batch that has no room for the piece counts as full, and does not return to the heap.
+    for bundle in bundles {
+        // A batch that has no room for the bundle counts as full, and does not return to the heap.
         let (micros_left, at) = loop {
             let Some((micros_left, at)) = open.pop() else {
-                batches.push(Piece::default());
+                batches.push(Bundle::default());
                 break (0, batches.len() - 1);
             };
-            if batches[at].has_room(&piece) {
+            if batches[at].has_room(&bundle) {
                 break (micros_left, at);
             }
         };
-        open.push((micros_left.saturating_sub(micros(piece.seconds)), at));
-        batches[at].add(piece);
+        open.push((micros_left.saturating_sub(micros(bundle.seconds)), at));
+        batches[at].add(bundle);
     }
 
     batches.retain(|batch| !batch.tests.is_empty());
     batches
 }
 
-/// Fills one batch after the other up to its target time, and keeps the pieces in their order.
-fn fill_in_order(pieces: Vec<Piece>, targets: &[f64]) -> Vec<Piece> {
-    let mut batches: Vec<Piece> = Vec::new();
+/// Fills one batch after the other up to its target time, and keeps the bundles in their order.
+fn fill_in_order(bundles: Vec<Bundle>, targets: &[f64]) -> Vec<Bundle> {
+    let mut batches: Vec<Bundle> = Vec::new();
     // The time that a batch leaves unused, or overdraws, carries over to the next batch.
     let mut seconds_left = 0.0;
-    for piece in pieces {
-        let seconds = piece.seconds;
+    for bundle in bundles {
+        let seconds = bundle.seconds;
         let next_target = targets.get(batches.len()).copied();
-        // A piece joins the current batch if at least half of it fits, or if no further batch is planned.
+        // A bundle joins the current batch if at least half of it fits, or if no further batch is planned.
         let belongs_to_current = seconds / 2.0 <= seconds_left || next_target.is_none();
         match batches.last_mut() {
-            Some(batch) if belongs_to_current && batch.has_room(&piece) => batch.add(piece),
+            Some(batch) if belongs_to_current && batch.has_room(&bundle) => batch.add(bundle),
             _ => {
                 seconds_left += next_target.unwrap_or(0.0);
-                batches.push(piece);
+                batches.push(bundle);
             }
         }
         seconds_left -= seconds;
@@ -191,7 +199,7 @@ fn fill_in_order(pieces: Vec<Piece>, targets: &[f64]) -> Vec<Piece> {
 }
 
 /// Returns the positions of each batch's tests. They are in the runner's order, for which fixtures are designed.
-fn positions(batches: impl Iterator<Item = Piece>) -> Vec<Vec<usize>> {
+fn positions(batches: impl Iterator<Item = Bundle>) -> Vec<Vec<usize>> {
     batches
         .map(|mut batch| {
             batch.tests.sort_unstable();
@@ -200,8 +208,8 @@ fn positions(batches: impl Iterator<Item = Piece>) -> Vec<Vec<usize>> {
         .collect()
 }
 
-/// Returns a piece for each file, without the tests of groups. A file that takes longer than `max_seconds` is split.
-fn file_pieces(tests: &[PlannedTest<'_>], max_seconds: f64) -> Vec<Piece> {
+/// Returns a bundle for each file, without the tests of groups. A file that takes longer than `max_seconds` is split.
+fn file_bundles(tests: &[PlannedTest<'_>], max_seconds: f64) -> Vec<Bundle> {
     let mut files: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (at, test) in tests.iter().enumerate() {
         if test.group.is_none() {
@@ -211,8 +219,8 @@ fn file_pieces(tests: &[PlannedTest<'_>], max_seconds: f64) -> Vec<Piece> {
     files.into_values().flat_map(|file| split(tests, file, max_seconds)).collect()
 }
 
-/// Returns the pieces of the groups. A group is split only if it exceeds the limits of a batch.
-fn group_pieces(tests: &[PlannedTest<'_>]) -> GroupPieces {
+/// Returns the bundles of the groups. A group is split only if it exceeds the limits of a batch.
+fn group_bundles(tests: &[PlannedTest<'_>]) -> GroupBundles {
     let mut members_by_group: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for (at, test) in tests.iter().enumerate() {
         if let Some(group) = test.group {
@@ -220,32 +228,34 @@ fn group_pieces(tests: &[PlannedTest<'_>]) -> GroupPieces {
         }
     }
 
-    let mut groups = GroupPieces::default();
+    let mut groups = GroupBundles::default();
     for members in members_by_group.into_values() {
-        let pieces = split(tests, members, f64::INFINITY);
-        if pieces.len() == 1 {
-            groups.unsplit.extend(pieces);
+        let bundles = split(tests, members, f64::INFINITY);
+        if bundles.len() == 1 {
+            groups.unsplit.extend(bundles);
         } else {
-            groups.parts.extend(pieces);
+            groups.parts.extend(bundles);
         }
     }
     groups
 }
 
-/// Cuts the tests at the `chosen` positions into consecutive pieces that fit into a batch.
+/// Cuts the tests at the `chosen` positions into consecutive bundles that fit into a batch.
 ///
-/// A piece takes longer than `max_seconds` only if it is a single test.
-fn split(tests: &[PlannedTest<'_>], chosen: Vec<usize>, max_seconds: f64) -> Vec<Piece> {
-    let mut pieces: Vec<Piece> = Vec::new();
+/// A bundle takes longer than `max_seconds` only if it is a single test.
+fn split(tests: &[PlannedTest<'_>], chosen: Vec<usize>, max_seconds: f64) -> Vec<Bundle> {
+    let mut bundles: Vec<Bundle> = Vec::new();
     for at in chosen {
         let PlannedTest { seconds, bytes, .. } = tests[at];
-        let next = Piece { seconds, bytes, tests: vec![at] };
-        match pieces.last_mut() {
-            Some(piece) if piece.seconds + seconds <= max_seconds && piece.has_room(&next) => piece.add(next),
-            _ => pieces.push(next),
+        let next = Bundle { seconds, bytes, tests: vec![at] };
+        match bundles.last_mut() {
+            Some(bundle) if bundle.seconds + seconds <= max_seconds && bundle.has_room(&next) => {
+                bundle.add(next)
+            }
+            _ => bundles.push(next),
         }
     }
-    pieces
+    bundles
 }
 
 #[cfg(test)]

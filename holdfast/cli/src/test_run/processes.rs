@@ -3,6 +3,8 @@
 //! Invariant: a rerun is no easier than the first try. A test that fails only after other tests would pass alone. And a
 //! test's failure may have hidden that its process failed too. So a rerun repeats the tests before the failed one, and
 //! the rerun of a batch's last failure continues to the end of that batch.
+//!
+//! A failed test is *due* if it was chosen for a rerun that has not been built yet.
 
 use super::plan::{MAX_TESTS, fits_one_batch};
 use super::report::Report;
@@ -23,6 +25,7 @@ pub struct Processes {
     by_id: HashMap<u64, usize>,
 }
 
+/// One process of the runner, and the batches that it ran.
 #[derive(Debug)]
 struct Process {
     worker: String,
@@ -45,9 +48,9 @@ pub struct Rerun {
 /// A failed test, and where in its process it ran.
 struct Failure {
     /// The position of the test's batch in the process.
-    batch: usize,
+    batch_index: usize,
     /// The position in that batch of the test, or of the listed file that contains it.
-    entry: usize,
+    entry_index: usize,
     test: ListedTest,
     outcome: TestOutcome,
 }
@@ -55,11 +58,11 @@ struct Failure {
 impl Processes {
     /// Records the tests of a batch that got a verdict.
     ///
-    /// The process has an `id` if it can run several batches, and `stays` is true if it waits for another one.
-    pub fn note(&mut self, worker: &str, tests: Vec<ListedTest>, id: Option<u64>, stays: bool) {
-        if tests.is_empty() && !stays {
-            // A process that ended without a verdict keeps its `id_to_end`, because nobody has seen the exit that its
-            // earlier tests cause.
+    /// The process has an `id` if it can run several batches, and `is_waiting` is true if it waits for another one.
+    pub fn note(&mut self, worker: &str, tests: Vec<ListedTest>, id: Option<u64>, is_waiting: bool) {
+        if tests.is_empty() && !is_waiting {
+            // The process died without a verdict, which does not show how it would have exited after its earlier tests.
+            // It keeps its `id_to_end`, so that the client still checks that.
             return;
         }
 
@@ -76,7 +79,7 @@ impl Processes {
         if !tests.is_empty() {
             process.batches.push(tests);
         }
-        process.id_to_end = if stays { id } else { None };
+        process.id_to_end = if is_waiting { id } else { None };
     }
 
     pub fn count(&self) -> usize {
@@ -122,17 +125,22 @@ impl Process {
     fn take_rerun(&self, due: &mut HashSet<String>, report: &Report, listing: &Listing) -> Option<Rerun> {
         let failures = self.failures(report);
         let first = failures.iter().find(|failure| due.contains(&failure.test.test))?;
-        let affordable = self.affordable_batches(first.batch, report);
+        let affordable = self.affordable_batches(first.batch_index, report);
 
         // The cluster takes one earlier outcome for all tests of a batch, so a rerun can't mix failures and errors.
         let mut chosen: Vec<&Failure> = Vec::new();
         for failure in &failures {
-            let is_similar = affordable.contains(&failure.batch) && failure.outcome == first.outcome;
-            if is_similar && chosen.len() < MAX_TESTS && due.remove(&failure.test.test) {
+            let is_similar = affordable.contains(&failure.batch_index) && failure.outcome == first.outcome;
+            if !is_similar || chosen.len() >= MAX_TESTS {
+                continue;
+            }
+            let was_due = due.remove(&failure.test.test);
+            if was_due {
                 chosen.push(failure);
             }
         }
 
+        // The rerun executes more tests than it asks verdicts for: those that ran before, and the rest of the groups.
         let last = *chosen.last()?;
         let repeated = self.tests_to_repeat(affordable.start, last, &failures);
         let whole_group = with_groups_of(&chosen, &repeated, listing);
@@ -154,12 +162,12 @@ impl Process {
     /// Returns the failures of this process that no rerun has cleared, in the order of its batches.
     fn failures(&self, report: &Report) -> Vec<Failure> {
         let mut failures = Vec::new();
-        for (batch, tests) in self.batches.iter().enumerate() {
-            for (entry, listed) in tests.iter().enumerate() {
+        for (batch_index, tests) in self.batches.iter().enumerate() {
+            for (entry_index, listed) in tests.iter().enumerate() {
                 for name in report.tests_of(&listed.test) {
                     let Some(outcome) = report.failure(name) else { continue };
                     let test = ListedTest { test: name.to_owned(), place: listed.place.clone() };
-                    failures.push(Failure { batch, entry, test, outcome });
+                    failures.push(Failure { batch_index, entry_index, test, outcome });
                 }
             }
         }
@@ -192,13 +200,15 @@ impl Process {
     /// If no other failure follows in the batch of `last`, the rest of that batch is included too. The rerun then shows
     /// how the process exits.
     fn tests_to_repeat(&self, first_batch: usize, last: &Failure, failures: &[Failure]) -> HashSet<&String> {
-        let has_later_failure =
-            failures.iter().any(|failure| failure.batch == last.batch && failure.entry > last.entry);
-        let own_batch = self.batches[last.batch].as_slice();
-        let own_tests = if has_later_failure { &own_batch[..=last.entry] } else { own_batch };
+        let has_later_failure = failures
+            .iter()
+            .any(|failure| failure.batch_index == last.batch_index && failure.entry_index > last.entry_index);
+        let last_batch = self.batches[last.batch_index].as_slice();
+        let tests_of_last_batch =
+            if has_later_failure { &last_batch[..=last.entry_index] } else { last_batch };
 
-        let earlier_tests = self.batches[first_batch..last.batch].iter().flatten();
-        earlier_tests.chain(own_tests).map(|listed| &listed.test).collect()
+        let earlier_tests = self.batches[first_batch..last.batch_index].iter().flatten();
+        earlier_tests.chain(tests_of_last_batch).map(|listed| &listed.test).collect()
     }
 }
 
@@ -241,7 +251,7 @@ mod tests {
                 "E" => TestOutcome::Error,
                 _ => TestOutcome::Passed,
             };
-            report.take(
+            report.record_verdict(
                 TestResult { test, outcome, seconds, message: None, output: None, case: None },
                 "anna",
                 false,

@@ -33,7 +33,8 @@ pub fn terminal_variables(palette: Palette) -> Vec<(String, String)> {
 
 /// Lets the controller finish its reports, and adds its findings to `report`.
 ///
-/// Does nothing without a controller, or if anything other than its own tests ended the run.
+/// Returns the run's final outcome. Does nothing if there is no controller, or if something other than the tests ended
+/// the run, such as a signal.
 pub async fn conclude(
     controller: Option<&mut Controller>,
     mut ended: RunOutcome,
@@ -72,8 +73,9 @@ pub async fn conclude(
 fn failed_gate(conclusion: &Conclusion) -> CollectionError {
     let output = without_escapes(&format!("{}{}", conclusion.out, conclusion.err));
     let reason = output.lines().rfind(|line| GATE_WORDS.iter().any(|word| line.contains(word)));
-    let said = reason.map(|line| format!(": {}", api::name::one_line(line, 300))).unwrap_or_default();
-    let message = format!("{NO_TEST_FAILED} pytest did ({}){said}", conclusion.status);
+    let quoted_reason =
+        reason.map(|line| format!(": {}", api::name::one_line(line, 300))).unwrap_or_default();
+    let message = format!("{NO_TEST_FAILED} pytest did ({}){quoted_reason}", conclusion.status);
     CollectionError { place: "pytest".to_owned(), message, output }
 }
 

@@ -5,6 +5,8 @@
 //!   The tests in such an entry, its *cases*, are known only from their verdicts.
 //! - The *cause* of a failure is the first line of its message. Failures with one cause are printed and rerun sparingly.
 //! - A run is *green* if it passes.
+//! - A worker is *suspect* if several tests failed on it and then passed elsewhere. It is *faulty* if those tests came
+//!   from more than one batch.
 
 mod junit;
 
@@ -38,7 +40,7 @@ struct ReportedTest {
     worker: Option<String>,
     /// The test's batch, counted from 1 in the order in which the batches ended. It is 0 for a file that the listing
     /// skipped.
-    batch: usize,
+    batch_number: usize,
     /// The worker on which the rerun passed.
     rerun_passed_on: Option<String>,
     /// The worker on which the rerun failed.
@@ -46,11 +48,11 @@ struct ReportedTest {
 }
 
 impl ReportedTest {
-    fn new(result: TestResult, worker: Option<&str>, batch: usize) -> ReportedTest {
+    fn new(result: TestResult, worker: Option<&str>, batch_number: usize) -> ReportedTest {
         ReportedTest {
             result,
             worker: worker.map(str::to_owned),
-            batch,
+            batch_number,
             rerun_passed_on: None,
             rerun_failed_on: None,
         }
@@ -66,7 +68,7 @@ impl ReportedTest {
         self.is_failure() && self.worker.is_some()
     }
 
-    /// Whether the client gave the test an error because no worker could run it. The runner's own entry counts too.
+    /// Whether the client itself gave this error: no worker could run the test, or it stands for a failed runner.
     fn is_given_up(&self) -> bool {
         self.result.outcome.is_bad() && self.worker.is_none()
     }
@@ -89,7 +91,7 @@ pub struct Report {
     /// The tests that were chosen for a rerun.
     chosen_for_rerun: BTreeSet<String>,
     /// How many batches have ended.
-    batches: usize,
+    ended_batches: usize,
     /// Counts each verdict as it arrives, so that showing progress takes constant time.
     running_tally: Tally,
     /// The entries that have no verdict yet.
@@ -103,6 +105,7 @@ pub struct Report {
     suites: BTreeMap<String, Properties>,
     /// Variables of this shell that failures mention, and that their workers lack.
     unset_variables: BTreeSet<String>,
+    /// Whether a flaky test fails the run (`--fail-on-flaky`).
     pub fails_on_flaky: bool,
     /// The colours of the lines that are printed during the run.
     pub progress_palette: Palette,
@@ -131,6 +134,7 @@ pub struct Tally {
 }
 
 impl Tally {
+    /// Returns the count to which a test with this outcome belongs.
     fn counter(&mut self, outcome: TestOutcome) -> &mut usize {
         match outcome {
             TestOutcome::Passed => &mut self.passed,
@@ -194,7 +198,7 @@ impl Report {
             causes: BTreeMap::new(),
             first_of_cause: Vec::new(),
             chosen_for_rerun: BTreeSet::new(),
-            batches: 0,
+            ended_batches: 0,
             running_tally: Tally { skipped: listing.skipped.len(), ..Tally::default() },
             unanswered: listing.tests.iter().map(|listed| listed.test.clone()).collect(),
             exempt_from_rerun: HashSet::new(),
@@ -211,15 +215,17 @@ impl Report {
         }
     }
 
-    /// Records the verdicts of a batch, and returns the lines to show to the user (see [`Self::take`]).
-    pub fn take_batch(
+    /// Records the verdicts of a batch, and returns the lines to show to the user (see [`Self::record_verdict`]).
+    ///
+    /// The `supplement` is what the worker reports to the client in addition to the result that the cluster reads.
+    pub fn record_batch(
         &mut self,
         mut verdicts: Vec<TestResult>,
         supplement: Supplement,
         worker: &str,
         is_rerun: bool,
     ) -> Vec<String> {
-        self.batches += 1;
+        self.ended_batches += 1;
 
         // The supplement has the full verdicts if the worker had to shorten or merge those for the cluster.
         if !supplement.verdicts.is_empty() {
@@ -235,6 +241,7 @@ impl Report {
             self.suites.extend(supplement.suites);
             self.exempt_from_rerun.extend(supplement.no_rerun);
         }
+
         let is_users_variable =
             |name: &String| !name.starts_with("HOLDFAST_") && std::env::var_os(name).is_some();
         self.unset_variables.extend(supplement.unset.into_iter().filter(is_users_variable));
@@ -244,7 +251,7 @@ impl Report {
             let test = verdict.test.clone();
             let has_passed = verdict.outcome == TestOutcome::Passed;
             let was_rerun_by_runner = self.details.get(&test).is_some_and(|details| details.was_rerun);
-            lines.extend(self.take(verdict, worker, is_rerun));
+            lines.extend(self.record_verdict(verdict, worker, is_rerun));
 
             // A test that the runner itself has rerun gets no further try, and is flaky if it passed in the end.
             if was_rerun_by_runner {
@@ -260,9 +267,9 @@ impl Report {
     /// Records one verdict.
     ///
     /// Returns a line for the user if the test is one of the first failures with its cause, or has turned out flaky.
-    pub fn take(&mut self, result: TestResult, worker: &str, is_rerun: bool) -> Option<String> {
+    pub fn record_verdict(&mut self, result: TestResult, worker: &str, is_rerun: bool) -> Option<String> {
         let Some(first_try) = self.reported.get_mut(&result.test) else {
-            return self.take_first_verdict(result, Some(worker));
+            return self.record_first_verdict(result, Some(worker));
         };
         if !is_rerun || !first_try.is_failure() {
             return None;
@@ -280,14 +287,14 @@ impl Report {
     }
 
     /// Records a verdict that no worker has reported, unless the test has a verdict already.
-    fn take_without_worker(&mut self, result: TestResult) -> Option<String> {
+    fn record_without_worker(&mut self, result: TestResult) -> Option<String> {
         if self.reported.contains_key(&result.test) {
             return None;
         }
-        self.take_first_verdict(result, None)
+        self.record_first_verdict(result, None)
     }
 
-    fn take_first_verdict(&mut self, result: TestResult, worker: Option<&str>) -> Option<String> {
+    fn record_first_verdict(&mut self, result: TestResult, worker: Option<&str>) -> Option<String> {
         *self.running_tally.counter(result.outcome) += 1;
         let line = if result.outcome.is_bad() { self.count_cause(&result, worker) } else { None };
 
@@ -302,14 +309,14 @@ impl Report {
         }
 
         let test = result.test.clone();
-        self.reported.insert(test, ReportedTest::new(result, worker, self.batches));
+        self.reported.insert(test, ReportedTest::new(result, worker, self.ended_batches));
         line
     }
 
     /// Counts a failure under its cause. Returns a line for the user, unless enough failures with that cause were shown.
     fn count_cause(&mut self, result: &TestResult, worker: Option<&str>) -> Option<String> {
-        let message = cause_of(result);
-        let count = self.causes.entry(message.clone()).or_default();
+        let cause = cause_of(result);
+        let count = self.causes.entry(cause.clone()).or_default();
         *count += 1;
         if *count == 1 {
             self.first_of_cause.push(result.test.clone());
@@ -322,7 +329,7 @@ impl Report {
         let label = self.progress_palette.paint(Tone::Bad, label);
         let test = print::name(&result.test);
         let worker = print::name(worker.unwrap_or(NOBODY));
-        Some(format!("{label} {test}   {message}   {worker}, {:.2} s", result.seconds))
+        Some(format!("{label} {test}   {cause}   {worker}, {:.2} s", result.seconds))
     }
 
     /// Counts a test as flaky because it has passed on `worker`, and returns the line that says so.
@@ -332,13 +339,13 @@ impl Report {
         *self.running_tally.counter(reported.result.outcome) -= 1;
         self.running_tally.flaky += 1;
 
-        let first = match reported.worker.as_deref() {
+        let failed_on = match reported.worker.as_deref() {
             Some(first) if first == worker => "the same worker",
             Some(first) => first,
             None => NOBODY,
         };
         let label = self.progress_palette.paint(Tone::Warn, "FLAKY");
-        let details = print::name(&format!("{test}   passed on {worker} after failing on {first}"));
+        let details = print::name(&format!("{test}   passed on {worker} after failing on {failed_on}"));
         Some(format!("{label}  {details}"))
     }
 
@@ -362,7 +369,7 @@ impl Report {
         if !output.is_empty() {
             result.output = Some(output.to_owned());
         }
-        self.take_without_worker(result)
+        self.record_without_worker(result)
     }
 
     /// Records an error for each of these tests, which got no verdict in any attempt. Returns the lines to show.
@@ -370,7 +377,7 @@ impl Report {
         let mut lines = Vec::new();
         for listed in missing {
             let result = verdict_without_run(&listed.test, TestOutcome::Error, why);
-            lines.extend(self.take_without_worker(result));
+            lines.extend(self.record_without_worker(result));
         }
         lines
     }
@@ -380,12 +387,12 @@ impl Report {
 impl Report {
     /// Chooses the failed tests to rerun next. The list is empty if no further test gets a rerun.
     pub fn take_reruns(&mut self) -> Vec<String> {
-        let tests = self.take_all_if_few();
-        if tests.is_empty() { self.take_one_of_each_cause() } else { tests }
+        let tests = self.choose_all_if_few();
+        if tests.is_empty() { self.choose_one_of_each_cause() } else { tests }
     }
 
     /// Chooses all failed tests if they are few, and otherwise those that failed on a suspect worker.
-    fn take_all_if_few(&mut self) -> Vec<String> {
+    fn choose_all_if_few(&mut self) -> Vec<String> {
         let suspects = self.suspect_workers();
         // Failures that a rerun has cleared also count toward the limit.
         let failures: Vec<&ReportedTest> = self
@@ -407,7 +414,7 @@ impl Report {
     }
 
     /// Chooses the first failed test of each new cause, as far as the limit of reruns allows.
-    fn take_one_of_each_cause(&mut self) -> Vec<String> {
+    fn choose_one_of_each_cause(&mut self) -> Vec<String> {
         let is_candidate = |test: &&String| {
             self.reported.get(*test).is_some_and(ReportedTest::is_failure_on_worker)
                 && !self.chosen_for_rerun.contains(*test)
@@ -439,7 +446,7 @@ impl Report {
             if passed_elsewhere {
                 let cleared = suspects.entry(worker).or_default();
                 cleared.tests += 1;
-                cleared.batches.insert(reported.batch);
+                cleared.batches.insert(reported.batch_number);
             } else if reported.rerun_passed_on.is_some() || reported.rerun_failed_on.is_some() {
                 excused.insert(worker);
             }
@@ -538,12 +545,12 @@ impl Report {
             reported.rerun_passed_on.is_some()
                 && reported.worker.as_ref().is_some_and(|worker| faulty.contains(worker))
         };
-        let not_flaky =
+        let failed_by_worker =
             if self.fails_on_flaky { 0 } else { self.reported.values().filter(is_workers_fault).count() };
 
         Tally {
-            passed: self.running_tally.passed + not_flaky,
-            flaky: self.running_tally.flaky - not_flaky,
+            passed: self.running_tally.passed + failed_by_worker,
+            flaky: self.running_tally.flaky - failed_by_worker,
             not_collected: self.collection_errors.len(),
             not_run: self.unanswered.len(),
             ..self.running_tally
@@ -561,7 +568,7 @@ impl Report {
     /// Whether any worker has reported a verdict or a failure of the runner.
     pub fn has_verdicts(&self) -> bool {
         self.runner_entry.is_some()
-            || self.in_order().any(|reported| reported.batch > 0 && reported.worker.is_some())
+            || self.in_order().any(|reported| reported.batch_number > 0 && reported.worker.is_some())
     }
 
     /// Whether the run fails regardless of the tests that could not be run.
@@ -622,7 +629,7 @@ impl Report {
             super::replay::show(conclusion, out);
         }
         self.print_outputs(out);
-        for (message, count) in self.unnamed_causes() {
+        for (message, count) in self.frequent_causes() {
             out(&format!("{} failed with: {message}", print::counted(count, "test")));
         }
 
@@ -662,7 +669,7 @@ impl Report {
     }
 
     /// Returns the causes with too many failures to name them all, each with the number of its uncleared failures.
-    fn unnamed_causes(&self) -> impl Iterator<Item = (&str, usize)> {
+    fn frequent_causes(&self) -> impl Iterator<Item = (&str, usize)> {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         for failure in self.failures() {
             if let Some((cause, count)) = self.causes.get_key_value(&cause_of(failure))
@@ -764,11 +771,11 @@ mod tests {
     #[test]
     fn a_test_that_passes_the_second_time_is_flaky_and_the_run_green() {
         let mut report = report(2);
-        let failed = report.take(result("0", TestOutcome::Failed, "x"), "anna", false);
+        let failed = report.record_verdict(result("0", TestOutcome::Failed, "x"), "anna", false);
         assert_eq!(failed.as_deref(), Some("FAILED 0   x   anna, 0.10 s"));
-        assert_eq!(report.take(result("1", TestOutcome::Passed, ""), "anna", false), None);
+        assert_eq!(report.record_verdict(result("1", TestOutcome::Passed, ""), "anna", false), None);
         assert_eq!(report.failed(), 1);
-        let flaky = report.take(result("0", TestOutcome::Passed, ""), "ben", true);
+        let flaky = report.record_verdict(result("0", TestOutcome::Passed, ""), "ben", true);
         assert_eq!(flaky.as_deref(), Some("FLAKY  0   passed on ben after failing on anna"));
         assert_eq!((report.failed(), report.reported["0"].rerun_passed_on.as_deref()), (0, Some("ben")));
         let code = report.conclude(Duration::ZERO, &RunOutcome::Complete, |_| {});
@@ -785,21 +792,21 @@ mod tests {
     #[test]
     fn what_has_no_verdict_is_never_green() {
         let mut report = report(2);
-        report.take(result("0", TestOutcome::Passed, ""), "anna", false);
+        report.record_verdict(result("0", TestOutcome::Passed, ""), "anna", false);
         assert_eq!(report.conclude(Duration::ZERO, &RunOutcome::Complete, |_| {}), EXIT_NOT_SO);
         report.collection_errors.push(CollectionError {
             place: "f".into(),
             message: String::new(),
             output: String::new(),
         });
-        report.take(result("1", TestOutcome::Passed, ""), "anna", false);
+        report.record_verdict(result("1", TestOutcome::Passed, ""), "anna", false);
         assert_eq!(report.conclude(Duration::ZERO, &RunOutcome::Complete, |_| {}), EXIT_NOT_SO);
     }
 
     #[test]
     fn the_run_says_why_tests_could_not_run() {
         let mut report = report(3);
-        report.take(result("0", TestOutcome::Failed, "x"), "anna", false);
+        report.record_verdict(result("0", TestOutcome::Failed, "x"), "anna", false);
         assert_eq!(report.why_not_run(), None);
         let listed = |test: &str| ListedTest { test: test.into(), place: String::new() };
         report.give_up(&[listed("1"), listed("2")], "pytest: exit code 3");
@@ -814,7 +821,7 @@ mod tests {
             ..result(name, outcome, "x")
         };
         for found in [case("0::a", TestOutcome::Passed), case("0::b", TestOutcome::Failed)] {
-            report.take(found, "anna", false);
+            report.record_verdict(found, "anna", false);
         }
         let tally = report.tally();
         assert_eq!((tally.passed, tally.failed, tally.not_run, report.counts().total), (1, 1, 1, 3));
@@ -827,16 +834,16 @@ mod tests {
         for n in 0..30 {
             let message = format!("reason {}\nand more {n}", n % 3);
             let failed = result(&n.to_string(), TestOutcome::Failed, &message);
-            many.take(failed.clone(), "anna", false);
+            many.record_verdict(failed.clone(), "anna", false);
             if n < 5 {
-                few.take(failed, "anna", false);
+                few.record_verdict(failed, "anna", false);
             }
         }
         assert_eq!(many.take_reruns(), ["0", "1", "2"]);
         assert_eq!(few.take_reruns(), ["0", "1", "2", "3", "4"]);
         assert_eq!((many.take_reruns(), few.take_reruns()), (vec![], vec![]));
-        many.take(result("0", TestOutcome::Passed, ""), "ben", true);
-        let causes: Vec<_> = many.unnamed_causes().collect();
+        many.record_verdict(result("0", TestOutcome::Passed, ""), "ben", true);
+        let causes: Vec<_> = many.frequent_causes().collect();
         assert_eq!(causes, [("reason 0", 9), ("reason 1", 10), ("reason 2", 10)], "a flaky one did not fail");
     }
 
@@ -845,23 +852,23 @@ mod tests {
         let mut report = report(60);
         for n in 0..60 {
             if n % 20 == 0 {
-                report.batches += 1;
+                report.ended_batches += 1;
             }
             let message = format!("reason {}", n.min(5));
-            report.take(result(&n.to_string(), TestOutcome::Failed, &message), "ben", false);
+            report.record_verdict(result(&n.to_string(), TestOutcome::Failed, &message), "ben", false);
         }
         for test in report.take_reruns() {
-            report.take(result(&test, TestOutcome::Passed, ""), "anna", true);
+            report.record_verdict(result(&test, TestOutcome::Passed, ""), "anna", true);
         }
         let rest = report.take_reruns();
         assert_eq!(rest.len(), 54, "all others, however many");
         for test in rest {
-            report.take(result(&test, TestOutcome::Passed, ""), "anna", true);
+            report.record_verdict(result(&test, TestOutcome::Passed, ""), "anna", true);
         }
         assert_eq!(report.conclude(Duration::ZERO, &RunOutcome::Complete, |_| {}), 0);
         assert_eq!(report.faulty_workers(), BTreeSet::from(["ben".to_owned()]));
         assert_eq!((report.tally().passed, report.tally().flaky), (60, 0));
-        report.reported.values_mut().for_each(|reported| reported.batch = 1);
+        report.reported.values_mut().for_each(|reported| reported.batch_number = 1);
         assert_eq!(report.tally().flaky, 60, "of one batch: perhaps it was a test before them");
     }
 
@@ -871,10 +878,10 @@ mod tests {
         let mut report = report(50_000);
         for n in 0..50_000 {
             let outcome = if n % 10 == 0 { TestOutcome::Failed } else { TestOutcome::Passed };
-            report.take(result(&n.to_string(), outcome, &(n / 50).to_string()), "w", false);
+            report.record_verdict(result(&n.to_string(), outcome, &(n / 50).to_string()), "w", false);
             assert_eq!(report.counts().failed, n / 10 + 1);
         }
         assert_eq!(report.tally().describe(), "45,000 passed, 5,000 failed");
-        assert_eq!(report.unnamed_causes().map(|(_, count)| count).collect::<Vec<_>>(), [5; 1_000]);
+        assert_eq!(report.frequent_causes().map(|(_, count)| count).collect::<Vec<_>>(), [5; 1_000]);
     }
 }

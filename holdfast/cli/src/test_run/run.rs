@@ -4,7 +4,11 @@
 //! batch leaves tests without a verdict, they are sent again while the other batches still run
 //! ([`super::unfinished_batches`]). Everything else, such as reruns, waits until all batches have ended ([`rounds`]).
 //!
-//! A task without tests is an *errand*. It makes a worker prepare the files, end a runner, or release the run.
+//! A task without tests is an *errand*. It makes a worker prepare the files, end a runner, or release the run. The
+//! errand that prepares the files is a *question*, because it also asks whether the worker can run the tests.
+//!
+//! The *context* is the settings that a task passes to the runner on the worker. If `stays` is set in it, the runner's
+//! process stays alive after a batch and runs the next batch too.
 
 mod batch_queue;
 mod recut;
@@ -62,7 +66,7 @@ const MAX_TIMEOUT_SECONDS: f64 = 604_800.0;
 /// The number of slots that a run expects if there is no worker yet.
 const EXPECTED_SLOTS: usize = 2;
 /// The number of slots that a run plans for if there is no worker yet. This exceeds [`EXPECTED_SLOTS`], because a batch
-/// can't be cut again once the first worker has taken it.
+/// can't be divided again once the first worker has taken it.
 const POSSIBLE_SLOTS: usize = 8;
 /// The variables of the user's shell that every batch gets, because runners find, build and judge code by them.
 const SHELL_VARIABLES: [&str; 14] = [
@@ -104,6 +108,7 @@ pub struct Run<'a> {
     files_variable: Option<(String, String)>,
     /// Every worker that meets the requirements, by id, as it was when it was found.
     known_workers: HashMap<String, WorkerRecord>,
+    /// What the workers have reported about their files.
     pub notes: Rc<WorkerNotes<'a>>,
     /// The time that a batch takes in addition to its tests.
     start_seconds: f64,
@@ -218,7 +223,7 @@ impl<'a> Run<'a> {
 
         let awaits_workers = self.workers.is_empty();
         let slots = if awaits_workers { POSSIBLE_SLOTS } else { self.slots() };
-        let batches = self.cut(&listing.tests, listing, history, slots, awaits_workers);
+        let batches = self.divide_into_batches(&listing.tests, listing, history, slots, awaits_workers);
         self.context.stays &= batches.len() > 1;
 
         if let Some(listed) = find_split_group(&batches, listing) {
@@ -234,7 +239,7 @@ impl<'a> Run<'a> {
     /// Divides tests into batches for this many slots.
     ///
     /// `is_for_new_workers` is true if workers join after the run has begun, presumably for the sake of this run.
-    fn cut(
+    fn divide_into_batches(
         &self,
         tests: &[ListedTest],
         listing: &Listing,
@@ -252,8 +257,8 @@ impl<'a> Run<'a> {
             })
             .collect();
 
-        // Without a history, tests are assumed to be too short to share out. But nobody starts workers for so short a
-        // suite, so the cost of a start is lowered until every slot gets a batch.
+        // Without a history, the tests are assumed to be so short that few batches would do. But if workers were started
+        // for this run, the suite is probably longer. Assuming a cheaper start of the runner gives every slot a batch.
         let mut start_seconds = self.start_seconds;
         if is_for_new_workers && !history.is_known() {
             let total_seconds: f64 = planned.iter().map(|test| test.seconds).sum();
@@ -298,20 +303,20 @@ impl<'a> Run<'a> {
 
         let workers = print::counted(self.workers.len(), "worker");
         let slots = print::counted(self.slots(), "slot");
-        let about = if history.is_known() {
+        let estimate = if history.is_known() {
             let order = if self.context.stays { "" } else { ", longest first" };
             let duration = Duration::from_secs_f64(total_seconds / self.slots() as f64);
             format!("{order}; about {}", print::duration(duration))
         } else {
             String::new()
         };
-        format!("{tests} in {batches} on {workers} ({slots}){about}")
+        format!("{tests} in {batches} on {workers} ({slots}){estimate}")
     }
 
     /// Turns planned lists of tests into batches.
     ///
     /// If some worker has refused the run, the batches name the usable workers, unless those are too many to name.
-    fn batches(&self, plan: Vec<Vec<ListedTest>>) -> Vec<Batch> {
+    fn batches_from_plan(&self, plan: Vec<Vec<ListedTest>>) -> Vec<Batch> {
         let names_workers = self.must_name_workers && self.workers.len() <= MAX_NAMED_WORKERS;
         let allowed = if names_workers { self.worker_ids() } else { Vec::new() };
         plan.into_iter().map(|tests| Batch { allowed_workers: allowed.clone(), ..Batch::of(tests) }).collect()
@@ -325,8 +330,13 @@ impl<'a> Run<'a> {
         plan: Vec<Vec<ListedTest>>,
     ) -> Result<(), CliError> {
         let mut tasks: Vec<OutgoingTask> = Vec::new();
-        for (number, batch) in self.batches(plan).iter().enumerate() {
-            tasks.push(self.task(&batch_name(number), batch, listing, self.command.stuck_after_seconds));
+        for (number, batch) in self.batches_from_plan(plan).iter().enumerate() {
+            tasks.push(self.build_task(
+                &batch_name(number),
+                batch,
+                listing,
+                self.command.stuck_after_seconds,
+            ));
         }
 
         let sent = send::send(&self.traced_client, &tasks, Some(record), GIVE_UP, self.screen).await;
@@ -365,7 +375,7 @@ impl<'a> Run<'a> {
         let fail_if_unplaceable = patience.is_some();
         let mut watch = Watch::new(self.client, [], needs, fail_if_unplaceable).of_run(self.number);
         let mut queue = BatchQueue::new(self, listing, report, controller);
-        queue.next = self.batches(plan);
+        queue.next = self.batches_from_plan(plan);
 
         let first_check = tokio::time::Instant::now() + NEW_WORKERS_INTERVAL;
         let mut checks = tokio::time::interval_at(first_check, NEW_WORKERS_INTERVAL);
@@ -395,8 +405,10 @@ impl<'a> Run<'a> {
                 return outcome;
             }
 
-            if std::mem::take(&mut queue.is_stalled) {
-                let cancelled = self.cancel_bound(&queue).await;
+            // Batches that wait for particular workers in vain are cancelled, and sent again for the other workers.
+            if queue.is_stalled {
+                queue.is_stalled = false;
+                let cancelled = self.cancel_bound_batches(&queue).await;
                 queue.unbind(cancelled);
             }
             if !new_workers.is_empty() {
@@ -425,7 +437,7 @@ impl<'a> Run<'a> {
         for batch in queue.take_ready() {
             let number = queue.sent.len();
             let stuck_after_seconds = self.stuck_after_seconds(&batch, queue.report);
-            let task = self.task(&batch_name(number), &batch, queue.listing, stuck_after_seconds);
+            let task = self.build_task(&batch_name(number), &batch, queue.listing, stuck_after_seconds);
             self.open_tasks.insert(number, task.task_id.clone());
             queue.sent.push(Some(batch));
             tasks.push(task);
@@ -450,7 +462,7 @@ impl<'a> Run<'a> {
     }
 
     /// Cancels the batches that wait for particular workers, so that other workers can get them. Returns their numbers.
-    async fn cancel_bound(&self, queue: &BatchQueue<'_>) -> BTreeSet<usize> {
+    async fn cancel_bound_batches(&self, queue: &BatchQueue<'_>) -> BTreeSet<usize> {
         let bound: BTreeSet<usize> =
             self.open_tasks.keys().copied().filter(|number| queue.is_bound(*number)).collect();
         for number in &bound {
@@ -491,7 +503,7 @@ impl<'a> Run<'a> {
         for (number, worker) in present.enumerate() {
             let name = format!("end-{number}");
             let batch = Batch { allowed_workers: vec![worker.worker_id], ..Batch::default() };
-            tasks.push(self.task(&name, &batch, &Listing::default(), self.command.stuck_after_seconds));
+            tasks.push(self.build_task(&name, &batch, &Listing::default(), self.command.stuck_after_seconds));
         }
 
         let quiet_screen = Screen::new(true);
@@ -499,7 +511,13 @@ impl<'a> Run<'a> {
     }
 
     /// Builds the task for a batch. Its id is the run's id followed by `name`.
-    fn task(&self, name: &str, batch: &Batch, listing: &Listing, stuck_after_seconds: f64) -> OutgoingTask {
+    fn build_task(
+        &self,
+        name: &str,
+        batch: &Batch,
+        listing: &Listing,
+        stuck_after_seconds: f64,
+    ) -> OutgoingTask {
         let task_id = format!("{}-{name}", self.run_id);
         let context = self.context_of(batch, listing);
         let config = self.config_of(batch, &context, stuck_after_seconds);
@@ -567,11 +585,13 @@ impl<'a> Run<'a> {
         if let Some(process) = batch.ends_process {
             context.errand = Some(Errand::End(process));
         }
+        // The process waits for another batch only after a first try, and not after an errand or a repetition.
         context.stays &= !tests.is_empty() && batch.whole_group.is_empty();
         context.is_alone = tests.iter().any(|listed| listing.lane_or_group_of(&listed.test) == Some(ALONE));
         context.whole_group.clone_from(&batch.whole_group);
         context.failed.clone_from(&batch.failed);
 
+        // An errand needs nothing that concerns tests. pytest needs the identity and the group of each test.
         if tests.is_empty() {
             context.slots.clear();
             context.from_controller.clear();

@@ -27,6 +27,7 @@ const MAX_LABEL_CHARS: usize = 55;
 /// The roots of a suite, and their contents once they have been read.
 pub struct SuiteFiles<'a> {
     command: &'a TestCommand,
+    /// The roots, and the rules that say which of their files are left out.
     sources: Sources,
     /// What a worker checks before it uses an environment.
     pub environment: Environment,
@@ -51,6 +52,7 @@ pub struct CurrentFiles {
 #[derive(Clone, Default)]
 pub struct GitState {
     pub checkout: Option<Checkout>,
+    /// Fingerprints of the checkout's files, which workers of earlier releases compare with their own.
     pub fingerprints: Option<BTreeMap<String, String>>,
     branch: Option<String>,
     uncommitted: Vec<PathBuf>,
@@ -90,16 +92,17 @@ impl<'a> SuiteFiles<'a> {
         let request = request.clone();
         let Sources { project, rules, .. } = self.sources.clone();
         let found = spawn_blocking(move || runner.environment(&request, &project, &rules)).await;
-        self.add(found.map_err(|error| CliError::CouldNotTell(error.to_string()))?);
+        self.add_needs(found.map_err(|error| CliError::CouldNotTell(error.to_string()))?);
         Ok(())
     }
 
     /// Adds the programs that were built for a listing.
     pub fn add_built(&mut self, listing: &mut Listing) {
-        self.add(std::mem::take(&mut listing.built));
+        self.add_needs(std::mem::take(&mut listing.built));
     }
 
-    fn add(&mut self, needs: Needs) {
+    /// Adds the roots and exclusions that the runner asks for, and what it knows about its environment.
+    fn add_needs(&mut self, needs: Needs) {
         for mut root in needs.roots {
             // The root stays, without any files, so that a worker knows which of its own folders the tests need.
             if self.command.workers_environment && root.role == Role::Environment {
@@ -135,7 +138,8 @@ impl<'a> SuiteFiles<'a> {
         };
         let files = Files {
             proof: self.proof.as_ref().map(|proof| proof.file().to_owned()),
-            // A home folder is never listed. If it is a checkout, git can still compare it.
+            // The files of a home folder are never listed. A worker may use its own folder all the same if the user
+            // sends nothing on purpose, or if git can compare the two.
             trusts_unlisted: self.command.no_send || self.sources.project.join(".git").exists(),
             ..self.sources.describe(run_id, &snapshot, withheld.is_none())
         };

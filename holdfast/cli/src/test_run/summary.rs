@@ -26,6 +26,7 @@ pub struct RunHeader<'a> {
     pub again: &'a str,
 }
 
+/// Returns the summary: a heading with the counts, a link to the run, and the tests that need attention.
 pub fn markdown(report: &Report, header: &RunHeader<'_>) -> String {
     let tally = report.tally();
     let mark = if report.is_green() { "✅" } else { "❌" };
@@ -129,7 +130,7 @@ mod tests {
             output,
             case: None,
         };
-        report.take(result, "anna", false);
+        report.record_verdict(result, "anna", false);
         let about =
             RunHeader { number: 7, page: Some("http://m/runs/7"), took: Duration::from_secs(2), again: "x" };
         let text = markdown(&report, &about);

@@ -26,8 +26,8 @@ pub struct Batch {
     pub allowed_workers: Vec<String>,
     /// How often in a row these tests were sent without getting any verdict.
     pub fruitless_attempts: u32,
-    /// If this is not empty, the runner runs these tests, although only those in `tests` get a verdict. In a rerun,
-    /// they are the tests of the first try's process.
+    /// All tests to execute, of which only those in `tests` get a verdict. If this is empty, just `tests` are executed.
+    /// A rerun uses this to repeat the tests that shared a process with the failed ones.
     pub whole_group: Vec<ListedTest>,
     /// The tests in `whole_group` that are known to fail.
     pub failed: Vec<String>,
@@ -66,23 +66,28 @@ impl Batch {
             return Some(Vec::new());
         }
 
-        let count = missing.len();
-        let has_verdicts = count < self.tests.len();
+        let missing_count = missing.len();
+        let has_verdicts = missing_count < self.tests.len();
         let fruitless_attempts = if has_verdicts { 0 } else { self.fruitless_attempts + 1 };
 
+        // Choose the size of the new batches. The first case that applies decides.
         let max_size = if self.is_rerun() {
-            count
+            // A rerun is never divided, because its tests have to run together.
+            missing_count
         } else if runner == Runner::Command && self.tests.len() > 1 {
             // If a test runs alone, the command's exit code is its verdict.
             1
-        } else if is_lost && count > 1 && fruitless_attempts > 1 {
-            count.div_ceil(2)
+        } else if is_lost && missing_count > 1 && fruitless_attempts > 1 {
+            // Halving finds the test that takes its worker down.
+            missing_count.div_ceil(2)
         } else if fruitless_attempts >= MAX_FRUITLESS_ATTEMPTS {
             return None;
         } else if has_verdicts {
-            count.div_ceil(slots.max(1)).max(MIN_TESTS)
+            // The runner died part of the way through, so the slots share the remaining tests.
+            missing_count.div_ceil(slots.max(1)).max(MIN_TESTS)
         } else {
-            count
+            // Nothing ran, so the batch is repeated as it is.
+            missing_count
         };
 
         // If a worker lacks one test program, cargo and nextest run none of them. So at the last attempt, each

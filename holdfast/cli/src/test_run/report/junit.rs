@@ -37,7 +37,7 @@ impl Report {
                 Some(prefix) => format!("{prefix}.{class}"),
                 None => class,
             };
-            let test = Test {
+            let case = Test {
                 class,
                 name: &name,
                 seconds: result.map_or(0.0, |result| result.seconds),
@@ -48,13 +48,15 @@ impl Report {
                 err: &details.err,
                 details: Some(&details),
             };
-            junit.add_test(count, &test);
+            junit.add_test(count, &case);
             count += 1;
         }
         count
     }
 
-    /// Writes a case for each collection error and for a failed gate. The cases are numbered from `first_number`.
+    /// Writes a case for each collection error and for a failed gate, such as a coverage minimum.
+    ///
+    /// The cases are numbered from `first_number`.
     fn write_run_errors(&self, junit: &mut Junit, runner: Runner, listing: &Listing, first_number: usize) {
         let not_collected = self.collection_errors.iter().map(|error| (error, "not_collected"));
         let gate = self.gate.iter().map(|error| (error, "gate"));

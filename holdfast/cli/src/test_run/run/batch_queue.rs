@@ -3,6 +3,9 @@
 //!
 //! A batch is *bound* if it names the workers that may run it. The run is *stalled* if nothing starts while a bound
 //! batch waits. The run then cancels the bound batches, and the queue sends them again for other workers.
+//!
+//! A *group* is tests that have to run in one process. An *errand* is a batch without tests. The *supplement* is what
+//! a worker reports to the client in addition to the verdicts.
 
 use super::rounds::Rounds;
 use super::worker_notes::WorkerNotes;
@@ -30,11 +33,16 @@ const FORGOTTEN: &str = "the cluster does not know its task any more";
 pub struct BatchQueue<'a> {
     pub screen: &'a Screen,
     pub runner: Runner,
+    /// The number of slots of the usable workers.
     pub slots: usize,
+    /// The run's verdicts so far.
     pub report: &'a mut Report,
     pub listing: &'a Listing,
+    /// The pytest process on this machine that prints pytest's usual output.
     pub controller: Option<&'a Controller>,
+    /// The state for the steps that follow once all batches have ended.
     pub rounds: Rounds,
+    /// What the workers have reported about their files.
     pub notes: Rc<WorkerNotes<'a>>,
 
     /// The batches that were sent. A batch's position is its number, and its entry becomes `None` when it ends.
@@ -186,9 +194,9 @@ impl<'a> BatchQueue<'a> {
         RunOutcome::Complete
     }
 
-    /// Whether this sent batch is bound to workers that others could replace.
+    /// Whether the sent batch with this number names its workers, and may be cancelled in a stall.
     ///
-    /// Only one worker can end a runner, so such an errand counts only once it is overdue.
+    /// No other worker can take over an errand that ends a runner, so that errand is cancelled only once it is overdue.
     pub fn is_bound(&self, number: usize) -> bool {
         let Some(Some(batch)) = self.sent.get(number) else { return false };
         !batch.allowed_workers.is_empty() && (batch.ends_process.is_none() || self.rounds.is_overdue())
@@ -240,9 +248,9 @@ impl<'a> BatchQueue<'a> {
     }
 
     /// Handles a batch whose task has reached a final state.
-    fn take_ended_task(&mut self, number: usize, batch: Batch, task: TaskRecord) {
+    fn handle_ended_task(&mut self, number: usize, batch: Batch, task: TaskRecord) {
         if task.state != TaskState::Cancelled {
-            self.take_result(&batch, task);
+            self.handle_result(&batch, task);
         } else if self.cancelled_by_run.contains(&number) {
             self.next.push(Batch { allowed_workers: self.allowed_workers(), ..batch });
         } else {
@@ -251,9 +259,9 @@ impl<'a> BatchQueue<'a> {
     }
 
     /// Handles a batch whose task the cluster does not know.
-    fn take_forgotten(&mut self, batch: &Batch) {
+    fn handle_forgotten_task(&mut self, batch: &Batch) {
         if batch.tests.is_empty() {
-            self.take_exit(batch, None, Some(FORGOTTEN.into()));
+            self.handle_exit(batch, None, Some(FORGOTTEN.into()));
             return;
         }
 
@@ -265,45 +273,45 @@ impl<'a> BatchQueue<'a> {
     }
 
     /// Handles a batch whose task has ended without being cancelled.
-    fn take_result(&mut self, batch: &Batch, task: TaskRecord) {
+    fn handle_result(&mut self, batch: &Batch, task: TaskRecord) {
         let worker = task.worker_id.clone().unwrap_or_default();
         let last_attempt = task.attempts.last().and_then(|attempt| attempt.outcome);
-        let report = task.result.as_ref().and_then(|text| BatchReport::decode(text.get()));
-        let error = match &report {
-            Some(report) => report.result.error.clone(),
+        let batch_report = task.result.as_ref().and_then(|text| BatchReport::decode(text.get()));
+        let error = match &batch_report {
+            Some(batch_report) => batch_report.result.error.clone(),
             None => Some(task.error.unwrap_or_else(|| format!("the batch was {}", task.state))),
         };
 
-        if let Some(report) = &report {
-            self.note_worker(&worker, batch, &report.supplement);
+        if let Some(batch_report) = &batch_report {
+            self.note_worker(&worker, batch, &batch_report.supplement);
         }
         if batch.tests.is_empty() {
-            self.take_exit(batch, report, error);
+            self.handle_exit(batch, batch_report, error);
             return;
         }
 
         // Find out which tests got a verdict.
-        let BatchReport { result, mut supplement } = report.unwrap_or_default();
+        let BatchReport { result, mut supplement } = batch_report.unwrap_or_default();
         let answered = answered_tests(batch, &result.tests);
         self.count_fruitless(batch, &answered);
         let (ran, missing): (Vec<_>, Vec<_>) =
             batch.tests.iter().cloned().partition(|test| answered.contains(&test.test));
-        self.rounds.note(batch, &worker, ran, &mut supplement);
+        self.rounds.record_batch(batch, &worker, ran, &mut supplement);
 
         // Record the verdicts. That consumes the supplement, so the fields that are needed later are taken first.
         let were_deferred = supplement.has_deferred;
-        let doubt = supplement.doubt.take();
+        let why_rerun_is_void = supplement.doubt.take();
         let runner_failure = supplement.runner_failure.take();
-        self.take_verdicts(result.tests, supplement, &worker, batch.is_rerun());
+        self.record_verdicts(result.tests, supplement, &worker, batch.is_rerun());
         if let Some(why) = runner_failure {
             self.blame_runner(&why, &result.output);
         }
 
-        // The worker says why the passes of this rerun don't count, so the tests are not sent again.
-        if let Some(doubt) = doubt {
+        // The worker may report that this rerun proves nothing. Its tests are then not sent again.
+        if let Some(why) = why_rerun_is_void {
             let test = print::name(&batch.tests[0].test);
-            let doubt = print::name(&doubt);
-            self.report.notes.insert(format!("the rerun of {test} clears no failure: {doubt}"));
+            let why = print::name(&why);
+            self.report.notes.insert(format!("the rerun of {test} clears no failure: {why}"));
             return;
         }
 
@@ -325,8 +333,10 @@ impl<'a> BatchQueue<'a> {
     fn note_worker(&mut self, worker: &str, batch: &Batch, supplement: &Supplement) {
         // An errand that ends a runner reports nothing about the files.
         if batch.ends_process.is_none() {
-            self.notes.take(worker, supplement);
+            self.notes.record(worker, supplement);
         }
+
+        // Only a worker of an earlier release can't repeat a test's batch in a rerun.
         if supplement.repeats_batches {
             return;
         }
@@ -355,7 +365,7 @@ impl<'a> BatchQueue<'a> {
     }
 
     /// Passes the verdicts of a batch to pytest's controller and to the report, and shows the new failures.
-    fn take_verdicts(
+    fn record_verdicts(
         &mut self,
         verdicts: Vec<TestResult>,
         mut supplement: Supplement,
@@ -378,7 +388,7 @@ impl<'a> BatchQueue<'a> {
         if supplement.is_truncated {
             self.screen.remark("a batch's report exceeds 512 KiB compressed: its properties are lost, and a file may count as one test");
         }
-        self.screen.say_all(self.report.take_batch(verdicts, supplement, worker, is_rerun));
+        self.screen.say_all(self.report.record_batch(verdicts, supplement, worker, is_rerun));
     }
 
     /// Queues new batches for the tests that got no verdict, or gives them up if another attempt is hopeless.
@@ -438,8 +448,8 @@ fn has_runner_died(verdict: &TestResult) -> bool {
 
 /// Returns the best workers for the rerun of tests that failed on `failed_on`, or none if there is no other worker.
 ///
-/// A worker that repeats the tests' batch matters more than a different worker. So `failed_on` itself is the best if
-/// only the others are outdated.
+/// A worker that is not outdated is preferred, because it repeats the tests' entire batch. Among equals, a worker other
+/// than `failed_on` is preferred. So `failed_on` itself is the best if all others are outdated.
 fn best_for_rerun(workers: &[String], outdated: &HashSet<String>, failed_on: &str) -> Vec<String> {
     if workers.iter().all(|id| id == failed_on) {
         return Vec::new();
@@ -460,8 +470,8 @@ impl Observer for BatchQueue<'_> {
         }
 
         match end {
-            WatchOutcome::Final(task) => self.take_ended_task(number, batch, task),
-            WatchOutcome::NotThere => self.take_forgotten(&batch),
+            WatchOutcome::Final(task) => self.handle_ended_task(number, batch, task),
+            WatchOutcome::NotThere => self.handle_forgotten_task(&batch),
         }
 
         self.next.append(&mut self.blocked);

@@ -56,7 +56,7 @@ impl Run<'_> {
         let slots = print::counted(self.slots(), "slot");
         self.screen
             .remark(&format!("workers have joined: the tests that wait are now in {count}, for {slots}"));
-        queue.next.extend(self.batches(batches));
+        queue.next.extend(self.batches_from_plan(batches));
     }
 
     /// Divides the tests of the sent batches with these numbers anew, for the slots that the run has now.
@@ -68,7 +68,7 @@ impl Run<'_> {
             queue.listing.tests.iter().filter(|listed| names.contains(&listed.test)).cloned().collect();
 
         let is_for_new_workers = true;
-        self.cut(&tests, queue.listing, history, self.slots(), is_for_new_workers)
+        self.divide_into_batches(&tests, queue.listing, history, self.slots(), is_for_new_workers)
     }
 
     /// Returns the numbers of the batches that no worker has taken yet, and whose tests need not stay together.

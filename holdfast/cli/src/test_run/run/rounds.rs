@@ -6,6 +6,9 @@
 //! 2. It reruns failed tests.
 //! 3. It repeats *joint failures*: batches whose command failed although each of their tests then passed alone.
 //!
+//! Step 1 sends *errands*, which are batches without tests. An *exit check* is a batch that repeats tests only to see
+//! how their runner exits.
+//!
 //! Reruns wait for the other batches, because only then is it known whether the run has changed the project's files.
 
 use super::Run;
@@ -36,12 +39,13 @@ pub struct Rounds {
     due: HashSet<String>,
     joint_failures: Vec<JointFailure>,
     /// When the first batch was sent, on the clock that stamps files.
-    began_at: SystemTime,
+    run_began_at: SystemTime,
     /// The files of the project that have changed during the run.
     changed: BTreeSet<PathBuf>,
     /// Whether a list of changed files was cut short, so that `changed` may be incomplete.
     has_unnamed_changes: bool,
-    round_began: Instant,
+    /// When the current round began.
+    round_began_at: Instant,
 }
 
 /// A command that ran several tests, and failed without blaming any of them.
@@ -61,20 +65,26 @@ impl Rounds {
             processes: Processes::default(),
             due: HashSet::new(),
             joint_failures: Vec::new(),
-            began_at: project_files::now(),
+            run_began_at: project_files::now(),
             changed: BTreeSet::new(),
             has_unnamed_changes: false,
-            round_began: Instant::now(),
+            round_began_at: Instant::now(),
         }
     }
 
     /// Whether this round has waited long enough for the errands that end runners.
     pub fn is_overdue(&self) -> bool {
-        self.round_began.elapsed() >= END_PATIENCE
+        self.round_began_at.elapsed() >= END_PATIENCE
     }
 
     /// Records a batch that has ended, in which the tests `ran` got a verdict.
-    pub fn note(&mut self, batch: &Batch, worker: &str, ran: Vec<ListedTest>, supplement: &mut Supplement) {
+    pub fn record_batch(
+        &mut self,
+        batch: &Batch,
+        worker: &str,
+        ran: Vec<ListedTest>,
+        supplement: &mut Supplement,
+    ) {
         self.note_changes(std::mem::take(&mut supplement.changed));
         if batch.is_rerun() {
             return;
@@ -86,7 +96,8 @@ impl Rounds {
         if self.runner == Runner::Cargo {
             // Each test program is a process of its own, which has no id and does not wait for another batch.
             for tests in ran.chunk_by(|a, b| a.place == b.place) {
-                self.processes.note(worker, tests.to_vec(), None, false);
+                let is_waiting = false;
+                self.processes.note(worker, tests.to_vec(), None, is_waiting);
             }
         } else {
             self.processes.note(worker, ran, supplement.process, supplement.stays);
@@ -103,7 +114,7 @@ impl Rounds {
     /// Changes in this machine's folder count only if a worker may share that folder. Otherwise the user is free to edit.
     async fn why_no_second_try(&mut self, outputs: &[PathBuf], may_share_folder: bool) -> Option<String> {
         let cwd = self.cwd.clone();
-        let since = self.began_at;
+        let since = self.run_began_at;
         let scan = move || {
             let changed =
                 if may_share_folder { project_files::changed_since(&cwd, since) } else { Vec::new() };
@@ -125,7 +136,7 @@ impl Rounds {
         let mut files = self.changed.iter().filter(|file| !project_files::is_among(file, ignored));
         let first = match files.next() {
             Some(file) => file,
-            // The changes that were cut from a list may matter, so an ignored file has to stand for them.
+            // A list of changes was cut short, and the files left out may matter. So an ignored file is named instead.
             None if self.has_unnamed_changes => self.changed.first()?,
             None => return None,
         };
@@ -145,8 +156,9 @@ impl Rounds {
 impl BatchQueue<'_> {
     /// Puts the batches of the next round into `next`. There are none if the run is over.
     pub async fn next_round(&mut self) {
-        self.rounds.round_began = Instant::now();
-        if std::mem::take(&mut self.rounds.expects_one_process_per_slot) {
+        self.rounds.round_began_at = Instant::now();
+        if self.rounds.expects_one_process_per_slot {
+            self.rounds.expects_one_process_per_slot = false;
             self.warn_of_extra_processes();
         }
 
@@ -158,7 +170,7 @@ impl BatchQueue<'_> {
             self.repeat_joint_failures().await;
         }
         if self.next.is_empty() {
-            self.note_lost_changes();
+            self.note_files_written_in_copy();
         }
     }
 
@@ -179,7 +191,7 @@ impl BatchQueue<'_> {
             if self.rounds.due.is_empty() {
                 self.rounds.due.extend(self.report.take_reruns());
             }
-            if self.rounds.due.is_empty() || self.forbids_second_try().await {
+            if self.rounds.due.is_empty() || self.refuse_second_try_if_files_changed().await {
                 return;
             }
 
@@ -205,7 +217,7 @@ impl BatchQueue<'_> {
     }
 
     /// Returns whether changed files make a second try meaningless. If so, adds the reason to the report.
-    async fn forbids_second_try(&mut self) -> bool {
+    async fn refuse_second_try_if_files_changed(&mut self) -> bool {
         let may_share_folder = self.notes.may_share_folder();
         let Some(why) = self.rounds.why_no_second_try(&self.listing.outputs, may_share_folder).await else {
             return false;
@@ -218,7 +230,10 @@ impl BatchQueue<'_> {
     async fn repeat_joint_failures(&mut self) {
         let failures = std::mem::take(&mut self.rounds.joint_failures);
         let Some(JointFailure { how, .. }) = failures.first() else { return };
-        if !self.rounds.allows_reruns || self.report.fails_on_flaky || self.forbids_second_try().await {
+        if !self.rounds.allows_reruns
+            || self.report.fails_on_flaky
+            || self.refuse_second_try_if_files_changed().await
+        {
             self.blame_runner(&format!("each test passed alone, but in their batch {how}"), "");
             return;
         }
@@ -233,7 +248,7 @@ impl BatchQueue<'_> {
     /// Notes in the report that the tests have written files, if a worker tests a copy.
     ///
     /// Without this note, a run that updates snapshots in a worker's copy would look as if it had updated the user's.
-    fn note_lost_changes(&mut self) {
+    fn note_files_written_in_copy(&mut self) {
         if self.notes.has_copy()
             && let Some(files) = self.rounds.describe_changes(&self.listing.outputs)
         {
@@ -250,12 +265,12 @@ impl BatchQueue<'_> {
     }
 
     /// Handles the end of a batch that asks for no verdicts: an errand that ends a runner, or an exit check.
-    pub fn take_exit(&mut self, batch: &Batch, report: Option<BatchReport>, error: Option<String>) {
+    pub fn handle_exit(&mut self, batch: &Batch, report: Option<BatchReport>, error: Option<String>) {
         // The report of an errand counts only if it is about the process that was to end.
         if let Some(report) = report
             && (batch.ends_process.is_none() || report.supplement.process == batch.ends_process)
         {
-            self.take_exit_report(report);
+            self.record_exit_report(report);
             return;
         }
 
@@ -272,6 +287,7 @@ impl BatchQueue<'_> {
             return;
         }
 
+        // An exit check gave no report, so it is sent again, up to a limit.
         let fruitless_attempts = batch.fruitless_attempts + 1;
         if fruitless_attempts < MAX_EXIT_ATTEMPTS {
             self.next.push(Batch { fruitless_attempts, ..batch.clone() });
@@ -281,10 +297,11 @@ impl BatchQueue<'_> {
         }
     }
 
-    fn take_exit_report(&mut self, report: BatchReport) {
+    fn record_exit_report(&mut self, report: BatchReport) {
         let BatchReport { result, supplement } = report;
         if let Some(controller) = self.controller {
-            controller.replay(&supplement.recording, &[], false);
+            let is_rerun = false;
+            controller.replay(&supplement.recording, &[], is_rerun);
         }
         if let Some(why) = &supplement.runner_failure {
             self.blame_runner(why, &result.output);

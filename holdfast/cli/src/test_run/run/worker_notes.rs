@@ -13,13 +13,16 @@ const NAMED_WITH_ONE_NOTE: usize = 3;
 const EARLIER_RELEASE_NOTE: &str = "is of an earlier release, so it tests its own folder. Only its commit and its edits \
     to tracked files were compared with yours, and nothing if there is no git: upgrade it";
 
+/// What the workers have reported about their files. The run and its queue of batches share one of these.
 pub struct WorkerNotes<'a> {
     screen: &'a Screen,
     /// The workers that have reported each note.
     workers_by_note: RefCell<HashMap<String, BTreeSet<String>>>,
     /// The workers that need to learn when the run is over. The run shares this set.
     workers_to_release: Rc<RefCell<BTreeSet<String>>>,
+    /// Whether some worker tests a copy of the project.
     has_copy: Cell<bool>,
+    /// Whether some worker tests the client's own folder, or is too old to say.
     may_share_folder: Cell<bool>,
 }
 
@@ -35,10 +38,11 @@ impl<'a> WorkerNotes<'a> {
     }
 
     /// Records what a worker has reported with a batch, or in answer to the question whether it can run the tests.
-    pub fn take(&self, worker: &str, supplement: &Supplement) {
+    pub fn record(&self, worker: &str, supplement: &Supplement) {
         let wants_release =
             supplement.preparation.as_ref().is_some_and(|preparation| preparation.wants_release);
-        if wants_release || supplement.stays || supplement.has_leftovers {
+        let keeps_processes = supplement.stays || supplement.has_leftovers;
+        if wants_release || keeps_processes {
             self.workers_to_release.borrow_mut().insert(worker.to_owned());
         }
 
@@ -71,7 +75,8 @@ impl<'a> WorkerNotes<'a> {
     fn show(&self, worker: &str, note: &str) {
         let mut workers_by_note = self.workers_by_note.borrow_mut();
         let workers = workers_by_note.entry(note.to_owned()).or_default();
-        if !workers.insert(worker.to_owned()) {
+        let is_new_for_worker = workers.insert(worker.to_owned());
+        if !is_new_for_worker {
             return;
         }
 

@@ -1,7 +1,7 @@
 //! The workers of a run: finding them, asking whether they can run its tests, and noticing those that join.
 //!
 //! Before the first batch, each worker gets a [`Question`]. The worker prepares the run's files and looks for the
-//! runner, and the result of that task is its *answer*.
+//! runner, and the result of that task is its *answer*. The [`Supply`] sends the files to the workers that lack them.
 
 use super::{MAX_CONCURRENT, Run, UsableWorker, cancel};
 use crate::files::hints;
@@ -149,7 +149,7 @@ impl Run<'_> {
         self.questions_asked += 1;
 
         let mut task =
-            self.task(&name, &Batch::default(), &Listing::default(), self.command.stuck_after_seconds);
+            self.build_task(&name, &Batch::default(), &Listing::default(), self.command.stuck_after_seconds);
         let mut requirements = self.requirements.clone();
         requirements.labels.insert(ID_LABEL.to_owned(), worker.to_owned());
         task.body.requirements = Some(requirements);
@@ -158,7 +158,7 @@ impl Run<'_> {
 
     /// Waits for the workers' answers, and leaves out the workers that can't run the tests.
     ///
-    /// Returns how long the slowest answer took. Fails if that leaves out every worker.
+    /// Returns how long the slowest answer took. Fails if no worker is left.
     pub async fn wait_until_prepared(
         &mut self,
         files: &SuiteFiles<'_>,
@@ -176,8 +176,8 @@ impl Run<'_> {
         self.warn_of_outside_links(files);
 
         let slowest = self.questions.iter().filter_map(Question::took).max().unwrap_or_default();
-        let unable = self.take_answers().await;
-        let Some((worker, why)) = unable.first_key_value() else { return Ok(slowest) };
+        let reasons_by_unable_worker = self.apply_answers().await;
+        let Some((worker, why)) = reasons_by_unable_worker.first_key_value() else { return Ok(slowest) };
 
         let why_not_sent = files.why_not_sent();
         if self.workers.is_empty() {
@@ -260,26 +260,26 @@ impl Run<'_> {
     }
 
     /// Shows the workers' notes, and leaves out the workers that can't run the tests. Returns their reasons by worker.
-    async fn take_answers(&mut self) -> BTreeMap<String, String> {
-        let mut unable: BTreeMap<String, String> = BTreeMap::new();
+    async fn apply_answers(&mut self) -> BTreeMap<String, String> {
+        let mut reasons_by_unable_worker: BTreeMap<String, String> = BTreeMap::new();
         for question in std::mem::take(&mut self.questions) {
             let worker = question.worker.clone();
             if let Some(report) = question.report() {
                 if !report.supplement.repeats_batches {
                     self.outdated_workers.insert(worker.clone());
                 }
-                self.notes.take(&worker, &report.supplement);
+                self.notes.record(&worker, &report.supplement);
             }
 
             match question.answer() {
                 Some(PreparedFiles::Refused(why)) => {
                     self.must_name_workers = true;
-                    unable.insert(worker, why);
+                    reasons_by_unable_worker.insert(worker, why);
                 }
-                // This worker may still get batches, and hands them on at no cost. That is how the cluster learns to
-                // hold it.
+                // Batches need not avoid this worker. It declines them at no cost to the run, and those failures make
+                // the cluster hold the worker.
                 Some(PreparedFiles::Failed(why)) => {
-                    unable.insert(worker, why);
+                    reasons_by_unable_worker.insert(worker, why);
                 }
                 Some(_) => {}
                 // The worker goes on preparing. If it never finishes, the question is withdrawn at the end of the run.
@@ -291,11 +291,11 @@ impl Run<'_> {
             }
         }
 
-        for (worker, why) in &unable {
+        for (worker, why) in &reasons_by_unable_worker {
             self.screen.remark(&format!("{} gets no tests: {}", print::visible(worker), print::visible(why)));
         }
-        self.workers.retain(|worker| !unable.contains_key(&worker.id));
-        unable
+        self.workers.retain(|worker| !reasons_by_unable_worker.contains_key(&worker.id));
+        reasons_by_unable_worker
     }
 
     /// Cancels the questions that are still open.
