@@ -15,6 +15,7 @@ pub const MAX_SECRETS: usize = 8;
 #[derive(Clone, PartialEq, Eq)]
 pub struct Keyring {
     secrets: Vec<String>,
+    /// The config key that names the keyring's file, and the path. `None` if the keyring can't be reread.
     file: Option<(&'static str, PathBuf)>,
 }
 
@@ -54,9 +55,10 @@ impl Keyring {
     }
 }
 
+/// Returns the distinct secrets in the text of a keyring file.
 fn parse(text: &str) -> Result<Vec<String>, String> {
     let mut secrets = Vec::new();
-    for (at, line) in text.lines().enumerate() {
+    for (line_index, line) in text.lines().enumerate() {
         // Files that were joined with `cat` may each bring a byte order mark.
         let line = line.trim_start_matches('\u{feff}');
         let comment =
@@ -67,7 +69,7 @@ fn parse(text: &str) -> Result<Vec<String>, String> {
         }
 
         if let Some(why) = fault_of_secret(&secret) {
-            return Err(format!("the secret on line {} {why}", at + 1));
+            return Err(format!("the secret on line {} {why}", line_index + 1));
         }
         if secrets.len() == MAX_SECRETS {
             return Err(format!("has more than {MAX_SECRETS} secrets; remove those that are no longer used"));

@@ -73,7 +73,7 @@ impl Config {
     /// Relative paths are resolved against the working directory.
     pub fn read(path: Option<&Path>, environment: &Environment) -> Reading {
         let mut reading = Config::read_as_written(path, environment);
-        reading.config.iter_mut().for_each(Config::complete_paths);
+        reading.config.iter_mut().for_each(Config::make_paths_absolute);
         reading
     }
 
@@ -89,7 +89,7 @@ impl Config {
 
         // A folder holds this node's data if it has an identity or a Raft log, unless the identity names another node.
         // That happens when several nodes share one config, each in its own working directory.
-        let is_own = |folder: &Path| match std::fs::read(folder.join("identity.json")) {
+        let has_own_data = |folder: &Path| match std::fs::read(folder.join("identity.json")) {
             Ok(text) => serde_json::from_slice::<Value>(&text)
                 .ok()
                 .is_none_or(|found| found["node_id"] == config.node_id),
@@ -97,17 +97,20 @@ impl Config {
         };
 
         // `db_path` is checked only for a node that has data. A new node is expected to have no database.
-        let is_new = !is_own(&config.data_dir);
-        let of_database = || {
+        let is_new = !has_own_data(&config.data_dir);
+        let database_error = || {
             if is_new {
                 return None;
             }
             misplaced("db_path", config.db_path.as_ref()?, path, Path::exists)
         };
-        misplaced("data_dir", &config.data_dir, path, is_own).or_else(of_database).map_or(Ok(()), Err)
+        misplaced("data_dir", &config.data_dir, path, has_own_data)
+            .or_else(database_error)
+            .map_or(Ok(()), Err)
     }
 
-    fn complete_paths(&mut self) {
+    /// Makes every path absolute, except `-`, which stands for standard output.
+    fn make_paths_absolute(&mut self) {
         let optional = [
             &mut self.db_path,
             &mut self.log_file,
@@ -127,13 +130,14 @@ impl Config {
         }
     }
 
+    /// Like [`Config::read`], but leaves relative paths as they are.
     fn read_as_written(path: Option<&Path>, environment: &Environment) -> Reading {
         let mut warnings = Vec::new();
         let object = match path.map(|path| read_with_warnings(path, &mut warnings)).transpose() {
             Ok(object) => object.unwrap_or_default(),
             Err(fault) => return Reading { config: None, faults: vec![fault], remarks: Vec::new() },
         };
-        let mut reading = read_over(object, environment, path.is_some(), &mut warnings);
+        let mut reading = read_with_environment(object, environment, path.is_some(), &mut warnings);
         reading.remarks.extend(warnings.into_iter().map(|(key, text)| Remark {
             grade: Grade::Warning,
             key,
@@ -197,11 +201,11 @@ impl Config {
             None => ("cluster_secret_file", self.cluster_secret_file.as_deref()),
             keyring => ("cluster_keyring_file", keyring),
         };
-        let (key, of_tokens) = match self.jwt_keyring_file.as_deref() {
+        let (token_key, token_file) = match self.jwt_keyring_file.as_deref() {
             None => ("jwt_secret_file", self.jwt_secret_file.as_deref()),
             keyring => ("jwt_keyring_file", keyring),
         };
-        [of_cluster, (key, if self.enable_auth { of_tokens } else { None })]
+        [of_cluster, (token_key, if self.enable_auth { token_file } else { None })]
     }
 
     fn names_cluster_secret(&self) -> bool {
@@ -257,7 +261,7 @@ impl TryFrom<Map<String, Value>> for Config {
     fn try_from(mut object: Map<String, Value>) -> Result<Config, ConfigError> {
         let mut faults = Vec::new();
         let config = Config::take_from(&mut object, &mut faults);
-        faults.extend(unknown(&object));
+        faults.extend(unknown_key_faults(&object));
         match config {
             Some(config) if faults.is_empty() => Ok(config),
             _ => Err(ConfigError::Many(faults)),
@@ -265,12 +269,14 @@ impl TryFrom<Map<String, Value>> for Config {
     }
 }
 
-/// Returns a warning for each file that other users can read and that holds secrets or the tasks' data. `own` is the
-/// path of the config file itself.
-fn exposed_files<'a>(config: &'a Config, own: Option<&'a Path>) -> impl Iterator<Item = Remark> + use<'a> {
+/// Returns a warning for each file that other users can read and that holds secrets or the tasks' data.
+fn exposed_files<'a>(
+    config: &'a Config,
+    config_file: Option<&'a Path>,
+) -> impl Iterator<Item = Remark> + use<'a> {
     let files = [
-        ("jwt_secret", if config.jwt_secret.is_some() { own } else { None }),
-        ("auth_users", if config.auth_users.is_empty() { None } else { own }),
+        ("jwt_secret", if config.jwt_secret.is_some() { config_file } else { None }),
+        ("auth_users", if config.auth_users.is_empty() { None } else { config_file }),
         ("jwt_secret_file", config.jwt_secret_file.as_deref()),
         ("cluster_secret_file", config.cluster_secret_file.as_deref()),
         ("jwt_keyring_file", config.jwt_keyring_file.as_deref()),
@@ -287,23 +293,26 @@ fn exposed_files<'a>(config: &'a Config, own: Option<&'a Path>) -> impl Iterator
 
 /// Returns a fault for each key that is left after the known keys were removed, and suggests the most similar known
 /// key.
-fn unknown(left: &Map<String, Value>) -> Vec<ConfigError> {
+fn unknown_key_faults(left: &Map<String, Value>) -> Vec<ConfigError> {
     let known: Vec<String> = KEYS.iter().map(|key| key.name.to_owned()).collect();
     let fault = |key: &String| ConfigError::UnknownKey { key: key.clone(), nearest: nearest(key, &known) };
     left.keys().take(KEYS.len()).map(fault).collect()
 }
 
 /// Overrides the file's keys in `object` with the environment, reads the result as a config, and checks it.
-fn read_over(
+fn read_with_environment(
     mut object: Map<String, Value>,
     environment: &Environment,
     has_file: bool,
     warnings: &mut Vec<(String, String)>,
 ) -> Reading {
+    // `sources` maps each key that the environment has set to the name of its variable.
     let mut sources = environment::overlay(&mut object, environment, has_file, warnings);
     let mut faults = Vec::new();
     peer::expand(&mut object, &mut faults);
 
+    // OpenTelemetry's standard variables apply only where the config sets nothing. Note what it sets before
+    // `take_from` removes the keys and fills in defaults.
     let given = |key: &str| object.get(key).unwrap_or(&Value::Null);
     let preset = otlp::Preset {
         endpoint: given("otlp_endpoint").as_str().map(str::to_owned),
@@ -312,12 +321,12 @@ fn read_over(
         default_ratio: 0.0,
     };
     let mut config = Config::take_from(&mut object, &mut faults);
-    let standard = otlp::Environment::read(environment, &preset);
-    warnings.extend(standard.ignored);
-    if let (Some(config), Some(settings)) = (&mut config, standard.settings) {
+    let standard_variables = otlp::Environment::read(environment, &preset);
+    warnings.extend(standard_variables.ignored);
+    if let (Some(config), Some(settings)) = (&mut config, standard_variables.settings) {
         sources.extend(adopt_standard_variables(config, settings));
     }
-    faults.extend(unknown(&object));
+    faults.extend(unknown_key_faults(&object));
 
     let mut remarks = environment::ignored(environment, has_file);
     remarks.extend(sources.iter().map(|(key, variable)| {

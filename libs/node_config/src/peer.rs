@@ -11,9 +11,9 @@ pub struct Peer {
     /// The peer's node id. If it is left out, as `PEERS` in the environment allows, the node asks the peer for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
-    /// Its host.
+    /// The peer's host name or IP address.
     pub host: String,
-    /// Its API port.
+    /// The peer's API port.
     #[serde(default = "default_port")]
     pub port: u16,
 }
@@ -67,7 +67,7 @@ pub fn join_host_port(host: &str, port: u16) -> String {
 pub struct AuthUser {
     /// The login name.
     pub username: String,
-    /// Its argon2id hash.
+    /// The argon2id hash of the user's password.
     pub password_hash: String,
     /// The user's role. The default is the role that has the user's name, such as `admin`, or else `viewer`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -17,6 +17,7 @@ pub struct Changes {
 /// A key that needs a restart keeps its old value in the returned config, so the next reload reports the key again.
 pub fn merge(running: &Config, fresh: &Config) -> (Config, Changes) {
     let mut changes = Changes::default();
+    // Compare the two configs as JSON objects. `merged` starts as a copy of `fresh`.
     let (Ok(Value::Object(old)), Ok(Value::Object(mut merged))) =
         (serde_json::to_value(running), serde_json::to_value(fresh))
     else {

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+/// The shortest time between two log lines about rejected items of one signal.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The signals, as metrics label them.
@@ -59,13 +60,14 @@ struct Shared {
     failing: [AtomicBool; 3],
     /// The items of the current message that the collector has rejected.
     rejected: [AtomicUsize; 3],
+    /// When a rejection was last logged.
     rejection_logged_at: [Mutex<Option<Instant>>; 3],
     /// Why the last message did not go through; the SDK's own errors don't say.
-    why: [Mutex<Option<String>>; 3],
+    failure_reason: [Mutex<Option<String>>; 3],
 }
 
 impl Counts {
-    /// (signal, outcome, items) of every signal and outcome.
+    /// Returns a row (signal, outcome, number of items) for every combination of signal and outcome.
     pub fn read(&self) -> Vec<(&'static str, &'static str, u64)> {
         let signals = SIGNALS.into_iter().zip(&self.0.items);
         let outcomes = signals.flat_map(|(signal, items)| {
@@ -78,25 +80,24 @@ impl Counts {
     pub fn observe(&self, meter: &Meter) {
         let counts = self.clone();
         let metric = &api::metrics::OTLP_ITEMS;
-        let shown =
+        let counter =
             meter.u64_observable_counter(metric.name).with_unit(metric.unit).with_description(metric.help);
-        let read = move |observer: &dyn AsyncInstrument<u64>| {
+        let report = move |observer: &dyn AsyncInstrument<u64>| {
             for (signal, outcome, count) in counts.read() {
                 observer
                     .observe(count, &[KeyValue::new("signal", signal), KeyValue::new("outcome", outcome)]);
             }
         };
-        shown.with_callback(read).build();
+        counter.with_callback(report).build();
     }
 
     /// Records why the last message could not be delivered.
-    pub(crate) fn failed_because(&self, signal: Signal, why: String) {
-        *self.0.why[signal as usize].lock() = Some(why);
+    pub(crate) fn record_failure_reason(&self, signal: Signal, why: String) {
+        *self.0.failure_reason[signal as usize].lock() = Some(why);
     }
 
-    /// Records that the collector has accepted the current message but rejected `items` of its items. `said` is the
-    /// collector's explanation.
-    pub(crate) fn rejected(&self, signal: Signal, items: usize, said: &str) {
+    /// Records that the collector has accepted the current message but rejected `items` of its items.
+    pub(crate) fn record_rejection(&self, signal: Signal, items: usize, explanation: &str) {
         self.0.rejected[signal as usize].store(items, Ordering::Relaxed);
         let mut logged_at = self.0.rejection_logged_at[signal as usize].lock();
         if logged_at.is_none_or(|at| at.elapsed() >= REJECTION_LOG_INTERVAL) {
@@ -105,7 +106,7 @@ impl Counts {
                 warn,
                 signal = SIGNALS[signal as usize],
                 items,
-                said,
+                said = explanation,
                 "the collector rejected part of an export"
             );
         }
@@ -116,7 +117,7 @@ impl Counts {
     }
 
     /// Reserves a place in the queue for one item. If there is none, counts the item as dropped and returns false.
-    fn enter(&self, signal: Signal, limit: usize) -> bool {
+    fn try_reserve(&self, signal: Signal, limit: usize) -> bool {
         let waiting = &self.0.waiting[signal as usize];
         if waiting.fetch_add(1, Ordering::Relaxed) < limit {
             return true;
@@ -128,6 +129,7 @@ impl Counts {
 
     /// Records the outcome of an export. Callers then report success to the SDK, which could not act on a failure.
     fn record_export(&self, signal: Signal, items: usize, result: &OTelSdkResult) {
+        // Free the items' places in the queue. Metrics have no queue.
         if signal != Signal::Metrics {
             self.0.waiting[signal as usize].fetch_sub(items, Ordering::Relaxed);
         }
@@ -138,15 +140,17 @@ impl Counts {
         self.count(signal, Outcome::Sent, items - lost);
 
         let name = SIGNALS[signal as usize];
-        match (self.0.failing[signal as usize].swap(failed, Ordering::Relaxed), result) {
-            (false, Err(error)) => {
-                let error = self.0.why[signal as usize].lock().take().unwrap_or_else(|| error.to_string());
+        let was_failing = self.0.failing[signal as usize].swap(failed, Ordering::Relaxed);
+        match result {
+            Err(error) if !was_failing => {
+                let error =
+                    self.0.failure_reason[signal as usize].lock().take().unwrap_or_else(|| error.to_string());
                 Reason::ExportFailing.about(name).raise(
                     format!("the collector does not take {name}, so they are counted and dropped: {error}"),
                     "Check the OpenTelemetry collector, and the endpoint and headers that lead to it.",
                 );
             }
-            (true, Ok(())) => Reason::ExportFailing.about(name).clear(),
+            Ok(()) if was_failing => Reason::ExportFailing.about(name).clear(),
             _ => {}
         }
     }
@@ -165,7 +169,7 @@ impl<P: SpanProcessor> SpanProcessor for CountingProcessor<P> {
     fn on_start(&self, _: &mut opentelemetry_sdk::trace::Span, _: &opentelemetry::Context) {}
 
     fn on_end(&self, span: SpanData) {
-        if self.counts.enter(Signal::Traces, self.limit) {
+        if self.counts.try_reserve(Signal::Traces, self.limit) {
             self.inner.on_end(span);
         }
     }
@@ -193,7 +197,7 @@ impl<P: LogProcessor> LogProcessor for CountingProcessor<P> {
         if OWN_LIBRARIES.iter().any(|library| target.starts_with(library)) {
             return;
         }
-        if self.counts.enter(Signal::Logs, self.limit) {
+        if self.counts.try_reserve(Signal::Logs, self.limit) {
             if let Some(incident) = crate::context::incident() {
                 record.add_attribute("incident", incident);
             }
@@ -287,11 +291,11 @@ mod tests {
     #[test]
     fn what_does_not_fit_is_dropped_and_counted() {
         let counts = Counts::default();
-        assert!((0..3).all(|_| counts.enter(Signal::Traces, 3)));
-        assert!(!counts.enter(Signal::Traces, 3));
+        assert!((0..3).all(|_| counts.try_reserve(Signal::Traces, 3)));
+        assert!(!counts.try_reserve(Signal::Traces, 3));
         assert_eq!(of(&counts, "traces"), [0, 0, 1]);
         counts.record_export(Signal::Traces, 2, &Ok(()));
-        assert!(counts.enter(Signal::Traces, 3), "there is room again");
+        assert!(counts.try_reserve(Signal::Traces, 3), "there is room again");
         assert_eq!(of(&counts, "traces"), [2, 0, 1]);
         assert_eq!(of(&counts, "logs"), [0, 0, 0], "each signal for itself");
     }

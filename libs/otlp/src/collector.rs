@@ -1,4 +1,4 @@
-//! The HTTP client to the collector.
+//! The HTTP client to the OpenTelemetry collector. A *signal* is one kind of exported data: traces, logs or metrics.
 //!
 //! Only the SDK's own threads wait for the collector's answers. The requests run on the program's Tokio runtime, with
 //! the HTTP client that the rest of the program uses.
@@ -28,7 +28,7 @@ use tokio::runtime::Handle;
 /// The longest pause that a collector can ask for.
 const MAX_PAUSE: Duration = Duration::from_secs(3_600);
 /// The most characters of a refusal that are quoted.
-const MAX_SAID_CHARS: usize = 200;
+const MAX_QUOTED_CHARS: usize = 200;
 /// The attribute that names the cluster.
 const CLUSTER_ID: &str = "holdfast.cluster.id";
 
@@ -74,12 +74,12 @@ impl HttpClient for Collector {
             Ok(answer) => {
                 *self.paused_until.lock() =
                     retry_after(answer).map(|pause| Instant::now() + pause.min(MAX_PAUSE));
-                let said: String = secrets
+                let explanation: String = secrets
                     .hide(&String::from_utf8_lossy(answer.body()))
                     .chars()
-                    .take(MAX_SAID_CHARS)
+                    .take(MAX_QUOTED_CHARS)
                     .collect();
-                Some(format!("answered {}: {said:?}", answer.status()))
+                Some(format!("answered {}: {explanation:?}", answer.status()))
             }
             Err(error) => Some(format!("failed: {error}")),
         };
@@ -87,7 +87,7 @@ impl HttpClient for Collector {
         if let Some(why) = why {
             let shown = program::input::without_credentials(&url);
             let proxy = client::http::proxy_note(&url);
-            self.counts.failed_because(self.signal, format!("{shown} {why}{proxy}"));
+            self.counts.record_failure_reason(self.signal, format!("{shown} {why}{proxy}"));
         }
         answer
     }
@@ -101,11 +101,16 @@ impl Collector {
         if let Some(partial) =
             partial.filter(|partial| partial.rejected_spans > 0 || !partial.error_message.is_empty())
         {
-            let said = api::name::one_line(&secrets.hide(&partial.error_message), MAX_SAID_CHARS);
-            self.counts.rejected(self.signal, partial.rejected_spans.try_into().unwrap_or(0), &said);
+            let explanation = api::name::one_line(&secrets.hide(&partial.error_message), MAX_QUOTED_CHARS);
+            self.counts.record_rejection(
+                self.signal,
+                partial.rejected_spans.try_into().unwrap_or(0),
+                &explanation,
+            );
         }
     }
 
+    /// Adds the cluster's id and the node's label to a message, compresses it if `gzip` is set, and sends it.
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         let (parts, mut body) = request.into_parts();
         if let Some(cluster) = self.cluster.get() {
@@ -126,7 +131,7 @@ impl Collector {
         // The body may have changed, so let the HTTP client compute its length.
         headers.remove(http::header::CONTENT_LENGTH);
         let request = self.client.request(parts.method, parts.uri.to_string()).headers(headers).body(body);
-        let answer = self.runtime.spawn(answer(request)).await?;
+        let answer = self.runtime.spawn(fetch_response(request)).await?;
         answer.map_err(|error| program::error_chain(&error.without_url()).into())
     }
 }
@@ -142,7 +147,7 @@ fn secrets_of(request: &Request<Bytes>) -> Secrets {
 }
 
 /// Sends a request, and returns the response with only the start of its body.
-async fn answer(request: reqwest::RequestBuilder) -> reqwest::Result<Response<Bytes>> {
+async fn fetch_response(request: reqwest::RequestBuilder) -> reqwest::Result<Response<Bytes>> {
     let answer = request.send().await?;
     let status = answer.status();
     let headers = answer.headers().clone();
@@ -180,17 +185,17 @@ fn with_cluster(signal: Signal, body: Bytes, cluster: &str) -> Result<Bytes, pro
     let encoded = match signal {
         Signal::Traces => {
             let mut message = ExportTraceServiceRequest::decode(body)?;
-            message.resource_spans.iter_mut().for_each(|of| add(&mut of.resource));
+            message.resource_spans.iter_mut().for_each(|group| add(&mut group.resource));
             message.encode_to_vec()
         }
         Signal::Logs => {
             let mut message = ExportLogsServiceRequest::decode(body)?;
-            message.resource_logs.iter_mut().for_each(|of| add(&mut of.resource));
+            message.resource_logs.iter_mut().for_each(|group| add(&mut group.resource));
             message.encode_to_vec()
         }
         Signal::Metrics => {
             let mut message = ExportMetricsServiceRequest::decode(body)?;
-            message.resource_metrics.iter_mut().for_each(|of| add(&mut of.resource));
+            message.resource_metrics.iter_mut().for_each(|group| add(&mut group.resource));
             message.encode_to_vec()
         }
     };
@@ -201,12 +206,12 @@ fn with_cluster(signal: Signal, body: Bytes, cluster: &str) -> Result<Bytes, pro
 /// Prometheus does not turn a resource's attributes into labels.
 fn with_node_label(body: Bytes) -> Result<Bytes, prost::DecodeError> {
     let mut message = ExportMetricsServiceRequest::decode(body)?;
-    for of in &mut message.resource_metrics {
-        let mut attributes = of.resource.iter().flat_map(|resource| &resource.attributes);
+    for group in &mut message.resource_metrics {
+        let mut attributes = group.resource.iter().flat_map(|resource| &resource.attributes);
         let Some(id) = attributes.find(|attribute| attribute.key == "holdfast.node.id") else { continue };
         let label = KeyValue { key: "node".to_owned(), ..id.clone() };
         let add = |labels: &mut Vec<KeyValue>| labels.push(label.clone());
-        for metric in of.scope_metrics.iter_mut().flat_map(|scope| &mut scope.metrics) {
+        for metric in group.scope_metrics.iter_mut().flat_map(|scope| &mut scope.metrics) {
             match &mut metric.data {
                 Some(Data::Gauge(all)) => all.data_points.iter_mut().for_each(|it| add(&mut it.attributes)),
                 Some(Data::Sum(all)) => all.data_points.iter_mut().for_each(|it| add(&mut it.attributes)),
@@ -258,8 +263,8 @@ mod tests {
         let sent = with_cluster(Signal::Traces, sent, "an id that is already there stays").unwrap();
         let read = ExportTraceServiceRequest::decode(sent).unwrap();
         assert_eq!(read.resource_spans.len(), 2);
-        for of in read.resource_spans {
-            let attributes = of.resource.unwrap().attributes;
+        for group in read.resource_spans {
+            let attributes = group.resource.unwrap().attributes;
             let [attribute] = attributes.as_slice() else { panic!("{attributes:?}") };
             assert_eq!(attribute.key, CLUSTER_ID);
             let value = attribute.value.clone().unwrap().value.unwrap();

@@ -52,6 +52,7 @@ impl Context {
         Context { trace: context.trace_id(), span: context.span_id() }
     }
 
+    /// Converts to the SDK's type. `remote` says whether the span belongs to another process.
     pub(crate) fn span_context(self, remote: bool) -> SpanContext {
         SpanContext::new(self.trace, self.span, TraceFlags::SAMPLED, remote, TraceState::NONE)
     }
@@ -73,23 +74,26 @@ impl fmt::Display for Context {
 
 /// The span in which the caller runs, if it is sampled.
 pub fn current() -> Option<Context> {
-    opentelemetry::Context::map_current(|now| {
-        now.has_active_span().then(|| Context::of(now.span().span_context()))
+    opentelemetry::Context::map_current(|context| {
+        context.has_active_span().then(|| Context::of(context.span().span_context()))
     })
 }
 
 /// Starts a child of the current span. Returns `None` if the caller runs in no sampled span.
 pub fn child(name: &'static str, kind: SpanKind) -> Option<Span> {
-    let tracer = opentelemetry::Context::map_current(|now| now.get::<Tracer>().cloned())?;
+    let tracer = opentelemetry::Context::map_current(|context| context.get::<Tracer>().cloned())?;
     tracer.span(name, kind, current()?.into())
 }
 
+/// An incident's id, as a value in OpenTelemetry's context.
 #[derive(Debug)]
 struct Incident(String);
 
 /// The id of the incident that the caller works on.
 pub(crate) fn incident() -> Option<String> {
-    opentelemetry::Context::map_current(|now| now.get::<Incident>().map(|incident| incident.0.clone()))
+    opentelemetry::Context::map_current(|context| {
+        context.get::<Incident>().map(|incident| incident.0.clone())
+    })
 }
 
 /// Work on one incident. Its log lines get the field `incident`, and belong to a span of the repair if there is one.
@@ -97,6 +101,7 @@ pub(crate) fn incident() -> Option<String> {
 pub struct IncidentScope(opentelemetry::Context);
 
 impl IncidentScope {
+    /// Creates the scope for the incident `id`. `span` is the span of its repair, if that is traced.
     pub fn new(id: &str, span: Option<&Span>) -> IncidentScope {
         // The context gets no tracer on purpose, so the work can't start spans. Such spans would lack the incident's
         // id.
@@ -107,10 +112,12 @@ impl IncidentScope {
         })
     }
 
+    /// Runs asynchronous `work` in this scope.
     pub async fn run<T>(self, work: impl Future<Output = T>) -> T {
         work.with_context(self.0).await
     }
 
+    /// Runs blocking `work` in this scope.
     pub fn call<T>(self, work: impl FnOnce() -> T) -> T {
         let _current = self.0.attach();
         work()

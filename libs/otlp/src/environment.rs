@@ -16,9 +16,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// The longest time that a variable may set.
 const MAX_MS: u32 = i32::MAX as u32;
 /// The largest queue size that a variable may set. The SDK allocates the whole queue at the start.
 const MAX_QUEUE: u32 = 1_000_000;
+/// How long the collector may take to answer, unless a variable sets the time.
 const TIMEOUT_MS: u32 = 10_000;
 
 /// A program's own settings. A variable that contradicts one is ignored.
@@ -44,18 +46,19 @@ pub struct Environment {
 }
 
 impl Environment {
+    /// Reads the `OTEL_*` variables among `all`, the process's environment.
     pub fn read(all: &BTreeMap<String, String>, preset: &Preset) -> Environment {
         let mut variables = Variables::new(all);
         if variables.word("OTEL_SDK_DISABLED", &["true", "false"]) == Some("true") {
             return Environment::default();
         }
 
-        let (endpoint, urls) = urls(&mut variables, preset);
+        let (endpoint, urls) = read_urls(&mut variables, preset);
         let settings = urls.iter().any(Option::is_some).then(|| {
-            let sampler = sampler(&mut variables, preset);
+            let sampler = read_sampler(&mut variables, preset);
             let destinations = [Signal::Traces, Signal::Logs, Signal::Metrics].map(|signal| {
                 let url = urls[signal as usize].clone();
-                let found = destination(&mut variables, signal, url);
+                let found = read_destination(&mut variables, signal, url);
                 let is_turned_off = signal == Signal::Traces && sampler == Sampler::ALWAYS_OFF;
                 if is_turned_off { None } else { found }
             });
@@ -63,7 +66,7 @@ impl Environment {
             let mut attributes = variables.pairs("OTEL_RESOURCE_ATTRIBUTES", |_, _| true);
             attributes
                 .extend(variables.get("OTEL_SERVICE_NAME").map(|name| ("service.name".into(), name.into())));
-            let metrics_interval = metrics_interval(&mut variables, preset);
+            let metrics_interval = read_metrics_interval(&mut variables, preset);
             check_the_rest(&mut variables);
             variables.report_unread();
 
@@ -85,33 +88,34 @@ impl Environment {
 ///
 /// A signal's own endpoint variable takes precedence over the base address. But if the program's `otlp_endpoint` is set
 /// and the common variable does not have the same value, all endpoint variables are ignored with a warning.
-fn urls(variables: &mut Variables<'_>, preset: &Preset) -> (Option<String>, [Option<String>; 3]) {
+fn read_urls(variables: &mut Variables<'_>, preset: &Preset) -> (Option<String>, [Option<String>; 3]) {
     let expected = "a base address such as http://collector:4318, without user, query or a signal's path";
-    let named = endpoint(variables, ENDPOINT_VARIABLE, expected, |url| check_endpoint(url).is_ok());
-    let is_overridden = preset.endpoint.is_some() && preset.endpoint != named;
-    let mut overridden = Vec::from_iter(named.is_some().then(|| ENDPOINT_VARIABLE.to_owned()));
-    let base = preset.endpoint.clone().or(named);
+    let common_url = read_endpoint(variables, ENDPOINT_VARIABLE, expected, |url| check_endpoint(url).is_ok());
+    let is_overridden = preset.endpoint.is_some() && preset.endpoint != common_url;
+    let mut given_variables = Vec::from_iter(common_url.is_some().then(|| ENDPOINT_VARIABLE.to_owned()));
+    let base = preset.endpoint.clone().or(common_url);
 
     let urls = SIGNALS.map(|signal| {
         let name = format!("OTEL_EXPORTER_OTLP_{}_ENDPOINT", signal.to_uppercase());
         let expected = format!("an address such as http://collector:4318/v1/{signal}, without user");
-        let own = endpoint(variables, &name, &expected, is_url);
-        overridden.extend(own.is_some().then_some(name));
+        let signal_url = read_endpoint(variables, &name, &expected, is_url);
+        given_variables.extend(signal_url.is_some().then_some(name));
         let below_base = || Some(format!("{}/v1/{signal}", base.as_ref()?.trim().trim_end_matches('/')));
-        let url = if is_overridden { below_base() } else { own.or_else(below_base) };
+        let url = if is_overridden { below_base() } else { signal_url.or_else(below_base) };
 
-        let name = format!("OTEL_{}_EXPORTER", signal.to_uppercase());
+        // This variable can turn the signal off.
+        let switch = format!("OTEL_{}_EXPORTER", signal.to_uppercase());
         if url.is_none() {
-            if variables.get(&name).is_some_and(|exporter| exporter.eq_ignore_ascii_case("otlp")) {
-                variables.ignore(&name, &format!("{ENDPOINT_VARIABLE} names no collector"));
+            if variables.get(&switch).is_some_and(|exporter| exporter.eq_ignore_ascii_case("otlp")) {
+                variables.ignore(&switch, &format!("{ENDPOINT_VARIABLE} names no collector"));
             }
             return None;
         }
-        if variables.word(&name, &["otlp", "none"]) == Some("none") { None } else { url }
+        if variables.word(&switch, &["otlp", "none"]) == Some("none") { None } else { url }
     });
 
     if is_overridden {
-        for name in &overridden {
+        for name in &given_variables {
             variables.ignore(name, "`otlp_endpoint` is set");
         }
     }
@@ -119,7 +123,7 @@ fn urls(variables: &mut Variables<'_>, preset: &Preset) -> (Option<String>, [Opt
 }
 
 /// Reads the URL in the variable `name`. Returns `None` if it is unset, is invalid, or leads to a gRPC port.
-fn endpoint(
+fn read_endpoint(
     variables: &mut Variables<'_>,
     name: &str,
     expected: &str,
@@ -142,38 +146,45 @@ fn endpoint(
 
 /// Reads an exporter's option from the signal's own variable, or else from the common variable. Both variables are
 /// always read, so that each gets its warning.
-fn option<'a, T>(
+fn read_option<'a, T>(
     variables: &mut Variables<'a>,
     signal: Signal,
     option: &str,
     read: impl Fn(&mut Variables<'a>, &str) -> Option<T>,
 ) -> Option<T> {
-    let own = format!("OTEL_EXPORTER_OTLP_{}_{option}", SIGNALS[signal as usize].to_uppercase());
-    read(variables, &own).or(read(variables, &format!("OTEL_EXPORTER_OTLP_{option}")))
+    let signal_variable = format!("OTEL_EXPORTER_OTLP_{}_{option}", SIGNALS[signal as usize].to_uppercase());
+    read(variables, &signal_variable).or(read(variables, &format!("OTEL_EXPORTER_OTLP_{option}")))
 }
 
-fn destination(variables: &mut Variables<'_>, signal: Signal, url: Option<String>) -> Option<Destination> {
-    option(variables, signal, "PROTOCOL", |variables, name| {
+/// Reads how one signal is sent. Returns `None` if it has no `url`, but checks its variables even then.
+fn read_destination(
+    variables: &mut Variables<'_>,
+    signal: Signal,
+    url: Option<String>,
+) -> Option<Destination> {
+    // The protocol and the headers are read only for their warnings.
+    read_option(variables, signal, "PROTOCOL", |variables, name| {
         let expected = "http/protobuf, the only protocol that Holdfast exports with; \
             the endpoint must be the collector's HTTP port, usually 4318";
         variables
             .parse(name, expected, |protocol| protocol.eq_ignore_ascii_case("http/protobuf").then_some(()))
     });
-    option(variables, signal, "HEADERS", check_headers);
+    read_option(variables, signal, "HEADERS", check_headers);
 
-    let compression =
-        option(variables, signal, "COMPRESSION", |variables, name| variables.word(name, &["gzip", "none"]));
-    let timeout_ms = option(variables, signal, "TIMEOUT", |variables, name| {
+    let compression = read_option(variables, signal, "COMPRESSION", |variables, name| {
+        variables.word(name, &["gzip", "none"])
+    });
+    let timeout_ms = read_option(variables, signal, "TIMEOUT", |variables, name| {
         variables.number(name, "milliseconds", 0..=MAX_MS)
     });
-    let ca = option(variables, signal, "CERTIFICATE", |variables, name| {
+    let ca = read_option(variables, signal, "CERTIFICATE", |variables, name| {
         let path = PathBuf::from(variables.get(name)?);
         let loaded = client::http::Access::load(None, None, Some(&path));
         loaded.map(|_| path).map_err(|error| variables.ignore(name, &error.to_string())).ok()
     });
     let batching = match signal {
-        Signal::Traces => batching(variables, "OTEL_BSP", Batching::SPANS),
-        Signal::Logs => batching(variables, "OTEL_BLRP", Batching::LOGS),
+        Signal::Traces => read_batching(variables, "OTEL_BSP", Batching::SPANS),
+        Signal::Logs => read_batching(variables, "OTEL_BLRP", Batching::LOGS),
         Signal::Metrics => Batching::SPANS,
     };
 
@@ -207,7 +218,8 @@ fn check_headers(variables: &mut Variables<'_>, name: &str) -> Option<()> {
     None
 }
 
-fn batching(variables: &mut Variables<'_>, prefix: &str, default: Batching) -> Batching {
+/// Reads the limits of one queue from the variables whose names begin with `prefix`.
+fn read_batching(variables: &mut Variables<'_>, prefix: &str, default: Batching) -> Batching {
     let mut items = |name: &str, max: u32| variables.number(&format!("{prefix}_{name}"), "items", 1..=max);
     let queue = items("MAX_QUEUE_SIZE", MAX_QUEUE).unwrap_or(default.queue);
     let message = items("MAX_EXPORT_BATCH_SIZE", queue).unwrap_or(default.message);
@@ -215,7 +227,8 @@ fn batching(variables: &mut Variables<'_>, prefix: &str, default: Batching) -> B
     Batching { queue, message, delay: delay_ms.map_or(default.delay, millis) }
 }
 
-fn sampler(variables: &mut Variables<'_>, preset: &Preset) -> Sampler {
+/// Chooses the sampler. The variables decide, unless they contradict the preset's ratio.
+fn read_sampler(variables: &mut Variables<'_>, preset: &Preset) -> Sampler {
     let name = variables.word(SAMPLER_VARIABLE, &Sampler::NAMES);
     let ratio = variables.parse(RATIO_VARIABLE, "a number from 0 to 1", |text| {
         text.parse().ok().filter(|ratio| (0.0..=1.0).contains(ratio))
@@ -227,24 +240,30 @@ fn sampler(variables: &mut Variables<'_>, preset: &Preset) -> Sampler {
     // A ratio without a sampler's name means a parent-based sampler, although the specification requires the name.
     let named = name.map(|name| Sampler::named(name, ratio)).or(ratio.map(Sampler::parent_based));
     match (named, preset.ratio) {
-        (Some(named), Some(own)) if named.ratio != own => {
-            let set = [name.map(|_| SAMPLER_VARIABLE), ratio.map(|_| RATIO_VARIABLE)];
-            set.into_iter().flatten().for_each(|name| variables.ignore(name, "`trace_sample_ratio` is set"));
-            Sampler::parent_based(own)
+        (Some(named), Some(preset_ratio)) if named.ratio != preset_ratio => {
+            let why = "`trace_sample_ratio` is set";
+            if name.is_some() {
+                variables.ignore(SAMPLER_VARIABLE, why);
+            }
+            if ratio.is_some() {
+                variables.ignore(RATIO_VARIABLE, why);
+            }
+            Sampler::parent_based(preset_ratio)
         }
         (Some(named), _) => named,
-        (None, own) => Sampler::parent_based(own.unwrap_or(preset.default_ratio)),
+        (None, preset_ratio) => Sampler::parent_based(preset_ratio.unwrap_or(preset.default_ratio)),
     }
 }
 
-fn metrics_interval(variables: &mut Variables<'_>, preset: &Preset) -> Duration {
+/// Chooses the time between exports of metrics. The variable decides, unless it contradicts the preset's interval.
+fn read_metrics_interval(variables: &mut Variables<'_>, preset: &Preset) -> Duration {
     match (variables.number(INTERVAL_VARIABLE, "milliseconds", 1..=MAX_MS), preset.interval_seconds) {
-        (Some(ms), Some(own)) if u64::from(ms.div_ceil(1_000)) != own => {
+        (Some(ms), Some(preset_seconds)) if u64::from(ms.div_ceil(1_000)) != preset_seconds => {
             variables.ignore(INTERVAL_VARIABLE, "`otlp_metrics_interval_seconds` is set");
-            Duration::from_secs(own)
+            Duration::from_secs(preset_seconds)
         }
         (Some(ms), _) => millis(ms),
-        (None, own) => Duration::from_secs(own.unwrap_or(METRICS_INTERVAL_SECONDS)),
+        (None, preset_seconds) => Duration::from_secs(preset_seconds.unwrap_or(METRICS_INTERVAL_SECONDS)),
     }
 }
 

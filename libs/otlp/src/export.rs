@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// How long connecting to the collector may take.
-const CONNECT_LIMIT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why the export can't be set up.
 #[derive(Debug, thiserror::Error)]
@@ -43,9 +43,10 @@ pub type LogLayer = OpenTelemetryTracingBridge<SdkLoggerProvider, SdkLogger>;
 #[derive(Debug, Clone, Default)]
 pub struct Export {
     /// None if nothing is exported.
-    on: Option<Arc<On>>,
+    active: Option<Arc<ActiveExport>>,
     counts: Counts,
     tracer: Tracer,
+    /// One message for each setting that could not be applied.
     warnings: Vec<String>,
 }
 
@@ -54,12 +55,15 @@ static INSTALLED: OnceLock<Export> = OnceLock::new();
 
 /// The state of an export that is turned on.
 #[derive(Debug)]
-struct On {
+struct ActiveExport {
     settings: Settings,
+    /// The attributes that identify this program.
     resource: Resource,
     runtime: tokio::runtime::Handle,
     logs: Option<SdkLoggerProvider>,
+    /// The cluster's id, once it is known.
     cluster: Cluster,
+    /// The meter providers that [`Export::shutdown`] must shut down.
     providers: Mutex<Vec<SdkMeterProvider>>,
 }
 
@@ -78,11 +82,12 @@ impl Export {
         let resource = origin.resource(&settings.attributes);
         let cluster = Cluster::default();
         let runtime = tokio::runtime::Handle::current();
-        let mut on = On { settings, resource, runtime, logs: None, cluster, providers: Mutex::default() };
-        let [traces, logs, _] = &on.settings.destinations;
-        let tracer = traces.as_ref().map(|to| on.tracer(to, &counts)).transpose()?.unwrap_or_default();
-        on.logs = logs.as_ref().map(|to| on.logger(to, &counts)).transpose()?;
-        Ok(Export { on: Some(Arc::new(on)), counts, tracer, warnings: Vec::new() })
+        let mut active =
+            ActiveExport { settings, resource, runtime, logs: None, cluster, providers: Mutex::default() };
+        let [traces, logs, _] = &active.settings.destinations;
+        let tracer = traces.as_ref().map(|to| active.tracer(to, &counts)).transpose()?.unwrap_or_default();
+        active.logs = logs.as_ref().map(|to| active.logger(to, &counts)).transpose()?;
+        Ok(Export { active: Some(Arc::new(active)), counts, tracer, warnings: Vec::new() })
     }
 
     /// Starts the export that the `OTEL_*` variables describe. An invalid variable causes a warning, never an error.
@@ -114,24 +119,24 @@ impl Export {
 
     /// The layer that takes log lines, if they are exported.
     pub fn log_layer(&self) -> Option<LogLayer> {
-        self.on.as_ref()?.logs.as_ref().map(OpenTelemetryTracingBridge::new)
+        self.active.as_ref()?.logs.as_ref().map(OpenTelemetryTracingBridge::new)
     }
 
     /// Whether metrics are exported.
     pub fn takes_metrics(&self) -> bool {
-        self.on.as_ref().is_some_and(|on| on.settings.signals().metrics)
+        self.active.as_ref().is_some_and(|active| active.settings.signals().metrics)
     }
 
     /// Builds the meter provider. If metrics are exported, the provider gets a reader that exports them, and
     /// [`Export::shutdown`] shuts the provider down.
     pub fn provide(&self, metrics: MeterProviderBuilder) -> Result<SdkMeterProvider, ExportError> {
-        let Some(on) = &self.on else { return Ok(metrics.build()) };
-        let Some(to) = &on.settings.destinations[Signal::Metrics as usize] else {
+        let Some(active) = &self.active else { return Ok(metrics.build()) };
+        let Some(to) = &active.settings.destinations[Signal::Metrics as usize] else {
             return Ok(metrics.build());
         };
-        let reader = on.metrics_reader(to, &self.counts)?;
-        let provider = metrics.with_resource(on.resource.clone()).with_reader(reader).build();
-        on.providers.lock().push(provider.clone());
+        let reader = active.metrics_reader(to, &self.counts)?;
+        let provider = metrics.with_resource(active.resource.clone()).with_reader(reader).build();
+        active.providers.lock().push(provider.clone());
         Ok(provider)
     }
 
@@ -146,8 +151,8 @@ impl Export {
 
     /// Sets `holdfast.cluster.id` for everything that is sent from now on.
     pub fn cluster_is(&self, cluster_id: &str) {
-        if let Some(on) = &self.on {
-            on.cluster.get_or_init(|| cluster_id.to_owned());
+        if let Some(active) = &self.active {
+            active.cluster.get_or_init(|| cluster_id.to_owned());
         }
     }
 
@@ -165,17 +170,17 @@ impl Export {
     /// Sends the queued items and the final values of the metrics, and stops the export. Sending may take up to
     /// `limit`.
     pub async fn shutdown(&self, limit: Duration) {
-        let Some(on) = self.on.clone() else { return };
+        let Some(active) = self.active.clone() else { return };
         let tracer = self.tracer.clone();
         let ending = tokio::task::spawn_blocking(move || {
             // All signals shut down in parallel, so a collector that is down costs the limit only once.
             std::thread::scope(|scope| {
                 scope.spawn(|| tracer.shutdown(limit));
                 // What can't be sent in time is lost with the process.
-                for provider in std::mem::take(&mut *on.providers.lock()) {
+                for provider in std::mem::take(&mut *active.providers.lock()) {
                     scope.spawn(move || drop(provider.shutdown_with_timeout(limit)));
                 }
-                if let Some(logs) = &on.logs {
+                if let Some(logs) = &active.logs {
                     let _ = logs.shutdown_with_timeout(limit);
                 }
             });
@@ -184,9 +189,9 @@ impl Export {
     }
 }
 
-impl On {
+impl ActiveExport {
     /// Points an exporter's builder at a signal's destination.
-    fn connect<B>(
+    fn with_destination<B>(
         &self,
         builder: B,
         signal: Signal,
@@ -199,7 +204,7 @@ impl On {
         let collector = Collector {
             signal,
             gzip: to.gzip,
-            client: client(&self.settings, to)?,
+            client: http_client(&self.settings, to)?,
             runtime: self.runtime.clone(),
             cluster: Arc::clone(&self.cluster),
             counts: counts.clone(),
@@ -209,12 +214,13 @@ impl On {
         Ok(builder.with_endpoint(&to.url).with_timeout(to.timeout))
     }
 
+    /// Builds the pipeline for spans: the limit on waiting items, the batching, and the exporter.
     fn tracer(&self, to: &Destination, counts: &Counts) -> Result<Tracer, ExportError> {
         let Batching { queue, message, delay } = to.batching;
         let exporter = self
-            .connect(SpanExporter::builder().with_http(), Signal::Traces, to, counts)?
+            .with_destination(SpanExporter::builder().with_http(), Signal::Traces, to, counts)?
             .build()
-            .map_err(|e| failed("traces", &e))?;
+            .map_err(|e| exporter_error("traces", &e))?;
         let config = opentelemetry_sdk::trace::BatchConfigBuilder::default()
             .with_max_queue_size(queue as usize)
             .with_max_export_batch_size(message as usize)
@@ -226,12 +232,13 @@ impl On {
         Ok(Tracer::new(processor, self.resource.clone(), self.settings.sampler))
     }
 
+    /// Builds the pipeline for log records: the limit on waiting items, the batching, and the exporter.
     fn logger(&self, to: &Destination, counts: &Counts) -> Result<SdkLoggerProvider, ExportError> {
         let Batching { queue, message, delay } = to.batching;
         let exporter = self
-            .connect(LogExporter::builder().with_http(), Signal::Logs, to, counts)?
+            .with_destination(LogExporter::builder().with_http(), Signal::Logs, to, counts)?
             .build()
-            .map_err(|e| failed("logs", &e))?;
+            .map_err(|e| exporter_error("logs", &e))?;
         let config = opentelemetry_sdk::logs::BatchConfigBuilder::default()
             .with_max_queue_size(queue as usize)
             .with_max_export_batch_size(message as usize)
@@ -241,37 +248,41 @@ impl On {
             BatchLogProcessor::builder(CountingExporter { counts: counts.clone(), inner: exporter })
                 .with_batch_config(config)
                 .build();
-        let gate = CountingProcessor { counts: counts.clone(), limit: queue as usize, inner: batches };
-        Ok(SdkLoggerProvider::builder().with_resource(self.resource.clone()).with_log_processor(gate).build())
+        let processor = CountingProcessor { counts: counts.clone(), limit: queue as usize, inner: batches };
+        Ok(SdkLoggerProvider::builder()
+            .with_resource(self.resource.clone())
+            .with_log_processor(processor)
+            .build())
     }
 
     fn metrics_reader(&self, to: &Destination, counts: &Counts) -> Result<MetricsReader, ExportError> {
         let exporter = self
-            .connect(MetricExporter::builder().with_http(), Signal::Metrics, to, counts)?
+            .with_destination(MetricExporter::builder().with_http(), Signal::Metrics, to, counts)?
             .build()
-            .map_err(|e| failed("metrics", &e))?;
+            .map_err(|e| exporter_error("metrics", &e))?;
         let counted = CountingExporter { counts: counts.clone(), inner: exporter };
         Ok(PeriodicReader::builder(counted).with_interval(self.settings.metrics_interval).build())
     }
 }
 
-fn failed(signal: &'static str, error: &dyn std::error::Error) -> ExportError {
+fn exporter_error(signal: &'static str, error: &dyn std::error::Error) -> ExportError {
     ExportError::Exporter { signal, why: program::error_chain(error) }
 }
 
-fn client(settings: &Settings, to: &Destination) -> Result<reqwest::Client, ExportError> {
-    let client = |why: &dyn std::error::Error| ExportError::Client(program::error_chain(why));
+/// Builds the HTTP client for one signal's destination.
+fn http_client(settings: &Settings, to: &Destination) -> Result<reqwest::Client, ExportError> {
+    let client_error = |why: &dyn std::error::Error| ExportError::Client(program::error_chain(why));
     let access = client::http::Access::load(None, None, settings.ca.as_deref().or(to.ca.as_deref()))
-        .map_err(|e| client(&e))?;
+        .map_err(|e| client_error(&e))?;
     let builder =
-        access.builder(to.url.to_ascii_lowercase().starts_with("https://")).map_err(|e| client(&e))?;
+        access.builder(to.url.to_ascii_lowercase().starts_with("https://")).map_err(|e| client_error(&e))?;
     builder
-        .connect_timeout(CONNECT_LIMIT)
+        .connect_timeout(CONNECT_TIMEOUT)
         .timeout(to.timeout)
         .tcp_nodelay(true)
         .redirect(reqwest::redirect::Policy::none())
         .build()
-        .map_err(|e| client(&e))
+        .map_err(|e| client_error(&e))
 }
 
 #[cfg(test)]

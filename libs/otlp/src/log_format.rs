@@ -128,6 +128,7 @@ where
 /// The JSON format, with the program's name, the incident, and the trace and span ids before all other fields.
 pub struct NamedJsonFormat {
     inner: Format<Json>,
+    /// The start of every line: the opening brace and the field that names the program.
     opening: String,
 }
 
@@ -143,6 +144,7 @@ where
     ) -> std::fmt::Result {
         let mut line = String::with_capacity(256);
         self.inner.format_event(context, Writer::new(&mut line), event)?;
+        // Replace the opening brace, so that our fields come first.
         let rest = line.strip_prefix('{').unwrap_or(&line);
         writer.write_str(&self.opening)?;
         if let Some(incident) = crate::context::incident() {

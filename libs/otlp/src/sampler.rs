@@ -16,6 +16,7 @@ pub struct Sampler {
 }
 
 impl Sampler {
+    /// The values of `OTEL_TRACES_SAMPLER` that are supported.
     pub(crate) const NAMES: [&str; 6] = [
         "always_on",
         "always_off",
@@ -27,6 +28,7 @@ impl Sampler {
     pub(crate) const ALWAYS_OFF: Sampler =
         Sampler { ratio: 0.0, follows_caller: false, begins_traces: false };
 
+    /// A sampler that follows the caller's decision, and applies `ratio` to requests that bring no trace.
     pub(crate) fn parent_based(ratio: f64) -> Sampler {
         Sampler { ratio, follows_caller: true, begins_traces: true }
     }
@@ -36,18 +38,19 @@ impl Sampler {
         let begins_traces = !name.ends_with("always_off");
         let ratio = match argument {
             Some(ratio) if name.ends_with("ratio") => ratio,
-            _ => f64::from(begins_traces),
+            _ if begins_traces => 1.0,
+            _ => 0.0,
         };
         Sampler { ratio, follows_caller: name.starts_with("parentbased_"), begins_traces }
     }
 
     /// Whether a caller's trace is recorded here.
-    pub(crate) fn continues(&self, caller: &SpanContext) -> bool {
-        if self.follows_caller { caller.is_sampled() } else { self.takes(caller.trace_id()) }
+    pub(crate) fn records_trace_of(&self, caller: &SpanContext) -> bool {
+        if self.follows_caller { caller.is_sampled() } else { self.ratio_selects(caller.trace_id()) }
     }
 
     /// Whether `ratio` selects this trace. The answer depends on the trace id, so programs with the same ratio agree.
-    pub(crate) fn takes(&self, trace: TraceId) -> bool {
+    pub(crate) fn ratio_selects(&self, trace: TraceId) -> bool {
         let sampler = sdk::Sampler::TraceIdRatioBased(self.ratio);
         sampler.should_sample(None, trace, "", &SpanKind::Internal, &[], &[]).decision
             == SamplingDecision::RecordAndSample

@@ -79,7 +79,7 @@ pub(crate) struct Destination {
 pub(crate) struct Batching {
     /// Items that may wait to be sent; more are dropped.
     pub(crate) queue: u32,
-    /// Items in one message.
+    /// The maximum number of items in one message.
     pub(crate) message: u32,
     /// How long items gather for one message.
     pub(crate) delay: Duration,
@@ -125,7 +125,9 @@ impl Settings {
         for (destination, kept) in
             self.destinations.iter_mut().zip([signals.traces, signals.logs, signals.metrics])
         {
-            destination.take_if(|_| !kept);
+            if !kept {
+                *destination = None;
+            }
         }
     }
 }
@@ -141,9 +143,12 @@ pub fn check_endpoint(endpoint: &str) -> Result<(), SettingsError> {
     }
 }
 
+/// Whether `text` is an HTTP or HTTPS URL that has a host and no login.
 pub(crate) fn is_url(text: &str) -> bool {
     text.trim().parse::<http::Uri>().is_ok_and(|url| {
-        let has_host = url.authority().is_some_and(|at| !at.host().is_empty() && !at.as_str().contains('@'));
+        let has_host = url
+            .authority()
+            .is_some_and(|authority| !authority.host().is_empty() && !authority.as_str().contains('@'));
         has_host && matches!(url.scheme_str(), Some("http" | "https"))
     })
 }

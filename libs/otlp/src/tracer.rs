@@ -34,6 +34,7 @@ pub enum Parent {
     None,
     /// The span begins the trace with this id, which the sampler has chosen.
     New(TraceId),
+    /// A span of this process.
     Local(Context),
     /// A span of another process.
     Remote(Context),
@@ -53,7 +54,7 @@ impl Tracer {
     ) -> Tracer {
         let provider = SdkTracerProvider::builder()
             .with_sampler(opentelemetry_sdk::trace::Sampler::AlwaysOn)
-            .with_id_generator(SpanIds)
+            .with_id_generator(PresetOrRandomIds)
             .with_span_processor(processor)
             .with_resource(resource)
             .build();
@@ -71,10 +72,10 @@ impl Tracer {
     pub fn accept(&self, traceparent: Option<&str>, may_begin: bool) -> Option<Parent> {
         let sampler = &self.0.as_ref()?.sampler;
         match traceparent.and_then(context::parse) {
-            Some(caller) => sampler.continues(&caller).then(|| Parent::Remote(Context::of(&caller))),
+            Some(caller) => sampler.records_trace_of(&caller).then(|| Parent::Remote(Context::of(&caller))),
             None if may_begin && sampler.ratio > 0.0 => {
                 let trace = RandomIdGenerator::default().new_trace_id();
-                sampler.takes(trace).then_some(Parent::New(trace))
+                sampler.ratio_selects(trace).then_some(Parent::New(trace))
             }
             None => None,
         }
@@ -82,16 +83,22 @@ impl Tracer {
 
     /// Begins a trace whatever the ratio, for something too rare to sample. Only an `always_off` sampler prevents it.
     pub fn begin_rare(&self, name: &'static str) -> Option<Span> {
-        self.0.as_ref().filter(|tracer| tracer.sampler.begins_traces)?;
+        if !self.0.as_ref()?.sampler.begins_traces {
+            return None;
+        }
         self.span(name, SpanKind::Internal, Parent::None)
     }
 
     /// Begins a child of the current span. If there is no current span, begins a new trace, provided that the sampler
     /// selects it.
     pub fn begin(&self, name: &'static str, kind: SpanKind) -> Option<Span> {
-        context::child(name, kind.clone()).or_else(|| self.span(name, kind, self.accept(None, true)?))
+        context::child(name, kind.clone()).or_else(|| {
+            let may_begin = true;
+            self.span(name, kind, self.accept(None, may_begin)?)
+        })
     }
 
+    /// Begins a span now. Returns `None` if traces are off.
     pub fn span(&self, name: impl Into<Cow<'static, str>>, kind: SpanKind, parent: Parent) -> Option<Span> {
         self.span_since(name, kind, parent, Duration::ZERO)
     }
@@ -106,7 +113,7 @@ impl Tracer {
     ) -> Option<Span> {
         let tracer = &self.0.as_ref()?.sdk;
         let root = opentelemetry::Context::new();
-        let parent = match parent {
+        let parent_context = match parent {
             Parent::None => root,
             Parent::New(trace) => {
                 NEXT_TRACE_ID.set(Some(trace));
@@ -119,8 +126,15 @@ impl Tracer {
         let now = SystemTime::now();
         let start = now.checked_sub(age).unwrap_or(now);
         let builder = SpanBuilder::from_name(name).with_kind(kind).with_start_time(start);
-        let sdk = Box::new(builder.start_with_context(tracer, &parent));
-        Some(Span { sdk, tracer: self.clone(), start, created: (now, Instant::now()), end: None })
+        let sdk = Box::new(builder.start_with_context(tracer, &parent_context));
+        Some(Span {
+            sdk,
+            tracer: self.clone(),
+            start,
+            created_wall: now,
+            created_monotonic: Instant::now(),
+            end: None,
+        })
     }
 
     /// Sends the queued spans and stops. Spans that can't be sent within `limit` are lost.
@@ -147,9 +161,9 @@ pub fn with_span_id<T>(id: SpanId, begin: impl FnOnce() -> T) -> T {
 
 /// Generates random ids, unless this thread has set the next id in `NEXT_TRACE_ID` or `NEXT_SPAN_ID`.
 #[derive(Debug)]
-struct SpanIds;
+struct PresetOrRandomIds;
 
-impl IdGenerator for SpanIds {
+impl IdGenerator for PresetOrRandomIds {
     fn new_trace_id(&self) -> TraceId {
         NEXT_TRACE_ID.take().unwrap_or_else(|| RandomIdGenerator::default().new_trace_id())
     }
@@ -166,8 +180,11 @@ pub struct Span {
     sdk: Box<opentelemetry_sdk::trace::Span>,
     pub(crate) tracer: Tracer,
     start: SystemTime,
-    /// When this value was created, by the wall clock and by the monotonic clock. `start` may be earlier.
-    created: (SystemTime, Instant),
+    /// When this value was created, by the wall clock. `start` may be earlier.
+    created_wall: SystemTime,
+    /// When this value was created, by the monotonic clock.
+    created_monotonic: Instant,
+    /// When the span ended, once that is known.
     end: Option<SystemTime>,
 }
 
@@ -187,6 +204,7 @@ impl Span {
         self.sdk.set_attribute(KeyValue::new(name, value));
     }
 
+    /// Adds a link to the span `to`, if there is one.
     pub fn linked(mut self, to: Option<Context>) -> Span {
         if let Some(to) = to {
             self.sdk.add_link(to.span_context(false), Vec::new());
@@ -194,6 +212,7 @@ impl Span {
         self
     }
 
+    /// Marks the span as failed.
     pub fn fail(&mut self, why: impl Into<Cow<'static, str>>) {
         self.sdk.set_status(Status::error(why));
     }
@@ -206,7 +225,7 @@ impl Span {
 
     /// Sets the span's end to now, unless it has an end already, and returns the end. Attributes can still be added.
     pub fn end(&mut self) -> SystemTime {
-        *self.end.get_or_insert_with(|| self.created.0 + self.created.1.elapsed())
+        *self.end.get_or_insert_with(|| self.created_wall + self.created_monotonic.elapsed())
     }
 }
 

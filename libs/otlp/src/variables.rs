@@ -15,14 +15,15 @@ const OTHER_LANGUAGES: [&str; 7] =
 /// The environment, and what has been read from it.
 pub(crate) struct Variables<'a> {
     all: &'a BTreeMap<String, String>,
-    read: BTreeSet<String>,
+    /// The variables that have been asked for. [`Variables::report_unread`] warns of the others.
+    read_names: BTreeSet<String>,
     /// The warning for each variable, by its name. The text is printed after the name, as in "NAME is ignored: ...".
     pub(crate) warnings: BTreeMap<String, String>,
 }
 
 impl<'a> Variables<'a> {
     pub(crate) fn new(all: &'a BTreeMap<String, String>) -> Self {
-        Variables { all, read: BTreeSet::new(), warnings: BTreeMap::new() }
+        Variables { all, read_names: BTreeSet::new(), warnings: BTreeMap::new() }
     }
 
     /// The value as the SDK sees it: possibly empty, or in quotes.
@@ -30,11 +31,13 @@ impl<'a> Variables<'a> {
         self.all.get(name).map(String::as_str)
     }
 
+    /// Returns the value without its quotes, or `None` if it is unset or empty. Marks the variable as read.
     pub(crate) fn get(&mut self, name: &str) -> Option<&'a str> {
-        self.read.insert(name.to_owned());
+        self.read_names.insert(name.to_owned());
         self.literal(name).map(unquoted).filter(|value| !value.is_empty())
     }
 
+    /// Records the warning that the variable is ignored.
     pub(crate) fn ignore(&mut self, name: &str, why: &str) {
         self.warnings.insert(name.to_owned(), format!("is ignored: {why}"));
     }
@@ -59,6 +62,7 @@ impl<'a> Variables<'a> {
         self.parse(name, &words.join(" or "), find)
     }
 
+    /// The variable's value, which must be a whole number in `range`.
     pub(crate) fn number(&mut self, name: &str, unit: &str, range: RangeInclusive<u32>) -> Option<u32> {
         let expected = format!("a whole number of {unit} from {} to {}", range.start(), range.end());
         self.parse(name, &expected, |value| value.parse().ok().filter(|number| range.contains(number)))
@@ -89,7 +93,7 @@ impl<'a> Variables<'a> {
     pub(crate) fn report_unread(&mut self) {
         for (name, value) in self.all.iter().filter(|(name, _)| name.starts_with("OTEL_")) {
             let is_foreign = OTHER_LANGUAGES.iter().any(|prefix| name.starts_with(prefix));
-            if !is_foreign && !self.read.contains(name) && !unquoted(value).is_empty() {
+            if !is_foreign && !self.read_names.contains(name) && !unquoted(value).is_empty() {
                 self.ignore(name, "Holdfast does not support it");
             }
         }

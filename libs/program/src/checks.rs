@@ -28,44 +28,50 @@ pub const INTERVAL: Duration = Duration::from_secs(5);
 
 struct List {
     /// Each check, with the reason of the condition that it has raised.
-    standing: Vec<(Check, Option<Reason>)>,
+    results: Vec<(Check, Option<Reason>)>,
     /// The credentials in use, each with the time at which it no longer counts as used.
     expiries: Vec<(Check, Instant)>,
 }
 
 impl List {
     const fn new() -> List {
-        List { standing: Vec::new(), expiries: Vec::new() }
+        List { results: Vec::new(), expiries: Vec::new() }
     }
 
     /// Adds a credential's expiry to the list. The credential counts as in use until `now + in_use_for`, and is then
     /// dropped. If two credentials in use have the same name, the list keeps the one that expires first.
     fn add_expiry(&mut self, check: Check, now: Instant, in_use_for: Duration) {
-        let all = &mut self.expiries;
-        all.retain(|(old, until)| now < *until && (old.subject != check.subject || old.at < check.at));
-        if all.iter().all(|(old, _)| old.subject != check.subject) {
-            all.push((check, now + in_use_for));
-            all.sort_by(|(a, _), (b, _)| (a.at, &a.subject).cmp(&(b.at, &b.subject)));
-            all.truncate(MAX_EXPIRIES);
+        self.expiries.retain(|(old, in_use_until)| {
+            let is_in_use = now < *in_use_until;
+            let is_replaced = old.subject == check.subject && old.at >= check.at;
+            is_in_use && !is_replaced
+        });
+
+        let has_earlier_expiry = self.expiries.iter().any(|(old, _)| old.subject == check.subject);
+        if !has_earlier_expiry {
+            self.expiries.push((check, now + in_use_for));
+            self.expiries.sort_by(|(a, _), (b, _)| (a.at, &a.subject).cmp(&(b.at, &b.subject)));
+            self.expiries.truncate(MAX_EXPIRIES);
         }
     }
 
+    /// The checks and the expiries of the credentials in use, the failed ones first.
     fn published(&self, now: Instant) -> Vec<Check> {
         let in_use = self.expiries.iter().filter(|(_, until)| now < *until).map(|(check, _)| check);
-        let mut all = Vec::from_iter(in_use.chain(self.standing.iter().map(|(check, _)| check)));
+        let mut all = Vec::from_iter(in_use.chain(self.results.iter().map(|(check, _)| check)));
         all.sort_by_key(|&check| (check.answer != Answer::No, check.safeguard, &check.subject));
         all.into_iter().take(MAX_CHECKS).cloned().collect()
     }
 }
 
-fn list() -> MutexGuard<'static, List> {
+fn lock_list() -> MutexGuard<'static, List> {
     static LIST: Mutex<List> = Mutex::new(List::new());
     LIST.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The checks of this process, the failed ones first.
 pub fn current() -> Vec<Check> {
-    let mut all = list().published(Instant::now());
+    let mut all = lock_list().published(Instant::now());
     all.iter_mut().for_each(Check::bound);
     all
 }
@@ -89,17 +95,17 @@ pub fn withdraw(safeguard: Safeguard, subject: &str) {
     replace(safeguard, subject, None);
 }
 
+/// Replaces or removes a check. If the old check had raised a condition that the new one doesn't, that condition ends.
 fn replace(safeguard: Safeguard, subject: &str, new: Option<(Check, Option<Reason>)>) {
-    let reason = new.as_ref().and_then(|(_, reason)| *reason);
-    let mut list = list();
-    let index =
-        list.standing.iter().position(|(old, _)| old.safeguard == safeguard && old.subject == subject);
-    let earlier = index.and_then(|index| list.standing.swap_remove(index).1);
-    list.standing.extend(new);
+    let new_reason = new.as_ref().and_then(|(_, reason)| *reason);
+    let mut list = lock_list();
+    let index = list.results.iter().position(|(old, _)| old.safeguard == safeguard && old.subject == subject);
+    let old_reason = index.map(|index| list.results.swap_remove(index)).and_then(|(_, reason)| reason);
+    list.results.extend(new);
     drop(list);
 
-    if earlier != reason
-        && let Some(ended) = earlier
+    if old_reason != new_reason
+        && let Some(ended) = old_reason
     {
         ended.about(condition_subject(safeguard, subject)).clear();
     }
@@ -117,22 +123,22 @@ pub fn safeguard_of(condition_subject: &str) -> Option<(Safeguard, &str)> {
     Some((serde_json::from_value(name.into()).ok()?, subject))
 }
 
-/// Publishes when a credential expires (`end_s`, in Unix seconds). The entry is dropped after the time `kept`, unless
+/// Publishes when a credential expires (`end_s`, in Unix seconds). The entry is dropped after `in_use_for`, unless
 /// another call renews it.
-pub fn publish_expiry(credential: &str, end_s: i64, remedy: &str, kept: Duration) {
-    list_expiry(credential, Answer::Yes, end_s, remedy, kept);
+pub fn publish_expiry(credential: &str, end_s: i64, remedy: &str, in_use_for: Duration) {
+    add_expiry_check(credential, Answer::Yes, end_s, remedy, in_use_for);
 }
 
 /// Like [`publish_expiry`], for a credential that was issued for two weeks or less. Its check answers no from the
 /// start, which tells observers that the expiry is planned and needs no incident.
-pub fn publish_planned_expiry(credential: &str, end_s: i64, remedy: &str, kept: Duration) {
-    list_expiry(credential, Answer::No, end_s, remedy, kept);
+pub fn publish_planned_expiry(credential: &str, end_s: i64, remedy: &str, in_use_for: Duration) {
+    add_expiry_check(credential, Answer::No, end_s, remedy, in_use_for);
 }
 
-fn list_expiry(credential: &str, answer: Answer, end_s: i64, remedy: &str, kept: Duration) {
+fn add_expiry_check(credential: &str, answer: Answer, end_s: i64, remedy: &str, in_use_for: Duration) {
     let end = Timestamp::from_second(end_s).unwrap_or(Timestamp::MAX);
     let check = Safeguard::Expiry.check(credential, answer, "").remedy(remedy).at(end);
-    list().add_expiry(check, Instant::now(), kept);
+    lock_list().add_expiry(check, Instant::now(), in_use_for);
 }
 
 /// Repeats checks until the process ends. They get their own thread, because a file may block its reader.

@@ -38,14 +38,14 @@ macro_rules! diagnosed {
     ($cause:literal, $level:ident, $($line:tt)+) => { ::tracing::$level!(condition = $cause, $($line)+) };
 }
 
-fn list() -> MutexGuard<'static, List> {
+fn lock_list() -> MutexGuard<'static, List> {
     static LIST: Mutex<List> = Mutex::new(List::new());
     LIST.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The conditions that have outlasted their reason's patience.
 pub fn current() -> Vec<Condition> {
-    list().published(Instant::now())
+    lock_list().published(Instant::now())
 }
 
 /// The [`current`] conditions and the checks under this program's name; none if it has neither.
@@ -63,7 +63,7 @@ pub fn statement(program: Program, name: &str) -> Option<Statement> {
 /// Ends the recurring conditions of an area. Call it when the area's fault has ended, because the failed operations may
 /// not be tried again for a long time.
 pub fn forget_failures_in(area: Area) {
-    list().forget_failures_in(area);
+    lock_list().forget_failures_in(area);
 }
 
 /// A handle for raising and clearing one condition of this process. Creating the handle raises nothing.
@@ -110,7 +110,7 @@ impl Trouble {
 
     /// Ends the condition, if it holds.
     pub fn clear(&self) {
-        let had_warned = list().clear(self);
+        let had_warned = lock_list().clear(self);
         if had_warned {
             tracing::info!(condition = self.reason.as_str(), subject = self.subject, "a condition has ended");
         }
@@ -129,13 +129,14 @@ impl Trouble {
         }
     }
 
+    /// Adds the condition to the list or renews it there, and logs it if a line is due.
     fn publish(&self, course: Course, message: &dyn Display, remedy: &dyn Display) {
         let condition = self.describe(message, remedy);
         let message = condition.message.clone();
         let remedy = condition.remedy.clone();
 
         // The lock must be released before logging, because the exporter of log lines may raise a condition itself.
-        let log = list().add_or_renew(self, course, condition, Instant::now());
+        let log = lock_list().add_or_renew(self, course, condition, Instant::now());
         match log {
             Some(Log::Warning) => {
                 let recurring = matches!(course, Course::Recurring { .. }).then_some(true);
@@ -153,6 +154,7 @@ impl Trouble {
     }
 }
 
+/// Turns `text` into one line of limited length, without credentials.
 fn publishable(text: &dyn Display) -> String {
     line(&crate::secrets::without_credentials(&text.to_string()), MAX_TEXT_BYTES)
 }

@@ -112,8 +112,9 @@ pub fn read_with_warnings(
     let mut json = serde_json::Deserializer::from_str(&text);
     let read = lenient::Reader { key: "", warnings }.deserialize(&mut json);
     let value = read.and_then(|value| json.end().map(|()| value)).map_err(|e| {
-        let said = e.to_string();
-        let parts = said.split(" at line").take(1).chain(lenient::cause(&text, &e));
+        // Drop the position from serde's message, because our error has fields for it, and add the likely cause.
+        let serde_message = e.to_string();
+        let parts = serde_message.split(" at line").take(1).chain(lenient::cause(&text, &e));
         ConfigError::Json {
             path: path.into(),
             line: e.line(),
@@ -146,9 +147,9 @@ pub fn from_object<T: DeserializeOwned>(object: Map<String, Value>) -> Result<T,
     lenient::deserialize(object).map_err(|e| {
         let path = e.path().to_string();
         let message = e.inner().to_string();
-        match explain(&path, &message) {
+        match error_from_serde(&path, &message) {
             ConfigError::UnknownKey { key, nearest } => {
-                ConfigError::UnknownKey { nearest: in_section::<T>(&key).or(nearest), key }
+                ConfigError::UnknownKey { nearest: suggest_section::<T>(&key).or(nearest), key }
             }
             other => other,
         }
@@ -159,7 +160,7 @@ pub fn from_object<T: DeserializeOwned>(object: Map<String, Value>) -> Result<T,
 ///
 /// Serde lists the known keys only in its error about an unknown key. So this function provokes that error with the key
 /// `?`, first at the top level and then in each section.
-fn in_section<T: DeserializeOwned>(path: &str) -> Option<String> {
+fn suggest_section<T: DeserializeOwned>(path: &str) -> Option<String> {
     let known = |probe: Value| -> Vec<String> {
         let refusal = lenient::deserialize::<T>(probe).err().map(|e| e.inner().to_string());
         let refusal = refusal.filter(|message| message.starts_with("unknown field")).unwrap_or_default();
@@ -187,12 +188,13 @@ pub fn from_value<T: DeserializeOwned>(key: &str, value: Value) -> Result<T, Con
             inner if inner.starts_with('[') => format!("{key}{inner}"),
             inner => format!("{key}.{inner}"),
         };
-        explain(&path, &e.inner().to_string())
+        error_from_serde(&path, &e.inner().to_string())
     })
 }
 
 /// Turns serde's message into an error of ours. Serde gives unknown and missing fields only as text.
-fn explain(path: &str, message: &str) -> ConfigError {
+fn error_from_serde(path: &str, message: &str) -> ConfigError {
+    // Builds a key's full path. Serde's `path` may end with the key already, and is `.` at the top level.
     let join = |key: &str| match path.rsplit_once(key) {
         Some((_, "")) => path.to_owned(),
         _ if path == "." => key.to_owned(),
@@ -243,7 +245,7 @@ pub fn nearest(key: &str, known: &[String]) -> Option<String> {
         .iter()
         .map(|name| (strsim::jaro_winkler(key, name), name))
         .filter(|(likeness, _)| *likeness > 0.8)
-        .max_by(|a, b| a.0.total_cmp(&b.0))
+        .max_by(|(a, _), (b, _)| a.total_cmp(b))
         .map(|(_, name)| name.clone())
 }
 

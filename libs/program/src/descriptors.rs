@@ -6,11 +6,11 @@ use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
 use std::fs::File;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-/// More than this is never needed.
-const ENOUGH: u64 = 65_536;
+/// No Holdfast program needs more open files than this.
+const WANTED_LIMIT: u64 = 65_536;
 
 /// The limit that this process was started with, once it has raised it.
-static BEFORE: OnceLock<Rlimit> = OnceLock::new();
+static ORIGINAL_LIMIT: OnceLock<Rlimit> = OnceLock::new();
 
 /// The spare descriptor that [`with_one_free`] closes to make room.
 static SPARE: Mutex<Option<File>> = Mutex::new(None);
@@ -22,7 +22,12 @@ static SPARE: Mutex<Option<File>> = Mutex::new(None);
 pub fn with_one_free<T>(work: impl FnOnce() -> T) -> std::io::Result<T> {
     let spare = || SPARE.lock().unwrap_or_else(PoisonError::into_inner);
     let kept = spare().take();
-    drop(kept.map_or_else(|| File::open("/dev/null"), Ok)?);
+    let placeholder = match kept {
+        Some(file) => file,
+        None => File::open("/dev/null")?,
+    };
+    drop(placeholder);
+
     let done = work();
     *spare() = File::open("/dev/null").ok();
     Ok(done)
@@ -31,12 +36,12 @@ pub fn with_one_free<T>(work: impl FnOnce() -> T) -> std::io::Result<T> {
 /// Raises the soft limit to 65,536, or to the hard limit if that is lower. A higher one stays.
 pub fn raise_limit() {
     let before = getrlimit(Resource::Nofile);
-    let raised = before.maximum.map_or(ENOUGH, |most| most.min(ENOUGH));
-    if before.current.is_none_or(|now| now >= raised) {
+    let raised = before.maximum.map_or(WANTED_LIMIT, |most| most.min(WANTED_LIMIT));
+    if before.current.is_none_or(|current| current >= raised) {
         return;
     }
     match setrlimit(Resource::Nofile, Rlimit { current: Some(raised), ..before }) {
-        Ok(()) => drop(BEFORE.set(before)),
+        Ok(()) => drop(ORIGINAL_LIMIT.set(before)),
         Err(error) => crate::passing!(warn, %error, raised, "can't raise the limit of open files"),
     }
 }
@@ -49,7 +54,7 @@ pub fn limit() -> u64 {
 /// Restores for a child the limit that this process started with: some programs fail with a higher one, or
 /// close every descriptor up to it.
 pub fn give_back(child: Pid) -> std::io::Result<()> {
-    let Some(before) = BEFORE.get() else { return Ok(()) };
+    let Some(before) = ORIGINAL_LIMIT.get() else { return Ok(()) };
     prlimit(Some(child), Resource::Nofile, *before)?;
     Ok(())
 }

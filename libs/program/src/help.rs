@@ -69,6 +69,7 @@ fn distribute(command: Command, examples: &[Example], position: usize) -> Comman
             return subcommand;
         }
 
+        // Of the examples for each nested subcommand, show only the first. `insert` returns false for the later ones.
         let mut named = BTreeSet::new();
         let mut shown = calls.clone();
         shown.retain(|example| match example.word(position + 1) {
@@ -114,8 +115,8 @@ pub fn mistakes(program: Command) -> Vec<String> {
         let too_long = help.lines().filter(|line| line.trim_end().chars().count() > MAX_COLUMNS);
         mistakes.extend(too_long.map(|line| format!("the help of `{name}` has too long a line: {line}")));
 
-        let is_typed = |below: &&Command| below.get_name() != "help" && !below.is_hide_set();
-        unchecked.extend(command.get_subcommands().filter(is_typed).cloned());
+        let is_for_users = |below: &&Command| below.get_name() != "help" && !below.is_hide_set();
+        unchecked.extend(command.get_subcommands().filter(is_for_users).cloned());
     }
     mistakes
 }

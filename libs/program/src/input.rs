@@ -19,6 +19,7 @@ enum Encoded<'a> {
     Utf16(Vec<u16>),
 }
 
+/// Recognizes the encoding by its byte order mark. UTF-16 without a mark shows as a zero in every other byte.
 fn detect_encoding(bytes: &[u8]) -> Result<Encoded<'_>> {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         Ok(Encoded::Utf16(rest.as_chunks().0.iter().copied().map(unit).collect()))
@@ -101,10 +102,17 @@ pub fn without_credentials(url: &str) -> String {
         return format!("{scheme}***");
     }
 
-    let (rest, query) = rest.split_once(['?', '#']).map_or((rest, ""), |(rest, _)| (rest, "?***"));
-    let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+    let (address, shown_query) = match rest.split_once(['?', '#']) {
+        Some((address, _)) => (address, "?***"),
+        None => (rest, ""),
+    };
+    let (authority, shown_path) = match address.split_once('/') {
+        Some((authority, "")) => (authority, "/"),
+        Some((authority, _)) => (authority, "/***"),
+        None => (address, ""),
+    };
     let host = authority.rsplit_once('@').map_or(authority.to_owned(), |(_, host)| format!("***@{host}"));
-    format!("{scheme}{host}{}{query}", if path.is_empty() { &rest[authority.len()..] } else { "/***" })
+    format!("{scheme}{host}{shown_path}{shown_query}")
 }
 
 /// Makes a path absolute, so that messages say which file is meant. It stays relative if this user can't reach the

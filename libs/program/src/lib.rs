@@ -46,6 +46,7 @@ const PANIC_REPORT_LIMIT: Duration = Duration::from_secs(5);
 pub fn begin() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
+        // Abort from a second thread if the report below blocks.
         let _ = std::thread::Builder::new().spawn(|| {
             std::thread::sleep(PANIC_REPORT_LIMIT);
             std::process::abort()
@@ -65,8 +66,9 @@ pub fn ignores_hangup() -> bool {
     mask & (1 << (libc::SIGHUP - 1)) != 0
 }
 
-/// How hyper and rustls report an answer in another protocol.
+/// How hyper reports an answer that is not HTTP.
 const NOT_HTTP: &str = "invalid HTTP version parsed";
+/// How rustls reports an answer that is not TLS.
 const NOT_TLS: &str = "InvalidContentType";
 /// How hyper reports bytes that arrive before it has sent its request.
 pub const UNASKED_ANSWER: &str = "received unexpected message from connection";
@@ -76,7 +78,8 @@ pub fn is_other_protocol(chain: &str) -> bool {
     chain.contains(NOT_HTTP) || chain.contains(NOT_TLS)
 }
 
-/// An error with its causes on one line: reqwest's own text leaves them out.
+/// Formats an error with its causes on one line, because reqwest's own text leaves them out. Common TLS and protocol
+/// errors get a hint about what to do.
 pub fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -114,13 +117,15 @@ pub fn error_chain(error: &dyn std::error::Error) -> String {
 /// Explains a rustls error about a certificate that has expired or is not valid yet. It turns the error's Unix seconds
 /// into a date.
 fn validity_fault(error: &str) -> Option<String> {
-    let date = |words: &str| {
-        let seconds = error.split_once(words)?.1.split(' ').next()?.parse().ok()?;
+    let date_after = |words: &str| {
+        let (_, rest) = error.split_once(words)?;
+        let seconds = rest.split(' ').next()?.parse().ok()?;
         Some(jiff::Timestamp::from_second(seconds).ok()?.strftime("%Y-%m-%d %H:%M UTC").to_string())
     };
-    date("is not valid after ").map(|date| format!("expired on {date}; renew it")).or_else(|| {
-        date("is not valid before ").map(|date| format!("is not valid before {date}; check the clocks"))
-    })
+    if let Some(date) = date_after("is not valid after ") {
+        return Some(format!("expired on {date}; renew it"));
+    }
+    date_after("is not valid before ").map(|date| format!("is not valid before {date}; check the clocks"))
 }
 
 /// What is wrong with a peer's certificate, if this error is about one: the words after "its certificate".

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 /// The most text that waits to be written.
 const QUEUE_BYTES: usize = 4 << 20;
 /// How much of its backlog a slow output still gets when the process ends.
-const LAST_BYTES: usize = 4 << 10;
+const FINAL_BACKLOG_BYTES: usize = 4 << 10;
 /// How long the end of the process waits for an output that takes nothing.
 const FLUSH_LIMIT: Duration = Duration::from_secs(2);
 /// The time between two attempts to write to an output that fails.
@@ -42,7 +42,7 @@ impl Output {
     }
 
     /// Writes the line that says how many lines were lost at this point.
-    fn write_gap(&mut self, lost_lines: u64) -> io::Result<()> {
+    fn write_loss_note(&mut self, lost_lines: u64) -> io::Result<()> {
         let now = jiff::Timestamp::now();
         let message = "log lines are missing here: writing them failed or was too slow";
         let note = if matches!(self, Output::TextStdout | Output::TextStderr) {
@@ -69,14 +69,14 @@ fn escaped(line: &[u8]) -> Cow<'_, [u8]> {
     let text = line.strip_suffix(b"\n").unwrap_or(line);
     // The escape character is allowed, because it begins the formatter's colour codes. The formatter itself removes it
     // from logged values.
-    let unfit = |byte: &u8| byte.is_ascii_control() && !matches!(byte, b'\t' | 0x1b);
-    if !text.iter().any(unfit) {
+    let needs_escape = |byte: &u8| byte.is_ascii_control() && !matches!(byte, b'\t' | 0x1b);
+    if !text.iter().any(needs_escape) {
         return line.into();
     }
 
     let mut clean = Vec::with_capacity(line.len() + 16);
     for byte in text {
-        if unfit(byte) { clean.extend(byte.escape_ascii()) } else { clean.push(*byte) }
+        if needs_escape(byte) { clean.extend(byte.escape_ascii()) } else { clean.push(*byte) }
     }
     clean.push(b'\n');
     clean.into()
@@ -120,19 +120,20 @@ pub fn last_words(text: &str) {
     crate::fatal_error::leave(text);
     flush();
 
+    // Print on another thread, and wait only a limited time. Dropping `printing` ends the wait.
     let (printing, printed) = std::sync::mpsc::channel::<()>();
     let copy = text.to_owned();
     let print = move || {
-        say(&copy);
+        print_to_stderr(&copy);
         drop(printing);
     };
     match std::thread::Builder::new().spawn(print) {
         Ok(_) => _ = printed.recv_timeout(FLUSH_LIMIT),
-        Err(_) => say(text),
+        Err(_) => print_to_stderr(text),
     }
 }
 
-fn say(text: &str) {
+fn print_to_stderr(text: &str) {
     let _ = writeln!(io::stderr().lock(), "{text}");
 }
 
@@ -160,16 +161,19 @@ impl Drop for Line {
     }
 }
 
+/// The lines that wait to be written. Lines are numbered from 1, so a gap in the numbers shows that some were lost.
 #[derive(Default)]
 struct Backlog {
     lines: VecDeque<Vec<u8>>,
+    /// The memory that `lines` occupy.
     bytes: usize,
     /// How many lines were ever queued, which is also the number of the newest.
     queued: u64,
     /// The number of the last line that the writer has finished with.
-    done: u64,
+    last_handled: u64,
+    /// How many lines were dropped or could not be written.
     lost: u64,
-    /// The value of `done` when a flush gave up, so that the next flush does not wait for the same write again.
+    /// The value of `last_handled` when a flush gave up, so that the next flush does not wait for the same write again.
     blocked_at: Option<u64>,
 }
 
@@ -187,10 +191,13 @@ impl Backlog {
     }
 }
 
+/// Passes lines from all threads to the thread that writes them.
 #[derive(Default)]
 struct Queue {
     backlog: Mutex<Backlog>,
+    /// Wakes the writing thread when a line is queued.
     pushed: Condvar,
+    /// Wakes a flush when the writing thread has finished with a line.
     written: Condvar,
 }
 
@@ -221,6 +228,7 @@ impl Queue {
         self.pushed.notify_one();
     }
 
+    /// Waits for a line and writes it. The backlog is not locked during the write.
     fn write_next(&self, writer: &mut Writer) {
         let waited = self.pushed.wait_while(self.lock(), |backlog| backlog.lines.is_empty());
         let mut backlog = waited.unwrap_or_else(PoisonError::into_inner);
@@ -231,7 +239,7 @@ impl Queue {
         let is_written = writer.write(number, &line);
 
         let mut backlog = self.lock();
-        backlog.done = number;
+        backlog.last_handled = number;
         backlog.lost += u64::from(!is_written);
         self.written.notify_all();
     }
@@ -242,21 +250,24 @@ impl Queue {
         let mut backlog = self.lock();
         let last = backlog.queued;
         for _ in 0..2 {
-            if backlog.blocked_at == Some(backlog.done) {
+            // Give up if the writer has finished no line since an earlier wait began and timed out.
+            if backlog.blocked_at == Some(backlog.last_handled) {
                 return;
             }
-            let before = backlog.done;
-            let waited = self.written.wait_timeout_while(backlog, limit, |backlog| backlog.done < last);
-            backlog = waited.unwrap_or_else(PoisonError::into_inner).0;
-            if backlog.done >= last {
+            let before = backlog.last_handled;
+            let waited =
+                self.written.wait_timeout_while(backlog, limit, |backlog| backlog.last_handled < last);
+            (backlog, _) = waited.unwrap_or_else(PoisonError::into_inner);
+            if backlog.last_handled >= last {
                 return;
             }
             backlog.blocked_at = Some(before);
-            backlog.trim(LAST_BYTES);
+            backlog.trim(FINAL_BACKLOG_BYTES);
         }
     }
 }
 
+/// The state of the thread that writes the lines.
 struct Writer {
     output: Output,
     /// The number of the last line that was written, or reported as lost.
@@ -274,8 +285,8 @@ impl Writer {
 
         let result = self.write_after_gap(number, line);
         match (&result, self.retry_at) {
-            (Ok(()), Some(_)) => say(&format!("{} can be written again", self.output.name())),
-            (Err(error), None) => say(&format!(
+            (Ok(()), Some(_)) => print_to_stderr(&format!("{} can be written again", self.output.name())),
+            (Err(error), None) => print_to_stderr(&format!(
                 "can't write {}: {error}; the program keeps running and counts the lost lines",
                 self.output.name()
             )),
@@ -285,10 +296,11 @@ impl Writer {
         result.is_ok()
     }
 
+    /// Writes a line. If lines before it were lost, first writes a note that says how many.
     fn write_after_gap(&mut self, number: u64, line: &[u8]) -> io::Result<()> {
         let lost_lines = number - self.last_written - 1;
         if lost_lines > 0 {
-            self.output.write_gap(lost_lines)?;
+            self.output.write_loss_note(lost_lines)?;
             self.last_written += lost_lines;
         }
         self.output.write_line(line)?;

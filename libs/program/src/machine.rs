@@ -40,33 +40,38 @@ fn number_after(text: &str, name: &str) -> Option<u64> {
 /// PURE. The folders of all control groups that bound the memory of a process: its own and those around it, in
 /// both versions, since a system may have both.
 fn memory_groups(cgroup: &str, mountinfo: &str) -> Vec<PathBuf> {
-    let has = |list: &str| list.split(',').any(|name| name == "memory");
+    let lists_memory = |list: &str| list.split(',').any(|name| name == "memory");
     let mut folders = Vec::new();
     for line in cgroup.lines() {
+        // A line is `ID:CONTROLLERS:GROUP`. In cgroup v2 the list of controllers is empty.
         let mut fields = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { continue };
-        let kind = match controllers {
+        let wanted_type = match controllers {
             "" => "cgroup2",
-            list if has(list) => "cgroup",
+            list if lists_memory(list) => "cgroup",
             _ => continue,
         };
 
         for mount in mountinfo.lines() {
+            // A line is `ID PARENT DEVICE ROOT MOUNT_POINT ... - TYPE SOURCE OPTIONS`.
             let Some((mount_fields, file_system)) = mount.split_once(" - ") else { continue };
             let mount_fields: Vec<_> = mount_fields.split(' ').collect();
             let file_system: Vec<_> = file_system.split(' ').collect();
-            let (&[_, _, _, root, at, ..], &[found, _, options]) = (&mount_fields[..], &file_system[..])
+            let (&[_, _, _, mount_root, mount_point, ..], &[mounted_type, _, options]) =
+                (&mount_fields[..], &file_system[..])
             else {
                 continue;
             };
-            if found != kind || (kind == "cgroup" && !has(options)) {
+            if mounted_type != wanted_type || (wanted_type == "cgroup" && !lists_memory(options)) {
                 continue;
             }
             // In a container, the group's path may lie outside of the mounted hierarchy. The mount point itself is then
             // the process's group.
-            let own = Path::new(group).strip_prefix(root).ok().filter(|own| !own.starts_with(".."));
-            let own = Path::new(at).join(own.unwrap_or(Path::new("")));
-            folders.extend(own.ancestors().take_while(|folder| folder.starts_with(at)).map(Path::to_owned));
+            let relative =
+                Path::new(group).strip_prefix(mount_root).ok().filter(|path| !path.starts_with(".."));
+            let group_folder = Path::new(mount_point).join(relative.unwrap_or(Path::new("")));
+            let enclosing = group_folder.ancestors().take_while(|folder| folder.starts_with(mount_point));
+            folders.extend(enclosing.map(Path::to_owned));
         }
     }
     folders

@@ -51,43 +51,52 @@ pub fn folder(folder: &Path) -> std::io::Result<()> {
 /// A file that root owns may be open to a group, because that is how systems hand secrets to a service.
 pub fn exposed(file: &Path) -> Option<String> {
     let found = std::fs::metadata(file).ok()?;
-    let reader = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
-    let handed_out = found.uid() == 0 && (reader.0 != 0 || found.gid() != 0);
+    let reader_uid = rustix::process::geteuid().as_raw();
+    let reader_gid = rustix::process::getegid().as_raw();
+    let group_may_have_access = found.uid() == 0 && (reader_uid != 0 || found.gid() != 0);
     let mode = found.mode() & 0o777;
-    let others = if handed_out { 0o006 } else { 0o066 };
+    let forbidden_bits = if group_may_have_access { 0o006 } else { 0o066 };
 
-    (mode & others != 0).then(|| {
+    (mode & forbidden_bits != 0).then(|| {
         let is_packaged = crate::input::full_path(file).starts_with("/etc/holdfast")
             && Path::new("/usr/lib/sysusers.d/holdfast.conf").exists();
         let file = crate::shell_word(&file.to_string_lossy());
-        let advice = how_to_close(&file, (found.uid(), found.gid()), reader, is_packaged);
+        let advice = how_to_close(&file, (found.uid(), found.gid()), (reader_uid, reader_gid), is_packaged);
         format!("is not private: {file} is open to other users (mode {mode:03o}); {advice}")
     })
 }
 
 /// The command that makes a file private without locking out the program that needs it. `owner` is the file's (uid,
-/// gid), and `reader` is this process's (uid, gid).
+/// gid), and `reader` is this process's (uid, gid). `is_packaged` says that the file belongs to the installed package.
 fn how_to_close(file: &str, owner: (u32, u32), reader: (u32, u32), is_packaged: bool) -> String {
+    const ROOT: u32 = 0;
     const SERVICE_USERS: std::ops::Range<u32> = 1..1000;
     let for_group = |group: &str| format!("as root, chgrp {group} {file} && chmod 640 {file} closes it");
-    match (owner, reader) {
-        // Root owns the file, and a person is checking it. The package's services must still be able to read it.
-        ((0, _), (user, _)) if is_packaged && !SERVICE_USERS.contains(&user) => for_group("holdfast"),
-        // Root owns the file and runs this process, but the program may later run as another user.
-        ((0, 0), (0, _)) => {
-            format!("chmod 600 {file} closes it (first chown it to the program's user, unless that is root)")
-        }
-        // Root has handed the file to a group, which keeps its access.
-        ((0, _), (0, _)) => format!("chmod 640 {file} closes it"),
-        // Root owns the file, and another user needs to read it.
-        ((0, _), (_, group)) => for_group(&group.to_string()),
-        // The owner can stay: it is the reader or a service's user, or the reader is root.
-        ((own, _), (user, _))
-            if user == own || user == 0 || (is_packaged && SERVICE_USERS.contains(&own)) =>
-        {
+    let (owner_uid, owner_gid) = owner;
+    let (reader_uid, reader_gid) = reader;
+
+    if owner_uid != ROOT {
+        let is_owned_by_service = is_packaged && SERVICE_USERS.contains(&owner_uid);
+        let owner_can_stay = reader_uid == owner_uid || reader_uid == ROOT || is_owned_by_service;
+        return if owner_can_stay {
             format!("chmod 600 {file} closes it")
-        }
-        (_, (user, _)) => format!("as root, chown {user} {file} && chmod 600 {file} closes it"),
+        } else {
+            format!("as root, chown {reader_uid} {file} && chmod 600 {file} closes it")
+        };
+    }
+
+    // From here on, root owns the file.
+    if is_packaged && !SERVICE_USERS.contains(&reader_uid) {
+        // A person is checking the file. The package's services must still be able to read it.
+        for_group("holdfast")
+    } else if reader_uid != ROOT {
+        for_group(&reader_gid.to_string())
+    } else if owner_gid == ROOT {
+        // Root runs this process, but the program may later run as another user.
+        format!("chmod 600 {file} closes it (first chown it to the program's user, unless that is root)")
+    } else {
+        // Root has handed the file to a group, which keeps its access.
+        format!("chmod 640 {file} closes it")
     }
 }
 

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 pub struct FileLimits {
     max_bytes: AtomicU64,
     backup_count: AtomicU32,
+    /// Tells the writer to reopen the file before the next line.
     reopen: AtomicBool,
 }
 
@@ -49,6 +50,7 @@ struct OpenFile {
     file: File,
     /// The file's size. It stays 0 unless this is a plain file, so that other files are never rotated.
     bytes: u64,
+    /// Whether the path names a regular file, and not a link, a pipe or a device.
     is_plain: bool,
 }
 
@@ -64,15 +66,15 @@ impl RotatingFile {
 
     /// Fails at once if the file can't be written.
     pub fn check(&mut self) -> io::Result<()> {
-        self.opened().map(drop)
+        self.ensure_open().map(drop)
     }
 
     /// Returns the open file, for a process that writes to it directly. A full file is rotated first.
     pub fn into_file(mut self) -> io::Result<File> {
-        if self.opened()?.bytes > self.limits.max_bytes.load(Ordering::Relaxed) {
+        if self.ensure_open()?.bytes > self.limits.max_bytes.load(Ordering::Relaxed) {
             self.rotate()?;
         }
-        self.opened()?;
+        self.ensure_open()?;
         self.open.map(|opened| opened.file).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
@@ -82,24 +84,28 @@ impl RotatingFile {
             self.open = None;
         }
 
-        let bytes = self.opened()?.bytes;
+        let bytes = self.ensure_open()?.bytes;
         if bytes > 0 && bytes + line.len() as u64 > self.limits.max_bytes.load(Ordering::Relaxed) {
             self.rotate()?;
         }
 
-        let opened = self.opened()?;
+        let opened = self.ensure_open()?;
         if let Err(error) = opened.file.write_all(line) {
             // Truncate the partly written line, which would corrupt the next one. The next write reopens the file and
             // reads its size again.
-            let _ = if opened.is_plain { opened.file.set_len(opened.bytes) } else { Ok(()) };
+            if opened.is_plain {
+                let _ = opened.file.set_len(opened.bytes);
+            }
             self.open = None;
             return Err(error);
         }
-        opened.bytes += if opened.is_plain { line.len() as u64 } else { 0 };
+        if opened.is_plain {
+            opened.bytes += line.len() as u64;
+        }
         Ok(())
     }
 
-    fn opened(&mut self) -> io::Result<&mut OpenFile> {
+    fn ensure_open(&mut self) -> io::Result<&mut OpenFile> {
         if self.open.is_none() {
             if let Some(parent) = self.path.parent().filter(|p| !p.as_os_str().is_empty()) {
                 std::fs::create_dir_all(parent)?;
@@ -121,15 +127,15 @@ impl RotatingFile {
         }
 
         for number in (1..backup_count).rev() {
-            match std::fs::rename(self.backup(number), self.backup(number + 1)) {
+            match std::fs::rename(self.backup_path(number), self.backup_path(number + 1)) {
                 Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
                 _ => {}
             }
         }
-        std::fs::rename(&self.path, self.backup(1))
+        std::fs::rename(&self.path, self.backup_path(1))
     }
 
-    fn backup(&self, number: u32) -> PathBuf {
+    fn backup_path(&self, number: u32) -> PathBuf {
         let mut name = self.path.clone().into_os_string();
         name.push(format!(".{number}"));
         name.into()

@@ -60,7 +60,7 @@ impl Secrets {
         Secrets::default().with(authority.rsplit_once('@').unwrap_or_default().0).with(path)
     }
 
-    /// Adds a value.
+    /// Adds a secret value and each of its parts, all in three forms: as given, percent-decoded and percent-encoded.
     #[must_use]
     pub fn with(mut self, value: &str) -> Secrets {
         let parts = value.split(|c| SEPARATORS.contains(c));
@@ -82,7 +82,7 @@ impl Secrets {
     /// Replaces each word of `text` that shows some of a secret. Call it before shortening the text.
     pub fn hide(&self, text: &str) -> String {
         let text = &text[..text.floor_char_boundary(MAX_TEXT_BYTES)];
-        let is_secret = self.mark(text);
+        let is_secret = self.secret_bytes(text);
         let ends_word = |c: char| c.is_whitespace() || c == '"';
 
         let mut shown = String::new();
@@ -97,12 +97,13 @@ impl Secrets {
     }
 
     /// Says for each byte of `text` whether a secret covers it.
-    fn mark(&self, text: &str) -> Vec<bool> {
+    fn secret_bytes(&self, text: &str) -> Vec<bool> {
         let mut is_secret = vec![false; text.len()];
         for (at, found) in self.symbols.iter().flat_map(|symbols| text.match_indices(symbols)) {
             is_secret[at..at + found.len()].fill(true);
         }
 
+        // Try every run of up to `RUN_CHARS` letters and digits in the text, skipping the characters between them.
         let letters: Vec<_> = text.char_indices().filter(|(_, c)| c.is_alphanumeric()).collect();
         for (index, &(start, _)) in letters.iter().enumerate() {
             let mut run = String::new();

@@ -28,6 +28,7 @@ pub fn quoting_after(text: &str) -> Quoting {
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
         within = match (c, within) {
+            // A backslash takes the next character with it, if there is one.
             ('\\', Quoting::Nothing | Quoting::Double) => chars.next().map_or(Quoting::Escaped, |_| within),
             ('\'', Quoting::Nothing) => Quoting::Single,
             ('"', Quoting::Nothing) => Quoting::Double,
@@ -42,10 +43,12 @@ pub fn quoting_after(text: &str) -> Quoting {
 pub fn fill(command: &str, placeholder: &str, text: &str) -> String {
     let word = shell_word(text);
     let mut parts = command.split(placeholder);
+    let needs_quotes = word != text;
     let first = parts.next().unwrap_or_default().to_owned();
+    // A word that brings its own quotes can't stand inside others, so close those before it and reopen them after it.
     parts.fold(first, |before, part| match quoting_after(&before) {
-        Quoting::Single if word != text => format!("{before}'{word}'{part}"),
-        Quoting::Double if word != text => format!("{before}\"{word}\"{part}"),
+        Quoting::Single if needs_quotes => format!("{before}'{word}'{part}"),
+        Quoting::Double if needs_quotes => format!("{before}\"{word}\"{part}"),
         _ => format!("{before}{word}{part}"),
     })
 }

@@ -3,19 +3,19 @@
 use sd_notify::NotifyState;
 use std::time::Duration;
 
-/// The program takes requests.
+/// Tells systemd that the program is ready for requests.
 pub fn ready() {
-    say(NotifyState::Ready);
+    notify(NotifyState::Ready);
 }
 
 /// Sets the line that `systemctl status` shows.
 pub(crate) fn status(line: &str) {
-    say(NotifyState::Status(line));
+    notify(NotifyState::Status(line));
 }
 
-/// The program makes progress.
+/// Tells systemd's watchdog that the program still makes progress.
 pub fn feed_watchdog() {
-    say(NotifyState::Watchdog);
+    notify(NotifyState::Watchdog);
 }
 
 /// How often to feed the unit's watchdog, if it has one: three times per timeout.
@@ -23,7 +23,8 @@ pub fn watchdog_interval() -> Option<Duration> {
     sd_notify::watchdog_enabled().map(|limit| limit / 3)
 }
 
-fn say(state: NotifyState<'_>) {
+/// Sends a notification. A failure raises a condition, which the next success clears.
+fn notify(state: NotifyState<'_>) {
     let failure =
         sd_notify::notify(&[state]).err().map(|error| format!("systemd can't be notified: {error}"));
     crate::condition::Reason::Impaired

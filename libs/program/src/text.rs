@@ -28,7 +28,7 @@ pub fn parts(mut message: &str) -> Vec<Part<'_>> {
     parts
 }
 
-/// Where the first command begins, and its length.
+/// The offset and the length in bytes of the first command, without its backticks.
 fn first_command(message: &str) -> Option<(usize, usize)> {
     let start = COMMAND_OPENINGS.iter().filter_map(|opening| message.find(opening)).min()? + 1;
     let mut is_quoted = false;
@@ -58,16 +58,17 @@ pub fn without_markup(message: &str) -> String {
     parts(message).into_iter().map(rewrite).collect()
 }
 
+/// Breaks up everything in `prose` that a chat program would read as a mention or a link.
 fn prose_without_markup(prose: &str) -> String {
     let mut shown = String::with_capacity(prose.len());
     for (at, c) in prose.char_indices() {
         let before = &prose[..at];
         let after = &prose[at + c.len_utf8()..];
-        let is_joined = after.starts_with(|next: char| !next.is_whitespace());
-        shown.push(if c == '<' && is_joined { '‹' } else { c });
+        let is_followed_by_text = after.starts_with(|next: char| !next.is_whitespace());
+        shown.push(if c == '<' && is_followed_by_text { '‹' } else { c });
         match c {
             ']' if after.starts_with('(') => shown.push(' '),
-            '@' | '#' | '~' if is_joined => shown.push(BREAK),
+            '@' | '#' | '~' if is_followed_by_text => shown.push(BREAK),
             _ if begins_link(before, c, after) => shown.push(BREAK),
             _ => {}
         }

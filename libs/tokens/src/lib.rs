@@ -55,13 +55,18 @@ impl Caller {
 /// What a token says.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Claims {
+    /// The issuer, which is always [`ISSUER`].
     iss: String,
+    /// The subject: the token's owner.
     sub: String,
     role: Role,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     worker_id: Option<String>,
+    /// When the token was issued, in Unix seconds.
     iat: u64,
+    /// When the token expires, in Unix seconds.
     exp: u64,
+    /// The token's id.
     jti: String,
     /// Set only in a login token, to a stamp that identifies the user's password at that time. Earlier releases neither
     /// set nor read it.
@@ -87,13 +92,13 @@ impl Claims {
 /// What a valid token says.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Credential {
-    /// Its owner.
+    /// The token's owner.
     pub caller: Caller,
-    /// The `jti` claim.
+    /// The token's id (the `jti` claim).
     pub id: String,
-    /// When it was made, in Unix seconds.
+    /// When the token was issued, in Unix seconds.
     pub issued_s: u64,
-    /// Its expiry in Unix seconds.
+    /// The token's expiry in Unix seconds.
     pub expires_s: u64,
     /// Identifies the password that a login was made with. Programs' tokens and earlier releases' logins have no stamp.
     pub password_stamp: Option<String>,
@@ -143,11 +148,11 @@ pub enum TokenError {
 /// What identifies a token without giving it away.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenIdentity {
-    /// The `jti` claim.
+    /// The token's id (the `jti` claim).
     pub id: String,
     /// The token's owner.
     pub subject: String,
-    /// Its expiry in Unix seconds.
+    /// The token's expiry in Unix seconds.
     pub expires_s: u64,
 }
 
@@ -159,8 +164,9 @@ pub fn key_id(secret_or_der: &[u8]) -> String {
 
 /// Signs and reads tokens.
 pub struct Tokens {
-    signing: EncodingKey,
-    reading: Vec<DecodingKey>,
+    signing_key: EncodingKey,
+    /// The keys that verify tokens: that of the signing secret, and those added by [`Tokens::accepting`].
+    accepted_keys: Vec<DecodingKey>,
     rules: Validation,
 }
 
@@ -175,15 +181,15 @@ impl Tokens {
         rules.set_required_spec_claims(&["exp", "iss", "sub"]);
         rules.validate_aud = false;
         Tokens {
-            signing: EncodingKey::from_secret(secret),
-            reading: vec![DecodingKey::from_secret(secret)],
+            signing_key: EncodingKey::from_secret(secret),
+            accepted_keys: vec![DecodingKey::from_secret(secret)],
             rules,
         }
     }
 
     /// Also accepts the tokens that `secret` has signed.
     pub fn accepting(mut self, secret: &[u8]) -> Tokens {
-        self.reading.push(DecodingKey::from_secret(secret));
+        self.accepted_keys.push(DecodingKey::from_secret(secret));
         self
     }
 
@@ -210,7 +216,7 @@ impl Tokens {
     }
 
     fn sign(&self, claims: &Claims) -> Result<(String, u64), TokenError> {
-        let text = jsonwebtoken::encode(&Header::new(Algorithm::HS256), claims, &self.signing)
+        let text = jsonwebtoken::encode(&Header::new(Algorithm::HS256), claims, &self.signing_key)
             .map_err(|e| TokenError::Malformed(e.to_string()))?;
         Ok((text, claims.exp))
     }
@@ -238,6 +244,7 @@ impl Tokens {
         Ok(TokenIdentity { id: claims.jti, subject: claims.sub, expires_s: claims.exp })
     }
 
+    /// Returns the claims of a token that is correctly signed and has not expired.
     fn verify(&self, token: &str) -> Result<Claims, TokenError> {
         let claims = self.decode(token)?;
         if claims.exp < now_s().saturating_sub(LEEWAY_SECONDS) {
@@ -246,6 +253,7 @@ impl Tokens {
         Ok(claims)
     }
 
+    /// Returns the claims of a token that is correctly signed, even if it has expired.
     fn decode(&self, token: &str) -> Result<Claims, TokenError> {
         use jsonwebtoken::errors::ErrorKind;
         if token.len() > MAX_TOKEN_BYTES {
@@ -254,7 +262,7 @@ impl Tokens {
 
         // Try each accepted key, until one gives a result other than a wrong signature.
         let read = self
-            .reading
+            .accepted_keys
             .iter()
             .map(|key| jsonwebtoken::decode::<Claims>(token, key, &self.rules))
             .find(|read| !read.as_ref().is_err_and(|e| matches!(e.kind(), ErrorKind::InvalidSignature)))

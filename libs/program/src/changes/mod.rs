@@ -44,9 +44,11 @@ const FRESH_BOOT: Duration = Duration::from_secs(300);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
     kind: ChangeKind,
+    /// What a change of this item is called in reports.
     subject: String,
-    /// Its value, if that may be shown.
+    /// The item's value, if that may be shown.
     shown: Option<String>,
+    /// A hash of the value, which reveals a change even if the value is hidden.
     digest: u16,
 }
 
@@ -96,11 +98,13 @@ impl Reading {
     }
 }
 
+/// A change in the journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Entry {
     change: Change,
     /// When the journal found the change.
     found: Moment,
+    /// How long before `found` the change had happened.
     age_when_found: Duration,
 }
 
@@ -124,6 +128,7 @@ pub struct Journal {
     entries: Vec<Entry>,
     /// When the last pass ended. Any difference that the current pass finds arose after that.
     compared: Option<Moment>,
+    /// Whether the journal has changed since it was last saved.
     #[serde(skip)]
     is_unsaved: bool,
 }
@@ -169,8 +174,9 @@ impl Journal {
             // Show the values only if neither is hidden. One value alone would read as if the key had been added or
             // removed.
             if old.into_iter().chain(new).all(|item| item.shown.is_some()) {
-                let before = old.and_then(|old| old.shown.as_deref());
-                change = change.with_values(before, new.and_then(|new| new.shown.as_deref()));
+                let old_value = old.and_then(|old| old.shown.as_deref());
+                let new_value = new.and_then(|new| new.shown.as_deref());
+                change = change.with_values(old_value, new_value);
             }
             self.push(change, age, now);
         }

@@ -15,33 +15,39 @@ const STAMP: &str = "/var/lib/systemd/timers/stamp-holdfast-backup.timer";
 /// host on which the timer was never started is not checked.
 pub fn publish() {
     let is_set_up = reboot::is_run_by_systemd() && Path::new(STAMP).exists();
-    let found = is_set_up.then(|| {
-        // Without D-Bus, `systemctl` gives an ordinary user no answer. Then only `is_enabled`, which reads symlinks, is
-        // checked.
-        let output = Command::new("timeout").args(["5", "systemctl", "is-active", TIMER, SERVICE]).output();
-        let states =
-            output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
-        let is_enabled = reboot::of_unit(TIMER, TIMER, Path::new("/")).answer != Answer::No;
-        fault(&crate::machine::host_name(), is_enabled, &states)
-    });
-    match found.flatten() {
+    let failed_check = if is_set_up { check_timer() } else { None };
+    match failed_check {
         Some(check) => super::publish(check, Reason::BackupFailed),
         None => super::withdraw(Safeguard::Backup, TIMER),
     }
+}
+
+/// Asks systemd about the timer and its service. Returns the failed check, if anything is wrong.
+fn check_timer() -> Option<Check> {
+    // Without D-Bus, `systemctl` gives an ordinary user no answer. Then only `is_enabled`, which reads symlinks, is
+    // checked.
+    let output = Command::new("timeout").args(["5", "systemctl", "is-active", TIMER, SERVICE]).output();
+    let states =
+        output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
+    let is_enabled = reboot::check_unit(TIMER, TIMER, Path::new("/")).answer != Answer::No;
+    fault(&crate::machine::host_name(), is_enabled, &states)
 }
 
 /// The failed check, if anything is wrong. `states` is the output of `systemctl is-active`: one line for the timer, and
 /// one for its service.
 fn fault(host: &str, is_enabled: bool, states: &str) -> Option<Check> {
     let check = |evidence: String| Safeguard::Backup.check(TIMER, Answer::No, evidence);
-    let mut states = states.lines();
-    if matches!(states.next(), Some("inactive" | "failed")) || !is_enabled {
+    let mut lines = states.lines();
+    let timer_state = lines.next();
+    let service_state = lines.next();
+
+    if matches!(timer_state, Some("inactive" | "failed")) || !is_enabled {
         let state = if is_enabled { "stopped" } else { "not enabled" };
         return Some(check(format!("{TIMER} on {host} is {state}")).remedy(format!(
             "On {host}, run `sudo systemctl enable --now {TIMER}`, or `sudo rm {STAMP}` if that host no longer takes backups."
         )));
     }
-    (states.next() == Some("failed")).then(|| {
+    (service_state == Some("failed")).then(|| {
         check(format!("the last backup on {host} has failed")).remedy(format!(
             "On {host}, fix what `sudo journalctl -u {SERVICE}` shows, and run `sudo systemctl start {SERVICE}`."
         ))

@@ -26,11 +26,12 @@ pub struct Calls {
     name: &'static str,
     /// What to do if none arrives.
     remedy: &'static str,
-    seen: Mutex<Seen>,
+    history: Mutex<CallHistory>,
 }
 
-struct Seen {
-    /// When the silence began, and the time of day of the last call.
+struct CallHistory {
+    /// When the silence began, and the wall-clock time of the last accepted call. The silence begins at that call,
+    /// unless [`Calls::excuse`] has restarted it.
     last: Option<(Instant, Timestamp)>,
     /// The last three gaps between calls, the newest first.
     gaps: Vec<Duration>,
@@ -38,13 +39,14 @@ struct Seen {
     refusal: Option<(Instant, u16)>,
 }
 
-impl Seen {
+impl CallHistory {
     /// The usual time between calls, or `None` if the calls are not regular. It is the median gap, so that one outage
     /// does not distort it.
     fn interval(&self) -> Option<Duration> {
         let mut gaps = self.gaps.clone();
         gaps.sort();
-        gaps.get(gaps.len().checked_sub(1)? / 2).copied().filter(|gap| *gap <= MAX_INTERVAL)
+        let median = gaps[gaps.len().checked_sub(1)? / 2];
+        (median <= MAX_INTERVAL).then_some(median)
     }
 }
 
@@ -60,40 +62,42 @@ impl Calls {
             min_silence,
             name,
             remedy,
-            seen: Mutex::new(Seen { last: None, gaps: Vec::new(), refusal: None }),
+            history: Mutex::new(CallHistory { last: None, gaps: Vec::new(), refusal: None }),
         }
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    fn history(&self) -> MutexGuard<'_, CallHistory> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notes that one of the regular calls was accepted.
     pub fn arrived(&self, now: Instant) {
-        let mut seen = self.seen();
-        let before = seen.last.replace((now, Timestamp::now()));
+        let mut history = self.history();
+        let before = history.last.replace((now, Timestamp::now()));
         if let Some((at, _)) = before {
-            seen.gaps.insert(0, now - at);
-            seen.gaps.truncate(3);
+            history.gaps.insert(0, now - at);
+            history.gaps.truncate(3);
         }
     }
 
     /// Notes the HTTP status that the caller got for any of its calls.
     pub fn answered(&self, status: u16, now: Instant) {
-        self.seen().refusal = (status >= 300).then_some((now, status));
+        self.history().refusal = (status >= 300).then_some((now, status));
     }
 
     /// Resets the time since the last call. A host that is cut off misses calls through no fault of the caller.
     pub fn excuse(&self, now: Instant) {
-        self.seen().last.iter_mut().for_each(|(since, _)| *since = now);
+        self.history().last.iter_mut().for_each(|(since, _)| *since = now);
     }
 
-    /// Whether the calls reach the program `who`. `token` describes the token that it expects, if any.
+    /// Checks whether the calls reach the program `who`. `token` describes the token that it expects, if any.
+    ///
+    /// Calls are overdue after one and a half times their usual interval. If they are not regular, any silence counts.
     pub fn check(&self, who: &str, token: Option<&str>, now: Instant) -> Check {
-        let seen = self.seen();
-        let last = seen.last;
-        let refusal = seen.refusal;
-        let interval = seen.interval();
+        let history = self.history();
+        let last = history.last;
+        let refusal = history.refusal;
+        let interval = history.interval();
         let name = self.name;
         let silence = last.map_or(Duration::MAX, |(since, _)| now - since);
         let is_overdue = silence > interval.unwrap_or_default() * 3 / 2;
@@ -104,7 +108,10 @@ impl Calls {
 
         // Report a recent refusal only if the accepted calls are overdue too. With several callers, it is enough that
         // one gets through.
-        if let Some((_, status)) = refusal.filter(|(at, _)| is_overdue && now - *at <= MAX_INTERVAL) {
+        if let Some((refused_at, status)) = refusal
+            && is_overdue
+            && now - refused_at <= MAX_INTERVAL
+        {
             let remedy = match (status, token) {
                 (401, Some(token)) => format!("Put {token} into the caller's `credentials_file`."),
                 (403, None) => "Add the name that the caller uses to `host_names`.".to_owned(),

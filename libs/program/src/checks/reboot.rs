@@ -22,9 +22,11 @@ const ALERTING_UNITS: [&str; 3] =
 
 /// Publishes the check for this process, which operators know as `who`.
 pub fn publish(who: &str) {
+    // Process 1 is the main process of a container, which systemd does not start.
     let check = if std::process::id() != 1 {
-        let groups = is_run_by_systemd().then(|| std::fs::read_to_string("/proc/self/cgroup").ok()).flatten();
-        of_process(who, &groups.unwrap_or_default(), Path::new("/"))
+        let groups =
+            if is_run_by_systemd() { std::fs::read_to_string("/proc/self/cgroup").ok() } else { None };
+        check_process(who, &groups.unwrap_or_default(), Path::new("/"))
     } else if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
         Safeguard::Reboot.check(who, Answer::Yes, format!("Kubernetes runs {who}"))
     } else {
@@ -41,18 +43,19 @@ pub fn publish(who: &str) {
 /// after a reboot.
 pub fn publish_alerting_units() {
     for unit in ALERTING_UNITS {
-        match runs_until_reboot(unit, Path::new("/")) {
+        match failed_check_if_running(unit, Path::new("/")) {
             Some(check) if is_run_by_systemd() => super::publish(check, Reason::UnitDisabled),
             _ => super::withdraw(Safeguard::Reboot, unit),
         }
     }
 }
 
-fn runs_until_reboot(unit: &str, root: &Path) -> Option<Check> {
+/// Returns a failed check if `unit` runs now, but would not start after a reboot.
+fn failed_check_if_running(unit: &str, root: &Path) -> Option<Check> {
     // systemd keeps this link while the unit is active.
     let runs = root.join(format!("run/systemd/units/invocation:{unit}")).is_symlink();
     let who = format!("{} on {}", unit.trim_end_matches(".service"), crate::machine::host_name());
-    let check = runs.then(|| of_process(&who, unit, root)).filter(|check| check.answer == Answer::No)?;
+    let check = runs.then(|| check_process(&who, unit, root)).filter(|check| check.answer == Answer::No)?;
     Some(Check { subject: unit.to_owned(), ..check })
 }
 
@@ -76,7 +79,7 @@ pub(crate) fn lasting_unit<'a>(groups: &'a str, root: &Path) -> Option<&'a str> 
 }
 
 /// The check of a process in these control groups, on a system whose files are under `root`.
-fn of_process(who: &str, groups: &str, root: &Path) -> Check {
+fn check_process(who: &str, groups: &str, root: &Path) -> Check {
     let check = |answer, evidence: String| Safeguard::Reboot.check(who, answer, evidence);
     let Some(unit) = lasting_unit(groups, root) else {
         return check(Answer::NotSetUp, format!("no systemd unit starts {who} at boot"))
@@ -85,11 +88,11 @@ fn of_process(who: &str, groups: &str, root: &Path) -> Check {
     if groups.contains("/user@") {
         return check(Answer::Unknown, format!("a user's own service manager runs {who}, as {unit}"));
     }
-    of_unit(who, unit, root)
+    check_unit(who, unit, root)
 }
 
 /// Checks whether the system unit `unit`, which runs the program `who`, starts at boot.
-pub(super) fn of_unit(who: &str, unit: &str, root: &Path) -> Check {
+pub(super) fn check_unit(who: &str, unit: &str, root: &Path) -> Check {
     let check = |answer, evidence: String| Safeguard::Reboot.check(who, answer, evidence);
     let entries = |folder: &str| {
         std::fs::read_dir(root.join(folder)).into_iter().flatten().flatten().map(|it| it.path())
@@ -126,7 +129,7 @@ mod tests {
         let is_named_after = |link: &str| {
             std::fs::create_dir_all(root.join(link).parent().unwrap()).unwrap();
             std::os::unix::fs::symlink(root, root.join(link)).unwrap();
-            runs_until_reboot("a.service", root).is_some()
+            failed_check_if_running("a.service", root).is_some()
         };
         assert!(!is_named_after("lib/systemd/system/a.service"));
         assert!(is_named_after("run/systemd/units/invocation:a.service"));
@@ -149,7 +152,7 @@ mod tests {
             std::fs::write(root.join("unit"), "Wants=a@n.service\n").unwrap();
             std::fs::create_dir_all(root.join(link).parent().unwrap()).unwrap();
             std::os::unix::fs::symlink(root.join(target), root.join(link)).unwrap();
-            let check = of_process("n1", "1:cpu:/\n0::/system.slice/system-a.slice/a@n.service\n", root);
+            let check = check_process("n1", "1:cpu:/\n0::/system.slice/system-a.slice/a@n.service\n", root);
             assert!(format!("{} {}", check.evidence, check.remedy).contains(said), "{link}: {check:?}");
         }
     }

@@ -1,4 +1,7 @@
 //! PURE. The conditions of one process: when each is logged, published and forgotten.
+//!
+//! A [`Trouble`] identifies a condition by its reason and subject. A reason's *patience* is the time that a condition
+//! must last before it is published.
 
 use super::Trouble;
 use api::condition::{Area, Condition, MAX_CONDITIONS};
@@ -17,7 +20,7 @@ pub(super) enum Course {
     Standing,
     /// It holds until it is cleared, and is normal at first.
     Expected,
-    /// It holds from its first failure to its last.
+    /// It is a series of failures, and ends when no further failure is reported `within` this time.
     Recurring { within: Duration },
 }
 
@@ -33,7 +36,9 @@ struct Entry {
     course: Course,
     condition: Condition,
     began_at: Instant,
+    /// When the condition was last raised or renewed.
     reported_at: Instant,
+    /// The level and the time of the last log line about the condition.
     logged: Option<(Log, Instant)>,
 }
 
@@ -42,13 +47,14 @@ impl Entry {
         matches!(self.course, Course::Recurring { .. })
     }
 
+    /// Whether this is a recurring condition whose failures have stopped.
     fn has_lapsed(&self, now: Instant) -> bool {
         matches!(self.course, Course::Recurring { within } if now - self.reported_at > within)
     }
 
     /// Whether the condition has lasted for its reason's patience. A recurring condition counts only up to its last
     /// failure.
-    fn is_overdue(&self, now: Instant) -> bool {
+    fn has_outlasted_patience(&self, now: Instant) -> bool {
         let known_until = if self.recurs() { self.reported_at } else { now };
         known_until - self.began_at >= self.trouble.reason.patience()
     }
@@ -57,13 +63,17 @@ impl Entry {
     ///
     /// The first report is always logged. After that, a recurring condition is logged once per [`LOG_INTERVAL`], and
     /// any other condition when its message or level changes.
-    fn take_line(&mut self, has_changed: bool, now: Instant) -> Option<Log> {
-        let is_normal = self.course == Course::Expected && !self.is_overdue(now);
+    fn mark_logged_if_due(&mut self, has_changed: bool, now: Instant) -> Option<Log> {
+        let is_normal = self.course == Course::Expected && !self.has_outlasted_patience(now);
         let level = if is_normal { Log::Info } else { Log::Warning };
         let is_due = self.logged.is_none_or(|(logged, at)| {
             if self.recurs() { now - at >= LOG_INTERVAL } else { has_changed || logged != level }
         });
-        is_due.then(|| self.logged.insert((level, now)).0)
+        if !is_due {
+            return None;
+        }
+        self.logged = Some((level, now));
+        Some(level)
     }
 }
 
@@ -89,7 +99,7 @@ impl List {
             entry.condition = Condition { since: entry.condition.since, ..condition };
             entry.course = course;
             entry.reported_at = now;
-            return entry.take_line(has_changed, now);
+            return entry.mark_logged_if_due(has_changed, now);
         }
 
         if self.0.iter().filter(|entry| entry.trouble.reason == trouble.reason).count() >= MAX_SUBJECTS {
@@ -97,15 +107,18 @@ impl List {
         }
         let trouble = trouble.clone();
         self.0.push(Entry { trouble, course, condition, began_at: now, reported_at: now, logged: None });
-        self.0.last_mut()?.take_line(true, now)
+        let has_changed = true;
+        self.0.last_mut()?.mark_logged_if_due(has_changed, now)
     }
 
     /// Removes a condition, and says whether it had been logged as a warning.
     pub(super) fn clear(&mut self, trouble: &Trouble) -> bool {
-        let index = self.0.iter().position(|entry| entry.trouble == *trouble);
-        index.is_some_and(|index| matches!(self.0.remove(index).logged, Some((Log::Warning, _))))
+        let Some(index) = self.0.iter().position(|entry| entry.trouble == *trouble) else { return false };
+        let removed = self.0.remove(index);
+        matches!(removed.logged, Some((Log::Warning, _)))
     }
 
+    /// Removes the recurring conditions of an area.
     pub(super) fn forget_failures_in(&mut self, area: Area) {
         self.0.retain(|entry| !(entry.recurs() && entry.condition.area == area));
     }
@@ -114,11 +127,14 @@ impl List {
     /// reason is kept before the second condition of any reason.
     pub(super) fn published(&self, now: Instant) -> Vec<Condition> {
         let mut ranked: Vec<(usize, &Condition)> = Vec::new();
-        for entry in self.0.iter().filter(|entry| entry.is_overdue(now) && !entry.has_lapsed(now)) {
-            let earlier = ranked.iter().filter(|(_, other)| other.reason == entry.condition.reason).count();
-            ranked.push((earlier, &entry.condition));
+        for entry in self.0.iter().filter(|entry| entry.has_outlasted_patience(now) && !entry.has_lapsed(now))
+        {
+            let rank_within_reason =
+                ranked.iter().filter(|(_, other)| other.reason == entry.condition.reason).count();
+            ranked.push((rank_within_reason, &entry.condition));
         }
-        ranked.sort_by_key(|(earlier, condition)| (*earlier, !condition.needs_operator));
+        ranked
+            .sort_by_key(|(rank_within_reason, condition)| (*rank_within_reason, !condition.needs_operator));
         ranked.into_iter().take(MAX_CONDITIONS).map(|(_, condition)| condition.clone()).collect()
     }
 }

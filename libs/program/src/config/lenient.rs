@@ -58,6 +58,7 @@ impl<'de> Visitor<'de> for Reader<'_> {
     }
 
     fn visit_str<E: Error>(mut self, text: &str) -> Result<Value, E> {
+        // Only paths are expanded. The last word of the key says whether its value is a path.
         let last_word = self.key.rsplit('_').next().unwrap_or_default();
         if !["dir", "directory", "path", "file", "config", "cwd", "socket"].contains(&last_word) {
             return Ok(text.into());
@@ -91,30 +92,29 @@ impl<'de> Visitor<'de> for Reader<'_> {
 
 /// Deserializes `T`, taking `"8080"` and `8080.0` for a number and `"true"` for a boolean where it wants one.
 pub(super) fn deserialize<T: DeserializeOwned>(
-    mut whole: Value,
+    mut config: Value,
 ) -> Result<T, serde_path_to_error::Error<serde_json::Error>> {
     for _ in 0..MAX_CORRECTIONS {
-        let error = match serde_path_to_error::deserialize(&whole) {
+        let error = match serde_path_to_error::deserialize(&config) {
             Ok(read) => return Ok(read),
             Err(error) => error,
         };
 
         // Find the value that serde refused, correct it, and try again.
-        let refused = error.path().iter().try_fold(&mut whole, |value, step| match step {
+        let refused = error.path().iter().try_fold(&mut config, |value, step| match step {
             Segment::Seq { index } => value.get_mut(*index),
             Segment::Map { key } | Segment::Enum { variant: key } => value.get_mut(key),
             Segment::Unknown => None,
         });
-        let Some((meant, value)) = refused.and_then(|value| Some((meant(value)?, value))) else {
-            return Err(error);
-        };
-        *value = meant;
+        let Some(refused) = refused else { return Err(error) };
+        let Some(corrected) = intended_value(refused) else { return Err(error) };
+        *refused = corrected;
     }
-    serde_path_to_error::deserialize(&whole)
+    serde_path_to_error::deserialize(&config)
 }
 
 /// The number or boolean that a refused value obviously means, such as `8080` for `"8080"` or `8080.0`.
-fn meant(value: &Value) -> Option<Value> {
+fn intended_value(value: &Value) -> Option<Value> {
     match value {
         Value::String(text) => serde_json::from_str(&text.to_lowercase())
             .ok()

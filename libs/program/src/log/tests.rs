@@ -28,7 +28,7 @@ fn an_output_that_falls_behind_gets_the_newest_lines_and_a_count_of_the_rest() {
     }
     let text = std::fs::read_to_string(file.path()).unwrap();
     let (gap, rest) = text.split_once('\n').unwrap();
-    assert!(rest.len() <= LAST_BYTES && rest.ends_with(" 10000\n"), "{text}");
+    assert!(rest.len() <= FINAL_BACKLOG_BYTES && rest.ends_with(" 10000\n"), "{text}");
     let gap: serde_json::Value = serde_json::from_str(gap).unwrap();
     assert_eq!(gap["lost_lines"], 10_000 - rest.lines().count());
     assert_eq!(gap["lost_lines"], queue.lock().lost);
