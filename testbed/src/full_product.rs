@@ -47,7 +47,8 @@ impl FullProduct {
         arguments.extend(more.iter().map(|argument| (*argument).to_owned()));
         let log = folder.path().join("up.log");
         let program = Binaries::find()?.path("testbed")?;
-        let up = ChildProcess::spawn("testbed up", &program, &arguments, &log, Lifetime::AskedWithParent)?;
+        let up =
+            ChildProcess::spawn("testbed up", &program, &arguments, &log, Lifetime::TerminatedWithParent)?;
         let mut whole = FullProduct { folder, layout, up, _ports: ports };
         whole.wait_until_it_stays(&log).await?;
         Ok(whole)

@@ -90,7 +90,7 @@ impl Three {
         let mut three = Three::new();
         three.member(1).campaign();
         three.settle();
-        assert!(three.member(1).standing().leader_ready);
+        assert!(three.member(1).status().leader_ready);
         three
     }
 
@@ -191,14 +191,14 @@ fn stale_leader_refuses_writes() {
     // What it still takes as a leader it can't commit.
     assert_eq!(three.propose(1, 7), Ok(()));
     three.settle();
-    let before = three.member(1).standing().commit;
+    let before = three.member(1).status().commit;
     three.tick(6 * ELECTION_TICKS);
-    assert_ne!(three.member(1).standing().role, StateRole::Leader, "it stepped down by itself");
-    assert_eq!(three.member(1).standing().commit, before);
+    assert_ne!(three.member(1).status().role, StateRole::Leader, "it stepped down by itself");
+    assert_eq!(three.member(1).status().commit, before);
     assert_eq!(three.propose(1, 8), Err(ProposeRefused::NotLeader));
     let told = three.handed_out(1);
     assert!(told.iter().all(|t| t.lost.is_empty() && t.unknown.is_empty()), "what became of 7 is open");
-    let leads = |three: &mut Three, id| three.member(id).standing().role == StateRole::Leader;
+    let leads = |three: &mut Three, id| three.member(id).status().role == StateRole::Leader;
     assert!(leads(&mut three, 2) || leads(&mut three, 3), "the others have a leader");
 
     three.cut_off.clear();
@@ -212,16 +212,16 @@ fn stale_leader_refuses_writes() {
 #[test]
 fn no_commit_without_majority() {
     let mut three = Three::led_by_one();
-    let before = three.member(1).standing().commit;
+    let before = three.member(1).status().commit;
     three.cut_off = vec![2, 3];
     for tag in 1..=3 {
         assert_eq!(three.propose(1, tag), Ok(()));
         three.settle();
     }
-    assert_eq!(three.member(1).standing().last, before + 3);
-    assert_eq!(three.member(1).standing().commit, before, "alone it commits nothing");
+    assert_eq!(three.member(1).status().last, before + 3);
+    assert_eq!(three.member(1).status().commit, before, "alone it commits nothing");
     // An acknowledgement counts up to the entry that it names, and once.
-    let term = three.member(1).standing().term;
+    let term = three.member(1).status().term;
     let mut acknowledged = Message::default();
     acknowledged.set_msg_type(MessageType::MsgAppendResponse);
     (acknowledged.from, acknowledged.to, acknowledged.term) = (2, 1, term);
@@ -229,7 +229,7 @@ fn no_commit_without_majority() {
     three.member(1).step(acknowledged.clone());
     three.member(1).step(acknowledged);
     three.settle();
-    assert_eq!(three.member(1).standing().commit, before + 1);
+    assert_eq!(three.member(1).status().commit, before + 1);
     let applied: Vec<u64> =
         three.handed_out(1).iter().flat_map(|t| t.apply.iter().map(|c| c.entry.index)).collect();
     assert!(applied.iter().all(|index| *index <= before + 1), "{applied:?}");
@@ -241,7 +241,7 @@ fn followers_never_serve_stale_by_default() {
     let mut three = Three::led_by_one();
     three.member(2).read(1);
     three.tick(1);
-    let committed = three.member(1).standing().commit;
+    let committed = three.member(1).status().commit;
     let served: Vec<u64> = three.handed_out(2).iter().flat_map(|t| t.reads.iter().map(|(i, _)| *i)).collect();
     assert_eq!(served, [committed], "the leader says what a read must have seen");
 
@@ -250,14 +250,14 @@ fn followers_never_serve_stale_by_default() {
     three.settle();
     three.member(2).read(2);
     three.tick(20 * 2 * ELECTION_TICKS);
-    assert!(three.member(1).standing().commit > committed);
+    assert!(three.member(1).status().commit > committed);
     let turns = three.handed_out(2);
     assert!(turns.iter().all(|t| t.reads.is_empty()), "a follower that is cut off answers no read");
 
     three.cut_off.clear();
     three.member(2).read(3);
     three.tick(4 * ELECTION_TICKS);
-    let latest = three.member(1).standing().commit.max(committed + 1);
+    let latest = three.member(1).status().commit.max(committed + 1);
     let turns = three.handed_out(2);
     let served = turns.iter().flat_map(|t| t.reads.iter().filter(|(_, tags)| tags.contains(&3)));
     let served: Vec<u64> = served.map(|(index, _)| *index).collect();
@@ -283,7 +283,7 @@ fn log_time_goes_on_where_the_last_leader_was() {
     }
     three.member(1).transfer_to(2).unwrap();
     three.tick(2);
-    assert_eq!(three.member(2).standing().role, StateRole::Leader);
+    assert_eq!(three.member(2).status().role, StateRole::Leader);
     // Another node's monotonic clock begins anywhere.
     three.member(2).propose(&[Command::Checkpoint.encode()], 5, 0, 1).unwrap();
     three.settle();
@@ -308,7 +308,7 @@ fn told_to_lead() -> (Three, Message) {
 #[test]
 fn a_successor_that_is_slow_to_begin_wins_at_once() {
     let (mut three, told) = told_to_lead();
-    let term = three.member(1).standing().term;
+    let term = three.member(1).status().term;
     for _ in 0..2 * ELECTION_TICKS {
         three.tick(1);
         assert_eq!(
@@ -317,10 +317,10 @@ fn a_successor_that_is_slow_to_begin_wins_at_once() {
             "the log must not outgrow the successor's"
         );
     }
-    assert_eq!(three.member(1).standing().role, StateRole::Leader, "it has to be heard meanwhile");
+    assert_eq!(three.member(1).status().role, StateRole::Leader, "it has to be heard meanwhile");
     three.member(2).step(told);
     three.settle();
-    let standing = three.member(2).standing();
+    let standing = three.member(2).status();
     assert_eq!((standing.role, standing.term), (StateRole::Leader, term + 1));
     assert!(standing.leader_ready);
     assert_eq!(three.propose(2, 1), Ok(()));
@@ -332,9 +332,9 @@ fn a_leader_goes_on_when_its_successor_does_not_begin() {
     let (mut three, _lost) = told_to_lead();
     three.tick(2 * ELECTION_TICKS + 1);
     assert_eq!(three.propose(1, 9), Ok(()));
-    let before = three.member(1).standing().commit;
+    let before = three.member(1).status().commit;
     three.settle();
-    assert_eq!(three.member(1).standing().commit, before + 1);
+    assert_eq!(three.member(1).status().commit, before + 1);
 }
 
 /// What a trace adds to an entry goes to every log, and is no part of what a machine or the hash

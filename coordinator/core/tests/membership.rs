@@ -207,7 +207,7 @@ impl World {
 
     fn leader(&self) -> u64 {
         let leads = |(_, node): &(&u64, &Node)| {
-            let standing = node.replica.standing();
+            let standing = node.replica.status();
             (standing.role == StateRole::Leader).then_some(standing.term)
         };
         let newest = self.nodes.iter().filter(|n| leads(n).is_some()).max_by_key(leads);
@@ -255,10 +255,10 @@ impl World {
 fn a_learner_comes_gets_a_vote_and_goes() {
     let mut world = World::new(3);
     world.boot(4);
-    assert_eq!(world.nodes[&4].replica.standing().place, Place::None);
+    assert_eq!(world.nodes[&4].replica.status().place, Place::None);
     world.change(vec![MemberStep::Learner(4)]);
     world.agree(&[1, 2, 3], &[4]);
-    assert_eq!(world.nodes[&4].replica.standing().place, Place::Learner);
+    assert_eq!(world.nodes[&4].replica.status().place, Place::Learner);
     world.change(vec![MemberStep::Voter(4)]);
     world.agree(&[1, 2, 3, 4], &[]);
     let gone = world.founders.iter().copied().find(|id| *id != world.leader()).unwrap();

@@ -8,7 +8,7 @@
 
 use super::advice::{ACCEPT_OLD_CLUSTER, end_maintenance};
 use super::confirmation::{self, Confirmation};
-use cli::dry_run::{Forecast, say_way_back};
+use cli::dry_run::{Forecast, say_undo_advice};
 use cli::{CliError, print};
 use coordinator_node::raft::bootstrap::{IDENTITY_PATH, IdentityCard};
 use coordinator_node::raft::identity::has_unfinished_change;
@@ -124,7 +124,7 @@ impl RecoverQuorumCommand {
 
     /// Prints how to go back to the old cluster, and how to start the new one.
     fn show_new_cluster(&self, survivor: &Survivor, new_id: &str) {
-        say_way_back(&format!(
+        say_undo_advice(&format!(
             "The old log and snapshots are kept in {}. To go back to the old cluster before you move the other nodes' \
              data aside, start a majority of them. Then move this data directory aside, and start this node: it joins them. \
              {ACCEPT_OLD_CLUSTER}",

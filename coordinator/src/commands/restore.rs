@@ -8,7 +8,7 @@ use super::backup::{history_of, warn_of_gaps};
 use super::confirmation::{self, Confirmation};
 use super::progress::printer;
 use cli::delegate::{check_backup, runs_as_holdfast, stack_of};
-use cli::dry_run::{Forecast, say_way_back};
+use cli::dry_run::{Forecast, say_undo_advice};
 use cli::{CliError, print};
 use coordinator_config::Config;
 use coordinator_config::environment::{Environment, of_this_process};
@@ -125,7 +125,7 @@ impl RestoreCommand {
             );
         }
         if !restored.quarantined.is_empty() {
-            say_way_back(&undo_restore(stack.as_deref()));
+            say_undo_advice(&undo_restore(stack.as_deref()));
         }
 
         if self.json {

@@ -136,15 +136,17 @@ impl StatusCommand {
             statuses(&nodes).filter_map(|status| status.cluster_id.clone()).collect();
         let addresses: Vec<String> = nodes.iter().map(|node| node.address.clone()).collect();
 
-        let sourced = match self.verdict.ask(&cluster_ids, &addresses, self.cluster.ca.as_deref()).await {
-            Ok(sourced) if !sourced.is_blind => sourced,
-            // The monitor gave no verdict, or it gets no reports from the nodes. So this command examines them itself.
-            of_monitor => {
-                let round =
-                    verdict::observe(&self.cluster, addresses, cluster_ids.first(), DIAGNOSIS_LIMIT).await?;
-                SourcedVerdict::best(of_monitor, &round)
-            }
-        };
+        let sourced =
+            match self.verdict.ask_for_verdict(&cluster_ids, &addresses, self.cluster.ca.as_deref()).await {
+                Ok(sourced) if !sourced.is_blind => sourced,
+                // The monitor gave no verdict, or it gets no reports from the nodes. So this command examines them itself.
+                of_monitor => {
+                    let round =
+                        verdict::observe(&self.cluster, addresses, cluster_ids.first(), DIAGNOSIS_LIMIT)
+                            .await?;
+                    SourcedVerdict::best(of_monitor, &round)
+                }
+            };
         Ok((nodes, sourced))
     }
 
@@ -368,7 +370,7 @@ fn show_cluster_summary(newest: &Status, nodes: &[NodeAnswer]) {
     }
 
     if newest.maintenance.enabled {
-        let since = super::maintenance::since(&newest.maintenance);
+        let since = super::maintenance::describe_since_and_by(&newest.maintenance);
         let line = format!("maintenance is on{since}: no new tasks are accepted or assigned");
         print::out(&Palette::of_stdout().paint(Tone::Warn, &line));
     }

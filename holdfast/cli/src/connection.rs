@@ -308,7 +308,7 @@ pub fn to_monitor_of(
 }
 
 /// The authorities for a health check of the program at `url`, which is sent no token.
-pub fn to_any(url: &str, ca: Option<&Path>) -> Result<Access, CliError> {
+pub fn to_health_endpoint(url: &str, ca: Option<&Path>) -> Result<Access, CliError> {
     let Some(profile) = readable_profile() else { return load_access(None, None, ca) };
     let is_url = |address: &String| is_same(address, url);
     if profile.monitor.iter().any(is_url) {

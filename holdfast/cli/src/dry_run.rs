@@ -65,6 +65,6 @@ impl Forecast {
 /// Tells the user what a command has kept, and how to undo the command.
 ///
 /// The text goes to standard error, so that it does not change the output that scripts read.
-pub fn say_way_back(text: &str) {
+pub fn say_undo_advice(text: &str) {
     print::say(&print::visible(text));
 }

@@ -62,7 +62,7 @@ impl HealthCommand {
         let base = format!("{}://{address}", scheme(is_secure));
         let url = format!("{base}/{path}");
 
-        let access = connection::to_any(&base, self.ca.as_deref())?;
+        let access = connection::to_health_endpoint(&base, self.ca.as_deref())?;
         let http = access.builder(is_secure).map_err(client::ClientError::from)?.timeout(LIMIT).build();
         let proxy = client::http::proxy_note(&url);
         let no_answer = |error: reqwest::Error| CliError::CouldNotTell(program::error_chain(&error) + &proxy);

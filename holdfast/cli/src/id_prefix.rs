@@ -9,7 +9,11 @@ pub const MAX_LISTED: usize = 10;
 /// Returns the only id in `ids`, which are the matches for `prefix`, and tells the user which id that is.
 ///
 /// Fails with `no_match_error` if there is no match, and with a list of the matches if there are several.
-pub fn only(prefix: &str, ids: &BTreeSet<String>, no_match_error: CliError) -> Result<String, CliError> {
+pub fn only_match(
+    prefix: &str,
+    ids: &BTreeSet<String>,
+    no_match_error: CliError,
+) -> Result<String, CliError> {
     let first = ids.first().ok_or(no_match_error)?;
     if ids.len() > 1 {
         let listed = Vec::from_iter(ids.iter().take(MAX_LISTED).map(|id| print::visible(id))).join("\n");

@@ -1,6 +1,6 @@
 //! `holdfast incidents`: lists and shows the incidents that the monitor has recorded.
 //!
-//! Other commands also read from the monitor through [`MonitorArgs`], and parse times with [`moment`].
+//! Other commands also read from the monitor through [`MonitorArgs`], and parse times with [`to_monitor_time`].
 
 use super::{CliError, connection, id_prefix, print, verdict};
 use crate::style::Tone;
@@ -39,7 +39,7 @@ pub enum IncidentsCommand {
 }
 
 /// Converts a time, or a duration that means "this long ago", into the form that the monitor accepts.
-pub fn moment(when: &str) -> Result<String, String> {
+pub fn to_monitor_time(when: &str) -> Result<String, String> {
     /// Smaller numbers are durations whose unit was forgotten, not Unix times.
     const LEAST_UNIX_SECONDS: f64 = 100_000.0;
 
@@ -53,7 +53,7 @@ pub fn moment(when: &str) -> Result<String, String> {
         return Ok(format!("{}Z", time.replace(' ', "T")));
     }
 
-    match crate::repair::seconds(when) {
+    match crate::repair::parse_seconds(when) {
         Ok(ago) => Ok(format!("-{ago}s")),
         // The monitor parses any other form itself.
         Err(_) => Ok(when.to_owned()),
@@ -166,7 +166,7 @@ async fn show_by_prefix(monitor: &MonitorArgs, id: &str) -> Result<(), CliError>
     match monitor.show(id).await {
         Err(unknown @ CliError::NotSo(_)) => {
             let ids = monitor.ids_beginning(id).await?;
-            let full_id = id_prefix::only(id, &ids, unknown)?;
+            let full_id = id_prefix::only_match(id, &ids, unknown)?;
             monitor.show(&full_id).await
         }
         shown => shown,
@@ -174,7 +174,7 @@ async fn show_by_prefix(monitor: &MonitorArgs, id: &str) -> Result<(), CliError>
 }
 
 async fn list(monitor: &MonitorArgs, since: &str, limit: u16) -> Result<(), CliError> {
-    let from = moment(since).map_err(|why| CliError::Usage(format!("--since {since}: {why}")))?;
+    let from = to_monitor_time(since).map_err(|why| CliError::Usage(format!("--since {since}: {why}")))?;
     note_zone(&[&from]);
 
     let query = [("from", from), ("limit", limit.to_string())];
@@ -198,7 +198,7 @@ async fn list(monitor: &MonitorArgs, since: &str, limit: u16) -> Result<(), CliE
 /// If the answer is a 401, says which credentials the monitor, or a proxy in front of it, asks for.
 ///
 /// The text continues a sentence whose subject is the monitor.
-pub fn refusal(answer: &reqwest::Response, token_flag: &str) -> Option<String> {
+pub fn describe_missing_credentials(answer: &reqwest::Response, token_flag: &str) -> Option<String> {
     if answer.status() != StatusCode::UNAUTHORIZED {
         return None;
     }
@@ -306,7 +306,7 @@ impl MonitorArgs {
         let answer = self.send(&address, url).await?;
 
         let status = answer.status();
-        let missing_credentials = refusal(&answer, "--token-file");
+        let missing_credentials = describe_missing_credentials(&answer, "--token-file");
         let text =
             client::body::text(answer, client::body::MAX_PAGE_BYTES).await.map_err(|e| self.read_error(e))?;
 
@@ -365,10 +365,10 @@ mod tests {
 
     #[test]
     fn a_time_is_read_in_the_forms_that_operators_type() {
-        let read =
-            ["1h30m", "1w", "now", "1798332365", "2026-12-27 00:46:40 UTC"].map(|when| moment(when).unwrap());
+        let read = ["1h30m", "1w", "now", "1798332365", "2026-12-27 00:46:40 UTC"]
+            .map(|when| to_monitor_time(when).unwrap());
         assert_eq!(read, ["-5400s", "-604800s", "now", "1798332365", "2026-12-27T00:46:40Z"]);
-        assert!(moment("12").unwrap_err().contains("12h"));
+        assert!(to_monitor_time("12").unwrap_err().contains("12h"));
         assert!(["2026-12-27 02:00", "2026-12-27"].into_iter().all(lacks_zone));
         assert!(
             !["2026-12-27 02:00+09:00", "2026-12-27T02:00:00Z", "-5400s", "20261227"]

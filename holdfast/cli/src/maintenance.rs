@@ -94,7 +94,7 @@ async fn disable(cluster: &ClusterArgs) -> Result<u8, CliError> {
 
     // The user should know if they have ended somebody else's maintenance.
     if before.enabled && !state.enabled && before.by != Some(author()) {
-        print::say(&format!("it was on{}", since(&before)));
+        print::say(&format!("it was on{}", describe_since_and_by(&before)));
     }
     Ok(if state.enabled { EXIT_NOT_SO } else { 0 })
 }
@@ -124,14 +124,14 @@ fn print_state(cluster: &ClusterArgs, state: &Maintenance) {
 
 fn print_state_as_text(state: &Maintenance) {
     if state.enabled {
-        print::out(&format!("maintenance is on{}", since(state)));
+        print::out(&format!("maintenance is on{}", describe_since_and_by(state)));
     } else {
         print::out("maintenance is off");
     }
 }
 
 /// The words that follow "maintenance is on", such as ` since TIME, by USER`. Unknown parts are left out.
-pub(super) fn since(state: &Maintenance) -> String {
+pub(super) fn describe_since_and_by(state: &Maintenance) -> String {
     let since = state.since.map(|t| format!(" since {t}")).unwrap_or_default();
     let by = state.by.as_ref().map(|by| format!(", by {}", print::visible(by))).unwrap_or_default();
     format!("{since}{by}")

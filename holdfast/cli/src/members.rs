@@ -4,7 +4,7 @@
 
 mod forecast;
 
-use super::dry_run::say_way_back;
+use super::dry_run::say_undo_advice;
 use super::node::{KEPT_BY_REJOIN, Repair};
 use super::roll_call::ANSWER_LIMIT;
 use super::{CliError, ClusterArgs, EXIT_NOT_SO, connection, node, node_name, print};
@@ -148,7 +148,7 @@ impl MembersCommand {
 /// Fetches the members from the leader, because only the leader knows how far behind the others are.
 ///
 /// If the leader can't be asked, the list comes from any node.
-pub(super) async fn of_leader(client: &Client) -> Result<Members, CliError> {
+pub(super) async fn fetch_from_leader(client: &Client) -> Result<Members, CliError> {
     let status = super::cluster::leader_status(client).await?;
     let address = status.leader_address.unwrap_or_default();
 
@@ -161,7 +161,7 @@ pub(super) async fn of_leader(client: &Client) -> Result<Members, CliError> {
 
 impl ListCommand {
     async fn run(self) -> Result<u8, CliError> {
-        let members = of_leader(&self.cluster.client()?).await?;
+        let members = fetch_from_leader(&self.cluster.client()?).await?;
         if self.cluster.json {
             print::json(&members);
         } else {
@@ -281,7 +281,7 @@ async fn wait_for_vote(
     let started = Instant::now();
     let mut waiting = print::WaitNotice::default();
     loop {
-        let progress_or_error = match of_leader(client).await {
+        let progress_or_error = match fetch_from_leader(client).await {
             Ok(members) => match reason_to_wait(client, &members, node, replaced).await {
                 Some(reason) => reason,
                 None => return Ok(()),
@@ -374,7 +374,7 @@ impl RemoveCommand {
                 removed.node_id
             ));
         }
-        say_way_back(&advice);
+        say_undo_advice(&advice);
         Ok(0)
     }
 }
@@ -403,7 +403,7 @@ impl ReplaceCommand {
         } else {
             print::out(&format!("{} has replaced {}", added.node_id, self.old));
         }
-        say_way_back(&advice);
+        say_undo_advice(&advice);
         Ok(0)
     }
 }
@@ -456,7 +456,7 @@ impl RejoinCommand {
                 self.node_id
             ));
         }
-        say_way_back(KEPT_BY_REJOIN);
+        say_undo_advice(KEPT_BY_REJOIN);
         Ok(0)
     }
 }

@@ -5,7 +5,7 @@
 
 pub(crate) mod forecast;
 
-use super::dry_run::say_way_back;
+use super::dry_run::say_undo_advice;
 use super::{
     CliError, ClusterArgs, EXIT_NOT_SO, EXIT_UNKNOWN, clock_jump, connection, long_work, node_name, print,
 };
@@ -208,7 +208,7 @@ impl NodeCommand {
             }
         }
         if let Some(text) = self.undo_advice(&node, &answer, outcome.exit_code) {
-            say_way_back(&text);
+            say_undo_advice(&text);
         }
         Ok(outcome.exit_code)
     }

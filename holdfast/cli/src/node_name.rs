@@ -27,7 +27,7 @@ pub async fn find(cluster: &ClusterArgs, word: &str) -> Result<Client, CliError>
     }
 
     let client = cluster.client()?;
-    let roll_call = RollCall::take(&client, ANSWER_LIMIT).await.answered()?;
+    let roll_call = RollCall::take(&client, ANSWER_LIMIT).await.require_an_answer()?;
     find_in(&roll_call, &client, word).await
 }
 

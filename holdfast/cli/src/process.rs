@@ -87,7 +87,7 @@ fn parse_as<Arguments: clap::Parser>(declared: clap::Command) -> Arguments {
         }
 
         let arguments: Vec<_> = std::env::args_os().collect();
-        submit::refuse(&arguments, &error.to_string());
+        submit::overwrite_report_after_usage_error(&arguments, &error.to_string());
         let _ = error.print();
         JsonError::of_command_line(&error).print();
         std::process::exit(error.exit_code())
@@ -149,7 +149,7 @@ impl Command {
     pub fn run_as_process(self) -> ExitCode {
         // If a worker is the first process of a container, it runs as a child of this one.
         if matches!(self, Command::Worker(_))
-            && let Some(code) = worker::first_process::stand_in()
+            && let Some(code) = worker::first_process::supervise_if_first_process()
         {
             return ExitCode::from(code);
         }

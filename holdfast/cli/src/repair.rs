@@ -64,7 +64,7 @@ pub enum RepairCommand {
         #[arg(long, value_name = "NODE", allow_hyphen_values = true)]
         node: Option<String>,
         /// End the pause after this time, such as 30m or 2h.
-        #[arg(long = "for", value_name = "DURATION", value_parser = seconds)]
+        #[arg(long = "for", value_name = "DURATION", value_parser = parse_seconds)]
         lasts: Option<u32>,
         /// The reason, which is shown wherever the pause is.
         why: Vec<String>,
@@ -123,7 +123,7 @@ pub struct DaemonArgs {
 }
 
 /// Reads a duration such as `90m` as whole seconds.
-pub(crate) fn seconds(text: &str) -> Result<u32, String> {
+pub(crate) fn parse_seconds(text: &str) -> Result<u32, String> {
     let seconds = listener::time::duration_seconds(text).and_then(|seconds| u32::try_from(seconds).ok());
     seconds.filter(|seconds| *seconds > 0).ok_or_else(|| "expected a time such as 90s, 30m, 2h or 1d".into())
 }
@@ -368,7 +368,8 @@ impl DaemonArgs {
     async fn show(&self, monitor: &VerdictArgs, detail: Detail) -> Result<u8, CliError> {
         let health: DaemonHealth = self.ask(Method::GET, "/api/health", None).await?;
         let plans = self.plans().await?;
-        let verdict = monitor.ask(health.cluster_id.as_slice(), &[], self.ca.as_deref()).await.ok();
+        let verdict =
+            monitor.ask_for_verdict(health.cluster_id.as_slice(), &[], self.ca.as_deref()).await.ok();
 
         if self.json {
             let faults = Vec::from_iter(plans.iter().map(with_every_field));
@@ -805,8 +806,10 @@ mod tests {
 
     #[test]
     fn a_pause_lasts_a_positive_time_with_a_unit() {
-        assert_eq!(["90s", "30m", "1h 30m", "1d"].map(seconds), [90, 1_800, 5_400, 86_400].map(Ok));
-        assert!(["", "30", "0s", "-5m", "2 months", "soon"].into_iter().all(|text| seconds(text).is_err()));
+        assert_eq!(["90s", "30m", "1h 30m", "1d"].map(parse_seconds), [90, 1_800, 5_400, 86_400].map(Ok));
+        assert!(
+            ["", "30", "0s", "-5m", "2 months", "soon"].into_iter().all(|text| parse_seconds(text).is_err())
+        );
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! `holdfast report`: the monitor's report on a range of time, as one HTML file.
 
-use super::incidents::{MonitorArgs, moment, note_zone};
+use super::incidents::{MonitorArgs, note_zone, to_monitor_time};
 use super::{CliError, print};
 use std::path::{Path, PathBuf};
 
@@ -17,10 +17,10 @@ pub struct ReportCommand {
     #[command(flatten)]
     monitor: MonitorArgs,
     /// The start: a duration such as 12h or 7d, or a time.
-    #[arg(long, default_value = "24h", value_name = "WHEN", value_parser = moment)]
+    #[arg(long, default_value = "24h", value_name = "WHEN", value_parser = to_monitor_time)]
     since: String,
     /// The end, in the same forms.
-    #[arg(long, default_value = "now", value_name = "WHEN", value_parser = moment)]
+    #[arg(long, default_value = "now", value_name = "WHEN", value_parser = to_monitor_time)]
     until: String,
     /// The file, which is replaced if it exists; `-` is standard output. By default holdfast-report-TIME.html in the current directory.
     #[arg(long, short, visible_alias = "out", value_name = "FILE")]

@@ -71,7 +71,7 @@ impl RollCall {
     }
 
     /// Returns the roll call if at least one node has answered, and an error otherwise.
-    pub fn answered(mut self) -> Result<RollCall, CliError> {
+    pub fn require_an_answer(mut self) -> Result<RollCall, CliError> {
         if !self.answers.is_empty() {
             return Ok(self);
         }

@@ -6,7 +6,7 @@
 
 mod next_start;
 
-use super::members::of_leader;
+use super::members::fetch_from_leader;
 use super::{CliError, ClusterArgs, long_work, print};
 use api::cluster::{CanLose, Leadership, Member, Status, Transfer};
 use api::history::HistoryStatus;
@@ -52,7 +52,7 @@ impl RollingRestartCommand {
         self.nodes.append(&mut self.names);
 
         let client = self.cluster.client()?;
-        let nodes = self.nodes_to_restart(of_leader(&client).await?.members)?;
+        let nodes = self.nodes_to_restart(fetch_from_leader(&client).await?.members)?;
 
         let timeout = Duration::from_secs(self.timeout_seconds);
         let mut restarted = Vec::new();
@@ -216,7 +216,7 @@ pub(crate) async fn has_caught_up(client: &Client, node: &Status) -> Result<(), 
         return Err(format!("it is {}", node.role));
     }
 
-    let members = of_leader(client).await.map_err(|e| e.to_string())?.members;
+    let members = fetch_from_leader(client).await.map_err(|e| e.to_string())?.members;
     let member = members.into_iter().find(|member| member.node_id == node.node_id);
     match member.and_then(|member| member.lag_entries) {
         Some(lag) if lag <= api::cluster::CAUGHT_UP_ENTRIES => Ok(()),

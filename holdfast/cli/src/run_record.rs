@@ -4,7 +4,7 @@
 //! finishes an *unattended* run once it has been idle for ten seconds.
 
 use super::submit::screen::Screen;
-use super::submit::send::until_taken;
+use super::submit::send::post_until_answered;
 use super::{CliError, ClusterArgs};
 use api::run::{EndRun, NewRun, RunRecord, RunStanding, RunStarted, RunState};
 use client::{Client, ClientError, Repeat};
@@ -72,7 +72,8 @@ impl StartedRun {
         give_up_after: Duration,
         screen: &Screen,
     ) -> Result<StartedRun, ClientError> {
-        let started: RunStarted = until_taken(client, "/api/runs", run, give_up_after, screen).await?;
+        let started: RunStarted =
+            post_until_answered(client, "/api/runs", run, give_up_after, screen).await?;
         Ok(StartedRun { client: client.clone(), number: started.run, request: run.clone() })
     }
 
@@ -94,14 +95,15 @@ impl StartedRun {
         let time_left = || give_up_after.saturating_sub(began.elapsed());
 
         // The answer to a sign of life has the run's state.
-        let before: RunStanding = until_taken(&self.client, &path, &body, time_left(), screen).await?;
+        let before: RunStanding =
+            post_until_answered(&self.client, &path, &body, time_left(), screen).await?;
         if before.state != RunState::Finished {
             return Ok(false);
         }
 
         // Starting the run again resumes it only if it was finished for being idle. The state shows whether it was.
         Self::start(&self.client, &self.request, time_left(), screen).await?;
-        let after: RunStanding = until_taken(&self.client, &path, &body, time_left(), screen).await?;
+        let after: RunStanding = post_until_answered(&self.client, &path, &body, time_left(), screen).await?;
         Ok(after.state == RunState::Running)
     }
 
@@ -114,13 +116,13 @@ impl StartedRun {
             // Errors are ignored, because the requests for the batches meet the same errors and report them.
             let answer = self.client.post::<_, RunStanding>(&path, &json!({}), Repeat::Idempotent).await;
             if answer.is_ok_and(|standing| standing.state != RunState::Running) {
-                return self.why_over().await;
+                return self.fetch_end_reason().await;
             }
         }
     }
 
     /// Asks the cluster why the run was ended.
-    pub async fn why_over(&self) -> String {
+    pub async fn fetch_end_reason(&self) -> String {
         let record = self.client.get::<RunRecord>(&format!("/api/runs/{}", self.number)).await;
         let reason = record.ok().and_then(|record| record.reason);
         reason.unwrap_or_else(|| "no reason was given".to_owned())

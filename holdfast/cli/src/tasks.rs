@@ -174,7 +174,7 @@ async fn find(client: &Client, id: &str) -> Result<TaskRecord, CliError> {
 
     // A node of an earlier release refuses the search, which then counts as having found nothing.
     let ids = ids_with_prefix(client, id).await.unwrap_or_default();
-    let full_id = id_prefix::only(id, &ids, not_found_error.into())?;
+    let full_id = id_prefix::only_match(id, &ids, not_found_error.into())?;
     crate::history_read::get(client, &path(&full_id)).await
 }
 

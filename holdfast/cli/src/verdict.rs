@@ -99,7 +99,7 @@ impl VerdictArgs {
     /// Asks the monitor for its verdict.
     ///
     /// Fails unless the monitor watches a cluster with one of these ids or, if no id is known, one of these addresses.
-    pub async fn ask(
+    pub async fn ask_for_verdict(
         &self,
         ids: &[String],
         addresses: &[String],
@@ -113,7 +113,7 @@ impl VerdictArgs {
     }
 }
 
-/// Asks the monitor at `url` for its verdict. `ids` and `addresses` identify the cluster, as for [`VerdictArgs::ask`].
+/// Asks the monitor at `url` for its verdict. `ids` and `addresses` identify the cluster, as for [`VerdictArgs::ask_for_verdict`].
 pub async fn ask_monitor(
     url: &str,
     access: &Access,
@@ -131,7 +131,7 @@ pub async fn ask_monitor(
     let response = request.send().await.map_err(|error| {
         describe_failure(crate::incidents::tls_fault(&error).unwrap_or_else(|| "does not answer".into()))
     })?;
-    if let Some(why) = crate::incidents::refusal(&response, "--monitor-token-file") {
+    if let Some(why) = crate::incidents::describe_missing_credentials(&response, "--monitor-token-file") {
         return Err(describe_failure(why));
     }
 
@@ -220,10 +220,10 @@ impl SourcedVerdict {
         let from_blind_monitor = match monitor_answer {
             Ok(found) if found.is_blind => found,
             Ok(found) => return found,
-            Err(why) => return SourcedVerdict::own(round, why),
+            Err(why) => return SourcedVerdict::from_own_round(round, why),
         };
 
-        let mut combined = SourcedVerdict::own(round, "the monitor gets no node's report".into());
+        let mut combined = SourcedVerdict::from_own_round(round, "the monitor gets no node's report".into());
         for mut incident in from_blind_monitor.verdict.incidents {
             let is_known = combined.verdict.incidents.iter().any(|known| known.cause == incident.cause);
             if !is_known {
@@ -237,7 +237,7 @@ impl SourcedVerdict {
     }
 
     /// Makes the verdict of the command's own `round`. `monitor_error` says why the monitor's verdict is not used.
-    pub fn own(round: &Round, monitor_error: String) -> Self {
+    pub fn from_own_round(round: &Round, monitor_error: String) -> Self {
         let verdict = Verdict::of(round);
         let has_daemons = !round.view.live_daemons().is_empty();
         let source = if has_daemons { Source::Daemons } else { Source::FirstLook };
@@ -272,7 +272,7 @@ impl SourcedVerdict {
     pub fn lines(&self, palette: Palette) -> Vec<String> {
         let mut lines = vec![self.headline(palette)];
         lines.extend(self.next_step_unless_given().map(|step| print::visible(&step)));
-        lines.extend(self.origin().map(|origin| print::visible(&origin)));
+        lines.extend(self.source_line().map(|origin| print::visible(&origin)));
 
         let shown = Vec::from_iter(self.verdict.incidents.iter().filter(|incident| is_shown(incident)));
         for incident in &shown {
@@ -298,7 +298,7 @@ impl SourcedVerdict {
     }
 
     /// Returns a line that says where the verdict comes from, if it is not the monitor's.
-    pub fn origin(&self) -> Option<String> {
+    pub fn source_line(&self) -> Option<String> {
         let why = self.monitor_error.as_ref()?;
         let with =
             if self.source == Source::Daemons { ", with what the recovery daemons report" } else { "" };

@@ -19,7 +19,7 @@ const TARGET_FOLDER_MARKERS: [&str; 2] = ["CACHEDIR.TAG", ".rustc_info.json"];
 const TEMPORARY_FOLDER_PLACEHOLDER: &str = "tmp/.keep";
 /// How much of a program is searched for the names of the libraries that it loads. They stand near the file's start.
 const HEAD_BYTES: u64 = 1 << 20;
-/// A file that [`keep`] has written is deleted once no run has used it for this long.
+/// A file that [`write_json_by_hash`] has written is deleted once no run has used it for this long.
 const KEPT_FOR: Duration = Duration::from_secs(7 * 86_400);
 
 /// What a build has left for the tests.
@@ -108,14 +108,14 @@ fn target_folder_root(folder: PathBuf, mut paths: BTreeSet<PathBuf>) -> io::Resu
         paths.insert(TEMPORARY_FOLDER_PLACEHOLDER.into());
     }
 
-    let list_file = keep(&folder, &serde_json::to_vec(&paths)?)?;
+    let list_file = write_json_by_hash(&folder, &serde_json::to_vec(&paths)?)?;
     let relative_list_file = list_file.strip_prefix(&folder).unwrap_or(&list_file).to_owned();
     Ok(Root::new(folder, Role::Programs, Selection::NamedIn(relative_list_file)))
 }
 
 /// Writes JSON into our folder in a target folder, and returns the file. It is named after its content, so runs at the
 /// same time don't disturb each other.
-pub fn keep(target_folder: &Path, json: &[u8]) -> io::Result<PathBuf> {
+pub fn write_json_by_hash(target_folder: &Path, json: &[u8]) -> io::Result<PathBuf> {
     let folder = target_folder.join(OWN_FOLDER);
     std::fs::create_dir_all(&folder)?;
     let file = folder.join(format!("{:032x}.json", xxh3_128(json)));
@@ -133,7 +133,7 @@ pub fn keep(target_folder: &Path, json: &[u8]) -> io::Result<PathBuf> {
     Ok(file)
 }
 
-/// Deletes the files of [`keep`] that no run has used for [`KEPT_FOR`].
+/// Deletes the files of [`write_json_by_hash`] that no run has used for [`KEPT_FOR`].
 fn delete_unused(folder: &Path) {
     for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
         let name = entry.file_name();

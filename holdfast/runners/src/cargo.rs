@@ -222,7 +222,7 @@ pub fn list(request: &ListRequest, folder: &Path) -> Result<Listing, ListError> 
 
     add_tests(&mut listing, &invocations, &programs).map_err(start_error)?;
     add_lanes(&mut listing, request, &invocations, &messages);
-    listing.built.roots = loaded::by(&invocations, &messages).roots().map_err(start_error)?;
+    listing.built.roots = loaded::files_loaded_by(&invocations, &messages).roots().map_err(start_error)?;
     Ok(listing)
 }
 

@@ -13,7 +13,7 @@
 //! Invariant: if the command fails, the batch's result never consists only of passed tests.
 
 use super::junit::{self, JunitReport, ReportedCase};
-use super::outcomes::{Numbering, account_for_exit, is_new_failure, settle, shown};
+use super::outcomes::{Numbering, account_for_exit, is_new_failure, settle, shortened_name};
 use super::result::{MAX_RESULT_BYTES, MAX_TEXT_BYTES, bare_bytes};
 use super::{
     BatchContext, ListError, ListedTest, Listing, NO_TEST_FAILED, Needs, RunnerExit, Start, Supplement, View,
@@ -113,7 +113,7 @@ pub fn list(shell: &Path, arguments: &[String], cwd: &Path) -> Result<Listing, L
     if let Some(option) = tests.iter().find(|listed| is_option(&listed.place)) {
         return Err(ListError::Usage(format!(
             "--list names the test {:?}, which --run would take for an option: list it with ./ in front",
-            shown(&option.place)
+            shortened_name(&option.place)
         )));
     }
 
@@ -442,7 +442,8 @@ impl<'a> BatchReports<'a> {
             let Some((name, entry)) = self.identify(&case) else {
                 self.has_unmatched_pass |= is_own && case.outcome.is_none();
                 if is_own && case.is_bad() {
-                    self.unmatched_failure = Some(shown(&format!("{}: {}", case.name, case.reason())));
+                    self.unmatched_failure =
+                        Some(shortened_name(&format!("{}: {}", case.name, case.reason())));
                 }
                 continue;
             };
@@ -511,7 +512,7 @@ impl<'a> BatchReports<'a> {
 /// Turns a test's verdict into one for its file or package `of`. The test's own name moves into the message.
 fn as_part_of(test: TestResult, of: &str) -> TestResult {
     let name = test.test.strip_prefix(of).map_or("", |name| name.trim_start_matches("::"));
-    let message = test.message.map(|message| format!("{}: {message}", shown(name)));
+    let message = test.message.map(|message| format!("{}: {message}", shortened_name(name)));
     TestResult { test: of.to_owned(), message, case: None, ..test }
 }
 

@@ -1,7 +1,7 @@
 //! Runs the user's `--list` command and reads the names of tests from its output. The size of that output is limited,
 //! because the command may print without end.
 
-use crate::outcomes::shown;
+use crate::outcomes::shortened_name;
 use crate::{ListError, end_of};
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
@@ -40,7 +40,7 @@ fn parse(output: &[u8]) -> Result<Vec<String>, String> {
     let lines = text.split(line_end).map(str::trim_end).filter(|line| !line.is_empty());
     let check = |(at, line): (usize, &str)| match line {
         _ if at == MAX_TESTS => Err(format!("more than {MAX_TESTS} tests")),
-        _ if line.contains('\0') => Err(format!("a NUL byte in {:?}", shown(line))),
+        _ if line.contains('\0') => Err(format!("a NUL byte in {:?}", shortened_name(line))),
         _ if line.len() >= MAX_NAME_BYTES => Err(format!("a line of {} KiB or more", MAX_NAME_BYTES >> 10)),
         _ => Ok(line.to_owned()),
     };

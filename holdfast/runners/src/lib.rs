@@ -313,8 +313,9 @@ impl Runner {
 
     /// The runners that this machine has outside of any project.
     pub fn installed(path: Option<&std::ffi::OsStr>) -> Vec<(Runner, PathBuf)> {
-        let locate =
-            |(runner, name): (Runner, &str)| Some((runner, program::of_shell(name, Path::new("/"), path)?));
+        let locate = |(runner, name): (Runner, &str)| {
+            Some((runner, program::find_as_shell(name, Path::new("/"), path)?))
+        };
         let named =
             [(Runner::Pytest, "pytest"), (Runner::Nextest, "cargo-nextest"), (Runner::Cargo, "cargo")];
         named.into_iter().filter_map(locate).collect()
@@ -469,7 +470,7 @@ fn environment(batch: &TestBatch) -> BTreeMap<String, String> {
 /// Builds a message from `name`, the way in which the process ended, and the last line that it printed.
 fn failed_command(name: &str, ended: &RunnerExit) -> String {
     let last = ended.output.lines().rev().find(|line| !line.trim().is_empty());
-    let said = last.map(|line| format!("; it said last: {}", outcomes::shown(line.trim())));
+    let said = last.map(|line| format!("; it said last: {}", outcomes::shortened_name(line.trim())));
     format!("{name}: {}{}", ended.text, said.unwrap_or_default())
 }
 

@@ -44,11 +44,11 @@ pub fn settle(batch: &TestBatch, reported: Vec<TestResult>, why: &str) -> BatchR
     let error = missing.next().map(|first| {
         let count = missing.count() + 1;
         let total = batch.tests.len();
-        let first = shown(first);
+        let first = shortened_name(first);
         let other = unrequested.first().map(|other| {
             format!(
                 "; instead it reported {}, for instance: names that change with each start can't be distributed",
-                shown(other)
+                shortened_name(other)
             )
         });
         format!("{count} of {total} tests did not run, {first}{REASON_SEPARATOR}{why}{}", other.unwrap_or_default())
@@ -71,7 +71,7 @@ pub fn cause(error: &str) -> &str {
 }
 
 /// Shortens a name so that it fits into a message.
-pub fn shown(name: &str) -> String {
+pub fn shortened_name(name: &str) -> String {
     match name.char_indices().nth(SHOWN_CHARACTERS) {
         Some((end, _)) => format!("{}…", &name[..end]),
         None => name.to_owned(),
@@ -136,7 +136,8 @@ pub fn account_for_exit(
         return;
     }
 
-    let new_failure = new_failure.map(|test| format!("{} passed at first and failed now", shown(&test)));
+    let new_failure =
+        new_failure.map(|test| format!("{} passed at first and failed now", shortened_name(&test)));
     if let Some(doubt) = unexplained.or(new_failure) {
         result.tests.retain(|test| test.outcome.is_bad());
         supplement.verdicts.clear();

@@ -13,7 +13,7 @@ const PROJECT_FOLDERS: [&str; 3] = [".venv/bin", "venv/bin", "node_modules/.bin"
 /// Finds the program `name` as a shell in `cwd` would, or else in the project's own folders, such as `.venv/bin`.
 ///
 /// An active environment comes first in PATH, so it has precedence over a folder of the project.
-pub fn of_shell(name: &str, cwd: &Path, path: Option<&OsStr>) -> Option<PathBuf> {
+pub fn find_as_shell(name: &str, cwd: &Path, path: Option<&OsStr>) -> Option<PathBuf> {
     in_path(name, cwd, path).chain(of_project(name, cwd)).find(|file| is_program(file))
 }
 
@@ -92,9 +92,9 @@ mod tests {
         let own = program(&home.path().join("project/.venv/bin/pytest"));
         let active = program(&home.path().join("active/bin/pytest"));
         let path = active.parent().unwrap().as_os_str();
-        assert_eq!(of_shell("pytest", &cwd, Some(path)), Some(active.clone()));
-        assert_eq!(of_shell("pytest", &cwd, Some(OsStr::new("/nowhere"))), Some(own.clone()));
-        assert_eq!(of_shell("tox", &cwd, Some(path)), None);
+        assert_eq!(find_as_shell("pytest", &cwd, Some(path)), Some(active.clone()));
+        assert_eq!(find_as_shell("pytest", &cwd, Some(OsStr::new("/nowhere"))), Some(own.clone()));
+        assert_eq!(find_as_shell("tox", &cwd, Some(path)), None);
         // A worker that lacks the client's path looks in its own tree before its PATH.
         assert_eq!(in_view("/elsewhere/bin/pytest", &cwd, Some(path), &View::default()), Some(own));
         assert_eq!(in_view(active.to_str().unwrap(), &cwd, None, &View::default()), Some(active));

@@ -34,7 +34,7 @@ const OUTPUT_ENDINGS: [&str; 5] = [".log", ".pyc", ".profraw", ".gcda", ".tsbuil
 
 /// Returns the timestamp that a file would get if it were written now. File timestamps lag behind the system clock by
 /// some milliseconds.
-pub fn now() -> SystemTime {
+pub fn file_clock_now() -> SystemTime {
     let stamped = tempfile::tempfile().and_then(|file| file.metadata()?.modified());
     stamped.unwrap_or_else(|_| SystemTime::now())
 }
@@ -182,7 +182,7 @@ mod tests {
     /// A time after that of every file so far.
     fn next_tick() -> SystemTime {
         let before = SystemTime::now();
-        std::iter::repeat_with(now).find(|now| *now > before).unwrap()
+        std::iter::repeat_with(file_clock_now).find(|now| *now > before).unwrap()
     }
 
     fn changes(cwd: &Path, since: SystemTime) -> Vec<String> {

@@ -155,7 +155,7 @@ impl Receivers {
     }
 
     /// Returns the kinds of alerts that have no receiver, each with the key in `receivers.json` that would set one.
-    pub fn unheard(&self, has_alertmanager: bool) -> Vec<(&'static str, &'static str)> {
+    pub fn alerts_without_receiver(&self, has_alertmanager: bool) -> Vec<(&'static str, &'static str)> {
         if self.webhook.is_some() || !has_alertmanager {
             return Vec::new();
         }

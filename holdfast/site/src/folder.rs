@@ -202,7 +202,10 @@ impl Folder {
     pub fn save(&self, site: &Site) -> Result<(), Error> {
         self.write(STATE, &json_text(&site.state))?;
         let of_client = site.client_files().map(|(name, text)| (format!("client/{name}"), text));
-        of_client.into_iter().chain(site.pieces()).try_for_each(|(name, text)| self.write(&name, &text))
+        of_client
+            .into_iter()
+            .chain(site.files_for_external_tools())
+            .try_for_each(|(name, text)| self.write(&name, &text))
     }
 
     /// Writes the nodes' authorities, which a copy of the folder may lack, and returns their path.

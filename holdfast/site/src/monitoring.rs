@@ -138,7 +138,7 @@ impl Site {
     }
 
     /// The files for the programs that the site does not run itself, by their path in its folder.
-    pub fn pieces(&self) -> Vec<(String, String)> {
+    pub fn files_for_external_tools(&self) -> Vec<(String, String)> {
         let keys = &self.state.keys;
         let mut pieces = vec![("grafana/dashboards.yml".to_owned(), DASHBOARDS.to_owned())];
         if self.description.prometheus {

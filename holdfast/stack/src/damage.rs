@@ -16,7 +16,7 @@ const SMALL_FILE_BYTES: u64 = 1 << 20;
 /// headers and reaches every block. In a small file, it begins after the first quarter.
 pub fn flip(path: &Path) -> std::io::Result<()> {
     let file = std::fs::File::options().read(true).write(true).open(path)?;
-    let length = written(path)?;
+    let length = written_length(path)?;
     let mut byte = [0];
     let from = if length > SMALL_FILE_BYTES { HEADER_BYTES } else { length / 4 };
     // Aim for about 10,000 damaged bytes, and at least one in every block.
@@ -30,7 +30,7 @@ pub fn flip(path: &Path) -> std::io::Result<()> {
 
 /// Returns the length of a file without its trailing zeros. In a log file, those zeros are preallocated space, where
 /// damage would soon be overwritten.
-pub fn written(path: &Path) -> std::io::Result<u64> {
+pub fn written_length(path: &Path) -> std::io::Result<u64> {
     let file = std::fs::File::open(path)?;
     let mut end = file.metadata()?.len();
     let mut buffer = [0; BLOCK_BYTES as usize];
@@ -63,7 +63,7 @@ mod tests {
         let (file, length) = (tempfile::NamedTempFile::new().unwrap(), HEADER_BYTES + (8 << 20));
         file.as_file().set_len(length + 100_000).unwrap();
         file.as_file().write_all_at(&[1], length - 1).unwrap();
-        assert_eq!(written(file.path()).unwrap(), length);
+        assert_eq!(written_length(file.path()).unwrap(), length);
         flip(file.path()).unwrap();
         let is_damaged = |at, bytes| {
             let mut block = vec![0; bytes as usize];

@@ -10,7 +10,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 /// Fails if a stack is already running from the folder `data`.
-pub(crate) fn refuse_twin(data: &Path) -> Result<(), Error> {
+pub(crate) fn refuse_if_running(data: &Path) -> Result<(), Error> {
     let Some(record) = Record::read(data)? else { return Ok(()) };
     let mut running = record.running();
     running.extend(record.supervisor.filter(ProcessRef::is_alive));
@@ -50,7 +50,7 @@ pub(crate) fn prepare(layout: &Layout, keep: bool) -> Result<FolderLock, Error> 
     let failed = || Error::io(format!("create {} (--data chooses another folder)", data.display()));
     std::fs::create_dir_all(data).map_err(failed())?;
     let lock = lock(data)?;
-    refuse_twin(data)?;
+    refuse_if_running(data)?;
 
     match Record::read(data)? {
         Some(Record { layout: Layout { nodes, .. }, .. }) if keep && nodes != layout.nodes => {
@@ -81,7 +81,7 @@ fn delete_last_start(layout: &Layout) -> Result<(), Error> {
 pub fn deleted_by_fresh_start(layout: &Layout) -> Result<Vec<PathBuf>, Error> {
     let data = &layout.data;
     layout.check()?;
-    refuse_twin(data)?;
+    refuse_if_running(data)?;
     match Record::read(data)? {
         Some(_) => Ok(files_of_last_start(layout)),
         None if content(data).next().is_some() => Err(Error::ForeignFolder { data: data.clone() }),
@@ -143,7 +143,7 @@ mod tests {
         let mut record = Record::new(layout(folder.path()));
         record.monitor = ProcessRef::of("monitor", std::process::id());
         record.write().unwrap();
-        let error = refuse_twin(folder.path()).unwrap_err().to_string();
+        let error = refuse_if_running(folder.path()).unwrap_err().to_string();
         assert!(error.contains("stop it with: holdfast down"), "{error}");
         std::fs::copy(Record::path(folder.path()), Record::path(copy.path())).unwrap();
         assert_eq!(Record::read(copy.path()).unwrap().unwrap().running(), []);

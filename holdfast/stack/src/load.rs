@@ -82,7 +82,7 @@ impl Writers {
 
                     let id = format!("w{prefix:08x}-{writer}-{number}");
                     let task = NewTask { task_id: Some(id.clone()), ..make(number) };
-                    if outcomes.hear(id, client.post("/api/tasks", &task, Repeat::Never).await) {
+                    if outcomes.record(id, client.post("/api/tasks", &task, Repeat::Never).await) {
                         acknowledged.fetch_add(1, Ordering::Relaxed);
                         if let Ok(mut moments) = moments.lock() {
                             moments.push(Instant::now());
@@ -135,7 +135,7 @@ impl Drop for Writers {
 
 impl WriteOutcomes {
     /// Records the outcome of one submission. Returns true if it was acknowledged.
-    pub fn hear(&mut self, id: String, answer: Result<Submitted, ClientError>) -> bool {
+    pub fn record(&mut self, id: String, answer: Result<Submitted, ClientError>) -> bool {
         match answer {
             Ok(submitted) => {
                 self.acknowledged.push((id, submitted.index));
@@ -166,7 +166,7 @@ mod tests {
     fn every_answer_is_sorted_by_what_may_have_happened() {
         let mut outcomes = WriteOutcomes::default();
         let problem = |code| Err(ClientError::Problem(Problem::new(code, "")));
-        assert!(outcomes.hear("a".into(), Ok(Submitted { task_id: "a".into(), index: 7 })));
+        assert!(outcomes.record("a".into(), Ok(Submitted { task_id: "a".into(), index: 7 })));
         for (id, answer) in [
             ("b", problem(ErrorCode::NoLeader)),
             ("c", problem(ErrorCode::UnknownOutcome)),
@@ -174,7 +174,7 @@ mod tests {
             ("e", Err(ClientError::Malformed { address: "x".into(), why: "cut".into() })),
             ("f", problem(ErrorCode::Internal)),
         ] {
-            assert!(!outcomes.hear(id.into(), answer));
+            assert!(!outcomes.record(id.into(), answer));
         }
         assert_eq!(outcomes.acknowledged, [("a".to_owned(), 7)]);
         assert_eq!(outcomes.refused.len(), 1);

@@ -178,7 +178,7 @@ pub enum Lifetime {
     WithParent,
     /// Like `WithParent`, but with SIGTERM instead of SIGKILL. This is for a process that must stop its own children
     /// first.
-    AskedWithParent,
+    TerminatedWithParent,
 }
 
 /// A process that we started.
@@ -297,7 +297,7 @@ pub fn set_lifetime(command: &mut Command, lifetime: Lifetime) {
             Lifetime::WithParent => {
                 rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
             }
-            Lifetime::AskedWithParent => {
+            Lifetime::TerminatedWithParent => {
                 rustix::process::set_parent_process_death_signal(Some(Signal::TERM))?;
             }
         }

@@ -65,7 +65,7 @@ impl Prometheus {
     }
 
     /// Checks the health of every target and every rule.
-    pub async fn working(&self) -> Result<PrometheusHealth, String> {
+    pub async fn health(&self) -> Result<PrometheusHealth, String> {
         let mut health = PrometheusHealth::default();
         for target in list(&self.api("targets", &[("state", "active")]).await?["activeTargets"]) {
             if target["health"] == "up" {

@@ -65,7 +65,7 @@ pub async fn run(options: Options, binaries: &Binaries) -> Result<(), Error> {
     let began = std::time::Instant::now();
     let layout = &options.layout;
     let programs = Programs::find(binaries, &options)?;
-    data_dir::refuse_twin(&layout.data)?;
+    data_dir::refuse_if_running(&layout.data)?;
     check_ports(&options)?;
 
     let lock = data_dir::prepare(layout, options.keep)?;
@@ -278,7 +278,7 @@ impl RunningStack {
         let wanted = observability::target_count(&options.layout, options.recovery);
         let what = "every target to be up and every rule to be evaluated";
         let health = wait::until(what, PROMETHEUS_LIMIT, || async {
-            let health = prometheus.working().await?;
+            let health = prometheus.health().await?;
             let all_work = health.faults.is_empty() && health.targets_up == wanted && health.rules_ok > 0;
             if all_work { Ok(health) } else { Err(format!("{health:?}")) }
         })

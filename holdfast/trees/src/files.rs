@@ -103,7 +103,7 @@ pub enum FilesError {
 
 impl Files {
     /// Reads the description from a task's variables, if it is there.
-    pub fn of(env: &BTreeMap<String, String>) -> Result<Option<Files>, FilesError> {
+    pub fn from_env(env: &BTreeMap<String, String>) -> Result<Option<Files>, FilesError> {
         let Some(text) = env.get(api::tree::VARIABLE) else { return Ok(None) };
         let files: Files = serde_json::from_str(text)?;
 

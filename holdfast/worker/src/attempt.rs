@@ -82,13 +82,13 @@ async fn run_lease(
             resources: done.resources,
             traceparent: trace.map(|trace| trace.traceparent()),
         };
-        worker.reports(task.token);
+        worker.mark_reporting(task.token);
         accepted = worker.reporter.deliver(&task.task_id, report, &taken_back, &worker.shutdown.kill).await;
     }
 
     // If the worker's shutdown has cut the attempt short, note the lease, so that it is handed back to the cluster.
     if !accepted && worker.shutdown.kill.is_cancelled() && !taken_back.is_cancelled() {
-        worker.left_unfinished(task.token, &task.task_id);
+        worker.record_unfinished(task.token, &task.task_id);
     }
     worker.release(task.token, accepted);
 }
@@ -214,18 +214,25 @@ async fn prepare_folder(
     spec: &mut Spec,
     taken_back: &CancellationToken,
 ) -> Option<Result<Option<InUse>, String>> {
-    let files = match Files::of(&spec.env) {
+    let files = match Files::from_env(&spec.env) {
         Ok(Some(files)) => Arc::new(files),
         Ok(None) => {
             let Some(cwd) = spec.cwd.as_ref().map(PathBuf::from) else { return Some(Ok(None)) };
             let began = Instant::now();
             let folder = cwd.clone();
-            let check_folder = move || process::closed(&folder);
-            let why_unusable =
-                match blocked_start::look_into(worker, &cwd, spec.timeout, taken_back, check_folder).await? {
-                    Ok(why_unusable) => why_unusable,
-                    Err(blocked) => return Some(Err(blocked)),
-                };
+            let check_folder = move || process::why_folder_is_unusable(&folder);
+            let why_unusable = match blocked_start::read_folder_within_limit(
+                worker,
+                &cwd,
+                spec.timeout,
+                taken_back,
+                check_folder,
+            )
+            .await?
+            {
+                Ok(why_unusable) => why_unusable,
+                Err(blocked) => return Some(Err(blocked)),
+            };
 
             spec.timeout = spec.timeout.saturating_sub(began.elapsed());
             let advice = "pass --send to `holdfast submit` to send the folder, or --cwd to name one that the workers have";

@@ -82,7 +82,7 @@ async fn run_here(
     }
 
     let is_probe = suite.batch.tests.is_empty() && suite.context.whole_group.is_empty();
-    let files = match Files::of(&suite.batch.env).map_err(|error| error.to_string())? {
+    let files = match Files::from_env(&suite.batch.env).map_err(|error| error.to_string())? {
         None => None,
         Some(files) => {
             let linger = Duration::from_secs(suite.context.linger_seconds.min(MAX_LINGER_SECONDS));
@@ -145,12 +145,14 @@ async fn find_program_in_own_folder(
 ) -> Option<Result<PathBuf, String>> {
     let Suite { runner, batch, .. } = suite.clone();
     let find = move || {
-        process::closed(Path::new(&batch.cwd)).map_or(Ok(()), Err)?;
+        process::why_folder_is_unusable(Path::new(&batch.cwd)).map_or(Ok(()), Err)?;
         program::on_worker(runner, &batch, &View::default())
     };
 
     let cwd = Path::new(&suite.batch.cwd);
-    let found = blocked_start::look_into(worker, cwd, attempt::timeout_of(task), taken_back, find).await?;
+    let found =
+        blocked_start::read_folder_within_limit(worker, cwd, attempt::timeout_of(task), taken_back, find)
+            .await?;
     Some(found.flatten())
 }
 
@@ -177,7 +179,7 @@ fn cannot_prepare(error: PrepareError) -> AttemptReport {
 /// Carries out an errand: a client's request to end one runner, or to clean up after a run, instead of running tests.
 async fn run_errand(worker: &WorkerState, errand: &Errand) -> Option<AttemptReport> {
     let report = match errand {
-        Errand::End(process) => worker.remains.end(*process).await,
+        Errand::End(process) => worker.remains.end_runner(*process).await,
         Errand::Release(run) => {
             worker.remains.release(run).await;
             worker.workspaces.release(run).await;
@@ -278,8 +280,8 @@ impl<'a> Batch<'a> {
     ) -> Result<Option<AttemptReport>, String> {
         let WorkerState { remains, slot_numbers, config, .. } = self.worker;
         // `run` holds the processes that earlier batches of the same run have left on this worker.
-        let run =
-            remains.of_run(self.config.session.as_deref().unwrap_or_default(), self.context.linger_seconds);
+        let run = remains
+            .find_or_create(self.config.session.as_deref().unwrap_or_default(), self.context.linger_seconds);
         let cost = |index| remains.cost_of_slot(index, &run);
         // Every batch takes a slot, although only pytest uses the slot's number.
         let slot = slot_numbers.take(&self.context, &config.worker_id, self.task.token, cost);
@@ -356,7 +358,7 @@ impl<'a> Batch<'a> {
         tracing::info!(%task_id, worker_id, token, attempt, "starts");
         let batch = Arc::clone(&self.config);
         let folder = process.folder().to_owned();
-        self.worker.batch_runs(*token, RunningBatch { runner: self.runner, batch, folder });
+        self.worker.record_running_batch(*token, RunningBatch { runner: self.runner, batch, folder });
 
         let timeout_seconds = self.task.timeout_seconds - self.context.preparing_seconds;
         let timed_out = attempt::timed_out(&LeasedTask { timeout_seconds, ..self.task.clone() }, false);
@@ -378,7 +380,7 @@ impl<'a> Batch<'a> {
             report.supplement.changed.extend(files.deleted_files(Path::new(&self.config.cwd)).await);
             report.supplement.changed.truncate(project_files::MAX_CHANGES);
         }
-        report.supplement.has_leftovers = run.keep(leftovers);
+        report.supplement.has_leftovers = run.keep_leftovers(leftovers);
         if report.supplement.stays {
             run.pause(process, slot_index);
         }

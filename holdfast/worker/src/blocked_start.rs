@@ -46,7 +46,7 @@ pub async fn overdue(awaited: &str, timeout: Duration) -> String {
 
 /// Runs `read`, which accesses `folder`, within the task's time limit. Returns `None` if the task was stopped
 /// meanwhile.
-pub async fn look_into<T: Send + 'static>(
+pub async fn read_folder_within_limit<T: Send + 'static>(
     worker: &WorkerState,
     folder: &Path,
     timeout: Duration,

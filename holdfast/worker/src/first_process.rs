@@ -22,7 +22,7 @@ const PASSED_ON: [Signal; 6] =
 /// the signal's number if a signal ended it). None if this process is to do the work itself.
 ///
 /// To be called before the program has threads.
-pub fn stand_in() -> Option<u8> {
+pub fn supervise_if_first_process() -> Option<u8> {
     if std::process::id() != 1 {
         return None;
     }

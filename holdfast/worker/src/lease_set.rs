@@ -56,7 +56,7 @@ impl LeaseSet {
             older.taken_back.cancel();
         }
 
-        if self.tokens().len() >= self.slots || self.occupied_slots() >= 2 * self.slots {
+        if self.running_tokens().len() >= self.slots || self.occupied_slots() >= 2 * self.slots {
             return Admission::Full;
         }
 
@@ -67,7 +67,7 @@ impl LeaseSet {
     }
 
     /// The tokens of the running attempts.
-    pub fn tokens(&self) -> Vec<u64> {
+    pub fn running_tokens(&self) -> Vec<u64> {
         self.listed_tokens(|lease| !lease.reporting)
     }
 
@@ -93,7 +93,7 @@ impl LeaseSet {
     }
 
     /// Marks a lease as reporting, which frees its slot.
-    pub fn reports(&mut self, token: u64) {
+    pub fn mark_reporting(&mut self, token: u64) {
         if let Some(lease) = self.leases.get_mut(&token) {
             lease.reporting = true;
         }
@@ -139,9 +139,9 @@ mod tests {
         let mut held = LeaseSet::new(2);
         assert!(matches!(held.admit(7, "a"), Admission::Run(_)));
         assert!(matches!(held.admit(7, "a"), Admission::Known));
-        assert_eq!((held.tokens(), held.free_slots()), (vec![7], 1));
+        assert_eq!((held.running_tokens(), held.free_slots()), (vec![7], 1));
         held.release(7);
-        assert_eq!((held.tokens(), held.free_slots()), (vec![], 2));
+        assert_eq!((held.running_tokens(), held.free_slots()), (vec![], 2));
         assert!(matches!(held.admit(7, "a"), Admission::Run(_)));
     }
 
@@ -152,7 +152,7 @@ mod tests {
         assert_eq!(held.take_back(1), Some("a"));
         assert!(taken_back.is_cancelled());
         assert_eq!(held.take_back(1), None, "said once");
-        assert_eq!((held.tokens(), held.free_slots()), (vec![], 0));
+        assert_eq!((held.running_tokens(), held.free_slots()), (vec![], 0));
         assert!(matches!(held.admit(2, "b"), Admission::Run(_)), "delivered before it was known");
         assert!(matches!(held.admit(3, "c"), Admission::Full));
     }
@@ -161,8 +161,8 @@ mod tests {
     fn a_lease_whose_result_is_on_its_way_has_no_work_to_end() {
         let mut held = LeaseSet::new(1);
         let Admission::Run(taken_back) = held.admit(1, "a") else { panic!() };
-        held.reports(1);
-        assert_eq!((held.tokens(), held.reporting()), (vec![], vec![1]), "still held, but no work");
+        held.mark_reporting(1);
+        assert_eq!((held.running_tokens(), held.reporting()), (vec![], vec![1]), "still held, but no work");
         assert_eq!(held.free_slots(), 1);
         assert_eq!(held.take_back(1), None);
         assert!(taken_back.is_cancelled(), "the delivery ends");

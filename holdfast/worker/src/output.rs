@@ -60,7 +60,7 @@ impl HeadTail {
 
     /// Returns the kept bytes as text. Bytes that are not UTF-8 become U+FFFD. A character that lies partly in the
     /// dropped middle is left out entirely.
-    pub fn keep(&self) -> CapturedOutput {
+    pub fn captured(&self) -> CapturedOutput {
         let tail: Vec<u8> = self.tail.iter().copied().collect();
         if self.dropped_bytes == 0 {
             let whole = [self.head.as_slice(), tail.as_slice()].concat();
@@ -84,7 +84,7 @@ impl HeadTail {
 pub fn shorten(text: &str, limit_bytes: usize) -> CapturedOutput {
     let mut kept = HeadTail::new(limit_bytes);
     kept.push(text.as_bytes());
-    kept.keep()
+    kept.captured()
 }
 
 /// The bytes without an incomplete character at their end.
@@ -121,7 +121,7 @@ mod tests {
         let mut kept = HeadTail::new(10);
         kept.push(b"12345");
         kept.push(b"67890");
-        assert_eq!(kept.keep(), CapturedOutput { text: "1234567890".into(), dropped_bytes: 0 });
+        assert_eq!(kept.captured(), CapturedOutput { text: "1234567890".into(), dropped_bytes: 0 });
     }
 
     #[test]
@@ -130,7 +130,7 @@ mod tests {
         kept.push(b"head");
         kept.push(&[b'.'; 1000]);
         kept.push(b"tail");
-        let kept = kept.keep();
+        let kept = kept.captured();
         assert_eq!(kept.text, "head\n[... 1000 bytes left out ...]\ntail");
         assert_eq!(kept.dropped_bytes, 1000);
     }
@@ -139,11 +139,11 @@ mod tests {
     fn a_character_across_the_join_is_whole_and_one_in_the_cut_is_gone() {
         let mut whole = HeadTail::new(6);
         whole.push("aaäbb".as_bytes());
-        assert_eq!(whole.keep().text, "aaäbb");
+        assert_eq!(whole.captured().text, "aaäbb");
 
         let mut cut = HeadTail::new(6);
         cut.push("aaäxxxxäbb".as_bytes());
-        let cut = cut.keep();
+        let cut = cut.captured();
         assert_eq!(cut.text, "aa\n[... 8 bytes left out ...]\nbb");
         assert_eq!(cut.dropped_bytes, 8);
     }
@@ -152,7 +152,7 @@ mod tests {
     fn bytes_that_are_not_text_do_not_fail() {
         let mut kept = HeadTail::new(100);
         kept.push(b"a\xff\xfeb\0");
-        assert_eq!(kept.keep().text, "a\u{fffd}\u{fffd}b\0");
+        assert_eq!(kept.captured().text, "a\u{fffd}\u{fffd}b\0");
     }
 
     proptest! {

@@ -186,8 +186,8 @@ pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
         let _ = tokio::time::timeout(Duration::from_millis(200), pipes_closed).await;
     }
 
-    let out = stdout.kept.lock().keep();
-    let err = stderr.kept.lock().keep();
+    let out = stdout.kept.lock().captured();
+    let err = stderr.kept.lock().captured();
     ran.dropped_bytes = out.dropped_bytes + err.dropped_bytes;
     ran.stdout = out.text;
     ran.stderr = err.text;
@@ -262,7 +262,7 @@ fn cannot_start(spec: &Spec, error: &io::Error) -> String {
     // Check the folder only if the task has no namespace, because the worker does not see a namespace's files.
     let own_cwd = if spec.namespace.is_none() { spec.cwd.as_deref() } else { None };
     let missing = own_cwd.map(Path::new).filter(|cwd| !cwd.join(".").is_dir());
-    if let Some(why) = missing.and_then(closed) {
+    if let Some(why) = missing.and_then(why_folder_is_unusable) {
         return why;
     }
 
@@ -301,7 +301,7 @@ fn explain_too_long(spec: &Spec) -> String {
 }
 
 /// Returns why `folder` can't be a working directory on this worker, or `None` if it can.
-pub(super) fn closed(folder: &Path) -> Option<String> {
+pub(super) fn why_folder_is_unusable(folder: &Path) -> Option<String> {
     let at = folder.display();
     // Looking up `.` inside the folder also checks the permission to enter it.
     let Err(error) = std::fs::metadata(folder.join(".")) else {

@@ -76,7 +76,7 @@ impl PausedRunner {
 
 impl Remains {
     /// The remains of a run. They are released when no batch of it has been here for `linger_seconds`.
-    pub fn of_run(self: &Arc<Self>, name: &str, linger_seconds: u64) -> Arc<RunRemains> {
+    pub fn find_or_create(self: &Arc<Self>, name: &str, linger_seconds: u64) -> Arc<RunRemains> {
         let mut runs = self.runs.lock();
         if let Some(run) = runs.get(name) {
             return Arc::clone(run);
@@ -148,7 +148,7 @@ impl Remains {
 
     /// Ends a runner if it still waits, and returns its final report. Returns `None` if the runner is unknown or has
     /// left no report.
-    pub async fn end(&self, id: u64) -> Option<BatchReport> {
+    pub async fn end_runner(&self, id: u64) -> Option<BatchReport> {
         let paused = self.runs.lock().values().find_map(|run| run.paused.lock().get(&id).cloned())?;
         paused.end().await;
         paused.report.lock().clone()
@@ -185,7 +185,7 @@ impl Remains {
 impl RunRemains {
     /// Keeps `leftovers` until the run is released, or kills them if the run already has [`MAX_LEFTOVERS`]. Returns
     /// whether the run has any leftovers.
-    pub fn keep(&self, leftovers: Option<Leftovers>) -> bool {
+    pub fn keep_leftovers(&self, leftovers: Option<Leftovers>) -> bool {
         let mut kept = self.leftovers.lock();
         if kept.len() < MAX_LEFTOVERS {
             kept.extend(leftovers);
@@ -214,7 +214,7 @@ impl RunRemains {
             let _ = tokio::time::timeout(IDLE_LIMIT, paused.stop_waiting.cancelled()).await;
             let Some(process) = paused.process.lock().take() else { return };
             if let Some(turn) = process.end().await {
-                run.keep(turn.leftovers);
+                run.keep_leftovers(turn.leftovers);
                 *paused.report.lock() = Some(turn.report);
             }
         });

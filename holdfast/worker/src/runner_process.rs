@@ -93,7 +93,7 @@ impl RunnerProcess {
         id: Option<u64>,
     ) -> io::Result<RunnerProcess> {
         let pipes = if id.is_some() { Some(make_pipes(folder.path())?) } else { None };
-        let started_at = project_files::now();
+        let started_at = project_files::file_clock_now();
         let guard = Arc::clone(&worker.guard);
         let printed_bytes = Arc::clone(&spec.printed_bytes);
         let stop = Stop { kill: worker.shutdown.kill.clone(), ..Stop::default() };

@@ -164,7 +164,7 @@ impl Session {
             let tests = self.state.task_activities();
             let body = {
                 let leases = self.state.leases.lock();
-                let tokens = leases.tokens().into_iter().chain(leases.reporting()).collect();
+                let tokens = leases.running_tokens().into_iter().chain(leases.reporting()).collect();
                 Heartbeat { instance: Some(self.registration.instance.clone()), tokens, tests }
             };
 
@@ -287,7 +287,7 @@ impl Session {
                 instance: Some(self.registration.instance.clone()),
                 slots: u32::try_from(leases.free_slots()).unwrap_or(u32::MAX),
                 wait_ms: u64::try_from(wait.as_millis()).unwrap_or(0),
-                tokens: leases.tokens(),
+                tokens: leases.running_tokens(),
                 reporting: leases.reporting(),
             }
         };

@@ -111,17 +111,17 @@ impl WorkerState {
     }
 
     /// Records that [`Shutdown::kill`] interrupted a task, or the delivery of its result.
-    pub fn left_unfinished(&self, token: u64, task_id: &str) {
+    pub fn record_unfinished(&self, token: u64, task_id: &str) {
         self.unfinished.lock().insert(token, task_id.to_owned());
     }
 
     /// Marks a lease as reporting: its task has ended, and its result is on its way.
-    pub fn reports(&self, token: u64) {
-        self.leases.lock().reports(token);
+    pub fn mark_reporting(&self, token: u64) {
+        self.leases.lock().mark_reporting(token);
     }
 
     /// Records that a batch is running, until [`Self::batch_ended`] is called.
-    pub fn batch_runs(&self, token: u64, batch: RunningBatch) {
+    pub fn record_running_batch(&self, token: u64, batch: RunningBatch) {
         self.batches.lock().insert(token, batch);
     }
 

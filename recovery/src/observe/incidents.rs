@@ -96,7 +96,7 @@ pub(super) fn note_shutdown(detector: &mut Detector, process: &ProcessState) {
 /// Splits the findings into two lists: those that get a plan, and the *notices*, which only go into the ledger.
 ///
 /// A daemon can judge neither the clients' path nor whether any daemon runs, so it drops those findings.
-pub fn sort_out(mut findings: Vec<Finding>) -> (Vec<Finding>, Vec<Finding>) {
+pub fn split_off_notices(mut findings: Vec<Finding>) -> (Vec<Finding>, Vec<Finding>) {
     use Cause::*;
     // Drop findings that are only informational. Keep a refused token, because it may explain a serious incident.
     findings.retain(|found| found.severity > Severity::Info || found.is_refusal());

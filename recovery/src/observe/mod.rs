@@ -121,7 +121,7 @@ impl Observer {
             ..Input::default()
         };
         let (mut view, findings) = self.detector.detect(&input);
-        let (findings, notices) = incidents::sort_out(findings);
+        let (findings, notices) = incidents::split_off_notices(findings);
 
         let times = input.reports.iter().filter_map(|answer| Some(answer.outcome.as_ref().ok()?.now));
         let skews = times.map(|time| time.duration_since(clock.now())).collect();

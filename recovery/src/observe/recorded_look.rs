@@ -1,6 +1,6 @@
 //! PURE. The input of one observation, without the detectors' findings, so that a test can replay it.
 
-use crate::observe::incidents::{note_shutdown, sort_out};
+use crate::observe::incidents::{note_shutdown, split_off_notices};
 use crate::observe::observation::{HostView, NodeView, Observation, ProcessState};
 use jiff::SignedDuration;
 use serde::{Deserialize, Serialize};
@@ -56,7 +56,7 @@ impl RecordedLook {
         view.own_last_words = last_words;
         // An old recording may lack fields of the verdict, which `released::verdict` fills in.
         let monitor = monitor.map(|verdict| released::verdict(verdict, &view.statements(), view.at));
-        let (findings, notices) = sort_out(findings);
+        let (findings, notices) = split_off_notices(findings);
 
         nodes.values().for_each(|node| note_shutdown(detector, &node.process));
         let nodes = nodes.into_iter().filter_map(|(id, RecordedNode { failure, process, startable })| {

@@ -6,7 +6,7 @@ use api::last_words::{DiskFault, DiskState, Exit, LastWords};
 use jiff::Timestamp;
 use recovery::act::outbox::Alert;
 use recovery::decide::Round;
-use recovery::observe::incidents::sort_out;
+use recovery::observe::incidents::split_off_notices;
 use recovery::observe::observation::{NodeView, Observation};
 use recovery::status::PublishedStatus;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ impl Pager {
     /// The alerts that ask for an operator after five seconds of this.
     fn watch(&mut self, nodes: [NodeView; 3], causes: &[(Cause, &str)]) -> Vec<Alert> {
         let (findings, notices) =
-            sort_out(causes.iter().map(|(cause, node)| found(*cause, &[node])).collect());
+            split_off_notices(causes.iter().map(|(cause, node)| found(*cause, &[node])).collect());
         let (mut seen, mut alerts) = (Observation { findings, notices, ..look(0, nodes) }, Vec::new());
         for _ in 0..5 {
             self.second += 1;

@@ -22,7 +22,7 @@ impl World {
         let Some(running) = sender.running.as_ref().filter(|_| sender.boots == packet.from_boot) else {
             return !sender.is_copy;
         };
-        let (standing, end) = (running.replica.standing(), running.replica.log_end());
+        let (standing, end) = (running.replica.status(), running.replica.log_end());
         let boot = (sender.boots - sender.forgotten_boots, sender.boots);
         let arrival = Arrival {
             boot,

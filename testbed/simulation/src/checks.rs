@@ -151,7 +151,7 @@ impl World {
     pub fn check_turn(&mut self, at: usize, turn: &Turn) {
         let id = self.nodes[at].id;
         let Some(running) = &self.nodes[at].running else { return };
-        let standing = running.replica.standing();
+        let standing = running.replica.status();
         turn.apply.iter().for_each(|c| self.truth.commit(&c.entry, standing.term));
         if standing.role != StateRole::Leader || self.truth.may_fork {
             return;
@@ -194,7 +194,7 @@ impl World {
         // What a state that diverged makes of an entry says nothing of the others.
         let sound = !self.is_diverged(at) && !self.truth.may_fork;
         let Some(running) = &mut self.nodes[at].running else { return };
-        self.truth.commit(&entry, running.replica.standing().term);
+        self.truth.commit(&entry, running.replica.status().term);
         let machine = &mut running.machine;
         let mut replies = Vec::new();
         let mut commands = Vec::new();

@@ -145,7 +145,7 @@ impl World {
     pub fn submit(&mut self, command: Command, tag: Tag) {
         let leads = |node: &SimNode| {
             let running = node.running.as_ref().filter(|_| node.paused_until <= self.now);
-            running.is_some_and(|running| running.replica.standing().role == StateRole::Leader)
+            running.is_some_and(|running| running.replica.status().role == StateRole::Leader)
         };
         let Some(at) = self.nodes.iter().position(leads) else { return };
         let (id, (mono_ms, wall_ms)) = (self.nodes[at].id, self.clocks(at));

@@ -52,7 +52,7 @@ impl World {
         }
         let at = self.random.below(self.nodes.len() as u64) as usize;
         let Some(running) = &self.nodes[at].running else { return };
-        let leads = running.replica.standing().role == StateRole::Leader;
+        let leads = running.replica.status().role == StateRole::Leader;
         if !leads || running.replica.change_pending() {
             return;
         }
@@ -76,7 +76,7 @@ impl World {
         let own = self.nodes[at].id;
         let running = self.nodes[at].running.as_ref()?;
         let conf = running.replica.conf_state();
-        let last = running.replica.standing().last;
+        let last = running.replica.status().last;
         let caught_up: BTreeSet<u64> = running
             .replica
             .progress()

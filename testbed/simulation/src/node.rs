@@ -129,7 +129,7 @@ impl SimNode {
     }
 
     pub fn suspect(&self) -> bool {
-        self.torn || self.running.as_ref().is_some_and(|r| r.replica.standing().suspect)
+        self.torn || self.running.as_ref().is_some_and(|r| r.replica.status().suspect)
     }
 
     /// Whether its log may not tell what was acknowledged.
@@ -261,7 +261,7 @@ impl World {
         let node = &mut self.nodes[at];
         let left = node.disk.end(end, forget);
         (0..left.lost).for_each(|_| self.faults.count("unsynced record lost"));
-        node.torn = running.replica.standing().suspect || left.torn;
+        node.torn = running.replica.status().suspect || left.torn;
         if left.torn {
             self.faults.count("unsynced record torn");
         } else if damage && node.disk.damage_last_record() {

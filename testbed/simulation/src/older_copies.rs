@@ -146,7 +146,7 @@ impl World {
             .nodes
             .iter()
             .enumerate()
-            .filter_map(|(at, node)| Some((at, node.running.as_ref()?.replica.standing())));
+            .filter_map(|(at, node)| Some((at, node.running.as_ref()?.replica.status())));
         let leaders =
             standings.filter(|(_, standing)| standing.role == StateRole::Leader && standing.leader_ready);
         leaders.max_by_key(|(_, standing)| standing.term).map(|(at, _)| at)

@@ -46,7 +46,7 @@ impl World {
 
     /// The position and the term of the node that leads the newest term.
     fn newest_leader(&self) -> Option<(usize, u64)> {
-        let status = self.nodes.iter().map(|node| node.running.as_ref().map(|r| r.replica.standing()));
+        let status = self.nodes.iter().map(|node| node.running.as_ref().map(|r| r.replica.status()));
         let leading = status.enumerate().filter_map(|(at, status)| Some((at, status?)));
         let leading = leading.filter(|(_, status)| status.role == StateRole::Leader);
         leading.map(|(at, status)| (at, status.term)).max_by_key(|(_, term)| *term)
@@ -56,7 +56,7 @@ impl World {
     fn follows(&self, at: usize, leader: usize) -> bool {
         let (node, leader) = (&self.nodes[at], self.nodes[leader].id);
         self.network.down_until.get(&(leader, node.id)).is_none_or(|until| *until <= self.now)
-            && node.running.as_ref().is_some_and(|running| running.replica.standing().leader == leader)
+            && node.running.as_ref().is_some_and(|running| running.replica.status().leader == leader)
     }
 }
 

@@ -213,7 +213,7 @@ impl World {
         let mut first = None;
         for node in &self.nodes {
             let Some(running) = &node.running else { return Some(format!("node {} is down", node.id)) };
-            let standing = running.replica.standing();
+            let standing = running.replica.status();
             if node.damaged {
                 return Some(format!("node {} votes, and knows that its log is damaged", node.id));
             }
@@ -237,7 +237,7 @@ impl World {
             Some(running) => format!(
                 "node {}: {:?}, applied {}, progress {:?}",
                 node.id,
-                running.replica.standing(),
+                running.replica.status(),
                 running.machine.applied_index(),
                 running.replica.progress()
             ),

@@ -44,7 +44,7 @@ fn everything_is_scraped_every_rule_works_and_every_dashboard_has_something_to_s
             let url = format!("http://127.0.0.1:{port}/");
             assert!(whole.printed().contains(&url), "{url} was not printed:\n{}", whole.printed());
         }
-        let working = prometheus.working().await.unwrap();
+        let working = prometheus.health().await.unwrap();
         assert!(working.faults.is_empty(), "{:?}", working.faults);
         assert_eq!(working.targets_up, target_count(&layout, true));
 

@@ -197,7 +197,7 @@ mod tests {
     #[test]
     fn a_leader_that_commits_its_own_removal_steps_down() {
         let mut replica = leader();
-        assert_eq!(replica.standing().role, StateRole::Leader);
+        assert_eq!(replica.status().role, StateRole::Leader);
         let change = MemberChange { steps: vec![MemberStep::Remove(2)], ..MemberChange::default() };
         replica.change_members(&change.to_raft(), 1, 7).unwrap();
         let removal = replica.turn().writes.last().unwrap().number;
@@ -212,10 +212,10 @@ mod tests {
         let told = turn.send.iter().filter(|m| m.get_msg_type() == MessageType::MsgAppend && m.commit == 2);
         assert_eq!(told.count(), 2, "the others are told");
         assert_eq!(turn.apply.last().unwrap().conf.as_ref().unwrap().state.voters, [1, 3]);
-        assert_eq!(replica.standing().role, StateRole::Follower);
+        assert_eq!(replica.status().role, StateRole::Follower);
         replica.on_durable(later);
         persist(&mut replica);
-        assert_eq!(replica.standing().place, Place::None);
+        assert_eq!(replica.status().place, Place::None);
     }
 
     #[test]

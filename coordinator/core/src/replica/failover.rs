@@ -139,13 +139,13 @@ mod tests {
     #[test]
     fn a_follower_that_alone_is_refused_deposes_no_leader() {
         let mut group = Group::led_by_1();
-        let term = group.replicas[0].standing().term;
+        let term = group.replicas[0].status().term;
         for _ in 0..100 {
             group.replicas[1].on_connection_refused(1, true);
             group.replicas[2].on_connection_refused(2, true);
             group.leaders_after(1);
         }
         assert_eq!(group.leaders_after(10), [1; 4]);
-        assert!(group.replicas.iter().all(|replica| replica.standing().term == term));
+        assert!(group.replicas.iter().all(|replica| replica.status().term == term));
     }
 }

@@ -122,6 +122,6 @@ impl Group {
                 }
             }
         }
-        self.replicas.iter().map(|replica| replica.standing().leader).collect()
+        self.replicas.iter().map(|replica| replica.status().leader).collect()
     }
 }

@@ -345,7 +345,7 @@ mod tests {
             let mut message = append(3, (4, 2), &[3]);
             with_terms(1, &[1, 1, 2, 2], 0).add_previous_hash(&mut message);
             replica.step(message);
-            assert_eq!((replica.standing().last, replica.disputed_peers().count()), (last, disputed));
+            assert_eq!((replica.status().last, replica.disputed_peers().count()), (last, disputed));
         }
     }
 

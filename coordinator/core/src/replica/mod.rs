@@ -527,7 +527,7 @@ impl<O: OlderEntries> Replica<O> {
     }
 
     /// Role, term and indexes.
-    pub fn standing(&self) -> ReplicaStatus {
+    pub fn status(&self) -> ReplicaStatus {
         let raft = &self.raw.raft;
         let (first, _) = self.raw.store().bounds();
         let leading = raft.state == StateRole::Leader;
@@ -547,7 +547,7 @@ impl<O: OlderEntries> Replica<O> {
     }
 
     /// Index and term of the last entry known to be committed, for peers. It may read the log on disk, so it is
-    /// kept out of [`Replica::standing`], which is called several times per turn.
+    /// kept out of [`Replica::status`], which is called several times per turn.
     pub fn committed(&self) -> LogPosition {
         let log = &self.raw.raft.raft_log;
         LogPosition { index: log.committed, term: log.term(log.committed).unwrap_or(0) }

@@ -280,7 +280,7 @@ mod tests {
         let mut all: Vec<_> = (1..=3).map(member).collect();
         all[0].campaign();
         (0..5).for_each(|_| round(&mut all, &[1, 2, 3]));
-        assert!(all[0].standing().leader_ready);
+        assert!(all[0].status().leader_ready);
         all
     }
 
@@ -339,8 +339,8 @@ mod tests {
         let mut all = cluster();
         all[0].set_damaged(true);
         (0..20).for_each(|_| round(&mut all, &[1, 2, 3]));
-        assert_ne!(all[0].standing().role, StateRole::Leader);
-        assert!(all[1].standing().role == StateRole::Leader || all[2].standing().role == StateRole::Leader);
+        assert_ne!(all[0].status().role, StateRole::Leader);
+        assert!(all[1].status().role == StateRole::Leader || all[2].status().role == StateRole::Leader);
         assert!(all[0].is_released());
     }
 
@@ -368,10 +368,10 @@ mod tests {
     fn leadership_that_is_handed_to_a_damaged_member_is_not_taken() {
         let mut all = cluster();
         all[2].set_damaged(true);
-        let term = all[2].standing().term;
+        let term = all[2].status().term;
         let msg_type = MessageType::MsgTimeoutNow;
         all[2].step(Message { msg_type, from: 1, to: 3, term, ..Message::default() });
-        assert_eq!(all[2].standing().role, StateRole::Follower);
+        assert_eq!(all[2].status().role, StateRole::Follower);
     }
 
     #[test]
@@ -386,7 +386,7 @@ mod tests {
         alone.set_damaged(true);
         (0..VALID_TICKS).for_each(|_| alone.tick());
         settle(&mut alone);
-        assert!(!alone.is_released() && alone.standing().role == StateRole::Leader);
+        assert!(!alone.is_released() && alone.status().role == StateRole::Leader);
         assert_eq!(alone.release_obstacle(), Some(ReleaseObstacle::TooFewVoters));
     }
 
@@ -403,10 +403,10 @@ mod tests {
             alone.step(Message { msg_type, from: 2, to: 1, term: 5, ..Message::default() });
         }
         (0..100).for_each(|_| alone.tick());
-        assert_eq!(alone.standing().role, StateRole::Follower);
+        assert_eq!(alone.status().role, StateRole::Follower);
         unwritten.iter().for_each(|write| alone.on_durable(write.number));
         settle(&mut alone);
         (0..100).for_each(|_| alone.tick());
-        assert_eq!(alone.standing().role, StateRole::Leader);
+        assert_eq!(alone.status().role, StateRole::Leader);
     }
 }

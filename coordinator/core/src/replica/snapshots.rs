@@ -160,6 +160,6 @@ mod tests {
             settle(&mut peer).into_iter().for_each(|message| leader.step(message));
             sent
         });
-        assert!(sent && leader.standing().role == StateRole::Leader);
+        assert!(sent && leader.status().role == StateRole::Leader);
     }
 }

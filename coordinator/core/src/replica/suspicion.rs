@@ -379,7 +379,7 @@ mod tests {
             ..Message::default()
         };
         leader.step(took);
-        assert_eq!(leader.standing().role, StateRole::Leader);
+        assert_eq!(leader.status().role, StateRole::Leader);
         assert_eq!(leader.progress().iter().find(|(id, _)| *id == 3), Some(&(3, 5)));
         leader.meet_suspect(3, 4, 9);
         let progress = leader.raw.raft.prs().get(3).unwrap();
@@ -503,11 +503,11 @@ mod tests {
         replica.step(from_leader(MessageType::MsgHeartbeat, 2));
         replica.meet_leader(1, 2, 4);
         applied(&mut replica);
-        assert!(replica.standing().suspect, "its end is as far, and not the leader's");
+        assert!(replica.status().suspect, "its end is as far, and not the leader's");
         replica.step(append());
-        assert!(replica.standing().suspect, "the entries are not durable");
+        assert!(replica.status().suspect, "the entries are not durable");
         applied(&mut replica);
-        assert!(!replica.standing().suspect);
+        assert!(!replica.status().suspect);
     }
 
     #[test]

@@ -394,7 +394,7 @@ impl<O: OlderEntries> Driver<O> {
                 self.telemetry.entry_commands(waiters.len() as u64);
                 waiting.proposals.insert(tag, (waiters, since));
                 if !traced_commands.is_empty() {
-                    waiting.traced.proposed(self.replica.standing().last, traced_commands, since);
+                    waiting.traced.proposed(self.replica.status().last, traced_commands, since);
                 }
                 waiting.gather_until = Instant::now() + GATHER_TIME;
             }
@@ -413,7 +413,7 @@ impl<O: OlderEntries> Driver<O> {
 
     /// Checks an order at the last moment: it may have waited in the inbox while this process was frozen.
     fn check_order(&self, conditions: Option<OrderConditions>) -> Result<(), NodeError> {
-        conditions.map_or(Ok(()), |conditions| conditions.check(self.replica.standing().term))
+        conditions.map_or(Ok(()), |conditions| conditions.check(self.replica.status().term))
     }
 
     /// Proposes a change of the membership. `looked_at` is the applied index at which the caller read the members.
@@ -543,7 +543,7 @@ impl<O: OlderEntries> Driver<O> {
 
     /// Publishes the replica's status to the metrics, the traces and the rest of the node.
     fn publish(&mut self, waiting: &mut DriverState) {
-        let standing = self.replica.standing();
+        let standing = self.replica.status();
         for _ in waiting.elections..self.replica.elections() {
             self.telemetry.election();
         }

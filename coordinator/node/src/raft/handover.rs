@@ -87,7 +87,7 @@ impl<O: OlderEntries> Driver<O> {
         (waiting.trouble, waiting.condition) = self.fitness.assess();
         let trouble = waiting.trouble;
 
-        if self.replica.standing().role != StateRole::Leader {
+        if self.replica.status().role != StateRole::Leader {
             self.fitness.capacity.set_cluster_full(false);
             if std::mem::take(&mut waiting.handing_over) {
                 self.fitness.stall.handed_over(waiting.origin.elapsed());
@@ -225,7 +225,7 @@ impl<O: OlderEntries> Driver<O> {
         let any_willing_member = || self.replica.best_transferee(|id| accepts_leadership(pulse(id)));
         match to.or_else(|| self.successor(waiting, accept_short_memory)).or_else(any_willing_member) {
             Some(target) => self.replica.transfer_to(target).map_err(NodeError::from),
-            None if self.replica.standing().role != StateRole::Leader => Err(NodeError::NotLeader),
+            None if self.replica.status().role != StateRole::Leader => Err(NodeError::NotLeader),
             None => Err(NodeError::NoSuccessor("no other voter has responded recently".into())),
         }
     }

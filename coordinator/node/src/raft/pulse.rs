@@ -73,7 +73,7 @@ pub struct Condition {
 impl Pulse {
     /// The part of a pulse that the replica knows.
     pub(crate) fn of<O: OlderEntries>(replica: &Replica<O>) -> Pulse {
-        let standing = replica.standing();
+        let standing = replica.status();
         let end = replica.log_end();
         let committed = replica.committed();
 

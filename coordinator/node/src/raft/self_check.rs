@@ -96,7 +96,7 @@ impl<O: OlderEntries> Driver<O> {
         check.isolated = isolated;
 
         // Only a leader probes. It begins a new probe if it has none, or if the last one is complete.
-        let standing = self.replica.standing();
+        let standing = self.replica.status();
         if standing.role != raft::StateRole::Leader {
             check.probe = None;
         } else {

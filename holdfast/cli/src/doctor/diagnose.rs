@@ -357,7 +357,7 @@ fn check_maintenance(status: &Status) -> Option<Complaint> {
         return None;
     }
 
-    let since = crate::maintenance::since(&status.maintenance);
+    let since = crate::maintenance::describe_since_and_by(&status.maintenance);
     let what = format!("maintenance is on{since}: no new tasks are accepted or assigned");
     Some(new_complaint(Severity::Warning, &[], what, "to end it, run `holdfast maintenance disable`"))
 }

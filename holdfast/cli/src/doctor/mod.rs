@@ -150,7 +150,8 @@ impl DoctorCommand {
         let mut round = observe(&self.cluster, addresses.clone(), cluster_id, WATCH_LIMIT).await?;
         let cluster_ids = round.view.cluster_ids.clone();
 
-        let monitor_verdict = self.verdict.ask(&cluster_ids, &addresses, self.cluster.ca.as_deref()).await;
+        let monitor_verdict =
+            self.verdict.ask_for_verdict(&cluster_ids, &addresses, self.cluster.ca.as_deref()).await;
         let monitor = match &monitor_verdict {
             Ok(_) => Ok(self.verdict.monitor(self.cluster.ca.clone())),
             Err(why) => Err(why.clone()),
@@ -228,7 +229,7 @@ impl Examination {
         let mut text = format!("{answered} of {} nodes respond{all_clear}\n", nodes.len());
 
         text.push_str(&(sourced_verdict.headline(palette) + "\n"));
-        let remarks = [sourced_verdict.next_step_unless_given(), sourced_verdict.origin()];
+        let remarks = [sourced_verdict.next_step_unless_given(), sourced_verdict.source_line()];
         text.extend(remarks.iter().flatten().map(|line| print::visible(line) + "\n"));
 
         for complaint in complaints {

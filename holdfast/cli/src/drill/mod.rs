@@ -147,7 +147,7 @@ impl Cluster {
     /// Asks the leader for the members, and checks which of them answer.
     async fn find(args: ClusterArgs) -> Result<Cluster, CliError> {
         let client = args.client()?;
-        let members = crate::members::of_leader(&client).await.map_err(refused)?.members;
+        let members = crate::members::fetch_from_leader(&client).await.map_err(refused)?.members;
         let status: api::cluster::Status = client.get("/api/status").await.map_err(refused)?;
         let cluster_id = status.cluster_id.unwrap_or_default();
 

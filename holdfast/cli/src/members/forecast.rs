@@ -3,7 +3,7 @@
 //! The checks here repeat those that the leader makes. The test `dry_runs` compares the two.
 //! A *roll call* asks every node for its status.
 
-use super::of_leader;
+use super::fetch_from_leader;
 use crate::CliError;
 use crate::dry_run::Forecast;
 use crate::outage::Outage;
@@ -52,7 +52,7 @@ enum Readiness {
 
 /// Checks that the user may change the members, that there is a leader, and that no other change is in progress.
 async fn check_readiness(client: &Client) -> Result<Readiness, CliError> {
-    let roll_call = RollCall::take(client, ANSWER_LIMIT).await.answered()?;
+    let roll_call = RollCall::take(client, ANSWER_LIMIT).await.require_an_answer()?;
     if let Some(refusal) = Forecast::refusal_for_role(client, &[Role::Admin]).await? {
         return Ok(Readiness::Blocked(refusal));
     }
@@ -61,7 +61,7 @@ async fn check_readiness(client: &Client) -> Result<Readiness, CliError> {
         return Ok(Readiness::Blocked(Forecast::Refused(why)));
     }
 
-    let members = of_leader(client).await?;
+    let members = fetch_from_leader(client).await?;
     if members.joint {
         let why = "another change of the members is in progress".to_owned();
         return Ok(Readiness::Blocked(Forecast::Unknown(why)));

@@ -10,7 +10,7 @@
 use super::ssh::{HostError, Remote};
 use super::survey::survey;
 use super::{check, install, rotate, shell_path, summary, wait_until};
-use crate::members::of_leader;
+use crate::members::fetch_from_leader;
 use crate::rolling_restart::has_caught_up;
 use crate::{CliError, print};
 use api::cluster::{Member, MemberChanged, Members, Role, Status};
@@ -144,7 +144,7 @@ impl SiteRun {
             }
         }
 
-        let members = members_after_election(async || of_leader(&client).await).await;
+        let members = members_after_election(async || fetch_from_leader(&client).await).await;
         if !members.is_empty() {
             let revoked = revoked_tokens(&client).await?;
             self.site.refresh(&revoked, tokens::now_s())?;
@@ -408,7 +408,7 @@ async fn revoked_tokens(client: &Client) -> Result<BTreeSet<String>, ClientError
 
 /// Returns the members. Fails if they have no leader.
 async fn members_with_leader(client: &Client) -> Result<Vec<Member>, String> {
-    let members = of_leader(client).await.map_err(|e| e.to_string())?.members;
+    let members = fetch_from_leader(client).await.map_err(|e| e.to_string())?.members;
     if members.iter().any(|member| member.leader) { Ok(members) } else { Err("there is no leader".into()) }
 }
 

@@ -94,7 +94,7 @@ pub fn print_advice(folder: &Path, site: &Site) {
     }
 
     // Each kind of alert that has no receiver comes with the key that would set one.
-    for (kind, key) in site.receivers.unheard(site.description.prometheus) {
+    for (kind, key) in site.receivers.alerts_without_receiver(site.description.prometheus) {
         print::out(&format!(
             "warning: {kind} reach nobody. Set `{key}` in {}.",
             shell_path(&folder.join("receivers.json"))

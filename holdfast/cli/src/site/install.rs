@@ -8,7 +8,7 @@
 
 use super::configs::{self, Place};
 use super::{system, wait_until};
-use crate::members::of_leader;
+use crate::members::fetch_from_leader;
 use crate::print::{KEPT, WAITING};
 use crate::profile::Profile;
 use crate::rolling_restart::restart_member;
@@ -370,7 +370,7 @@ impl Installer {
     async fn restart_node(&self) -> Result<(), CliError> {
         let client = host_client()?;
         let member = wait_until("the cluster can lose this node", self.limit, async || {
-            let members = of_leader(&client).await.map_err(|e| e.to_string())?.members;
+            let members = fetch_from_leader(&client).await.map_err(|e| e.to_string())?.members;
             Ok(members.into_iter().find(|member| member.node_id == self.bundle.host))
         })
         .await?;
@@ -431,7 +431,7 @@ impl Installer {
     /// Fails while this host's node is a member of the cluster.
     async fn check_node_has_left(&self) -> Result<(), CliError> {
         let host = &self.bundle.host;
-        let members = of_leader(&host_client()?).await?.members;
+        let members = fetch_from_leader(&host_client()?).await?.members;
         if members.iter().any(|member| member.node_id == *host) {
             return Err(CliError::NotSo(format!(
                 "{host} is still a member. First run `holdfast members remove {host}`"

@@ -236,7 +236,7 @@ impl SubmitCommand {
         };
         if self.fail_if_unplaceable {
             run.screen.set_activity("waiting for a worker that can run the tasks");
-            worker_needs.is_offered(client, waiting::PATIENCE).await?;
+            worker_needs.wait_for_fitting_worker(client, waiting::PATIENCE).await?;
         }
 
         run.begin_sending(&run_id, tasks, &chosen.collection_errors);
@@ -551,7 +551,7 @@ fn read_all(files: &[PathBuf]) -> Result<Vec<u8>, CliError> {
 /// Overwrites the old JUnit report when the command line of `submit` or `test` is refused.
 ///
 /// Nothing runs in that case, and CI must not take an earlier report for this run's.
-pub fn refuse(arguments: &[OsString], why: &str) {
+pub fn overwrite_report_after_usage_error(arguments: &[OsString], why: &str) {
     if !arguments.iter().any(|argument| argument == "submit" || argument == "test") {
         return;
     }

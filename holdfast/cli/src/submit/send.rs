@@ -93,7 +93,7 @@ async fn send_batch(
     let started = Instant::now();
     let time_left = || give_up_after.saturating_sub(started.elapsed());
     loop {
-        let sending = until_taken(client, "/api/tasks/batch", batch, time_left(), screen);
+        let sending = post_until_answered(client, "/api/tasks/batch", batch, time_left(), screen);
         let Some(run) = run_to_keep_open else { return sending.await };
         let answer = tokio::select! {
             answer = sending => answer,
@@ -114,7 +114,7 @@ async fn send_batch(
 }
 
 /// Repeats an idempotent request until the cluster takes or refuses it, or until `give_up_after` has passed.
-pub async fn until_taken<B: Serialize, T: DeserializeOwned>(
+pub async fn post_until_answered<B: Serialize, T: DeserializeOwned>(
     client: &Client,
     path: &str,
     body: &B,

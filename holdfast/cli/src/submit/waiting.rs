@@ -33,7 +33,7 @@ pub enum WaitReason {
 impl WorkerNeeds {
     /// Returns the monitor's headline and next step, if the cluster accepts no tasks or runs none.
     pub async fn outage(&self, client: &Client) -> Option<String> {
-        let answer = self.monitor.ask(&[], client.addresses(), None).await.ok()?;
+        let answer = self.monitor.ask_for_verdict(&[], client.addresses(), None).await.ok()?;
         let service = &answer.verdict.service;
         let is_outage = service.is_out() || service.work_stalled;
         if !is_outage {
@@ -53,7 +53,7 @@ impl WorkerNeeds {
 
         let maintenance: Maintenance = client.get("/api/maintenance").await?;
         let why = if maintenance.enabled {
-            format!("maintenance is on{}", crate::maintenance::since(&maintenance))
+            format!("maintenance is on{}", crate::maintenance::describe_since_and_by(&maintenance))
         } else {
             self.describe_fitting_workers(&workers.workers)
         };
@@ -81,7 +81,7 @@ impl WorkerNeeds {
     }
 
     /// Waits until the cluster has a worker that could take the tasks. Fails if there is none after `patience`.
-    pub async fn is_offered(&self, client: &Client, patience: Duration) -> Result<(), CliError> {
+    pub async fn wait_for_fitting_worker(&self, client: &Client, patience: Duration) -> Result<(), CliError> {
         let started = Instant::now();
         // If the cluster does not answer, sending the tasks reports that.
         while let Ok(WaitReason::Unplaceable(why)) = self.wait_reason(client).await {

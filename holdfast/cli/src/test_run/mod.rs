@@ -465,7 +465,7 @@ impl TestCommand {
     /// Finds the runner's program, as the user's shell would.
     fn program(&self, cwd: &Path) -> Result<PathBuf, CliError> {
         let name = self.runner.program();
-        program::of_shell(name, cwd, std::env::var_os("PATH").as_deref()).ok_or_else(|| {
+        program::find_as_shell(name, cwd, std::env::var_os("PATH").as_deref()).ok_or_else(|| {
             CliError::Usage(format!(
                 "{name} is neither in PATH nor in .venv or venv of this project: activate the environment that has it"
             ))
@@ -689,7 +689,7 @@ async fn end_in_cluster(record: &StartedRun, ended: RunOutcome, report: &Report)
 
     // Somebody may have cancelled the entire run before, and the cluster then keeps that first reason.
     if matches!(ended, RunOutcome::Cancelled(_)) {
-        RunOutcome::Cancelled(record.why_over().await)
+        RunOutcome::Cancelled(record.fetch_end_reason().await)
     } else {
         ended
     }

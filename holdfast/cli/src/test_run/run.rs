@@ -367,7 +367,7 @@ impl<'a> Run<'a> {
         let patience = self.patience_for_workers();
         if let Some(patience) = patience {
             self.screen.set_activity("waiting for a worker that can run the tests");
-            if let Err(error) = needs.is_offered(self.client, patience).await {
+            if let Err(error) = needs.wait_for_fitting_worker(self.client, patience).await {
                 return RunOutcome::Unknown(error.to_string());
             }
         }

@@ -18,7 +18,7 @@ struct Message {
 
 /// Returns `programs` together with the files that they may load or start. `messages` is cargo's JSON output, one
 /// message per line.
-pub fn by(programs: &[ProgramInvocation], messages: &str) -> Built {
+pub fn files_loaded_by(programs: &[ProgramInvocation], messages: &str) -> Built {
     let mut built = Built::default();
     for invocation in programs {
         built.test_programs.push(invocation.program.clone());

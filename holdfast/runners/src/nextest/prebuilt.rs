@@ -69,8 +69,8 @@ pub fn needs(request: &ListRequest) -> io::Result<Needs> {
     let platform = build["platforms"]["host"]["platform"]["triple"].as_str();
     let prebuilt = Prebuilt {
         nextest: copy_nextest(request, &target)?,
-        binaries_metadata: built::keep(&target, binaries_text.as_bytes())?,
-        cargo_metadata: built::keep(&target, &cargo_metadata(request, platform)?)?,
+        binaries_metadata: built::write_json_by_hash(&target, binaries_text.as_bytes())?,
+        cargo_metadata: built::write_json_by_hash(&target, &cargo_metadata(request, platform)?)?,
         glibc: glibc_version(),
     };
 
@@ -133,7 +133,7 @@ fn cargo_metadata(request: &ListRequest, platform: Option<&str>) -> io::Result<V
 
 /// Copies nextest into the target folder, unless the same one is there already.
 fn copy_nextest(request: &ListRequest, target: &Path) -> io::Result<PathBuf> {
-    let in_path = program::of_shell(NEXTEST, &request.cwd, std::env::var_os("PATH").as_deref());
+    let in_path = program::find_as_shell(NEXTEST, &request.cwd, std::env::var_os("PATH").as_deref());
     let original = in_path.unwrap_or_else(|| request.program.with_file_name(NEXTEST));
     let original_metadata = original.metadata()?;
     let folder = target.join(OWN_FOLDER);

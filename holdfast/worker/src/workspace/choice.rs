@@ -99,7 +99,8 @@ pub fn difference(
         (OwnFolder::Different, Some(contents)) => contents,
         (OwnFolder::NotCompared, _) => return format!("its {path} can't be compared with yours"),
         _ => {
-            return process::closed(&root.path).unwrap_or_else(|| format!("it lacks the files of {path}"))
+            return process::why_folder_is_unusable(&root.path)
+                .unwrap_or_else(|| format!("it lacks the files of {path}"))
                 + hint;
         }
     };

@@ -363,9 +363,14 @@ async fn check_own_folders_respond(request: &Request<'_>) -> Option<Result<(), S
         let folder = &summary.root.path;
         let inside = folder.join(".");
         let read_metadata = move || drop(inside.metadata());
-        let access =
-            blocked_start::look_into(worker, folder, attempt::timeout_of(task), taken_back, read_metadata)
-                .await?;
+        let access = blocked_start::read_folder_within_limit(
+            worker,
+            folder,
+            attempt::timeout_of(task),
+            taken_back,
+            read_metadata,
+        )
+        .await?;
         if access.is_err() {
             return Some(access);
         }

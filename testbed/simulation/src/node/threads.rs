@@ -186,7 +186,7 @@ impl World {
 
     fn pulse(&mut self, at: usize) {
         let Some(running) = &self.nodes[at].running else { return };
-        let standing = running.replica.standing();
+        let standing = running.replica.status();
         let pulse = Pulse {
             leads: standing.role == StateRole::Leader,
             knows_leader: standing.leader != 0,

@@ -26,7 +26,7 @@ use recovery::decide::policy::Policy;
 use recovery::decide::step::{Action, Gate, Step};
 use recovery::decide::timing::Timing;
 use recovery::decide::{Decision, Round, Tracker};
-use recovery::observe::incidents::{detector, sort_out};
+use recovery::observe::incidents::{detector, split_off_notices};
 use recovery::observe::observation::{HostView, NodeView, Observation, ProcessState, Route};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -391,7 +391,7 @@ impl World {
         let (answers, mut glimpses): (Vec<NodeReport>, Vec<Glimpse>) = look.answers.into_values().unzip();
         let input = Input { at: time(now), reports: answers, ..Input::default() };
         let (snapshot, findings) = mind.detector.detect(&input);
-        let (findings, notices) = sort_out(findings);
+        let (findings, notices) = split_off_notices(findings);
         let mut nodes = BTreeMap::new();
         for (at, answer) in input.reports.into_iter().enumerate() {
             let goodbye = snapshot.nodes.get(at).and_then(|node| node.stopped_at);

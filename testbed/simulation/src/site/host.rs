@@ -132,7 +132,7 @@ impl World {
     fn is_new_node(&self, at: usize) -> bool {
         let has_vote = self.truth.members.voters.iter().any(|id| id % INCARNATION == at as u64 + 1);
         let running = self.nodes[at].running.as_ref();
-        !has_vote && running.is_some_and(|running| running.replica.standing().place == Place::None)
+        !has_vote && running.is_some_and(|running| running.replica.status().place == Place::None)
     }
 
     /// What happens at a place where no replica runs.
@@ -220,7 +220,7 @@ impl World {
             return false;
         };
         let votes = self.truth.members.voters.contains(&node.id);
-        let knows_it = running.replica.standing().place == Place::Voter;
+        let knows_it = running.replica.status().place == Place::Voter;
         votes && knows_it && !node.suspect() && !self.site.hosts[at].stuck
     }
 
@@ -231,7 +231,7 @@ impl World {
         let Some(running) = node.running.as_ref().filter(|_| node.paused_until <= self.now) else {
             return true;
         };
-        let has_work = running.replica.standing().commit > running.machine.applied_index();
+        let has_work = running.replica.status().commit > running.machine.applied_index();
         let hangs = host.stuck && has_work;
         hangs || node.doubtful() || host.database != Database::Sound || host.short_of_disk
     }
@@ -256,7 +256,7 @@ impl World {
     fn takes_part(&self, at: usize) -> bool {
         let node = &self.nodes[at];
         let Some(running) = &node.running else { return false };
-        let standing = running.replica.standing();
+        let standing = running.replica.status();
         node.paused_until <= self.now
             && !standing.suspect
             && standing.leader != 0
@@ -311,7 +311,7 @@ impl World {
     pub fn follow_cuts(&mut self) {
         let serves = |id: u64| {
             let running = self.nodes.iter().find(|n| n.id == id).and_then(|n| n.running.as_ref());
-            running.is_some_and(|running| running.replica.standing().place != Place::None)
+            running.is_some_and(|running| running.replica.status().place != Place::None)
         };
         let is_cut = self.network.cut.iter().any(|(from, to)| serves(*from) && serves(*to));
         self.site.cut_since = is_cut.then(|| self.site.cut_since.unwrap_or(self.now));

@@ -94,7 +94,7 @@ impl World {
             leads: self.nodes[at]
                 .running
                 .as_ref()
-                .is_some_and(|running| running.replica.standing().role == raft::StateRole::Leader),
+                .is_some_and(|running| running.replica.status().role == raft::StateRole::Leader),
             answered,
             votes: (voters.contains(&self.nodes[at].id), voters.len()),
             works: self.works(at),

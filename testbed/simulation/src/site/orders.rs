@@ -276,7 +276,7 @@ impl World {
         let to = self.nodes[order.place].id;
         let mut replicas = self.nodes.iter_mut().filter_map(|node| Some(&mut node.running.as_mut()?.replica));
         match replicas
-            .find(|replica| replica.standing().role == StateRole::Leader)
+            .find(|replica| replica.status().role == StateRole::Leader)
             .map(|leader| leader.transfer_to(to))
         {
             Some(Ok(())) => done("leadership is transferred"),
@@ -288,7 +288,7 @@ impl World {
         let Some(running) = &mut self.nodes[order.place].running else {
             return failed(&order.step, "it takes no part");
         };
-        if running.replica.standing().role != StateRole::Leader {
+        if running.replica.status().role != StateRole::Leader {
             return failed(&order.step, "it does not lead");
         }
         match running.replica.best_transferee(|_| true).map(|to| running.replica.transfer_to(to)) {

@@ -150,7 +150,7 @@ impl World {
 
     fn status(&self, at: usize, running: Option<&RunningNode>) -> Status {
         let (node, host) = (&self.nodes[at], &self.site.hosts[at]);
-        let standing = running.map(|running| running.replica.standing());
+        let standing = running.map(|running| running.replica.status());
         let role = standing.as_ref().map_or(Role::Failed, |standing| match (standing.place, standing.role) {
             _ if standing.suspect => Role::Suspect,
             (Place::None, _) => Role::Joining,

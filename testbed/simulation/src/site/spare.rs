@@ -38,7 +38,7 @@ impl World {
     fn members_seen_by(&self, leader: usize) -> Vec<MemberStatus> {
         let Some(running) = &self.nodes[leader].running else { return Vec::new() };
         let (own, conf) = (self.nodes[leader].id, running.replica.conf_state());
-        let (last, progress) = (running.replica.standing().last, running.replica.progress());
+        let (last, progress) = (running.replica.status().last, running.replica.progress());
         let status = |id: &u64| {
             let node = self.nodes.iter().find(|node| node.id == *id);
             let runs = node.is_some_and(|node| node.running.is_some() && node.paused_until <= self.now);

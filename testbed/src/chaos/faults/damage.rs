@@ -2,7 +2,7 @@
 
 use crate::Error;
 pub use stack::damage::newest_log;
-use stack::damage::{flip, written};
+use stack::damage::{flip, written_length};
 use std::path::Path;
 
 /// What happens to a file that a process has open.
@@ -27,5 +27,5 @@ impl Damage {
 
 /// Cuts off the second half.
 fn cut(path: &Path) -> std::io::Result<()> {
-    std::fs::File::options().write(true).open(path)?.set_len(written(path)? / 2)
+    std::fs::File::options().write(true).open(path)?.set_len(written_length(path)? / 2)
 }

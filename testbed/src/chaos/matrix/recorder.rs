@@ -78,7 +78,7 @@ impl Recorder {
         let error = answer.as_ref().err().map(ToString::to_string);
         let mut timeline = self.timeline();
         timeline.writes.push(Write { sent_s, ended_s: now_s(), error });
-        timeline.told.hear(id, answer);
+        timeline.told.record(id, answer);
     }
 
     /// Polls monitor, daemon and nodes for as long as `tasks` lives.

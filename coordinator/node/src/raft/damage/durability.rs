@@ -97,7 +97,7 @@ impl<O: OlderEntries> Driver<O> {
         }
 
         let sets = self.replica.voter_sets();
-        let standing = self.replica.standing();
+        let standing = self.replica.status();
         let matched = self.replica.progress();
         // A lost log counts as empty, whatever its node has acknowledged.
         let intact_end = |id: u64| {

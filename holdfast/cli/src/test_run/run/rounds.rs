@@ -65,7 +65,7 @@ impl Rounds {
             processes: Processes::default(),
             due: HashSet::new(),
             joint_failures: Vec::new(),
-            run_began_at: project_files::now(),
+            run_began_at: project_files::file_clock_now(),
             changed: BTreeSet::new(),
             has_unnamed_changes: false,
             round_began_at: Instant::now(),
