@@ -58,8 +58,10 @@ fn join_names(
 /// All answers in one line. Unless the site is protected, the line names the safeguards that have the worst answer.
 pub(super) fn summary(questions: &[Question], is_protected: bool) -> String {
     if is_protected {
-        return match join_names(questions.iter().flat_map(|question| question.left_out.iter().copied()), name)
-        {
+        return match join_names(
+            questions.iter().flat_map(|question| question.left_out.iter().copied()),
+            display_name,
+        ) {
             Some(names) => format!("Protected, apart from what is left out on purpose: {names}"),
             None => "Protected: restart, alerts, backup, credentials and settings are in order".to_owned(),
         };
