@@ -136,8 +136,8 @@ impl Observer {
         self
     }
 
-    /// Sets the observer up for a brief check of a running cluster: a node that is down gets no time to start, and the
-    /// recovery daemons' incidents and limits count at once.
+    /// Sets the observer up for a command's brief check of a running cluster. A node that is down gets no time to start.
+    /// The observer adopts the recovery daemons' incidents and limits without waiting.
     pub fn of_running_cluster(self) -> Self {
         Observer { ledger: Ledger::new(Role::Command, self.detector.limits.confirmations), ..self }
     }

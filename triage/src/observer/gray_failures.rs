@@ -353,9 +353,9 @@ fn an_operator_is_needed_once_the_daemon_on_the_host_says_so() {
 fn a_first_look_takes_the_word_of_the_daemon_on_the_host_of_a_silent_node() {
     let observer = Observer::new(Limits::default(), 1.0).of_running_cluster();
     let mut site = Site { input: Input::default(), observer, nodes: 3, seconds: 100 };
-    // Its queue of connections has long been full.
     let verdict = site.watch(3, |answers| {
         check_in(answers, 3, 500, daemon_with_incident(Hung, 3));
+        // Node 3 has hung for so long that its queue of connections is full, so connecting to it times out.
         silence(answers, 3, NO_CONNECTION);
     });
     assert_eq!(summaries(&verdict), ["process not responding on node-3"]);

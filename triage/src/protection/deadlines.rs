@@ -12,9 +12,10 @@ use jiff::{SignedDuration, Timestamp};
 const NOTICE_SECONDS: f64 = 14.0 * 86_400.0;
 /// A nightly backup may be two hours late.
 const MAX_BACKUP_AGE_SECONDS: f64 = 26.0 * 3_600.0;
-/// How far in the future a backup's date may lie. It delays the report of a missing backup by that much.
+/// How far in the future a backup's date may lie, to allow for clocks that differ. Such a backup counts as recent for
+/// that much longer, so the margin must stay small.
 const MAX_BACKUP_LEAD_SECONDS: f64 = 2.0 * 3_600.0;
-/// How far apart two rounds of an observer may be.
+/// The longest time that is expected between two rounds of an observer.
 const SLOWEST_ROUND: SignedDuration = SignedDuration::from_mins(1);
 
 fn format_date(at: Timestamp) -> String {
@@ -54,11 +55,13 @@ pub(crate) fn backup(site: &Site<'_>) -> Vec<Check> {
         ];
     }
 
+    // No recent backup is known. That is not reported here in three cases:
+    // - A backup job is failing, which has its own incident.
+    // - A voter has not reported, and it may know of a newer backup.
+    // - No voter is known.
     let unknown_checks = site.unknown_checks_of_voters(Backup);
-    // A missing or old backup is not reported if a backup job is failing (that has its own incident), if a voter that
-    // may know of a newer backup has not reported, or if no voter is known.
-    let is_explained = site.checks_of(Backup).any(|check| check.answer == No);
-    if is_explained || !unknown_checks.is_empty() || site.voters().next().is_none() {
+    let is_job_failing = site.checks_of(Backup).any(|check| check.answer == No);
+    if is_job_failing || !unknown_checks.is_empty() || site.voters().next().is_none() {
         return unknown_checks;
     }
 
@@ -82,18 +85,29 @@ fn expiry_check(subject: &str, at: Timestamp, view: &ClusterView) -> Check {
         .at(at)
 }
 
-/// The expiry checks for the tokens of the monitor and of the running daemons. These tokens have their own kind of
-/// incident.
+/// The expiry checks for the tokens of the monitor and of the running daemons. They are kept apart from [`credentials`],
+/// because these tokens have their own cause of incidents, `TokenExpiring`.
 pub(crate) fn observer_token_checks(view: &ClusterView) -> Vec<Check> {
-    let monitor_expiry = if view.reporting().next().is_some() { view.token_expires_at } else { None };
-    let daemon_expiries = view.live_daemons().into_iter().filter_map(|daemon| {
-        Some((format!("the recovery daemon on {}", daemon.host), view.state_of(daemon)?.token_expires_at?))
-    });
-    let tokens = monitor_expiry.map(|at| ("the monitor".to_owned(), at)).into_iter().chain(daemon_expiries);
-    let remedy = Cause::TokenExpiring.instruction();
-    tokens
-        .map(|(owner, at)| expiry_check(&format!("the token of {owner}"), at, view).remedy(remedy))
-        .collect()
+    let token_check = |owner: &str, expires_at: Timestamp| {
+        let subject = format!("the token of {owner}");
+        expiry_check(&subject, expires_at, view).remedy(Cause::TokenExpiring.instruction())
+    };
+    let mut checks = Vec::new();
+
+    // The monitor's token is checked only while some node reports. Once that token has expired, every node refuses it,
+    // and the refusal is an incident of its own.
+    if view.reporting().next().is_some()
+        && let Some(expires_at) = view.token_expires_at
+    {
+        checks.push(token_check("the monitor", expires_at));
+    }
+
+    for daemon in view.live_daemons() {
+        if let Some(expires_at) = view.state_of(daemon).and_then(|state| state.token_expires_at) {
+            checks.push(token_check(&format!("the recovery daemon on {}", daemon.host), expires_at));
+        }
+    }
+    checks
 }
 
 /// The check of the token that the newest backup was taken with, if that backup is recent. Nodes that served older
@@ -114,23 +128,27 @@ fn backup_token(view: &ClusterView) -> Option<&Check> {
 /// reports.
 pub(crate) fn credentials(site: &Site<'_>) -> Vec<Check> {
     let others = site.checks_of(Expiry).filter(|check| check.subject != BACKUP_TOKEN);
-    let mut stated = Vec::from_iter(others.chain(backup_token(site.view)));
+    let mut reported = Vec::from_iter(others.chain(backup_token(site.view)));
 
     // Keep the earliest expiry of each credential, and order the credentials by it.
-    stated.sort_by_key(|check| (&check.subject, check.at));
-    stated.dedup_by_key(|check| &check.subject);
-    stated.sort_by_key(|check| check.at);
+    reported.sort_by_key(|check| (&check.subject, check.at));
+    reported.dedup_by_key(|check| &check.subject);
+    reported.sort_by_key(|check| check.at);
 
     let judge = |check: &Check| match check.at {
         Some(at) => expiry_check(&check.subject, at, site.view).remedy(&check.remedy),
         None => check.clone(),
     };
-    stated.into_iter().map(judge).chain(site.unknown_checks_of_voters(Expiry)).collect()
+    reported.into_iter().map(judge).chain(site.unknown_checks_of_voters(Expiry)).collect()
 }
 
-/// Whether a certificate or token that is in use has expired around `moment`.
+/// Whether a certificate or token that is in use has expired within one round (`SLOWEST_ROUND`) before or after `moment`.
+/// The ledger asks this when a warning of an expiry vanishes, to tell an expired credential from a renewed one.
 pub(crate) fn has_credential_expired(view: &ClusterView, moment: Timestamp) -> bool {
-    let period = moment - SLOWEST_ROUND..=view.at.min(moment + SLOWEST_ROUND);
+    let earliest = moment - SLOWEST_ROUND;
+    // An expiry after the present round has not happened yet.
+    let latest = view.at.min(moment + SLOWEST_ROUND);
+    let period = earliest..=latest;
     credentials(&Site::new(view)).iter().any(|check| check.at.is_some_and(|at| period.contains(&at)))
 }
 

@@ -23,19 +23,12 @@ pub(super) fn checks(site: &Site<'_>) -> Vec<Check> {
 
     let mut checks = Vec::new();
     for safeguard in [Restart, Reboot, Prometheus] {
-        checks.extend(
-            site.voters()
-                .map(|name| omissions::escalate_if_omission(site, member_check(site, safeguard, name))),
-        );
-        let subjects = site.checks_of(safeguard).map(|check| check.subject.as_str());
-        let non_voters = BTreeSet::from_iter(subjects.filter(|subject| !site.view.is_voter(subject)));
-        let non_voter_checks =
-            non_voters.into_iter().filter_map(|subject| site.best_check(safeguard, subject));
-        // A learner or a standby node needs no daemon, so its `Restart` check is listed only if the answer is `No`.
-        checks.extend(non_voter_checks.filter(|check| safeguard != Restart || check.answer == No).cloned());
+        checks.extend(voter_checks(site, safeguard));
+        checks.extend(non_voter_checks(site, safeguard));
     }
 
-    // These checks are passed on as the programs reported them. Of `Backup` and `Agreement`, only the failed ones are.
+    // These checks are passed on as the programs reported them. For `Backup` and `Agreement`, only the failed checks are
+    // passed on, because `deadlines::backup` and `agreement` decide whether the answer is `Yes`.
     checks.extend(site.checks_of(Files).chain(site.checks_of(Monitor)).cloned());
     checks.extend(
         site.checks_of(Backup).chain(site.checks_of(Agreement)).filter(|check| check.answer == No).cloned(),
@@ -54,8 +47,25 @@ pub(super) fn checks(site: &Site<'_>) -> Vec<Check> {
     checks
 }
 
-/// The check of one safeguard for one member. If no program has reported one, the answer is `Unknown`, except that
-/// `Restart` is `NotSetUp` when no daemon can be guarding the member.
+/// One check of the safeguard for each voter. If a voter lacks a safeguard that other voters have, that is taken for a
+/// mistake, and its answer becomes `No` after a while (see `omissions`).
+fn voter_checks(site: &Site<'_>, safeguard: Safeguard) -> Vec<Check> {
+    let checks = site.voters().map(|name| member_check(site, safeguard, name));
+    checks.map(|check| omissions::escalate_if_omission(site, check)).collect()
+}
+
+/// One check of the safeguard for each node that is not a voter, if some program has reported on that node.
+fn non_voter_checks(site: &Site<'_>, safeguard: Safeguard) -> Vec<Check> {
+    let subjects = site.checks_of(safeguard).map(|check| check.subject.as_str());
+    let non_voters = BTreeSet::from_iter(subjects.filter(|subject| !site.view.is_voter(subject)));
+    let checks = non_voters.into_iter().filter_map(|subject| site.best_check(safeguard, subject));
+
+    // A learner or a standby node needs no daemon, so its `Restart` check is listed only if the answer is `No`.
+    checks.filter(|check| safeguard != Restart || check.answer == No).cloned().collect()
+}
+
+/// The check of one safeguard for one member. If no program has reported one, the answer is `Unknown`. The exception is
+/// `Restart`, which is `NotSetUp` if it is certain that no daemon guards the member.
 pub(super) fn member_check(site: &Site<'_>, safeguard: Safeguard, name: &str) -> Check {
     if let Some(check) =
         site.best_check(safeguard, name).cloned().or_else(|| site.unknown_check_of(safeguard, name))
@@ -78,8 +88,9 @@ pub(super) fn member_check(site: &Site<'_>, safeguard: Safeguard, name: &str) ->
 /// Checks the two ways in which an alert reaches a person: through Alertmanager, and from a daemon to its receivers.
 fn alert_paths(site: &Site<'_>) -> Vec<Check> {
     let mut checks = Vec::from_iter(site.checks_of(Alertmanager).cloned());
-    // Every daemon of this release reports a check of Alertmanager. So if there are daemons but no check, the answer is
-    // unknown.
+
+    // Every daemon of this release reports a check of Alertmanager. If there are daemons but no such check, the daemons
+    // have not reported on alerting at all. The answer is then unknown, for Alertmanager and for the receivers.
     let are_daemons_silent = checks.is_empty() && !site.view.daemons().is_empty();
     if are_daemons_silent {
         checks.push(Alertmanager.check("", Unknown, "no recovery daemon has said whether alerts reach it"));
@@ -88,11 +99,7 @@ fn alert_paths(site: &Site<'_>) -> Vec<Check> {
         checks.push(Alertmanager.check("", NotSetUp, evidence).remedy(START_DAEMON));
     }
 
-    let mut receivers = Vec::from_iter(site.checks_of(Receivers));
-    // Keep one check per receiver: a `No` before a `Yes` before any other, and then the newest. Daemons take turns at a
-    // shared receiver, so perhaps only one of them has tried it.
-    receivers.sort_by_key(|it| (&it.subject, it.answer != No, it.answer != Yes, std::cmp::Reverse(it.at)));
-    receivers.dedup_by_key(|it| &it.subject);
+    let receivers = one_check_per_receiver(site);
     if receivers.is_empty() && are_daemons_silent {
         checks.push(Receivers.check("", Unknown, "no recovery daemon has said where it sends alerts"));
     } else if receivers.is_empty() {
@@ -102,6 +109,21 @@ fn alert_paths(site: &Site<'_>) -> Vec<Check> {
         ));
     }
     checks.extend(receivers.into_iter().cloned());
+    checks
+}
+
+/// Picks the most telling check of each receiver. Daemons take turns at a shared receiver, so perhaps only one of them
+/// has tried it. A failed delivery is preferred, then a successful one, and among equals the newest.
+fn one_check_per_receiver<'a>(site: &Site<'a>) -> Vec<&'a Check> {
+    let preference = |check: &Check| match check.answer {
+        No => 0,
+        Yes => 1,
+        NotSetUp | Unknown => 2,
+    };
+
+    let mut checks = Vec::from_iter(site.checks_of(Receivers));
+    checks.sort_by_key(|check| (&check.subject, preference(check), std::cmp::Reverse(check.at)));
+    checks.dedup_by_key(|check| &check.subject);
     checks
 }
 
@@ -122,8 +144,10 @@ fn daemons_with_less_setup(site: &Site<'_>, safeguard: Safeguard, lack: &str, ke
     lesser.collect()
 }
 
-/// Compares the members' versions. Access rules and timers have their own detectors, and `troubles` replaces the `Yes`
-/// from here if those find a difference.
+/// Checks that the members run the same version.
+///
+/// The `Yes` also speaks of access rules and timers, which are not compared here. They have their own detectors. If one
+/// of those finds a difference, `troubles::add` replaces the `Yes` with a `No`.
 fn agreement(site: &Site<'_>) -> Vec<Check> {
     let members = site.view.reporting().filter(|(node, _)| node.takes_part());
     let versions = members.map(|(node, report)| (node.name(), "the version", &report.status.version));
@@ -145,30 +169,45 @@ fn spread(site: &Site<'_>) -> Check {
         return Spread.check("", NotSetUp, evidence).remedy("Run three voters, each on its own host.");
     }
 
-    // Group the voters by host and by zone. For a node that does not report its machine, the host in its address is
-    // used. A key is ("host", name) or ("zone", name).
-    let mut failure_domains: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
-    for node in site.voters().filter_map(|name| site.view.node(name)) {
-        let statements = node.stated.iter().flat_map(|stated| &stated.statements);
-        let mut node_checks = statements.filter(|it| it.name == node.name()).flat_map(|it| &it.checks);
-        // A node names its machine as the subject of its `Spread` check.
-        let machine = node_checks.find(|check| check.safeguard == Spread).map(|check| check.subject.as_str());
-        let host = machine.or_else(|| Some(node.address.rsplit_once(':')?.0));
-        let zone = node.report.as_ref().and_then(|report| report.config.zone.as_deref());
-        for domain in host.map(|host| ("host", host)).into_iter().chain(zone.map(|zone| ("zone", zone))) {
-            failure_domains.entry(domain).or_default().push(node.name());
-        }
-    }
-
-    if let Some(((kind, _), voters)) =
-        failure_domains.into_iter().find(|(_, voters)| voters.len() > voters_to_spare)
-    {
+    let mut domains = voters_by_failure_domain(site).into_iter();
+    if let Some((domain, voters)) = domains.find(|(_, voters)| voters.len() > voters_to_spare) {
+        let kind = domain.kind;
         let evidence = format!("{} share a {kind}, whose loss would stop the cluster", voters.join(", "));
         let remedy = format!("Move voters until no {kind} has more than {voters_to_spare}.");
         return Spread.check("", NotSetUp, evidence).remedy(remedy);
     }
 
+    // A silent voter may share a host or a zone with others without that being known.
     let silent = site.voters().find(|name| site.view.report_of(name).is_none());
     let unknown = silent.and_then(|name| site.unknown_check_of(Spread, name));
     unknown.unwrap_or_else(|| Spread.check("", Yes, "a majority would outlast the loss of any one host"))
+}
+
+/// A host or a zone. All nodes in it can be lost at once.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct FailureDomain<'a> {
+    /// "host" or "zone".
+    kind: &'static str,
+    name: &'a str,
+}
+
+/// The names of the voters on each host and in each zone.
+fn voters_by_failure_domain<'a>(site: &Site<'a>) -> BTreeMap<FailureDomain<'a>, Vec<&'a str>> {
+    let view = site.view;
+    let mut domains: BTreeMap<FailureDomain<'a>, Vec<&'a str>> = BTreeMap::new();
+    for node in site.voters().filter_map(|name| view.node(name)) {
+        // A node names its machine as the subject of its `Spread` check. Without that check, the host in the node's
+        // address is used.
+        let statements = node.stated.iter().flat_map(|stated| &stated.statements);
+        let mut node_checks = statements.filter(|it| it.name == node.name()).flat_map(|it| &it.checks);
+        let machine = node_checks.find(|check| check.safeguard == Spread).map(|check| check.subject.as_str());
+        if let Some(name) = machine.or_else(|| Some(node.address.rsplit_once(':')?.0)) {
+            domains.entry(FailureDomain { kind: "host", name }).or_default().push(node.name());
+        }
+
+        if let Some(name) = node.report.as_ref().and_then(|report| report.config.zone.as_deref()) {
+            domains.entry(FailureDomain { kind: "zone", name }).or_default().push(node.name());
+        }
+    }
+    domains
 }

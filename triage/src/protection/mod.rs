@@ -169,7 +169,8 @@ fn rank(answer: Answer) -> Option<usize> {
     Answer::ALL.iter().position(|other| *other == answer)
 }
 
-/// If `cause` is the cause of a question's own incident, the first safeguard of that question.
+/// Finds the question whose incident has this cause, and returns that question's first safeguard. `None` if no question
+/// has this cause.
 fn safeguard_of(cause: Cause) -> Option<Safeguard> {
     QUESTIONS.iter().find(|question| question.cause == Some(cause)).map(|question| question.safeguards[0])
 }
@@ -208,8 +209,8 @@ impl<'a> Site<'a> {
         })
     }
 
-    /// Whether the site has declared the safeguard as left out: at least one voter reports its `left_out`, and all that
-    /// do list the safeguard.
+    /// Whether the site has declared the safeguard as left out. Every voter that reports its `left_out` must list the
+    /// safeguard, and there must be at least one such voter.
     fn does_without(&self, safeguard: Safeguard) -> bool {
         let mut declarations =
             self.voters().filter_map(|name| self.view.node(name)?.stated.as_ref()).peekable();
@@ -237,7 +238,7 @@ impl<'a> Site<'a> {
 }
 
 impl ClusterView {
-    /// The voters that no daemon would restart, going by the daemons that report on them.
+    /// The voters that some daemon reports on, but that no daemon would restart.
     pub fn merely_watched_voters(&self) -> Vec<&str> {
         let site = Site::new(self);
         let answer = |name| site.best_check(Safeguard::Restart, name).map(|check| check.answer);

@@ -58,43 +58,55 @@ fn join_names(
 /// All answers in one line. Unless the site is protected, the line names the safeguards that have the worst answer.
 pub(super) fn summary(questions: &[Question], is_protected: bool) -> String {
     if is_protected {
-        return match join_names(
-            questions.iter().flat_map(|question| question.left_out.iter().copied()),
-            display_name,
-        ) {
+        let left_out = questions.iter().flat_map(|question| question.left_out.iter().copied());
+        return match join_names(left_out, display_name) {
             Some(names) => format!("Protected, apart from what is left out on purpose: {names}"),
             None => "Protected: restart, alerts, backup, credentials and settings are in order".to_owned(),
         };
     }
 
-    let all_checks = || questions.iter().flat_map(|question| &question.checks);
-    let has_alertmanager =
-        all_checks().any(|check| check.safeguard == Safeguard::Alertmanager && check.answer == Answer::Yes);
-
     let worst_first =
         [(Answer::No, "at risk"), (Answer::NotSetUp, "not set up"), (Answer::Unknown, "unknown")];
-    let line = worst_first.into_iter().find_map(|(answer, state)| {
-        let safeguards = all_checks().filter(|check| check.answer == answer).map(|check| check.safeguard);
-        let named = join_names(safeguards, |safeguard| match (safeguard, answer) {
-            // An Alertmanager that passes alerts on is set up. It only lacks a person or a daemon to send them to.
-            (Safeguard::Alertmanager, Answer::NotSetUp) if has_alertmanager => "a receiver in Alertmanager",
-            _ => display_name(safeguard),
-        })?;
-        Some(format!("Protection {state}: {named}"))
-    });
-    line.unwrap_or_else(|| "Protection unknown: the members have given no evidence".to_owned())
+    for (answer, state) in worst_first {
+        if let Some(named) = name_safeguards_with(answer, questions) {
+            return format!("Protection {state}: {named}");
+        }
+    }
+    "Protection unknown: the members have given no evidence".to_owned()
+}
+
+/// Lists the safeguards that have a check with this answer. Returns `None` if there are none.
+fn name_safeguards_with(answer: Answer, questions: &[Question]) -> Option<String> {
+    // If one check of Alertmanager says `Yes` and another says `NotSetUp`, Alertmanager itself works. It only lacks a
+    // person or a daemon to send alerts to.
+    let lacks_only_receiver =
+        answer == Answer::NotSetUp && has_check(questions, Safeguard::Alertmanager, Answer::Yes);
+    let name_of = |safeguard: Safeguard| match safeguard {
+        Safeguard::Alertmanager if lacks_only_receiver => "a receiver in Alertmanager",
+        _ => display_name(safeguard),
+    };
+
+    let checks = questions.iter().flat_map(|question| &question.checks);
+    let safeguards = checks.filter(|check| check.answer == answer).map(|check| check.safeguard);
+    join_names(safeguards, name_of)
+}
+
+/// Whether some check of the safeguard has this answer.
+fn has_check(questions: &[Question], safeguard: Safeguard, answer: Answer) -> bool {
+    let mut checks = questions.iter().flat_map(|question| &question.checks);
+    checks.any(|check| check.safeguard == safeguard && check.answer == answer)
 }
 
 impl Protection {
     /// A hint on how to list the missing optional safeguards under `left_out`; `None` if there are none to list.
     pub fn how_to_declare(&self) -> Option<String> {
-        let lacks = |safeguard: &Safeguard| {
-            let checks = self.questions.iter().flat_map(|question| &question.checks);
-            let has =
-                |answer| checks.clone().any(|check| (check.safeguard, check.answer) == (*safeguard, answer));
-            has(Answer::NotSetUp) && !has(Answer::No)
+        // A safeguard with a failed check is not suggested, because `left_out` would not hide that failure.
+        let is_only_missing = |safeguard: &Safeguard| {
+            has_check(&self.questions, *safeguard, Answer::NotSetUp)
+                && !has_check(&self.questions, *safeguard, Answer::No)
         };
-        let names = Vec::from_iter(Safeguard::OPTIONAL.into_iter().filter(lacks).map(Safeguard::as_str));
+        let names =
+            Vec::from_iter(Safeguard::OPTIONAL.into_iter().filter(is_only_missing).map(Safeguard::as_str));
         (!names.is_empty()).then(|| {
             format!(
                 "If you do without one on purpose, add its name to `left_out` in every node's config: {}.",
@@ -107,21 +119,12 @@ impl Protection {
 impl Question {
     /// The evidence, the worst first. What holds for several subjects is said once.
     pub fn lines(&self, now: Timestamp) -> Vec<Line> {
-        // Each group is the first check of a line, and the subjects of the other checks that say the same.
-        let mut groups: Vec<(&Check, BTreeSet<&str>)> = Vec::new();
-        for check in self.checks.iter().filter(|check| !check.evidence.is_empty()) {
-            match groups.iter_mut().find(|(first, _)| say_the_same(first, check)) {
-                Some((first, _)) if first.evidence == check.evidence => {}
-                Some((_, other_subjects)) => {
-                    other_subjects.insert(check.subject.as_str());
-                }
-                None => groups.push((check, BTreeSet::new())),
-            }
-        }
+        let groups = group_checks(&self.checks);
+        let mut lines = Vec::from_iter(
+            groups.into_iter().map(|group| build_line(group.first, group.other_subjects, now)),
+        );
 
         // Neighbouring lines with the same remedy show it once, after the last of them.
-        let mut lines =
-            Vec::from_iter(groups.into_iter().map(|(check, others)| build_line(check, others, now)));
         for next in 1..lines.len() {
             if lines[next - 1].remedy == lines[next].remedy {
                 lines[next - 1].remedy.clear();
@@ -135,6 +138,30 @@ impl Question {
         }));
         lines
     }
+}
+
+/// Checks that say the same about different subjects, and so share one line.
+struct CheckGroup<'a> {
+    /// The check whose evidence the line shows.
+    first: &'a Check,
+    other_subjects: BTreeSet<&'a str>,
+}
+
+/// Groups the checks that can share a line, keeping their order. Checks without evidence are left out.
+fn group_checks<'a>(checks: &'a [Check]) -> Vec<CheckGroup<'a>> {
+    let mut groups: Vec<CheckGroup<'a>> = Vec::new();
+    for check in checks.iter().filter(|check| !check.evidence.is_empty()) {
+        let Some(group) = groups.iter_mut().find(|group| say_the_same(group.first, check)) else {
+            groups.push(CheckGroup { first: check, other_subjects: BTreeSet::new() });
+            continue;
+        };
+
+        // A check with exactly the same evidence as the first adds nothing to the line.
+        if check.evidence != group.first.evidence {
+            group.other_subjects.insert(check.subject.as_str());
+        }
+    }
+    groups
 }
 
 /// Whether two checks can share a line: they have the same answer, and the same evidence apart from the subject. Two

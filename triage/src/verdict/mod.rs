@@ -12,7 +12,7 @@ use crate::observer::Round;
 use crate::protection::Protection;
 use serde::{Deserialize, Serialize};
 
-/// The greatest age at which the monitor's verdict is still used.
+/// A command does not use the monitor's verdict if the monitor's last round is older than this.
 const MAX_AGE_MS: u64 = 10_000;
 
 /// The part of the monitor's `/api/incidents` that a command shows.
