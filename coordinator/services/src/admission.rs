@@ -1,7 +1,10 @@
 //! Decides whether this node would accept a submission now.
 //!
-//! An *obstacle* is a reason for refusing submissions. A *flood* is a period in which the queue of unfinished tasks
-//! is at its limit (see `flood.rs`).
+//! An *obstacle* is a reason for refusing submissions. A *task limit* is a setting that limits the cluster's work, such
+//! as the number of unfinished runs. The *queue's limit* is the task limit on the number of unfinished tasks.
+//!
+//! A *flood* is a period in which submissions keep being refused at the queue's limit (see `flood.rs`). It outlasts the
+//! moments in which the queue has room, so a flood can be under way while there is no obstacle.
 //!
 //! Invariant: nothing here waits for the disk, the state machine's lock or another node.
 
@@ -26,11 +29,11 @@ pub struct Admission {
     connections: Arc<Limit>,
     submissions: Arc<Submissions>,
     /// The recent refusals for a full queue, which decide whether there is a flood.
-    episode: Mutex<Episode>,
+    queue_refusals: Mutex<Episode>,
     started: Instant,
-    /// Until when the senders of submissions must be identified, so that a flood can name its source. It is counted
-    /// from `started`, and is 0 if the queue was never full.
-    tracing_until_ms: AtomicU64,
+    /// Until when submitters must be identified, so that a flood can name its source. The time is counted from
+    /// `started`, and is 0 if the queue was never full.
+    identify_submitters_until_ms: AtomicU64,
 }
 
 impl Admission {
@@ -39,56 +42,59 @@ impl Admission {
             node,
             connections,
             submissions,
-            episode: Mutex::default(),
+            queue_refusals: Mutex::default(),
             started: Instant::now(),
-            tracing_until_ms: AtomicU64::new(0),
+            identify_submitters_until_ms: AtomicU64::new(0),
         }
     }
 
-    /// Why a submission would be refused now. The first of these reasons is returned:
-    ///
-    /// - The node itself refuses writes.
-    /// - The connections are at their limit. They also count as full at half the limit if a client was just
-    ///   refused, because clients that retry make the count fluctuate.
-    /// - The queue of unfinished tasks is full.
-    /// - Submissions have been failing for `LASTING_MS`, and the last one failed for a task limit or for overload.
+    /// Why a submission would be refused now. If there are several reasons, the first that is checked is returned.
     pub fn obstacle(&self) -> Option<Obstacle> {
         let open = self.connections.open();
         let max_open = self.connections.most();
         let failures = self.submissions.failures();
         let keeps_failing = failures.failing_ms() >= LASTING_MS;
 
-        self.node
-            .refuses()
-            .or_else(|| {
-                let is_full = open >= max_open || (failures.is_crowded() && open >= max_open / 2);
-                is_full.then(|| Reason::Connections.because(describe_connections(&self.connections)))
-            })
-            .or_else(|| {
-                let level = self.queue_level();
-                self.episode
-                    .lock()
-                    .is_refusing(level)
-                    .then(|| Reason::TaskLimit.because(describe_queue(level)))
-            })
-            .or(failures.last.filter(|last| {
-                keeps_failing && matches!(last.reason, Reason::TaskLimit | Reason::Overloaded)
-            }))
+        if let Some(obstacle) = self.node.refuses() {
+            return Some(obstacle);
+        }
+
+        // Clients that retry make the number of connections fluctuate. So half of the limit counts as full too, if the
+        // limit has just turned a client away.
+        let just_turned_client_away = failures.is_crowded();
+        if open >= max_open || (just_turned_client_away && open >= max_open / 2) {
+            return Some(Reason::Connections.because(describe_connections(&self.connections)));
+        }
+
+        let level = self.queue_level();
+        let is_queue_full = self.queue_refusals.lock().is_refusing(level);
+        if is_queue_full {
+            return Some(Reason::TaskLimit.because(describe_queue(level)));
+        }
+
+        // Overload and the other task limits show only in the submissions that they make fail.
+        let last_failure = failures.last?;
+        let is_at_limit = matches!(last_failure.reason, Reason::TaskLimit | Reason::Overloaded);
+        (keeps_failing && is_at_limit).then_some(last_failure)
     }
 
-    /// The task limit at which submissions are refused. If [`Admission::obstacle`] is a task limit, that limit is
-    /// returned. Otherwise the queue's limit is returned during a flood, and `None` at other times.
+    /// The task limit that is refusing submissions, or that has refused them during the current flood. The node's report
+    /// names this limit, so that an observer can say which setting to raise.
     pub fn refusing_limit(&self) -> Option<ReachedLimit> {
         let level = self.queue_level();
         let queue_limit = ReachedLimit::new(ReachedLimit::UNFINISHED_TASKS, level.limit);
+
         let Some(obstacle) = self.obstacle().filter(|obstacle| obstacle.reason == Reason::TaskLimit) else {
-            return self.episode.lock().is_open(level).then_some(queue_limit);
+            // No task limit is the obstacle at this moment, but a flood may still be under way.
+            let is_flood = self.queue_refusals.lock().is_open(level);
+            return is_flood.then_some(queue_limit);
         };
 
-        // If the obstacle is the last refused submission, that refusal names the limit, which may not be the
-        // queue's.
+        // An obstacle does not say which task limit it concerns. It is either the full queue, or a copy of the last
+        // failure, whose limit was recorded with it.
         let failures = self.submissions.failures();
-        if failures.last == Some(obstacle) { failures.last_limit } else { Some(queue_limit) }
+        let is_last_failure = failures.last == Some(obstacle);
+        if is_last_failure { failures.last_limit } else { Some(queue_limit) }
     }
 
     /// How full the queue of unfinished tasks is at this moment.
@@ -100,30 +106,32 @@ impl Admission {
         }
     }
 
-    /// Records the sender and the size of a submission that was just refused, if the queue's limit was the reason.
+    /// Records the submitter and the size of a submission that was just refused, if the queue's limit was the reason.
     pub fn note_refusal(&self, submitter: impl FnOnce() -> String, bytes: usize) {
         let limit = self.submissions.failures().last_limit;
         if limit.is_some_and(|limit| limit.setting == ReachedLimit::UNFINISHED_TASKS) {
             let level = self.queue_level();
             let submitter = submitter();
-            self.tracing_until_ms.store(level.at_ms + GAP_MS, Ordering::Relaxed);
-            self.episode.lock().refused(level, submitter, bytes as u64);
+            self.identify_submitters_until_ms.store(level.at_ms + GAP_MS, Ordering::Relaxed);
+            self.queue_refusals.lock().refused(level, submitter, bytes as u64);
         }
     }
 
-    /// Whether the queue was full so recently that the senders of submissions should be known.
+    /// Whether the submitter of each submission must be identified. That is so for `GAP_MS` after the full queue has
+    /// refused one, because further refusals may make a flood, whose report names the main submitter.
     pub fn traces_senders(&self) -> bool {
-        let until_ms = self.tracing_until_ms.load(Ordering::Relaxed);
+        let until_ms = self.identify_submitters_until_ms.load(Ordering::Relaxed);
         until_ms != 0 && (self.started.elapsed().as_millis() as u64) < until_ms
     }
 
     /// The current flood, if any. `largest_group` is left empty, because only the state machine knows it.
     pub fn flood(&self) -> Option<Flood> {
         let level = self.queue_level();
-        let episode = self.episode.lock();
-        episode.is_open(level).then(|| Flood {
+        let refusals = self.queue_refusals.lock();
+        let is_flood = refusals.is_open(level);
+        is_flood.then(|| Flood {
             limit: describe_queue(level),
-            submitter: episode.main_submitter().cloned(),
+            submitter: refusals.main_submitter().cloned(),
             largest_group: None,
         })
     }

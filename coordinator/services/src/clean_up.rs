@@ -112,8 +112,8 @@ impl CleanUp {
         .await
     }
 
-    /// Takes a snapshot, and frees the space of the log entries and snapshots that it replaces. If they are small
-    /// they are kept, so that lagging peers can still catch up from the log.
+    /// Takes a snapshot, and deletes the log entries and older snapshots that it replaces. If the log and the snapshots
+    /// take little space, nothing is deleted, so that lagging peers can still catch up from the log.
     pub async fn snapshot_and_truncate(&self, limit: Duration) -> Result<SnapshotName, String> {
         let name = self.node.snapshot_now(limit).await?;
         if self.bytes_under(&["raft", "snapshots"]).await > FILE_BYTES {

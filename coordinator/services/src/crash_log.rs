@@ -1,11 +1,17 @@
 //! The node's own crashes, which it counts so that every observer sees the same number.
 //!
-//! A crashing process can't write anything. So the file `running` (the *mark*) exists whenever an end of the
-//! process would be a crash. A start that finds the mark adds its own start time to `crashes.json`.
+//! A crashing process can't write anything, so the next start has to find out about the crash. For that, a running node
+//! keeps the file `running` (the *mark*), and removes it before an orderly end. A start that finds the mark knows that
+//! the previous process has crashed, and adds its own start time to `crashes.json`.
 //!
-//! The mark is absent during a drill on this node. It is removed at a shutdown or when the process restarts itself,
-//! which works on a full disk too. It is first created once the node has had a leader. A start that fails before
-//! then belongs to another incident, which must end when the node is repaired, and so does not count as a crash.
+//! These ends do not count as crashes:
+//!
+//! - A shutdown, or a restart by the process itself. Both remove the mark, which works on a full disk too.
+//! - A drill. The mark is absent during a drill on this node.
+//! - A failed start. The mark is first created once the node has had a leader. A node that can't start has its own
+//!   incident, and counting its attempts would keep an incident open after the node is repaired.
+//! - A kill by a recovery daemon, which leaves the mark behind as a crash does. The next start records a crash, and
+//!   erases it when the daemon says that it is repairing a hang of this node.
 
 use crate::drill::AnnouncedDrill;
 use api::past::{CRASH_MEMORY_MS, MAX_CRASHES, RepeatedCrashes};
@@ -20,7 +26,7 @@ use std::time::{Duration, Instant};
 
 /// The time between two updates of the files.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// How long a recovery daemon may take to say that it has ended the previous process.
+/// How long after this node's start a recovery daemon may still say that it killed the previous process.
 const DAEMON_PATIENCE: Duration = Duration::from_secs(5);
 /// The causes for which a recovery daemon kills a process. Its other restarts are orderly.
 const KILLED_FOR: [&str; 4] = ["hung", "thread_stuck", "disk_stalled", "stale_leader"];
@@ -47,7 +53,7 @@ enum PreviousEnd {
     Orderly,
     Crash,
     /// A recovery daemon killed the process. `crashes.json` lists that as a crash until `erase_daemon_kill` corrects it.
-    Repair,
+    KilledByDaemon,
 }
 
 /// The state of the file `running`.
@@ -70,11 +76,15 @@ impl CrashLog {
         let stored = std::fs::read(data_dir.join(CRASHES)).unwrap_or_default();
         let mut earlier: Vec<Timestamp> = serde_json::from_slice(&stored).unwrap_or_default();
 
-        // Keep only the recent crashes, and leave room for one more.
-        let remembered = SignedDuration::ZERO..SignedDuration::from_millis(CRASH_MEMORY_MS as i64);
-        earlier.retain(|at| remembered.contains(&opened_at.duration_since(*at)));
-        earlier.drain(..earlier.len().saturating_sub(MAX_CRASHES - 1));
+        // Forget the crashes that are too old, or that are dated in the future.
+        let remembered_ages = SignedDuration::ZERO..SignedDuration::from_millis(CRASH_MEMORY_MS as i64);
+        earlier.retain(|at| remembered_ages.contains(&opened_at.duration_since(*at)));
 
+        // Drop the oldest crashes until there is room for one more.
+        let excess = earlier.len().saturating_sub(MAX_CRASHES - 1);
+        earlier.drain(..excess);
+
+        // Removing the mark succeeds only if the previous process left it behind.
         let has_crashed = std::fs::remove_file(data_dir.join(RUNNING)).is_ok();
         let log = CrashLog {
             data_dir: data_dir.to_owned(),
@@ -96,10 +106,13 @@ impl CrashLog {
         self.repeated_after(self.opened_instant.elapsed())
     }
 
+    /// What `repeated` returns once this process has run for `uptime`.
     fn repeated_after(&self, uptime: Duration) -> Option<RepeatedCrashes> {
         // The last crash counts only after a daemon has had time to say that it killed the previous process.
         let is_crash = *self.previous_end.lock() == PreviousEnd::Crash && uptime >= DAEMON_PATIENCE;
         let times = self.earlier.iter().copied().chain(is_crash.then_some(self.opened_at));
+
+        // A crash's age is its age at this process's start, plus the uptime.
         let ages = times.map(|at| self.opened_at.duration_since(at).unsigned_abs() + uptime);
         RepeatedCrashes::among(ages.map(|age| age.as_millis() as u64))
     }
@@ -115,7 +128,7 @@ impl CrashLog {
             && self.opened_instant.elapsed() < DAEMON_PATIENCE
             && notes.iter().any(is_kill)
         {
-            *previous_end = PreviousEnd::Repair;
+            *previous_end = PreviousEnd::KilledByDaemon;
         }
     }
 
@@ -175,8 +188,8 @@ impl CrashLog {
 
     /// Removes a daemon's kill from `crashes.json`. The caller must hold the lock on `mark`.
     fn erase_daemon_kill(&self) {
-        let is_repair = *self.previous_end.lock() == PreviousEnd::Repair;
-        if is_repair {
+        let was_killed = *self.previous_end.lock() == PreviousEnd::KilledByDaemon;
+        if was_killed {
             self.store(&self.earlier);
             *self.previous_end.lock() = PreviousEnd::Orderly;
         }

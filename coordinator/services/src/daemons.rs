@@ -1,5 +1,9 @@
 //! Check-ins of recovery daemons. Through the nodes, the daemons learn of each other and of *holds* (an operator's
 //! pauses and take-overs), even without a quorum. The monitor learns from the nodes what the daemons are doing.
+//!
+//! Each check-in *brings* the daemon's copy of the holds, and the node merges it with its own. A hold has a version, and
+//! the higher version wins. So an operator lifts a hold by issuing a higher version. A hold is *liftable* if its version
+//! is low enough for that, and the node accepts no other holds.
 
 mod kept_holds;
 mod released;
@@ -37,7 +41,8 @@ impl Daemons {
     pub fn open(data_dir: &Path) -> Daemons {
         let path = data_dir.join(api::holds::FILE);
         let saved = KeptHolds::read(&std::fs::read(&path).unwrap_or_default());
-        // A hold is *liftable* if its version is low enough for a later version to supersede it.
+
+        // Earlier releases accepted any version, so the file may have holds that must be made liftable or dropped.
         let liftable = KeptHolds { holds: saved.holds.clone().liftable(now_ms()), ..saved.clone() };
         Daemons {
             check_ins: Mutex::default(),
@@ -71,12 +76,13 @@ impl Daemons {
         check_ins.iter().filter_map(|(daemon, _)| Some((daemon.id.clone(), daemon.facts.clone()?))).collect()
     }
 
-    /// Records a check-in and returns the newest holds. Refuses a hold whose version could never be superseded.
+    /// Records a check-in and returns the newest holds. Refuses a check-in with a hold that is not liftable.
     pub fn check_in(&self, mut daemon: FullCheckIn) -> Result<Holds, String> {
         sanitize(&mut daemon);
 
         let brought = daemon.holds();
         let now_ms = now_ms();
+        // `liftable` changes only the holds whose version is too high.
         let are_all_liftable = brought.clone().liftable(now_ms) == brought;
         if !are_all_liftable {
             let why =
@@ -84,9 +90,10 @@ impl Daemons {
             return Err(why);
         }
 
-        // `sanitize` does not limit the size of `pause_ends`, so that field is not stored with the check-in. The
-        // merge keeps only the end times of pauses that the node keeps.
-        let holds = self.merge(&KeptHolds::new(brought, daemon.pause_ends.take()));
+        // Take `pause_ends` out of the check-in before that is stored, because `sanitize` does not limit its size. The
+        // merge does limit it: it keeps an end time only for each pause that the node keeps.
+        let pause_ends = daemon.pause_ends.take();
+        let holds = self.merge(&KeptHolds::new(brought, pause_ends));
 
         // A caller without an id is not a daemon, so it is not listed.
         if !daemon.id.is_empty() {
@@ -121,8 +128,10 @@ impl Daemons {
         {
             let path = self.path.clone();
             let kept = kept.clone();
-            tokio::task::spawn_blocking(move || {
-                program::durable::replace(&path, &serde_json::to_vec(&kept)?).map(|()| *saved = kept)
+            tokio::task::spawn_blocking(move || -> std::io::Result<()> {
+                program::durable::replace(&path, &serde_json::to_vec(&kept)?)?;
+                *saved = kept;
+                Ok(())
             });
         }
         kept.holds.clone()

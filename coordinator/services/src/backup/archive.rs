@@ -1,7 +1,8 @@
 //! Builds and streams backup archives.
 //!
 //! An archive's files are first written to a temporary folder, the [`Stage`], and are then sent as one tar. The
-//! *machine* is the state machine, and the *store* is the database that holds the history.
+//! *machine* is the state machine, and the *store* is the database that holds the history. Each table of the
+//! history is exported in *slices*: one file for each range of log indexes.
 
 use super::{BACKUP_VERSION, BackupError, FORMAT, MACHINE, MANIFEST, Manifest, ManifestFile, io};
 use bytes::Bytes;
@@ -9,8 +10,8 @@ use coordinator_core::machine::Machine;
 use coordinator_node::Node;
 use coordinator_node::operations::Operation;
 use coordinator_node::raft::snapshots::Snapshots;
-use coordinator_store::Store;
 use coordinator_store::quarantine::hash_of;
+use coordinator_store::{Store, StoreError};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -30,7 +31,8 @@ const PIECE_BYTES: usize = 256 * 1024;
 pub enum Contents {
     /// The state and the history.
     Everything,
-    /// Only the state in memory. The time that this takes does not depend on the size of the history.
+    /// Only the state machine, which has just the unfinished and the recently finished tasks. The
+    /// time that this takes does not depend on the size of the history.
     StateOnly,
 }
 
@@ -114,45 +116,18 @@ impl Stage {
         // A gap is the reason why the node lacks a part of the history.
         let gap = node.history_gap();
         self.add_machine(node)?;
-        let store_failed = |error| BackupError::Export(Box::new(error));
-        store.wait_for(self.manifest.index, STORE_TIMEOUT).map_err(store_failed)?;
+        store.wait_for(self.manifest.index, STORE_TIMEOUT).map_err(export_failed)?;
 
-        // The history is exported in slices, one file each. If the database is replaced meanwhile, the slices don't
-        // belong together. A replacement shows as a new quarantine, or as a gap that the history did not have
-        // before.
-        let is_replaced = || {
+        // If a repair replaces the database during the export, the slices don't belong together. A replacement shows as
+        // a new quarantine, or as a gap that the history did not have before.
+        let is_database_replaced = || {
             store.health_in_memory().quarantined != health_before.quarantined
                 || (gap.is_none() && node.history_gap().is_some())
         };
         let (tables, _) = Store::tables();
         for table in tables {
-            // The log index up to which the table has been exported.
-            let mut exported_index = 0;
-            let mut slice_number = 0;
-            let mut rows = 0;
-            loop {
-                if operation.token().is_cancelled() {
-                    return Err(BackupError::NotNow("it was cancelled".into()));
-                }
-
-                let name = format!("history/{table}-{slice_number:06}.parquet");
-                let path = self.folder.join(&name);
-                let slice = store.export_slice(table, exported_index, self.manifest.index, &path);
-                if is_replaced() {
-                    return Err(BackupError::Rebuilt);
-                }
-                let slice = slice.map_err(store_failed)?;
-                self.list_in_manifest(&name)?;
-
-                rows += slice.rows;
-                let total = health_before.rows.get(*table).map_or(rows, |total| rows.max(*total));
-                operation.set_detail(format!("exported {rows} of {total} rows of {table}"));
-                if !slice.more || slice.upto <= exported_index {
-                    break;
-                }
-                exported_index = slice.upto;
-                slice_number += 1;
-            }
+            let expected_rows = health_before.rows.get(*table).copied().unwrap_or(0);
+            let rows = self.add_table(store, table, expected_rows, operation, is_database_replaced)?;
             if *table == "results" {
                 self.manifest.finished_tasks = Some(rows);
             }
@@ -160,6 +135,48 @@ impl Stage {
 
         self.manifest.partial = gap.map(|gap| format!("it comes from {}, which {gap}", node.node_id()));
         Ok(())
+    }
+
+    /// Writes one table of the history to the stage, slice by slice, up to the manifest's log index. Returns the number
+    /// of rows written. `expected_rows` is used only to report the progress.
+    fn add_table(
+        &mut self,
+        store: &Store,
+        table: &str,
+        expected_rows: u64,
+        operation: &Operation,
+        is_database_replaced: impl Fn() -> bool,
+    ) -> Result<u64, BackupError> {
+        // The log index up to which the table has been exported.
+        let mut exported_index = 0;
+        let mut slice_number = 0;
+        let mut rows: u64 = 0;
+        loop {
+            if operation.token().is_cancelled() {
+                return Err(BackupError::NotNow("it was cancelled".into()));
+            }
+
+            let name = format!("history/{table}-{slice_number:06}.parquet");
+            let path = self.folder.join(&name);
+            let exported = store.export_slice(table, exported_index, self.manifest.index, &path);
+            // A replacement may also have made the export fail, so it is reported in place of the export's error.
+            if is_database_replaced() {
+                return Err(BackupError::Rebuilt);
+            }
+            let slice = exported.map_err(export_failed)?;
+            self.list_in_manifest(&name)?;
+
+            rows += slice.rows;
+            let total = rows.max(expected_rows);
+            operation.set_detail(format!("exported {rows} of {total} rows of {table}"));
+
+            // Stop also if the slice has not advanced, because the same slice would then be exported for ever.
+            if !slice.more || slice.upto <= exported_index {
+                return Ok(rows);
+            }
+            exported_index = slice.upto;
+            slice_number += 1;
+        }
     }
 
     /// Writes the state machine to the stage, and records its index, term and checksum in the manifest.
@@ -170,9 +187,10 @@ impl Stage {
         let read_next_tasks = || node.with_machine_mut(|machine| machine.read_cut(&cut, TASKS_AT_ONCE));
         let written = snapshots.write(&cut, read_next_tasks);
         node.with_machine_mut(|machine| machine.end_cut(&cut));
-        let name = written.map_err(|e| BackupError::NotNow(format!("{e}; try again")))?;
+        let snapshot = written.map_err(|e| BackupError::NotNow(format!("{e}; try again")))?;
 
-        let from = snapshots.path(&name.file).unwrap_or_default();
+        // The snapshot was written to the subfolder `snapshots`. Move it to its place in the archive.
+        let from = snapshots.path(&snapshot.file).unwrap_or_default();
         let to = self.folder.join(MACHINE);
         std::fs::rename(&from, &to).map_err(io(&from))?;
         std::fs::remove_dir_all(self.folder.join("snapshots")).map_err(io(&self.folder))?;
@@ -204,6 +222,10 @@ impl Stage {
     }
 }
 
+fn export_failed(error: StoreError) -> BackupError {
+    BackupError::Export(Box::new(error))
+}
+
 /// Sends an archive piece by piece. Sending stops if the receiver is dropped or the operation is cancelled. `ended`
 /// is called at the end, with true if the whole archive was sent.
 pub fn stream(
@@ -220,7 +242,7 @@ pub fn stream(
         let written = stage.write(pieces);
         ended(written.is_ok());
         if let Err(error) = written {
-            // The reader sees that the body broke off.
+            // Pass the error on, so that the receiver does not take the pieces so far for a complete archive.
             let _ = error_sender.blocking_send(Err(error));
         }
     });

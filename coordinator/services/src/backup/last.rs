@@ -25,7 +25,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// How far in the future a backup's time may lie. A later time comes from a wrong clock.
 const CLOCK_MARGIN: SignedDuration = SignedDuration::from_mins(5);
 
-/// Held from reading the file until it is replaced.
+/// Locked while the file is read and then replaced, so that two updates can't overwrite each other.
 static WRITING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
 
 /// A node's record of the last backup, as it is stored and sent to the other members.
@@ -41,8 +41,8 @@ pub struct LastBackup {
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Verified {
     pub created_at: Timestamp,
-    /// When the client's access token expires. The node sees that token only once a night, so it must remember
-    /// this.
+    /// When the client's access token expires. The node sees that token only when a backup is taken, typically once a
+    /// night. So it stores the expiry, to be able to warn of it in between.
     pub token_expires_at: Option<Timestamp>,
 }
 

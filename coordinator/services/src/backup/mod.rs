@@ -122,11 +122,10 @@ pub enum BackupError {
     /// The archive's history can't be written to a new database.
     #[error("{path}: {source}; nothing was changed")]
     Database { path: std::path::PathBuf, source: Box<StoreError> },
-    /// The node's database did not give its history.
+    /// The history can't be exported from the node's database.
     #[error(
         "can't make a backup: {0}. Ask another node, or save the state alone with `coordinator backup --state-only`"
     )]
-    /// The history can't be exported from the node's database.
     Export(Box<StoreError>),
     /// The database was replaced during the export, so the exported files may not belong together.
     #[error("can't make a backup: the database was rebuilt or failed while it was being read; try again")]

@@ -3,7 +3,8 @@
 //! Every node of the cluster gets the same snapshot, an empty log that begins after the snapshot, the same history
 //! and the same founding record. Each node gets its own incarnation. The cluster id and the incarnations are
 //! derived from the archive's hash and a restore id. So hosts that separately restore the same archive with the
-//! same id create the same cluster.
+//! same id create the same cluster. A restore id is normally *bound*: it contains hashes of the voters and of the
+//! archive, so that a host with other voters or another archive is refused (see `restore_id`).
 //!
 //! The *founding record* names a cluster's id and its first members. The *quarantine* is a folder in a data directory,
 //! to which replaced files are moved. A *stop mark* is a file that tells recovery daemons not to start the node.
@@ -88,8 +89,8 @@ pub struct RestoreSummary {
 }
 
 impl RestoreSummary {
-    /// Whether some voters are restored on other hosts, under a restore id without a hash of the members. Nothing
-    /// then checks that those hosts name the same members.
+    /// Whether nothing checks that all hosts name the same members. That is so if some voters are restored on other
+    /// hosts, and the restore id is not bound (it contains no hash of the members).
     pub fn has_unchecked_members(&self) -> bool {
         self.written.len() < self.voters.len() && !restore_id::is_bound(&self.restore_id)
     }
@@ -141,6 +142,8 @@ pub fn preview(options: &RestoreOptions, progress: OnProgress) -> Result<Restore
     let restore_id = restore_id::bind(options.restore_id.as_deref(), &voters, archive.hash)?;
     let members = derive_founding(&restore_id, &archive, &voters).membership();
     let tasks = archive.tasks();
+
+    // The prepared state is not used. Preparing it only shows whether the restore would refuse it.
     archive
         .machine
         .prepare_restored_state(archive.manifest.created_at.as_millisecond(), members)
@@ -168,7 +171,7 @@ pub fn restore(options: &RestoreOptions, progress: OnProgress) -> Result<Restore
     let voters = configured_voters(&options.configs).map_err(refused)?;
     restore_id::check_voters(options.restore_id.as_deref(), &voters)?;
     for config in &options.configs {
-        check_directory(config, options.quarantine_existing).map_err(refused)?;
+        prepare_directory(config, options.quarantine_existing).map_err(refused)?;
     }
 
     // Unpack inside the first data directory if it exists, because it may be a separate file system. Otherwise
@@ -244,38 +247,40 @@ fn write_all(
     let snapshot_path = snapshots.path(&snapshot.file).unwrap_or_default();
 
     // Copy out what the directories need from the machine, and free its memory before the database is built.
-    let mut effects = Some(machine.effects_for_rebuild());
+    let mut effects_for_first_node = Some(machine.effects_for_rebuild());
     let mut finished_tasks = 0;
     let last_seq = machine.last_seq();
     let revocations = machine.revocations().clone();
     drop(machine);
 
-    // These are dropped in reverse order, so after an error the old files are back before the locks are released.
+    // After an error, dropping these three values undoes the restore. They are dropped in reverse order: the old files
+    // are put back, then the new stop marks are removed, and only then are the locks released.
     let mut locks = Vec::new();
     let mut marks = NewStopMarks::default();
-    let mut replaced = Vec::new();
+    let mut old_files = Vec::new();
     for config in &options.configs {
         let data_dir = &config.data_dir;
+
+        // If root runs the restore, the new files must still belong to the directory's owner.
         program::owner::create_for_owner_of(|| Some(data_dir.clone()));
         program::private::folder(data_dir).map_err(io(data_dir))?;
         locks.push(lock(data_dir).map_err(|e| BackupError::Refused(e.to_string()))?);
         marks.add(data_dir).map_err(io(data_dir))?;
 
         coordinator_store::failpoint!("restore_before_clear");
-        replaced.push(quarantine_node_files(config, &manifest)?);
+        old_files.push(quarantine_node_files(config, &manifest)?);
         coordinator_store::failpoint!("restore_after_clear");
 
         write_log(config, &founding, &snapshot, &snapshot_path)?;
         crate::revoked_tokens::write_copy(data_dir, snapshot.index, &revocations).map_err(io(data_dir))?;
         coordinator_store::failpoint!("restore_after_log");
 
-        // The first node's database is built from the archive, and the other nodes get copies of it.
-        match effects.take() {
-            Some(effects) => {
-                finished_tasks =
-                    write_database(config, &manifest, scratch, snapshot.index, last_seq, effects, progress)?;
-            }
-            None => copy_database(&options.configs[0].db_path(), &config.db_path(), progress)?,
+        // The first node's database is built from the archive, which uses up the effects. The other nodes get copies.
+        if let Some(effects) = effects_for_first_node.take() {
+            finished_tasks =
+                write_database(config, &manifest, scratch, snapshot.index, last_seq, effects, progress)?;
+        } else {
+            copy_database(&options.configs[0].db_path(), &config.db_path(), progress)?;
         }
 
         // The identity comes last, because a directory without one is not taken for a node.
@@ -283,7 +288,8 @@ fn write_all(
         let member =
             member.ok_or_else(|| BackupError::Refused(format!("{} is not a voter", config.node_id)))?;
         coordinator_store::failpoint!("restore_before_identity");
-        Identity::write_restored(data_dir, &locks[locks.len() - 1], member, &founding)
+        let data_dir_lock = &locks[locks.len() - 1];
+        Identity::write_restored(data_dir, data_dir_lock, member, &founding)
             .map_err(|e| BackupError::Refused(e.to_string()))?;
         coordinator_store::failpoint!("restore_after_identity");
     }
@@ -291,7 +297,7 @@ fn write_all(
     // Every directory is restored, so nothing must be undone when these values are dropped.
     marks.keep();
     let mut quarantined = Vec::new();
-    for files in replaced {
+    for files in old_files {
         quarantined.extend(files.keep().map_err(io(&options.archive))?);
     }
 
@@ -341,6 +347,8 @@ impl Drop for NewStopMarks {
     }
 }
 
+/// Removes the stop mark from a list of a node's files. The mark does not make a directory occupied, and must stay in
+/// place when the other files are moved.
 fn without_stop_mark(mut paths: Vec<PathBuf>) -> Vec<PathBuf> {
     paths.retain(|path| !path.ends_with(stop_mark::FILE));
     paths
@@ -359,6 +367,7 @@ fn configured_voters(configs: &[Config]) -> Result<Voters, String> {
                 Some(id) => {
                     voters.entry(id.clone()).or_insert_with(|| peer.address());
                 }
+                // A peer needs no id if its address belongs to a voter that is already known.
                 None if voters.values().any(|address| *address == peer.address()) => {}
                 None => {
                     return Err(format!(
@@ -374,8 +383,9 @@ fn configured_voters(configs: &[Config]) -> Result<Voters, String> {
     Ok(voters)
 }
 
-/// Fails if a process uses the data directory, or if a node's files are in the way.
-fn check_directory(config: &Config, quarantine_existing: bool) -> Result<(), String> {
+/// Undoes an interrupted restore in the data directory, if there was one. Fails if a process uses the directory, or if a
+/// node's files are in the way.
+fn prepare_directory(config: &Config, quarantine_existing: bool) -> Result<(), String> {
     let shown = config.data_dir.display();
     if config.data_dir.join("LOCK").exists() {
         // Taking the lock is the only way to learn that it is free. The lock is released at the end of this block.
@@ -385,10 +395,11 @@ fn check_directory(config: &Config, quarantine_existing: bool) -> Result<(), Str
     has_node_files(config, quarantine_existing).map(drop)
 }
 
-/// Whether a node's files are in the data directory. Fails if so, unless they may go into quarantine.
+/// Whether a node's files are in the data directory. Such files are an error unless `quarantine_existing` is set.
 fn has_node_files(config: &Config, quarantine_existing: bool) -> Result<bool, String> {
     let shown = config.data_dir.display();
-    match without_stop_mark(state_files(config).map_err(|error| format!("{shown}: {error}"))?).first() {
+    let existing_files = without_stop_mark(state_files(config).map_err(|error| format!("{shown}: {error}"))?);
+    match existing_files.first() {
         Some(path) if !quarantine_existing => Err(format!(
             "{shown} is not empty: there is a node's {}. Restore into a directory without a node, or move its files into quarantine with --quarantine-existing; nothing was changed",
             path.display()
@@ -399,11 +410,12 @@ fn has_node_files(config: &Config, quarantine_existing: bool) -> Result<bool, St
 
 /// Moves a node's existing files into quarantine. They are put back unless the caller keeps the result.
 fn quarantine_node_files(config: &Config, manifest: &Manifest) -> Result<QuarantinedFiles, BackupError> {
-    let state_paths = without_stop_mark(state(config));
+    // Every path at which the restore may write. An undo deletes what is there before it puts the old files back.
+    let new_paths = without_stop_mark(state(config));
     let root = config.data_dir.join("quarantine");
     let why = format!("replaced by the backup of {} at index {}", manifest.created_at, manifest.index);
     let existing_files = without_stop_mark(state_files(config).map_err(io(&config.data_dir))?);
-    QuarantinedFiles::until_replaced(&existing_files, &state_paths, &root, "restore", &why)
+    QuarantinedFiles::until_replaced(&existing_files, &new_paths, &root, "restore", &why)
         .map_err(io(&config.data_dir))
 }
 
@@ -423,6 +435,7 @@ fn write_log(
     File::open(&folder).and_then(|file| file.sync_all()).map_err(io(&folder))?;
     snapshots.check(name).map_err(|e| BackupError::Refused(e.to_string()))?;
 
+    // Raft's snapshot record carries only the name of the snapshot file, and not the file's content.
     let mut snapshot = Snapshot::default();
     let metadata = snapshot.mut_metadata();
     metadata.index = name.index;
@@ -450,6 +463,7 @@ fn write_database(
     let options = StoreOptions { memory_limit_mb: config.db_memory_mb(), ..StoreOptions::default() };
     let (store, _) = Store::open(&path, options).map_err(failed)?;
 
+    // The files of the history are named `history/TABLE-NUMBER.parquet`.
     let slices = manifest.files.iter().filter_map(|file| {
         let table = file.name.strip_prefix("history/")?.rsplit_once('-')?.0;
         Some((table, unpacked.join(&file.name)))
@@ -483,8 +497,11 @@ fn copy_database(from: &Path, to: &Path, progress: OnProgress) -> Result<(), Bac
     Ok(())
 }
 
-/// The paths of a database's files, each with its suffix: what the path adds to the name of the main file, or to
-/// the name of the link to that file. The main file's suffix is empty.
+/// The paths of a database's files, each with the suffix that it adds to the database's path. For example, `db.wal` has
+/// the suffix `.wal`, and the main file `db` has an empty suffix.
+///
+/// If `database` is a symbolic link, a file may be named after the link or after its target. If both names fit, the
+/// shorter suffix counts.
 fn paths_by_suffix(database: &Path) -> Vec<(String, PathBuf)> {
     let paths = paths_of(database);
     let main_file = &paths[0];

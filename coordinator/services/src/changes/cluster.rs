@@ -1,7 +1,7 @@
 //! PURE. The changes to a cluster between two samples of one node's state.
 //!
-//! Taking a sample only reads the state machine and adds nothing to the log, so nodes of all versions still apply
-//! the same log in the same way.
+//! Changes are found by comparing samples, and are not written to the log. So recording them needs no new command, which
+//! a node of an earlier release could not apply.
 
 use api::change::{Change, ChangeKind};
 use jiff::Timestamp;

@@ -1,10 +1,15 @@
 //! Keeps a node's journal of changes: changes on its host, and changes to its cluster.
 //!
-//! The work has a thread of its own, because it reads files that may be on a disk that hangs.
+//! The work has a thread of its own, because it reads files that may be on a disk that hangs. Once a second, the
+//! thread makes a *pass*: it reads the present values, and records how they differ from those of the previous pass.
 //!
 //! Invariant: a node records a change to the cluster only if it was *following the log*, that is, applying entries
 //! as they were committed. A change that the node learns by replaying or catching up would get the wrong time, and
 //! its peers have already recorded it.
+//!
+//! A node is *in touch* while it knows a leader and seems to be caught up. That is only the node's own impression. So it
+//! counts as following the log only once a linearizable read has succeeded too, and then until it has been out of
+//! touch for `LONGEST_GAP`.
 
 mod cluster;
 
@@ -25,11 +30,11 @@ use tokio::sync::oneshot;
 
 /// The time between two passes.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How long a node may lose touch with the log, as in an election, and still count as following it.
+/// How long a node may be out of touch, as in an election, and still count as following the log.
 const LONGEST_GAP: Duration = Duration::from_secs(10);
-/// A node that has more committed entries than this to apply is not following the log.
+/// A node that has more committed entries than this to apply is out of touch.
 const MAX_LAG_ENTRIES: u64 = 1_000;
-/// The journal's group for the cluster that the node belongs to.
+/// The name under which the journal remembers the id of a restored cluster.
 const CLUSTER_GROUP: &str = "cluster";
 
 /// Returns the pauses and take-overs that the recovery daemons have reported to the node.
@@ -37,6 +42,7 @@ pub type ReadHolds = Box<dyn Fn() -> Holds + Send>;
 
 /// Keeps `recent` current until it is aborted.
 pub async fn run(node: Node, live: Live, holds: ReadHolds, recent: RecentChanges) {
+    // Nothing is ever sent. Aborting this future drops the sender, which tells the thread to stop.
     let (_running, stopped) = mpsc::channel::<Infallible>();
     let mut cluster = ClusterWatch { node, holds, runtime: Handle::current(), state: Following::No };
 
@@ -104,14 +110,19 @@ impl HostWatch {
         let Some(cluster_id) = node.cluster_id() else { return };
         // A restore is recorded only while the cluster is still in the maintenance that the restore turned on.
         // Otherwise a node that joins or is upgraded later would record an old restore as new.
-        if node.held_back().is_none() {
+        let is_in_restore_maintenance = node.held_back().is_some();
+        if !is_in_restore_maintenance {
             return;
         }
 
+        // Each restore creates a new cluster id, so the journal finds a restore as a change of that id. But the journal
+        // reports no change for the first id that it sees, so the first restore is recorded directly.
         let now = Moment::now();
         if !self.journal.has_seen(&self.node_id, CLUSTER_GROUP) {
             self.journal.record(Change::new(now.at, ChangeKind::Restore, &self.node_id, "data"), &now);
         }
+
+        // The item is hidden, so that the recorded change does not show the ids.
         let item = Item::hidden(ChangeKind::Restore, "data", cluster_id.as_bytes());
         self.journal.compare(&self.node_id, Reading::of(CLUSTER_GROUP, item), &now);
     }
@@ -138,7 +149,7 @@ enum Following {
     Yes {
         /// The sample with which the next sample is compared.
         last: Box<ClusterSample>,
-        /// When the node was last in touch with the log.
+        /// When the node was last in touch.
         in_touch_at: Instant,
     },
 }
@@ -231,7 +242,8 @@ impl ClusterWatch {
 
     fn add_members(&self, sample: &mut ClusterSample) {
         let (voters, learners) = self.node.members();
-        // A node that is both, while its new disk catches up, counts as a voter: the later entry wins.
+        // A node with a new disk can be both: its old incarnation is a voter, and its new one a learner. It counts as a
+        // voter, because the voters are inserted last and so overwrite the learners.
         let learners = learners.into_iter().map(|node| (node, "learner".to_owned()));
         let voters = voters.into_iter().map(|node| (node, "voter".to_owned()));
         sample.roles = BTreeMap::from_iter(learners.chain(voters));

@@ -4,10 +4,10 @@
 //! an id of its own (`instance`) in each call, and the log records which process registered under the worker id.
 //! Another process that wants the worker id must wait until it is free.
 //!
-//! The id is free when its process has stopped or was declared lost. If another process is waiting, two missed
-//! heartbeats are enough, so that a restart after a crash takes seconds. In both cases the leases end in the log
-//! first, so a fencing token never passes to another process. If the silent process comes back, its next call is
-//! refused, and it ends its work.
+//! A worker id becomes free when its process stops or is declared lost. If another process asks for the id, the silent
+//! process is declared lost after only two missed heartbeats, so that a restart after a crash takes seconds. Its leases
+//! end in the log before the id is free, so a fencing token never passes to another process. If the silent process
+//! comes back, its next call is refused, and it ends its work.
 //!
 //! Processes that send no instance can't be told apart, and count as one.
 

@@ -1,10 +1,17 @@
 //! Dispatch: the leader's side of the worker protocol.
 //!
-//! Workers send heartbeats, and ask for tasks in *lease calls*, which are long polls. The leader plans which
-//! pending task goes to which worker, logs the plan as one `Assign`, and answers the calls with the leases that the
-//! state machine then has. It also ends leases that no worker holds any more, logs checkpoints, and evicts old
-//! tasks from memory. What the leader knows beyond the log is in the *tracker* ([`LeaseTracker`]), which is in
-//! memory and lasts for one term.
+//! Workers send heartbeats, and ask for tasks in *lease calls*, which are long polls. In both, a worker *lists* the
+//! fencing tokens of the leases that it is working on. A lease reaches its worker in three steps:
+//!
+//! 1. The leader plans which pending task goes to which worker, and logs the plan as one `Assign`. Applying that entry
+//!    creates the leases in the state machine.
+//! 2. The leader wakes the worker's waiting call, which sends the leases in its answer.
+//! 3. The worker lists the leases in a later call, which proves that the answer has arrived. The leader then logs them
+//!    as *delivered*.
+//!
+//! The leader also ends leases that their workers stop listing, logs checkpoints, and evicts old tasks from memory (see
+//! `upkeep`). What it knows beyond the log is in the *tracker* ([`LeaseTracker`]), which is in memory and lasts for one
+//! term.
 //!
 //! Invariants:
 //!
@@ -13,7 +20,7 @@
 //!   extends nothing and cancels nothing.
 //! - One `Assign` is in flight at most. Tasks that arrive meanwhile share the next one.
 //! - A lease goes only to the process that has the worker's id (see `instances`).
-//! - Nothing in the tracker is needed for safety. Losing it costs only a delay: leases live in the
+//! - Nothing in the tracker is needed for safety. Losing it costs only a delay: leases live in the state
 //!   machine, and only a logged command ends one.
 
 mod instances;
@@ -25,7 +32,7 @@ mod upkeep;
 pub use review::HoldsUnavailable;
 
 use api::cluster::Role;
-use api::worker::{Heartbeat, HeartbeatAnswer, LeaseAnswer, LeaseRequest, MAX_LEASE_WAIT_MS};
+use api::worker::{Heartbeat, HeartbeatAnswer, LeaseAnswer, LeaseRequest, LeasedTask, MAX_LEASE_WAIT_MS};
 use coordinator_core::awake::Awake;
 use coordinator_core::command::{Command, Reply};
 use coordinator_core::lease_tracker::{CallId, LeaseTracker, LogClock, Timing};
@@ -39,18 +46,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, oneshot};
 
-/// The shortest time that a lease call waits, so that one round of the scheduler can serve it.
+/// The shortest time that a lease call waits. It gives the scheduler time to assign a task to the call.
 const MIN_LEASE_WAIT_MS: u64 = 100;
 /// The most pairs of task and worker in one `Assign`.
 const MAX_PAIRS: usize = 1000;
-/// Every waiting call is checked this often, even without a wake-up.
+/// The time between two *sweeps*. A sweep checks every waiting call for leases to send or to cancel.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 /// The shortest pause between two plans that find nothing to assign.
 const IDLE_SPACING: Duration = Duration::from_millis(2);
 /// The loops read the clock several times a second, so a longer gap means that this process was paused.
 const AWAKE_STEP_MS: u64 = 1_000;
 /// The pause after a failed proposal.
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(20);
 
 /// Why a worker's call was not served.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -86,13 +93,13 @@ enum Leadership {
 /// The message that wakes a waiting lease call.
 #[derive(Debug)]
 struct PollWakeup {
-    /// The fencing tokens of the leases to deliver.
+    /// The fencing tokens of the leases to send in the answer.
     tokens: Vec<u64>,
     leadership: Leadership,
 }
 
 impl PollWakeup {
-    /// A wake-up that delivers no lease.
+    /// A wake-up without leases.
     fn empty() -> PollWakeup {
         PollWakeup { tokens: Vec::new(), leadership: Leadership::Unproven }
     }
@@ -111,8 +118,8 @@ struct State {
 }
 
 impl State {
-    /// The time by which a worker's silence is measured. It leaves out periods in which this process was paused,
-    /// which show as gaps between the frequent calls from the leader's loops.
+    /// Reads the clock that measures a worker's silence. This clock stands still while this process is paused, so that
+    /// workers are not blamed for the leader's pause. A pause shows as a long gap between two readings.
     fn now_ms(&mut self, started: Instant) -> u64 {
         let (now_ms, was_stopped) = self.awake.advance(started.elapsed().as_millis() as u64);
         if was_stopped && let Some(tracker) = self.tracker.as_mut() {
@@ -180,9 +187,11 @@ impl Dispatch {
             tracker.note_contact(worker_id, &heartbeat.tokens, now_ms);
             tracker.note_running_tests(&heartbeat.tests);
         })?;
+
+        // A deposed leader must not answer, so prove leadership first.
         self.node().read_barrier().await?;
         let comparison = self.compare_leases(worker_id, &heartbeat.tokens);
-        self.with_tracker(|tracker, _| tracker.confirm(comparison.undelivered))?;
+        self.queue_as_delivered(comparison.newly_delivered)?;
         Ok(HeartbeatAnswer { cancel: comparison.cancel, draining: comparison.draining })
     }
 
@@ -191,40 +200,56 @@ impl Dispatch {
         let instance = request.instance.as_deref();
         self.must_own(worker_id, instance).await?;
         let comparison = self.compare_leases_for_lease_call(worker_id, &request.tokens);
+
+        // Register the call. Give it any leases that the worker has not received yet, and let the scheduler look for
+        // more tasks.
         let (mut call, mut receiver) = self.begin_call(worker_id, request)?;
-        self.deliver_leases(&BTreeSet::from([worker_id.to_owned()]), Leadership::Unproven);
+        self.send_leases(&BTreeSet::from([worker_id.to_owned()]), Leadership::Unproven);
         self.inner.wake.notify_one();
 
         // A call does not wait if the worker must learn that it is draining, or that a lease has ended.
         let has_news = comparison.draining || !comparison.cancel.is_empty();
         let wait_ms = if has_news { 0 } else { request.wait_ms.clamp(MIN_LEASE_WAIT_MS, MAX_LEASE_WAIT_MS) };
-        let wakeup = match tokio::time::timeout(Duration::from_millis(wait_ms), &mut receiver).await {
-            Ok(Ok(wakeup)) => wakeup,
-            Ok(Err(_closed)) => return Err(NodeError::NoLeader.into()),
-            Err(_elapsed) => {
-                receiver.close();
-                receiver.try_recv().unwrap_or(PollWakeup::empty())
-            }
-        };
+        let wakeup = wait_for_wakeup(&mut receiver, Duration::from_millis(wait_ms)).await?;
 
         // A deposed leader must not answer, so prove leadership unless an `Assign` has just done that.
         if wakeup.leadership == Leadership::Unproven {
             self.node().read_barrier().await?;
         }
+
+        // Compare again, because leases may have ended while the call waited.
         let comparison = self.compare_leases_for_lease_call(worker_id, &request.tokens);
-        let tasks = {
-            let machine = self.node().machine();
-            let ttl = SignedDuration::from_millis(machine.limits().lease_ttl_ms as i64);
-            let expires_at = Timestamp::now() + ttl;
-            let tasks = wakeup.tokens.iter().filter_map(|token| machine.leased_task(*token, expires_at));
-            // Deliver nothing if another process has taken the worker's id while the call waited. The leases belong
-            // to that process.
-            instances::owns(&machine, worker_id, instance).then(|| tasks.collect())
+        let Some(tasks) = self.tasks_to_send(worker_id, instance, &wakeup.tokens) else {
+            return Err(self.refusal(worker_id, instance));
         };
-        let Some(tasks) = tasks else { return Err(self.refusal(worker_id, instance)) };
-        self.with_tracker(|tracker, _| tracker.confirm(comparison.undelivered))?;
+        self.queue_as_delivered(comparison.newly_delivered)?;
         call.answered = true;
         Ok(LeaseAnswer { tasks, cancel: comparison.cancel, draining: comparison.draining })
+    }
+
+    /// The tasks of the leases with these tokens, for the answer to a lease call.
+    ///
+    /// Returns `None` if the calling process, `instance`, has lost the worker's id while its call waited. The leases may
+    /// then belong to another process.
+    fn tasks_to_send(
+        &self,
+        worker_id: &str,
+        instance: Option<&str>,
+        tokens: &[u64],
+    ) -> Option<Vec<LeasedTask>> {
+        let machine = self.node().machine();
+        let ttl = SignedDuration::from_millis(machine.limits().lease_ttl_ms as i64);
+        let expires_at = Timestamp::now() + ttl;
+
+        if !instances::owns(&machine, worker_id, instance) {
+            return None;
+        }
+        Some(tokens.iter().filter_map(|token| machine.leased_task(*token, expires_at)).collect())
+    }
+
+    /// Queues the leases with these tokens, so that `upkeep` logs them as delivered. Fails unless this node leads.
+    fn queue_as_delivered(&self, tokens: Vec<u64>) -> Result<(), NodeError> {
+        self.with_tracker(|tracker, _| tracker.confirm(tokens))
     }
 
     /// Records that the results of these leases were accepted, which frees their slots for the worker's waiting calls.
@@ -264,16 +289,20 @@ impl Dispatch {
         let mut state = self.inner.state.lock();
         let State { tracker: Some(tracker), waiting, .. } = &mut *state else { return };
         let machine = self.node().machine();
-        let has_ended = |token: &u64| machine.lease(*token).is_none() && !tracker.was_reported(*token);
-        let calls = tracker
-            .waiting_holds()
-            .filter(|(_, worker, tokens)| is_selected(worker) && tokens.iter().any(has_ended));
-        let calls: Vec<CallId> = calls.map(|(id, _, _)| id).collect();
+
+        // A lease that has ended with the worker's own result leaves the worker nothing to cancel.
+        let must_cancel = |token: &u64| machine.lease(*token).is_none() && !tracker.was_reported(*token);
+        let mut calls: Vec<CallId> = Vec::new();
+        for (call, worker, running_tokens) in tracker.waiting_holds() {
+            if is_selected(worker) && running_tokens.iter().any(must_cancel) {
+                calls.push(call);
+            }
+        }
         drop(machine);
 
         for call in calls {
             if let Some(sender) = waiting.remove(&call) {
-                // A call whose client has gone is ended by its own guard.
+                // Sending fails if the worker has disconnected. Dropping its `OpenCall` then ends the call.
                 let _ = sender.send(PollWakeup::empty());
             }
         }
@@ -281,12 +310,12 @@ impl Dispatch {
 
     /// Answers a worker's waiting calls with the current state, after it was drained or registered again.
     pub fn worker_changed(&self, worker_id: &str) {
-        self.deliver_leases(&BTreeSet::from([worker_id.to_owned()]), Leadership::Unproven);
+        self.send_leases(&BTreeSet::from([worker_id.to_owned()]), Leadership::Unproven);
         let mut state = self.inner.state.lock();
         let State { tracker: Some(tracker), waiting, .. } = &mut *state else { return };
         for call in tracker.waiting_calls_of(worker_id) {
             if let Some(sender) = waiting.remove(&call) {
-                // A call whose client has gone is ended by its own guard.
+                // Sending fails if the worker has disconnected. Dropping its `OpenCall` then ends the call.
                 let _ = sender.send(PollWakeup::empty());
             }
         }
@@ -325,7 +354,7 @@ impl Dispatch {
         Timing::new(self.node().machine().limits(), self.inner.election_timeout_max_ms)
     }
 
-    /// The current time on the log's clock, given the state machine's log time.
+    /// Estimates the current log time from `machine_log_ms`, the log time of the last applied entry.
     fn now_log_ms(&self, machine_log_ms: u64) -> u64 {
         let mut state = self.inner.state.lock();
         let now_ms = state.now_ms(self.inner.started);
@@ -341,6 +370,8 @@ impl Dispatch {
         }
         let mut state = self.inner.state.lock();
         let now_ms = state.now_ms(self.inner.started);
+
+        // A new term gets a new tracker. Dropping the senders ends the calls that still wait from the previous term.
         if state.tracker.as_ref().is_none_or(|tracker| tracker.term() < view.term) {
             state.waiting.clear();
             state.tracker = Some(LeaseTracker::open(view.term, now_ms, self.timing()));
@@ -368,7 +399,7 @@ impl Dispatch {
     fn compare_leases_for_lease_call(&self, worker_id: &str, tokens: &[u64]) -> LeaseComparison {
         let mut comparison = self.compare_leases(worker_id, tokens);
         if !comparison.cancel.is_empty() {
-            // A node that stopped leading has no tracker, and answers nothing either.
+            // This fails only if the node has stopped leading. The lease call then fails at a later step.
             let _ = self
                 .with_tracker(|tracker, _| comparison.cancel.retain(|token| !tracker.was_reported(*token)));
         }
@@ -378,14 +409,15 @@ impl Dispatch {
     /// Compares the fencing tokens that a worker listed in its call with its leases in the state machine.
     fn compare_leases(&self, worker_id: &str, tokens: &[u64]) -> LeaseComparison {
         let machine = self.node().machine();
-        let mut comparison = LeaseComparison { cancel: Vec::new(), undelivered: Vec::new(), draining: false };
-        comparison.draining =
-            machine.worker(worker_id).is_none_or(|w| w.standing() == WorkerStatus::Draining);
+        let draining =
+            machine.worker(worker_id).is_none_or(|worker| worker.standing() == WorkerStatus::Draining);
+
+        let mut comparison = LeaseComparison { cancel: Vec::new(), newly_delivered: Vec::new(), draining };
         for token in tokens {
             match machine.lease(*token) {
                 Some(lease) if lease.worker_id == worker_id => {
                     if !lease.delivered {
-                        comparison.undelivered.push(*token);
+                        comparison.newly_delivered.push(*token);
                     }
                 }
                 _ => comparison.cancel.push(*token),
@@ -402,6 +434,7 @@ impl Dispatch {
     ) -> Result<(OpenCall, oneshot::Receiver<PollWakeup>), DispatchError> {
         let (sender, wakeup) = oneshot::channel();
         let id_and_term = self.with_tracker(|tracker, now_ms| {
+            // Renew the leases of the running tasks, and of those whose results the worker is still sending.
             tracker.note_contact(worker_id, &request.tokens, now_ms);
             tracker.note_contact(worker_id, &request.reporting, now_ms);
             let id = tracker.begin_call(worker_id, request.slots, &request.tokens, &request.reporting)?;
@@ -410,7 +443,7 @@ impl Dispatch {
 
         let Some((id, term)) = id_and_term else { return Err(DispatchError::TooManyCalls) };
         let mut state = self.inner.state.lock();
-        // The tracker may have been closed meanwhile; then nothing would ever wake this call.
+        // The term may have ended while the lock was released. Nothing would then wake this call.
         if state.tracker.as_ref().is_none_or(|tracker| tracker.term() != term) {
             return Err(NodeError::NoLeader.into());
         }
@@ -419,8 +452,8 @@ impl Dispatch {
         Ok((OpenCall { dispatch: self.clone(), id, term, answered: false }, wakeup))
     }
 
-    /// Answers these workers' waiting calls with the leases that the machine holds for them.
-    fn deliver_leases(&self, workers: &BTreeSet<String>, leadership: Leadership) {
+    /// Wakes these workers' waiting calls with the leases that the workers have not received yet.
+    fn send_leases(&self, workers: &BTreeSet<String>, leadership: Leadership) {
         let leases: Vec<(&String, Vec<LeaseView>)> = {
             let machine = self.node().machine();
             workers.iter().map(|worker| (worker, machine.leases_of(worker))).collect()
@@ -430,8 +463,12 @@ impl Dispatch {
         let State { tracker: Some(tracker), waiting, .. } = &mut *state else { return };
         for (worker, leases) in leases {
             for (call, tokens) in tracker.distribute_leases(worker, &leases, now_ms) {
-                let sent = waiting.remove(&call).map(|sender| sender.send(PollWakeup { tokens, leadership }));
-                if !matches!(sent, Some(Ok(()))) {
+                let is_woken = match waiting.remove(&call) {
+                    Some(sender) => sender.send(PollWakeup { tokens, leadership }).is_ok(),
+                    None => false,
+                };
+                // If the call has stopped waiting, end it as unanswered. Its leases then go to the worker's next call.
+                if !is_woken {
                     tracker.end_call(call, false);
                 }
             }
@@ -444,7 +481,7 @@ impl Dispatch {
         loop {
             let current_view = view.borrow_and_update().clone();
             if leads(&current_view) {
-                // Creates the tracker. It fails only when leadership is gone again already.
+                // The first use creates this term's tracker. It fails only if this node has stopped leading again.
                 let _ = self.with_tracker(|_, _| ());
                 tracing::info!(term = current_view.term, "dispatching tasks to workers");
                 tokio::select! {
@@ -466,32 +503,29 @@ impl Dispatch {
         loop {
             if swept_at.elapsed() >= SWEEP_INTERVAL {
                 swept_at = Instant::now();
-                let waiting = self.with_tracker(|tracker, _| tracker.waiting_workers()).unwrap_or_default();
-                self.deliver_leases(&waiting, Leadership::Unproven);
-                self.wake_cancelled(|_| true);
+                self.sweep();
             }
 
+            // Mark the entries applied so far as seen, so that only a later entry ends the sleep below.
             applied.borrow_and_update();
-            let next_retry = match self.assign().await {
+            let (are_calls_waiting, until_task_retry) = match self.assign().await {
                 Round::Assigned => continue,
                 Round::Failed => {
-                    tokio::time::sleep(RETRY_PAUSE).await;
+                    tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
                     continue;
                 }
-                Round::NoWaitingCall => None,
-                Round::NothingReady { next_in_ms } => Some(Duration::from_millis(next_in_ms)),
+                Round::NoWaitingCall => (false, None),
+                Round::NothingReady { until_task_retry } => (true, until_task_retry),
             };
 
-            // Sleep until a wake-up, the next sweep or the next retry, whichever comes first. While calls
+            // Sleep until a wake-up, the next sweep or the next retry of a task, whichever comes first. While calls
             // are waiting, a newly applied entry ends the sleep too, because it may have made a task ready.
-            let limit = SWEEP_INTERVAL
-                .saturating_sub(swept_at.elapsed())
-                .min(next_retry.unwrap_or(SWEEP_INTERVAL))
-                .max(IDLE_SPACING);
+            let until_sweep = SWEEP_INTERVAL.saturating_sub(swept_at.elapsed());
+            let longest_sleep = until_sweep.min(until_task_retry.unwrap_or(until_sweep)).max(IDLE_SPACING);
             tokio::select! {
                 () = self.inner.wake.notified() => {}
-                () = tokio::time::sleep(limit) => {}
-                moved = applied.changed(), if next_retry.is_some() => match moved {
+                () = tokio::time::sleep(longest_sleep) => {}
+                changed = applied.changed(), if are_calls_waiting => match changed {
                     Ok(()) => tokio::time::sleep(IDLE_SPACING).await,
                     Err(_) => return,
                 }
@@ -499,8 +533,16 @@ impl Dispatch {
         }
     }
 
+    /// Wakes every waiting call whose worker has a lease to receive or to cancel.
+    fn sweep(&self) {
+        let waiting_workers = self.with_tracker(|tracker, _| tracker.waiting_workers()).unwrap_or_default();
+        self.send_leases(&waiting_workers, Leadership::Unproven);
+        self.wake_cancelled(|_| true);
+    }
+
     /// Plans once, logs the plan as an `Assign`, and answers the waiting calls.
     async fn assign(&self) -> Round {
+        // An offer is the number of free slots in one worker's waiting calls.
         let offers = self.with_tracker(|tracker, _| tracker.offers()).unwrap_or_default();
         if offers.is_empty() {
             return Round::NoWaitingCall;
@@ -520,16 +562,17 @@ impl Dispatch {
             }
         };
         if pairs.is_empty() {
-            // A retry that is due already was part of this plan; only a future one needs a timer.
-            let next = next_ready_at_ms.filter(|at| *at > now_log_ms);
-            return Round::NothingReady { next_in_ms: next.map_or(u64::MAX, |at| at - now_log_ms) };
+            // The plan has considered the retries that are due already, so only a future retry needs a timer.
+            let retry_at_ms = next_ready_at_ms.filter(|at| *at > now_log_ms);
+            let until_task_retry = retry_at_ms.map(|at| Duration::from_millis(at - now_log_ms));
+            return Round::NothingReady { until_task_retry };
         }
 
         let workers: BTreeSet<String> = pairs.iter().map(|(_, worker)| worker.clone()).collect();
         match self.node().propose(Command::Assign { pairs }).await {
             Ok(applied) if applied.reply == Reply::Count(0) => Round::Failed,
             Ok(_) => {
-                self.deliver_leases(&workers, Leadership::Proven);
+                self.send_leases(&workers, Leadership::Proven);
                 Round::Assigned
             }
             Err(error) => {
@@ -546,18 +589,21 @@ enum Round {
     Assigned,
     /// The proposal failed, or none of its pairs was still valid.
     Failed,
-    /// No call waits.
+    /// No waiting call has a free slot.
     NoWaitingCall,
-    /// Calls are waiting, but no task is ready for them; the next retry is due in `next_in_ms`.
-    NothingReady { next_in_ms: u64 },
+    /// Calls are waiting, but no task is ready for them.
+    NothingReady {
+        /// The time until the next retry of a task is due. `None` if no retry lies in the future.
+        until_task_retry: Option<Duration>,
+    },
 }
 
 /// How the leases that a worker listed in its call differ from its leases in the state machine.
 struct LeaseComparison {
-    /// The tokens that the worker listed, but whose leases it does not hold.
+    /// The listed tokens whose leases have ended or belong to another worker. The worker must stop these tasks.
     cancel: Vec<u64>,
-    /// Tokens that the worker named and whose delivery is not logged yet.
-    undelivered: Vec<u64>,
+    /// The listed tokens whose leases are not yet logged as delivered.
+    newly_delivered: Vec<u64>,
     /// Whether the worker is draining or unknown, and so gets no new tasks.
     draining: bool,
 }
@@ -567,6 +613,7 @@ struct OpenCall {
     dispatch: Dispatch,
     id: CallId,
     term: u64,
+    /// Whether the call has returned an answer. If not, its leases go to the worker's next call.
     answered: bool,
 }
 
@@ -576,6 +623,24 @@ impl Drop for OpenCall {
         state.waiting.remove(&self.id);
         if let Some(tracker) = state.tracker.as_mut().filter(|tracker| tracker.term() == self.term) {
             tracker.end_call(self.id, self.answered);
+        }
+    }
+}
+
+/// Waits until a lease call is woken. Returns an empty wake-up if `limit` passes first.
+async fn wait_for_wakeup(
+    receiver: &mut oneshot::Receiver<PollWakeup>,
+    limit: Duration,
+) -> Result<PollWakeup, NodeError> {
+    match tokio::time::timeout(limit, &mut *receiver).await {
+        Ok(Ok(wakeup)) => Ok(wakeup),
+        // The sender is dropped when the term ends.
+        Ok(Err(_closed)) => Err(NodeError::NoLeader),
+        Err(_elapsed) => {
+            // Leases may be sent at this very moment. Close the channel before the last read, so that they are either
+            // received here or their sender learns that they were not.
+            receiver.close();
+            Ok(receiver.try_recv().unwrap_or(PollWakeup::empty()))
         }
     }
 }

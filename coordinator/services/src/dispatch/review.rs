@@ -1,10 +1,14 @@
-//! The leader's periodic review of its workers, which *holds* bad workers: it takes them out of service.
+//! The leader's periodic review of its workers. A *bad* worker does worse than the others, and the review *holds* it:
+//! it takes the worker out of service.
 //!
-//! Invariant: a change of holds is proposed only after the log has reached the machine version that supports holds.
-//! A node of an earlier release could not decode the entry.
+//! Holds need the state machine's version (the *machine version*) to be at least `HOLDS_SINCE`. If the version is lower,
+//! the first hold raises it. After that, the cluster can't be downgraded to the previous release.
+//!
+//! Invariant: a change of holds is proposed only after the machine version supports holds. A node of an earlier release
+//! could not decode the entry.
 
 use super::Dispatch;
-use api::work::{MAX_NAMED_WORKERS, Work};
+use api::work::{BadWorker, MAX_NAMED_WORKERS, Work};
 use coordinator_core::command::Command;
 use coordinator_core::machine::Survey;
 use coordinator_core::machine::version::HOLDS_SINCE;
@@ -33,6 +37,34 @@ pub enum HoldsUnavailable {
     Node(#[from] NodeError),
 }
 
+/// Whether the machine version supports holds.
+enum HoldSupport {
+    Enabled,
+    /// The first hold would raise the version. The store knows whether a downgrade is still possible.
+    AfterRaisingVersion {
+        store: Option<Arc<Store>>,
+    },
+    /// The version can't be raised.
+    Unavailable {
+        why: String,
+    },
+}
+
+impl HoldSupport {
+    /// Why the review must not hold workers. `None` if it may. This can block on the disk.
+    fn why_no_holds(self) -> Option<String> {
+        match self {
+            HoldSupport::Enabled => None,
+            HoldSupport::AfterRaisingVersion { store } => {
+                // A downgrade is possible for as long as the store keeps the previous release's database.
+                let can_downgrade = store.is_some_and(|store| store.original().is_some());
+                can_downgrade.then(|| HOLD_PREVENTS_DOWNGRADE.to_owned())
+            }
+            HoldSupport::Unavailable { why } => Some(why),
+        }
+    }
+}
+
 impl Dispatch {
     /// Postpones automatic holds for as long as this store keeps the previous release's database. A hold would rule
     /// out a return to that release.
@@ -43,18 +75,18 @@ impl Dispatch {
     /// The current holds and the bad workers. On the leader, this includes what the last review found.
     pub fn work(&self) -> Work {
         let mut work = self.node().machine().holds();
-        let Work { mut bad_workers, stall, backlog, mismatch, .. } = self.inner.reviewed.lock().clone();
+        let Work { bad_workers: found_by_review, stall, backlog, mismatch, .. } =
+            self.inner.reviewed.lock().clone();
 
-        // Add the bad workers that the review has found, unless they are held and so are listed already.
-        bad_workers.retain(|bad| work.bad_workers.iter().all(|held| held.worker_id != bad.worker_id));
-        work.bad_workers.append(&mut bad_workers);
+        // So far, only the held workers are listed. Add the bad workers that the review has found but not held.
+        add_unlisted(&mut work.bad_workers, found_by_review);
 
-        // Add the workers that fail every task while another worker is lost.
-        let mut stand_ins = self.node().machine().failing_stand_ins();
-        stand_ins.retain(|bad| work.bad_workers.iter().all(|named| named.worker_id != bad.worker_id));
-        work.bad_workers.append(&mut stand_ins);
+        // Add the *stand-ins*, the workers that remain while others are lost, if none of them can start its tasks.
+        let stand_ins = self.node().machine().failing_stand_ins();
+        add_unlisted(&mut work.bad_workers, stand_ins);
 
-        // Confirmed workers come first, so that they are the last to be left out.
+        // A worker is *confirmed* as bad once its tasks can't be to blame. Confirmed workers come first, so that they
+        // are the last to be cut from the list.
         work.bad_workers.sort_by_key(|bad| !bad.confirmed);
         work.bad_workers.truncate(MAX_NAMED_WORKERS);
         Work { stall, backlog, mismatch, ..work }
@@ -94,19 +126,21 @@ impl Dispatch {
         if behind.is_empty() { Ok(true) } else { Err(HoldsUnavailable::Members(behind)) }
     }
 
+    fn hold_support(&self) -> HoldSupport {
+        match self.must_raise_version() {
+            Ok(false) => HoldSupport::Enabled,
+            Ok(true) => {
+                HoldSupport::AfterRaisingVersion { store: self.inner.store.get().and_then(Weak::upgrade) }
+            }
+            Err(why) => HoldSupport::Unavailable { why: why.to_string() },
+        }
+    }
+
     /// Reviews the workers for as long as this node leads.
     pub(super) async fn review_workers(&self) {
         let mut reviewer = Reviewer::default();
         loop {
-            let must_raise = self.must_raise_version();
-            // The first hold raises the machine version, which rules out a return to the previous release. Only
-            // then does it matter whether the store still keeps that release's database.
-            let store = if matches!(must_raise, Ok(true)) {
-                self.inner.store.get().and_then(Weak::upgrade)
-            } else {
-                None
-            };
-            let why_unavailable = must_raise.err().map(|why| why.to_string());
+            let hold_support = self.hold_support();
             let log_ms = self.node().machine().log_ms();
             let now_log_ms = self.now_log_ms(log_ms);
 
@@ -114,12 +148,11 @@ impl Dispatch {
             let mut survey = self.node().machine().survey(now_log_ms, reviewer.endings_seen());
             self.add_preparing_workers(&mut survey);
 
-            // The review runs on another thread, because this task also assigns tasks and expires leases.
+            // The review runs on another thread, because this task also assigns tasks and expires leases. The
+            // reviewer remembers earlier reviews, so that thread hands it back.
             let reviewing = tokio::task::spawn_blocking(move || {
-                let can_downgrade = store.is_some_and(|store| store.original().is_some());
-                let why_postponed = can_downgrade.then_some(HOLD_PREVENTS_DOWNGRADE);
-                let why_no_holds = why_unavailable.as_deref().or(why_postponed);
-                let review = reviewer.review(&survey, why_no_holds);
+                let why_no_holds = hold_support.why_no_holds();
+                let review = reviewer.review(&survey, why_no_holds.as_deref());
                 (review, reviewer)
             });
             let Ok((Review { changes, work }, returned)) = reviewing.await else { return };
@@ -135,4 +168,10 @@ impl Dispatch {
             tokio::time::sleep(pause).await;
         }
     }
+}
+
+/// Appends those of `candidates` that are not in `listed` yet.
+fn add_unlisted(listed: &mut Vec<BadWorker>, mut candidates: Vec<BadWorker>) {
+    candidates.retain(|candidate| listed.iter().all(|bad| bad.worker_id != candidate.worker_id));
+    listed.append(&mut candidates);
 }
