@@ -10,6 +10,7 @@ use super::{Cause, Finding, Limits, Streak, Window, measures};
 use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, Hearing, Link, NodeView, SILENT_MS};
 use crate::evidence::report::shorten;
+use api::cluster::Report;
 use std::collections::BTreeSet;
 
 /// The most broken links that the evidence lists.
@@ -24,6 +25,8 @@ const SPREAD_SECONDS: f64 = 5.0;
 /// One finding for all broken links.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let broken_now: Vec<&Link> = now.links.iter().filter(|link| is_broken(now, link, limits)).collect();
+
+    // A link is *confirmed* once it has been broken for long enough to report.
     let confirmed: Vec<(&Link, Streak)> = broken_now
         .iter()
         .filter_map(|link| Some((*link, confirmed_streak(link, now, window, limits)?)))
@@ -33,13 +36,8 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
         return Vec::new();
     };
 
-    // If only one pair of nodes is affected and another link of theirs stalls, report nothing for `SPREAD_SECONDS`.
-    // One of the two may be losing packets on all its links, and a finding now would blame the healthy one too.
     let (first_link, _) = confirmed[0];
-    let ends = [first_link.from.as_str(), first_link.to.as_str()];
-    let is_one_pair = broken_now.iter().all(|link| ends.contains(&&*link.from) && ends.contains(&&*link.to));
-    let may_still_spread = longest_streak.seconds < SPREAD_SECONDS;
-    if is_one_pair && may_still_spread && measures::has_interrupted_neighbour(now, window, ends) {
+    if longest_streak.seconds < SPREAD_SECONDS && may_spread(first_link, &broken_now, now, window) {
         return Vec::new();
     }
 
@@ -52,16 +50,38 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     // A link's error may show a more exact cause, such as a cluster secret that differs.
     let cause = confirmed.iter().find_map(|(link, _)| link.cause()).unwrap_or(Cause::Partition);
     let severity = if now.leader.is_some() { Severity::Warning } else { Severity::Critical };
+    let nodes = nodes_still_to_blame(&broken_now, now, window, limits);
+    vec![Finding::new(cause, severity, longest_streak, nodes, evidence)]
+}
 
-    // Choose the nodes from all links that were broken in the last seconds, so that the same node stays blamed while
-    // its links heal one by one. Then keep only the nodes that still have a broken link.
+/// Whether all broken links are between the two nodes of `first`, and another link of either was interrupted lately.
+///
+/// Suppose that a-b is broken, and that the traffic on a-c has paused. Then a may be losing packets on all its links. A
+/// finding about a-b alone would blame the healthy b too, so it is better to wait and see whether a-c breaks.
+fn may_spread(first: &Link, broken: &[&Link], now: &ClusterView, window: &Window) -> bool {
+    let pair = [first.from.as_str(), first.to.as_str()];
+    let is_one_pair =
+        broken.iter().all(|link| pair.contains(&link.from.as_str()) && pair.contains(&link.to.as_str()));
+    is_one_pair && measures::has_interrupted_neighbour(now, window, pair)
+}
+
+/// The nodes that the finding names.
+///
+/// They are chosen from all links that were broken in the last seconds, so that the same node stays blamed while its
+/// links heal one by one. A node is left out once it has no broken link.
+fn nodes_still_to_blame(
+    broken_now: &[&Link],
+    now: &ClusterView,
+    window: &Window,
+    limits: &Limits,
+) -> Vec<String> {
     let broken_recently: Vec<&Link> = window
         .recent(now, SPREAD_SECONDS)
         .flat_map(|then| then.links.iter().filter(|link| is_broken(then, link, limits)))
         .collect();
     let mut nodes = nodes_to_blame(now, &broken_recently);
     nodes.retain(|node| broken_now.iter().any(|link| link.from == *node || link.to == *node));
-    vec![Finding::new(cause, severity, longest_streak, nodes, evidence)]
+    nodes
 }
 
 /// For how long the link has been broken. `None` if that is not yet long enough to report.
@@ -73,35 +93,39 @@ fn confirmed_streak(link: &Link, now: &ClusterView, window: &Window, limits: &Li
     streak.at_least(limits.confirmations, seconds).then_some(streak)
 }
 
-/// Whether the node took no part in the cluster in a recent round. Its uptime would not show that after a slow start,
-/// or after its host was frozen.
+/// Whether the node took no part in the cluster in a recent round, and so may still be connecting to its peers.
+///
+/// A short uptime would not show every such node: after a slow start, or after its host was frozen, the uptime is long.
 fn was_away(now: &ClusterView, window: &Window, name: &str) -> bool {
     window.recent(now, RECENTLY_AWAY_SECONDS).any(|then| !then.node(name).is_some_and(NodeView::takes_part))
 }
 
 /// Whether `link.from` does not hear `link.to`, although it should.
 ///
-/// A node is *settled* if it takes part in the cluster and has run long enough to connect to its peers. `from` must be
-/// settled. `to` must either be settled and in the same cluster, or give no report while another peer hears it.
+/// `from` must be settled (see [`report_if_settled`]). `to` must either be settled and in the same cluster, or give no
+/// report while another peer hears it.
 fn is_broken(view: &ClusterView, link: &Link, limits: &Limits) -> bool {
     let is_silent = link.hearing == Hearing::Silent || link.last_contact_ms.is_some_and(|ms| ms >= SILENT_MS);
     if !is_silent {
         return false;
     }
 
-    let is_settled = |node: &&NodeView| {
-        node.takes_part()
-            && node.report.as_ref().is_some_and(|r| r.status.uptime_seconds > limits.settle_seconds)
-    };
-    let cluster_if_settled =
-        |name: &str| Some(&view.node(name).filter(is_settled)?.report.as_ref()?.status.cluster_id);
-    let Some(own_cluster) = cluster_if_settled(&link.from) else { return false };
-    if cluster_if_settled(&link.to) == Some(own_cluster) {
-        return true;
+    let Some(from) = report_if_settled(view, &link.from, limits) else { return false };
+    if let Some(to) = report_if_settled(view, &link.to, limits) {
+        return to.status.cluster_id == from.status.cluster_id;
     }
 
     // Without a report, the uptime of `to` is unknown. If it has just started, `confirmed_streak` waits longer.
     view.node(&link.to).is_some_and(|node| node.report.is_none() && node.is_heard)
+}
+
+/// The node's report, if the node is *settled*: it takes part in the cluster, and has run long enough to connect to its
+/// peers.
+fn report_if_settled<'a>(view: &'a ClusterView, name: &str, limits: &Limits) -> Option<&'a Report> {
+    let node = view.node(name)?;
+    let report = node.report.as_ref()?;
+    let is_settled = node.takes_part() && report.status.uptime_seconds > limits.settle_seconds;
+    is_settled.then_some(report)
 }
 
 /// Picks few nodes such that every broken link ends at one of them.

@@ -64,7 +64,7 @@ fn all_silent(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Fin
     Some(Finding::new(cause, Severity::Warning, held, Vec::new(), evidence))
 }
 
-/// Other daemons are running, but every one that could start this node is silent.
+/// Finds that all daemons which guard this voter are silent, while other daemons are running.
 fn unguarded(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     if !now.is_voter(name) {
         return None;
@@ -76,7 +76,8 @@ fn unguarded(name: &str, now: &ClusterView, window: &Window, limits: &Limits) ->
         .then(|| Finding::new(Cause::Unguarded, Severity::Warning, held, vec![name.to_owned()], evidence))
 }
 
-/// The line of evidence about the node's guarding daemon, if even the most recent one is silent while others run.
+/// The line of evidence about the last daemon that guarded the node. `None` if that daemon still checks in, or if no
+/// daemon at all is running.
 fn describe_silent_guard(view: &ClusterView, name: &str) -> Option<String> {
     // Report the daemon only if the node's host shows a sign of life. A host that is off explains a silent daemon.
     let node = view.node(name)?;
@@ -92,7 +93,7 @@ fn describe_silent_guard(view: &ClusterView, name: &str) -> Option<String> {
     (age_ms >= DAEMON_SILENCE_MS && !view.live_daemons().is_empty()).then(|| last_seen(guard, age_ms))
 }
 
-/// Finds the watchers' tokens that expire soon. The expiry check of such a token has the answer `No`.
+/// Finds the watchers' tokens that expire soon, which are those that fail their protection check.
 fn expiring_tokens(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let notices = |view: &ClusterView| -> Vec<String> {
         let soon = observer_token_checks(view).into_iter().filter(|token| token.answer == Answer::No);

@@ -16,16 +16,34 @@ use crate::evidence::report::shorten;
 use api::service::Reason;
 
 /// How long a node has to wait for CPU before that is more than a burst.
-const CPU_HOLD_SECONDS: f64 = 3.0;
+const CPU_WAIT_SECONDS: f64 = 3.0;
 /// A starved node misses rounds. Its last report is used for this long.
 const CPU_LOOKBACK_SECONDS: f64 = 15.0;
-/// Whether a restart has freed memory shows only once the new process has loaded its state.
+/// How often a node must stall or miss a round within [`CPU_LOOKBACK_SECONDS`] before its wait for CPU is a failure.
+const LEAST_STALLS: u64 = 3;
+/// For how long the memory use from before a restart still counts. Whether the restart has freed memory shows only once
+/// the new process has loaded its state.
 const RESTART_SECONDS: f64 = 5.0;
+/// How long a process must have run before its report can show that a shortage is over.
+const SETTLE_SECONDS: f64 = RESTART_SECONDS / 2.0;
 /// A disk that was full is reported as full for this much longer before it counts as low. Otherwise a disk that is being
 /// emptied would be reported as low for a moment.
 const EMPTYING_SECONDS: f64 = 2.5;
-/// Refusals at a limit are a finding once they last this long, with no break of half as long.
+/// For how long the leader must keep refusing some submissions before that is a finding.
 const REFUSING_SECONDS: f64 = 5.0;
+/// The longest gap between two refusals for which the leader still counts as refusing.
+const REFUSAL_GAP_SECONDS: f64 = REFUSING_SECONDS / 2.0;
+
+/// At most one finding about the cluster's task limits, and a finding for each resource that a node is short of.
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
+    let mut findings = Vec::from_iter(
+        task_limit(now, window, limits).or_else(|| limit_on_some_submissions(now, window, limits)),
+    );
+    for node in &now.nodes {
+        findings.extend(GAUGES.iter().filter_map(|gauge| gauge.detect(node.name(), now, window, limits)));
+    }
+    findings
+}
 
 /// A resource that a node is short of.
 struct Shortage {
@@ -49,7 +67,7 @@ impl Shortage {
         Shortage { cause, severity, sign: Sign::AboveLimit { usage, limit_percent } }
     }
 
-    /// The same shortage, given that it was measured against the low-water marks.
+    /// Turns a shortage that was measured against the low-water marks into a warning that says when it will clear.
     fn receding(self) -> Shortage {
         let sign = match self.sign {
             Sign::AboveLimit { usage, limit_percent } => {
@@ -79,30 +97,35 @@ impl Shortage {
 struct Gauge {
     /// Finds the shortage in one report of a node.
     read: fn(&NodeView, &Limits) -> Option<Shortage>,
-    /// How long a shortage has to last.
-    hold_seconds: f64,
+    /// How long a shortage has to last before it is a finding.
+    least_seconds: f64,
     /// For how long an earlier report stands in while the node is silent, or has only just started.
     lookback_seconds: f64,
 }
 
 const GAUGES: [Gauge; 5] = [
-    Gauge { read: disk, hold_seconds: 0.0, lookback_seconds: 0.0 },
-    Gauge { read: memory, hold_seconds: 0.0, lookback_seconds: RESTART_SECONDS },
-    Gauge { read: descriptors, hold_seconds: 0.0, lookback_seconds: 0.0 },
-    Gauge { read: connections, hold_seconds: 0.0, lookback_seconds: 0.0 },
-    Gauge { read: cpu, hold_seconds: CPU_HOLD_SECONDS, lookback_seconds: CPU_LOOKBACK_SECONDS },
+    Gauge { read: disk, least_seconds: 0.0, lookback_seconds: 0.0 },
+    Gauge { read: memory, least_seconds: 0.0, lookback_seconds: RESTART_SECONDS },
+    Gauge { read: descriptors, least_seconds: 0.0, lookback_seconds: 0.0 },
+    Gauge { read: connections, least_seconds: 0.0, lookback_seconds: 0.0 },
+    Gauge { read: cpu, least_seconds: CPU_WAIT_SECONDS, lookback_seconds: CPU_LOOKBACK_SECONDS },
 ];
 
 impl Gauge {
-    /// The node's shortage in the round of `view`. The newest report decides, except that a process which has only
-    /// just started can't show that a shortage is over.
+    /// The node's shortage as of the round of `view`.
+    ///
+    /// The newest round within `lookback_seconds` decides. A round without a shortage is skipped if it proves nothing,
+    /// because the node was silent or had only just started.
     fn shortage(&self, name: &str, view: &ClusterView, window: &Window, limits: &Limits) -> Option<Shortage> {
-        let is_settled = |node: &NodeView| {
-            node.report.as_ref().is_some_and(|report| report.status.uptime_seconds >= RESTART_SECONDS / 2.0)
-        };
-        let mut newest_first = window.recent(view, self.lookback_seconds).filter_map(|then| then.node(name));
-        let node = newest_first.find(|node| is_settled(node) || (self.read)(node, limits).is_some())?;
-        (self.read)(node, limits)
+        for node in window.recent(view, self.lookback_seconds).filter_map(|then| then.node(name)) {
+            let shortage = (self.read)(node, limits);
+            let is_settled =
+                node.report.as_ref().is_some_and(|report| report.status.uptime_seconds >= SETTLE_SECONDS);
+            if shortage.is_some() || is_settled {
+                return shortage;
+            }
+        }
+        None
     }
 
     /// The finding about this resource on the named node, once its shortage has lasted long enough.
@@ -113,17 +136,20 @@ impl Gauge {
         let held = window.streak_with_hysteresis(
             now,
             limits.confirmations,
-            self.hold_seconds,
+            self.least_seconds,
             |view| above_limit(view).is_some(),
             |view| above_mark(view).is_some(),
         )?;
 
         let mut shortage = above_limit(now).or_else(|| above_mark(now).map(Shortage::receding))?;
+
+        // If the disk was full a moment ago, somebody may be emptying it. Keep reporting it as full.
         if shortage.cause == Cause::DiskLow {
             let mut earlier = window.recent(now, EMPTYING_SECONDS).filter_map(above_limit);
             shortage = earlier.find(|earlier| earlier.cause == Cause::DiskFull).unwrap_or(shortage);
         }
 
+        // Every process on a busy host waits for CPU. That is a failure only if the node stalls.
         if shortage.cause == Cause::Cpu && !keeps_stalling(name, now, window) {
             return None;
         }
@@ -148,25 +174,13 @@ fn add_disk_use(finding: &mut Finding, name: &str, now: &ClusterView) {
     }
 }
 
-/// A finding for each resource of each node that was above a limit and is not below its low-water mark again.
-pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
-    let mut findings = Vec::from_iter(
-        task_limit(now, window, limits).or_else(|| limit_on_some_submissions(now, window, limits)),
-    );
-    for node in &now.nodes {
-        findings.extend(GAUGES.iter().filter_map(|gauge| gauge.detect(node.name(), now, window, limits)));
-    }
-    findings
-}
-
-/// Whether the node keeps stalling or missing rounds. Only then is waiting for CPU a failure, since every process on a
-/// busy host waits.
+/// Whether the node has lately stalled, lost all its peers or missed a round at least [`LEAST_STALLS`] times in all.
 fn keeps_stalling(name: &str, now: &ClusterView, window: &Window) -> bool {
     let missed_rounds = window
         .recent(now, CPU_LOOKBACK_SECONDS)
         .filter_map(|then| then.node(name))
         .filter(|node| node.accepts_silently());
-    missed_rounds.count() as u64 + dropouts(now, window, name, CPU_LOOKBACK_SECONDS) >= 3
+    missed_rounds.count() as u64 + dropouts(now, window, name, CPU_LOOKBACK_SECONDS) >= LEAST_STALLS
 }
 
 /// The shortage that the node reports itself, if it refuses tasks or can't store entries for this `reason`.
@@ -248,11 +262,27 @@ fn task_limit(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Fin
         return None;
     }
 
-    let (severity, reporter, limit) = match now.node_at_task_limit() {
-        Some(node) => (Severity::Critical, node, &node.obstacle(Reason::TaskLimit)?.detail),
-        None => (Severity::Warning, now.node(&now.work.as_ref()?.from)?, &flood(now)?.limit),
-    };
-    let mut clauses = vec![shorten(limit, 300)];
+    // The finding is critical while a node refuses tasks at the limit.
+    if let Some(node) = now.node_at_task_limit() {
+        let limit_text = &node.obstacle(Reason::TaskLimit)?.detail;
+        return Some(task_limit_finding(Severity::Critical, held, node, limit_text, now));
+    }
+
+    // Otherwise there is a flood, in which some submissions still succeed.
+    let reporter = now.node(&now.work.as_ref()?.from)?;
+    Some(task_limit_finding(Severity::Warning, held, reporter, &flood(now)?.limit, now))
+}
+
+/// The finding for a task limit that the node `reporter` describes as `limit_text`. During a flood, the evidence also
+/// says where the tasks come from.
+fn task_limit_finding(
+    severity: Severity,
+    held: Streak,
+    reporter: &NodeView,
+    limit_text: &str,
+    now: &ClusterView,
+) -> Finding {
+    let mut clauses = vec![shorten(limit_text, 300)];
     if let Some(flood) = flood(now) {
         clauses
             .extend(flood.submitter.iter().map(|name| format!("most of the refused work comes from {name}")));
@@ -260,10 +290,7 @@ fn task_limit(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Fin
     }
 
     let detail = reporter.facts.refusing_limit.clone().map_or(Detail::None, Detail::Limit);
-    Some(
-        Finding::new(Cause::TaskLimit, severity, held, Vec::new(), vec![clauses.join("; ")])
-            .with_detail(detail),
-    )
+    Finding::new(Cause::TaskLimit, severity, held, Vec::new(), vec![clauses.join("; ")]).with_detail(detail)
 }
 
 /// The cluster's report of a *flood*: submissions keep the queue near its limit, and some are refused.
@@ -271,24 +298,29 @@ fn flood(view: &ClusterView) -> Option<&api::work::Flood> {
     view.work_health()?.flood.as_ref()
 }
 
-/// A limit that refuses runs, or requests with a key, while other submissions succeed.
+/// Finds a limit that only some submissions reach, such as the limit on unfinished runs or on request keys.
 fn limit_on_some_submissions(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let (leader, _) = now.acting_leader()?;
     let limit = leader.facts.last_error_limit.as_ref()?;
     let error = leader.service.as_ref()?.last_error.as_ref()?;
 
-    let refusal_count = |view: &ClusterView| {
-        Some(view.service_of(leader.name())?.refusals.get(Reason::TaskLimit.as_str()).copied().unwrap_or(0))
-    };
-    // A round counts if the leader's count of refusals has grown lately. The round before it is always
-    // compared, because rounds may be further apart than the break that is allowed.
-    let held = window.held(now, |then| {
-        let earlier = window.recent(then, REFUSING_SECONDS / 2.0).chain(window.back_from(then).take(1));
-        then.task_limit().is_none() && earlier.filter_map(refusal_count).min() < refusal_count(then)
-    });
-
+    let held = window
+        .held(now, |then| then.task_limit().is_none() && has_refused_lately(leader.name(), then, window));
     held.at_least(limits.confirmations, REFUSING_SECONDS).then(|| {
         Finding::new(Cause::TaskLimit, Severity::Warning, held, Vec::new(), vec![shorten(error, 300)])
             .with_detail(Detail::Limit(limit.clone()))
     })
+}
+
+/// Whether the node's count of refusals at a task limit has grown within the [`REFUSAL_GAP_SECONDS`] before `view`.
+fn has_refused_lately(name: &str, view: &ClusterView, window: &Window) -> bool {
+    let refusal_count = |round: &ClusterView| {
+        Some(round.service_of(name)?.refusals.get(Reason::TaskLimit.as_str()).copied().unwrap_or(0))
+    };
+    let Some(count) = refusal_count(view) else { return false };
+
+    // An observer with a long interval has no earlier round in that period, so the previous round is always included.
+    let previous_round = window.back_from(view).take(1);
+    let rounds = window.recent(view, REFUSAL_GAP_SECONDS).chain(previous_round);
+    rounds.filter_map(refusal_count).any(|earlier_count| earlier_count < count)
 }

@@ -8,10 +8,13 @@ use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, NodeState, NodeView};
 use crate::evidence::report::shorten;
 
-/// The time that the other detectors get to name a cause.
-const HOLD_SECONDS: f64 = 8.0;
+/// How long clients must fail before that is a finding. This gives the other detectors time to name a cause.
+const OUTAGE_SECONDS: f64 = 8.0;
 /// How long a voter may take to start or to rejoin.
 const RETURN_SECONDS: f64 = 50.0;
+/// For how long an outage may go on after the leader has stopped refusing tasks. Submissions count as failing until the
+/// first one succeeds.
+const AFTER_REFUSAL_SECONDS: f64 = OUTAGE_SECONDS / 4.0;
 
 /// One finding for the cluster, or one for each node that fails its own clients.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
@@ -31,34 +34,36 @@ fn of_cluster(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Fin
 
     // A cluster that has had no leader lately may be starting, so its outage must last longer.
     let has_served = window.recent(now, RETURN_SECONDS).any(|s| s.leader.is_some());
-    let seconds = if has_served { HOLD_SECONDS } else { RETURN_SECONDS };
-
-    // Report nothing while the outage may be about to end: a voter has come back, the leader has just stopped refusing
-    // tasks, or the missing quorum waits for a node that is starting.
-    if window.recent(now, HOLD_SECONDS).any(|then| has_improved(then, now)) {
-        return None;
-    }
-    if !leader_refuses_tasks(now) && window.recent(now, HOLD_SECONDS / 4.0).any(leader_refuses_tasks) {
-        return None;
-    }
-    if !now.quorum.is_met() && now.nodes.iter().any(has_just_started) {
-        return None;
-    }
-
-    // Report nothing either if a voter has only just gone down. The findings about that voter have ended, and its crash
-    // is not confirmed yet, so the cause is unknown only for a moment.
-    let mut unconfirmed = window.back_from(now).take(limits.confirmations.saturating_sub(1) as usize);
-    if unconfirmed.any(|then| has_lost_voter(then, now)) {
-        return None;
-    }
-
+    let seconds = if has_served { OUTAGE_SECONDS } else { RETURN_SECONDS };
     if !held.at_least(limits.confirmations, seconds) || now.quorum.voters.is_empty() {
+        return None;
+    }
+
+    if may_be_ending(now, window) || has_unconfirmed_crash(now, window, limits) {
         return None;
     }
 
     let errors = now.nodes.iter().filter_map(error_of).take(8);
     let evidence = std::iter::once(now.service.headline.clone()).chain(errors).collect();
     Some(Finding::new(Cause::Unknown, Severity::Critical, held, Vec::new(), evidence))
+}
+
+/// Whether the outage may be about to end by itself.
+fn may_be_ending(now: &ClusterView, window: &Window) -> bool {
+    let is_voter_returning = window.recent(now, OUTAGE_SECONDS).any(|then| has_improved(then, now));
+    let has_just_stopped_refusing =
+        !leader_refuses_tasks(now) && window.recent(now, AFTER_REFUSAL_SECONDS).any(leader_refuses_tasks);
+    let waits_for_starting_node = !now.quorum.is_met() && now.nodes.iter().any(has_just_started);
+    is_voter_returning || has_just_stopped_refusing || waits_for_starting_node
+}
+
+/// Whether a voter went down so recently that its crash is not a finding yet.
+///
+/// Suppose that a hung voter causes the outage, and is then killed. The finding about the hang ends at once, but the
+/// finding about the crash needs `limits.confirmations` rounds. In between, the cause only seems to be unknown.
+fn has_unconfirmed_crash(now: &ClusterView, window: &Window, limits: &Limits) -> bool {
+    let unconfirmed_rounds = limits.confirmations.saturating_sub(1) as usize;
+    window.back_from(now).take(unconfirmed_rounds).any(|then| has_lost_voter(then, now))
 }
 
 /// A voter that fails its own clients while the cluster has no outage.
@@ -69,34 +74,36 @@ fn of_node(node: &NodeView, now: &ClusterView, window: &Window, limits: &Limits)
     }
 
     let name = node.name();
-    let has_failed = |node: &NodeView| node.role() == Some(api::cluster::Role::Failed);
     let held = window.held(now, |then| {
         let Some(node_then) = then.node(name) else { return false };
-
-        // The streak starts again when the node leaves the role `failed`, or begins or ceases to take part in the cluster.
-        let has_left_failed = has_failed(node_then) && !has_failed(node);
-        let is_same_phase = !has_left_failed && node_then.takes_part() == node.takes_part();
         let fails_clients = error_of(node_then).is_some() && node_then.facts.start.is_none();
-        is_same_phase && fails_clients && then.is_voter(name) && !then.service.is_out()
+        fails_clients && !has_changed_role(node_then, node) && then.is_voter(name) && !then.service.is_out()
     });
 
-    // A voter's process that runs on the data of a removed member is not on its way back.
+    // A voter that takes no part in the cluster may be on its way back, so it gets more time. That is not so for the
+    // role `removed`, in which the process runs on the data of a removed member.
     let is_returning = !node.takes_part() && node.role() != Some(api::cluster::Role::Removed);
-    let seconds = if is_returning { RETURN_SECONDS } else { HOLD_SECONDS };
+    let seconds = if is_returning { RETURN_SECONDS } else { OUTAGE_SECONDS };
     held.at_least(limits.confirmations, seconds).then(|| {
         let evidence = Vec::from_iter(error_of(node));
         Finding::new(Cause::Unknown, Severity::Warning, held, vec![name.to_owned()], evidence)
     })
 }
 
-/// True while a new process is within its time to start. An outage that waits for it is no incident yet.
+/// Whether the node's role has changed so much that its earlier failures don't count toward the present streak: it has
+/// left the role `failed`, or it has begun or ceased to take part in the cluster.
+fn has_changed_role(then: &NodeView, now: &NodeView) -> bool {
+    let is_failed = |node: &NodeView| node.role() == Some(api::cluster::Role::Failed);
+    (is_failed(then) && !is_failed(now)) || then.takes_part() != now.takes_part()
+}
+
+/// Whether the node's process is new, and still within its time to start.
 fn has_just_started(node: &NodeView) -> bool {
     let is_young = node.report.as_ref().is_some_and(|report| report.status.uptime_seconds < RETURN_SECONDS);
     node.starting_since.is_some() || (node.facts.start.is_some() && is_young)
 }
 
-/// Whether the leader reports a reason to refuse tasks. An outage outlasts that reason by a moment, because submissions
-/// count as failing until the first one succeeds.
+/// Whether the leader reports a reason to refuse tasks.
 fn leader_refuses_tasks(view: &ClusterView) -> bool {
     view.acting_leader()
         .and_then(|(leader, _)| leader.service.as_ref())

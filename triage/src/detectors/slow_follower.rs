@@ -15,6 +15,13 @@ use crate::evidence::cluster_view::{ClusterView, Hearing};
 /// A node that will have caught up within this time at its present speed is not slow.
 const CATCHING_UP_SECONDS: f64 = 30.0;
 
+/// One way in which a voter has been slow for long enough to report.
+struct Slowness {
+    cause: Cause,
+    held: Streak,
+    evidence: Vec<String>,
+}
+
 /// How long a write waits for one voter's acknowledgement.
 struct AckDelay {
     /// The round trip over the network.
@@ -37,43 +44,34 @@ fn is_behind(view: &ClusterView, name: &str, lag_entries: u64) -> bool {
     is_linked(view, name) && view.lag_entries(name).is_some_and(|lag| lag > lag_entries)
 }
 
-/// A finding for each voter whose lag or slowness held.
+/// A finding for each voter that has kept lagging, or has kept acknowledging late.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     // If a majority is too slow for the election timeout, no single node is to blame. `term_divergence` reports that.
     if votes_outlast_timeout(now, window).is_some() {
         return Vec::new();
     }
-    now.reporting()
-        .filter_map(|(node, _)| {
-            let name = node.name();
-            let lag = lasting_lag(name, now, window, limits);
-            let ack = lasting_ack_delay(name, now, window, limits);
-
-            // Late acknowledgements are blamed on the larger part of their delay. Lag alone shows no exact cause.
-            let cause = match ack.as_ref().and_then(|_| ack_delay(now, window, name)) {
-                Some(delay) if delay.rtt_ms > delay.sync_ms => Cause::SlowLink,
-                Some(_) => Cause::SlowDisk,
-                None => Cause::Lagging,
-            };
-
-            let held = lag.iter().chain(&ack).map(|(held, _)| *held).max_by_key(|held| held.rounds)?;
-            let mut evidence: Vec<String> = lag.into_iter().chain(ack).flat_map(|(_, texts)| texts).collect();
-            if is_linked(now, name) {
-                evidence.push("its link to the leader is up".to_owned());
-            }
-            let nodes = vec![name.to_owned()];
-            Some(Finding::new(cause, Severity::Warning, held, nodes, evidence))
-        })
-        .collect()
+    now.reporting().filter_map(|(node, _)| of_voter(node.name(), now, window, limits)).collect()
 }
 
-/// The streak and the evidence of a voter that has stayed too far behind.
-fn lasting_lag(
-    name: &str,
-    now: &ClusterView,
-    window: &Window,
-    limits: &Limits,
-) -> Option<(Streak, Vec<String>)> {
+/// The finding about this voter. It covers both its lag and its late acknowledgements.
+fn of_voter(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
+    let lag = lasting_lag(name, now, window, limits);
+    let late_acks = lasting_ack_delay(name, now, window, limits);
+
+    // Late acknowledgements show whether the link or the disk is slow. Lag does not, so its cause is the second choice.
+    let cause = late_acks.as_ref().or(lag.as_ref())?.cause;
+
+    let found: Vec<Slowness> = lag.into_iter().chain(late_acks).collect();
+    let longest_streak = found.iter().map(|slowness| slowness.held).max_by_key(|held| held.rounds)?;
+    let mut evidence: Vec<String> = found.into_iter().flat_map(|slowness| slowness.evidence).collect();
+    if is_linked(now, name) {
+        evidence.push("its link to the leader is up".to_owned());
+    }
+    Some(Finding::new(cause, Severity::Warning, longest_streak, vec![name.to_owned()], evidence))
+}
+
+/// Finds that the voter has stayed too far behind.
+fn lasting_lag(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Slowness> {
     let held = window.streak_with_hysteresis(
         now,
         limits.confirmations,
@@ -82,9 +80,10 @@ fn lasting_lag(
         |s| is_behind(s, name, limits.lag_low_entries),
     )?;
 
-    // A node that will soon have caught up is not slow.
+    // A node that will soon have caught up is not slow. Its speed is measured from the first round of the streak.
     let lag = now.lag_entries(name)?;
-    let first_lag = window.back_from(now).take(held.rounds as usize - 1).last()?.lag_entries(name)?;
+    let earlier_rounds_of_streak = window.back_from(now).take(held.rounds as usize - 1);
+    let first_lag = earlier_rounds_of_streak.last()?.lag_entries(name)?;
     let gained_per_second = first_lag.saturating_sub(lag) as f64 / held.seconds.max(0.001);
     if gained_per_second > 0.0 && lag as f64 / gained_per_second < CATCHING_UP_SECONDS {
         return None;
@@ -96,7 +95,7 @@ fn lasting_lag(
         format!("{name} is {lag} entries behind, limit {limit}, for {}", window.describe_length(held)),
         format!("applied {applied}, committed {}", applied + lag),
     ];
-    Some((held, evidence))
+    Some(Slowness { cause: Cause::Lagging, held, evidence })
 }
 
 /// The network delay that all links of the node share, which is its shortest round trip. It is zero unless the node
@@ -107,28 +106,28 @@ fn shared_link_delay_ms(view: &ClusterView, name: &str) -> f64 {
     if trips.len() < 2 { 0.0 } else { trips.into_iter().fold(f64::MAX, f64::min) }
 }
 
-/// How long a write waits for this voter, which may be the leader itself.
-///
-/// For a follower, the delay that all the leader's links share is subtracted, because it is not the follower's fault.
+/// How long a write waits for this voter, which may be the leader itself. `None` for a follower whose round trip from
+/// the leader is unknown.
 fn ack_delay(view: &ClusterView, window: &Window, name: &str) -> Option<AckDelay> {
-    let from_leader_ms = match view.leader.as_deref().filter(|leader| *leader != name) {
-        Some(_) if !is_linked(view, name) => return None,
-        Some(leader) => view.link(leader, name)?.rtt_ms? - shared_link_delay_ms(view, leader),
-        None => 0.0,
+    let from_leader_ms = match view.leader.as_deref() {
+        Some(leader) if leader != name => {
+            if !is_linked(view, name) {
+                return None;
+            }
+            // The delay that all the leader's links share is not this follower's fault.
+            view.link(leader, name)?.rtt_ms? - shared_link_delay_ms(view, leader)
+        }
+        // The voter is the leader itself, or there is no leader.
+        _ => 0.0,
     };
-    Some(AckDelay {
-        rtt_ms: from_leader_ms.max(shared_link_delay_ms(view, name)),
-        sync_ms: sync_ms(view, window, name, 0.99, SYNC_SECONDS).unwrap_or(0.0),
-    })
+
+    // A delay on all the voter's own links is its fault in any case. This is how a leader's slow link is found.
+    let rtt_ms = from_leader_ms.max(shared_link_delay_ms(view, name));
+    Some(AckDelay { rtt_ms, sync_ms: sync_ms(view, window, name, 0.99, SYNC_SECONDS).unwrap_or(0.0) })
 }
 
-/// The streak and the evidence of a voter that has kept acknowledging too late.
-fn lasting_ack_delay(
-    name: &str,
-    now: &ClusterView,
-    window: &Window,
-    limits: &Limits,
-) -> Option<(Streak, Vec<String>)> {
+/// Finds that the voter has kept acknowledging too late. The larger part of the delay decides the cause.
+fn lasting_ack_delay(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Slowness> {
     let later_than = |view: &ClusterView, limit_ms: f64| {
         view.is_voter(name)
             && ack_delay(view, window, name).is_some_and(|delay| delay.rtt_ms + delay.sync_ms > limit_ms)
@@ -163,5 +162,6 @@ fn lasting_ack_delay(
         limits.ack_p99_ms,
         window.describe_length(held)
     );
-    Some((held, vec![text]))
+    let cause = if rtt_ms > sync_ms { Cause::SlowLink } else { Cause::SlowDisk };
+    Some(Slowness { cause, held, evidence: vec![text] })
 }

@@ -1,7 +1,7 @@
 //! Split brain: more than one leader, or more than one cluster.
 //!
-//! A leader change looks like two leaders for a moment, in different terms, one of them going. But these
-//! things never happen in a healthy cluster:
+//! During a leader change, the old and the new leader may both claim to lead for a moment, in different terms. That is
+//! normal. But these things never happen in a healthy cluster:
 //!
 //! - Two nodes lead the same term, even if they are seen in different rounds.
 //! - A leader of an old term, or one that hears no majority, keeps leading for longer than an election timeout.
@@ -27,8 +27,8 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
 /// A claim, and the view in which it was first seen.
 type FirstSeen<'a> = (&'a LeaderClaim, &'a ClusterView);
 
-/// Two node ids that led the same term of the same cluster, now or in the window. No confirmation
-/// is wanted: that it was seen once, in whichever rounds, is the proof.
+/// Finds two node ids that led the same term of the same cluster, now or in the window. This needs no confirmation,
+/// because Raft never allows it, not even for a moment.
 fn two_in_one_term(now: &ClusterView, window: &Window) -> Vec<Finding> {
     // Collect the distinct leaders of each cluster id and term, in the order in which they appeared.
     let mut led: BTreeMap<(Option<&str>, u64), Vec<FirstSeen>> = BTreeMap::new();
@@ -73,8 +73,8 @@ fn two_clusters(now: &ClusterView, window: &Window, limits: &Limits) -> Option<F
     let defectors = now.defectors();
     let is_empty = |node: &&NodeView| node.service.as_ref().is_some_and(|service| !service.held_client_data);
     let is_stray = !defectors.is_empty() && defectors.iter().all(is_empty);
-    // If the nodes of the other cluster have never held client data, one round is enough: the cluster id is on their
-    // disks, and a daemon may set that data aside before the next round.
+    // The other cluster is a *stray* if its nodes have never held client data. A stray is reported in its first round,
+    // because a daemon may set its data aside before the next one. Its cluster id is on disk, so it is no passing error.
     if !is_stray && !held.at_least(limits.confirmations, 0.0) {
         return None;
     }

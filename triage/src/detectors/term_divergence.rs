@@ -1,21 +1,26 @@
-//! Term divergence: leaders change too often unasked, a node's term runs ahead of the leader's, or enough voters
-//! for a leader are up and elect none.
+//! Term divergence: the cluster can't elect a leader, or can't keep one. The signs are:
 //!
-//! One failover is one change and one term; the limit allows for several. Changes are counted in
-//! two ways and the larger is taken: by the leaders this observer saw, and by what the nodes count
-//! themselves, which includes those between two rounds.
+//! - A vote takes longer than the election timeout.
+//! - The leader changes too often.
+//! - One voter keeps *dropping out*, which means that it stalls or loses all its peers.
+//! - A majority of the voters is up, but elects no leader.
+//! - A node's term stays ahead of the leader's.
 //!
-//! A leader change that an operator requested, or that follows the leader's shutdown, is never a fault. So each node counts
-//! the *unasked* events: elections that it began because it heard no leader, and transfers of its leadership because it
-//! had failed. At most that many changes count toward the limit. If a node does not report these counts, all changes do.
+//! Two kinds of leader change don't count toward the limit:
+//!
+//! - A change after a leader's crash, because the crash is reported by itself.
+//! - A change that an operator requested, or that follows the leader's shutdown. To tell these from the others, each node
+//!   counts its *unrequested* events: the elections that it began because it heard no leader, and the transfers of its
+//!   leadership that a stall forced. No more changes count than there were such events.
 
 use super::measures::{
     SLOW_VOTES_SECONDS, dropouts, service_counter_growth, typical_sync_ms, votes_outlast_timeout,
 };
 use super::{Cause, Finding, Limits, Window};
 use crate::detectors::finding::Severity;
-use crate::evidence::cluster_view::ClusterView;
+use crate::evidence::cluster_view::{ClusterView, NodeView};
 use crate::evidence::report::{ScrapeFailure, seconds_between};
+use api::cluster::Report;
 use std::collections::BTreeMap;
 
 /// How far back changes are counted.
@@ -28,9 +33,10 @@ const CALM_SECONDS: f64 = 20.0;
 /// A node averages its wait for CPU, so starvation shows this much later than the stalls that it causes.
 const CPU_AVERAGE_SECONDS: f64 = 5.0;
 
-/// Repeated elections, elections without an end, and terms that run ahead.
+/// The findings for all signs of term divergence.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
-    if let Some(finding) = short_timers(now, window, limits) {
+    // Slow votes explain the other signs, so they are reported alone.
+    if let Some(finding) = slow_votes(now, window, limits) {
         return vec![finding];
     }
     let mut findings: Vec<Finding> = unstable_leadership(now, window, limits).into_iter().collect();
@@ -40,7 +46,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
 }
 
 /// Finds an election timeout that is shorter than a vote takes, because the disks or the network are slow.
-fn short_timers(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
+fn slow_votes(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let (vote_ms, timeout_ms) = votes_outlast_timeout(now, window)?;
     let held = window.held(now, |s| votes_outlast_timeout(s, window).is_some());
     let evidence = vec![format!(
@@ -55,8 +61,9 @@ fn short_timers(now: &ClusterView, window: &Window, limits: &Limits) -> Option<F
         .then(|| Finding::new(cause, Severity::Warning, held, slow_disks, evidence))
 }
 
-/// The voter that dropped out far more often than any other in the last minute, and how often. A voter *drops out* when
-/// it stalls or loses all its peers.
+/// The voter that dropped out far more often than any other in the last minute, and how often.
+///
+/// "Far more often" means more than twice as often, and at least three times.
 fn least_stable_voter<'a>(view: &'a ClusterView, window: &Window) -> Option<(&'a String, u64)> {
     let mut counts: Vec<_> = view
         .quorum
@@ -75,33 +82,37 @@ fn is_unstable(view: &ClusterView, window: &Window, limits: &Limits) -> bool {
     one_voter_keeps_dropping_out(view, window, limits) || leader_changes_too_often(view, window, limits)
 }
 
-/// Whether one voter drops out too often, and has done so recently.
-///
-/// CPU starvation has its own cause. So the voter must not be starved, and must have begun to drop out long enough ago
-/// for starvation to show.
+/// Whether one voter drops out too often, and not for lack of CPU. CPU starvation is a cause of its own.
 fn one_voter_keeps_dropping_out(view: &ClusterView, window: &Window, limits: &Limits) -> bool {
     let Some((name, count)) = least_stable_voter(view, window) else { return false };
+    let is_too_often = count > limits.leader_changes_per_minute;
+    let is_still_going_on = dropouts(view, window, name, CALM_SECONDS) > 0;
+    is_too_often && is_still_going_on && is_starvation_ruled_out(name, view, window, limits)
+}
+
+/// Whether it is certain that the voter does not drop out for lack of CPU.
+fn is_starvation_ruled_out(name: &str, view: &ClusterView, window: &Window, limits: &Limits) -> bool {
+    // Starvation shows `CPU_AVERAGE_SECONDS` late. So the voter must have begun to drop out at least that long ago.
+    let old_enough_round =
+        window.back_from(view).find(|then| seconds_between(then.at, view.at) >= CPU_AVERAGE_SECONDS);
+    let would_show_by_now =
+        old_enough_round.is_some_and(|then| dropouts(then, window, name, MINUTE_SECONDS) > 0);
+
     let is_starved = |then: &ClusterView| {
         then.service_of(name).is_some_and(|service| service.cpu_wait_percent >= limits.cpu_wait_percent)
     };
-    let earlier =
-        window.back_from(view).find(|then| seconds_between(then.at, view.at) >= CPU_AVERAGE_SECONDS);
-
-    count > limits.leader_changes_per_minute
-        && earlier.is_some_and(|then| dropouts(then, window, name, MINUTE_SECONDS) > 0)
-        && !window.recent(view, MINUTE_SECONDS).any(is_starved)
-        && dropouts(view, window, name, CALM_SECONDS) > 0
+    would_show_by_now && !window.recent(view, MINUTE_SECONDS).any(is_starved)
 }
 
 /// Whether the leader changed too often in the last minute, and at least once within [`CALM_SECONDS`].
 fn leader_changes_too_often(view: &ClusterView, window: &Window, limits: &Limits) -> bool {
-    if changes_within(MINUTE_SECONDS, view, window).counted() <= limits.leader_changes_per_minute {
+    if changes_within(MINUTE_SECONDS, view, window).toward_limit() <= limits.leader_changes_per_minute {
         return false;
     }
 
     // An observer with a long interval may have no earlier round in that period, and then goes by the minute alone.
     let lacks_recent_round = window.recent(view, CALM_SECONDS).nth(1).is_none();
-    lacks_recent_round || changes_within(CALM_SECONDS, view, window).counted() > 0
+    lacks_recent_round || changes_within(CALM_SECONDS, view, window).toward_limit() > 0
 }
 
 /// The finding for a cluster that [`is_unstable`]: a faulty link, or else repeated elections.
@@ -111,25 +122,45 @@ fn unstable_leadership(now: &ClusterView, window: &Window, limits: &Limits) -> O
         return None;
     }
 
-    let Changes { changes, source, unasked } = changes_within(MINUTE_SECONDS, now, window);
+    let changes = changes_within(MINUTE_SECONDS, now, window);
     let limit = limits.leader_changes_per_minute;
 
-    // A node that keeps losing its peers while it runs, and causes no elections, has a faulty link.
-    if let Some((name, count)) = least_stable_voter(now, window)
-        && changes <= limit
-        && service_counter_growth(now, window, name, MINUTE_SECONDS, |service| service.stalls) * 2 < count
+    // If the leader changes are within their limit, the trouble is one voter's alone, and may be its link.
+    if changes.count <= limit
+        && let Some((name, count)) = voter_with_faulty_link(now, window)
     {
         let evidence = vec![format!("{name} lost all its peers {count} times in the last minute")];
         return Some(Finding::new(Cause::FaultyLink, Severity::Warning, held, vec![name.clone()], evidence));
     }
 
-    let mut evidence = vec![format!("{changes} leader changes in the last minute ({source}), limit {limit}")];
-    if let Some(unasked) = unasked {
+    let mut evidence = describe_elections(changes, limit, now);
+    let mut nodes = Vec::new();
+    if let Some((name, count)) = least_stable_voter(now, window) {
+        evidence.insert(0, format!("{name} stalled or lost all its peers {count} times in the last minute"));
+        nodes.push(name.clone());
+    }
+    Some(Finding::new(Cause::RepeatedElections, Severity::Warning, held, nodes, evidence))
+}
+
+/// The least stable voter and how often it dropped out, if stalls explain less than half of those dropouts. The voter
+/// then lost its peers while it was running, which points to its link.
+fn voter_with_faulty_link<'a>(view: &'a ClusterView, window: &Window) -> Option<(&'a String, u64)> {
+    let (name, dropout_count) = least_stable_voter(view, window)?;
+    let stalls = service_counter_growth(view, window, name, MINUTE_SECONDS, |service| service.stalls);
+    (stalls * 2 < dropout_count).then_some((name, dropout_count))
+}
+
+/// The lines of evidence for repeated elections. `changes` covers the last minute.
+fn describe_elections(changes: LeaderChanges, limit: u64, now: &ClusterView) -> Vec<String> {
+    let LeaderChanges { count, source, unrequested } = changes;
+    let mut evidence = vec![format!("{count} leader changes in the last minute ({source}), limit {limit}")];
+    if let Some(unrequested) = unrequested {
         evidence.push(format!(
-            "{unasked} elections or forced leadership transfers in that time that no operator requested"
+            "{unrequested} elections or forced leadership transfers in that time that no operator requested"
         ));
     }
     evidence.push(format!("term {} now", now.highest_term));
+
     let candidates: Vec<String> = now
         .reporting()
         .filter(|(_, r)| r.status.role == api::cluster::Role::Candidate)
@@ -138,13 +169,7 @@ fn unstable_leadership(now: &ClusterView, window: &Window, limits: &Limits) -> O
     if !candidates.is_empty() {
         evidence.push(format!("candidates now: {}", candidates.join(", ")));
     }
-
-    let mut nodes = Vec::new();
-    if let Some((name, count)) = least_stable_voter(now, window) {
-        evidence.insert(0, format!("{name} stalled or lost all its peers {count} times in the last minute"));
-        nodes.push(name.clone());
-    }
-    Some(Finding::new(Cause::RepeatedElections, Severity::Warning, held, nodes, evidence))
+    evidence
 }
 
 /// Finds a cluster that has no leader although a majority of its voters is up. A node that is down may still be the reason,
@@ -165,51 +190,58 @@ fn elects_nobody(now: &ClusterView, window: &Window, limits: &Limits) -> Option<
 }
 
 /// The leader changes within some period.
-struct Changes {
+struct LeaderChanges {
     /// How often the leader changed, without the changes that a crash explains.
-    changes: u64,
+    count: u64,
     /// Who counted the changes, in words for the evidence.
     source: String,
-    /// Unrequested elections, and hand-overs by failed leaders; none if a node does not report them.
-    unasked: Option<u64>,
+    /// How many unrequested events there were. `None` if a node does not report them.
+    unrequested: Option<u64>,
 }
 
-impl Changes {
-    /// The number of changes that count toward the limit.
-    fn counted(&self) -> u64 {
-        self.unasked.map_or(self.changes, |unasked| unasked.min(self.changes))
+impl LeaderChanges {
+    /// How many changes count toward the limit: no more than the unrequested events, if their number is known.
+    fn toward_limit(&self) -> u64 {
+        self.unrequested.map_or(self.count, |unrequested| unrequested.min(self.count))
     }
 }
 
-/// Leader changes in the `seconds` before `now`.
-fn changes_within(seconds: f64, now: &ClusterView, window: &Window) -> Changes {
+/// The leader changes in the `seconds` before `now`.
+fn changes_within(seconds: f64, now: &ClusterView, window: &Window) -> LeaderChanges {
     let mut rounds: Vec<&ClusterView> = window.recent(now, seconds).collect();
     rounds.reverse();
 
-    // Take the highest count: this observer's, or that of a node, which includes changes between two rounds.
-    let mut leaders_and_terms: Vec<(&str, u64)> =
-        rounds.iter().filter_map(|then| Some((then.leader.as_deref()?, then.highest_term))).collect();
-    leaders_and_terms.dedup();
-    let mut changes = leaders_and_terms.len().saturating_sub(1) as u64;
+    // This observer misses the changes between two rounds, but the nodes count them. So take the highest count.
+    let mut count = changes_seen_here(&rounds);
     let mut source = "as seen from here".to_owned();
     for (node, report) in now.reporting() {
-        // Count from the first report in which this process knew a leader: finding one after a start is no change.
-        let oldest_of_this_process = rounds.iter().find_map(|then| {
-            then.report_of(node.name()).filter(|r| {
-                r.status.boot_nonce == report.status.boot_nonce && r.status.current_leader.is_some()
-            })
-        });
-        let counted = oldest_of_this_process
-            .map_or(0, |old| report.status.leader_changes.saturating_sub(old.status.leader_changes));
-        if counted > changes {
-            changes = counted;
+        let count_of_node = changes_seen_by(node, report, &rounds);
+        if count_of_node > count {
+            count = count_of_node;
             source = format!("counted by {}", node.name());
         }
     }
 
-    // Subtract one change for each crash of a leader, because the crash is reported by itself.
     let crashes = rounds.windows(2).filter(|pair| has_leader_crashed(pair[0], pair[1])).count() as u64;
-    Changes { changes: changes.saturating_sub(crashes), source, unasked: unasked_in(&rounds) }
+    LeaderChanges { count: count.saturating_sub(crashes), source, unrequested: unrequested_events(&rounds) }
+}
+
+/// How often this observer saw a new leader, or the same leader in a new term. `rounds` has the oldest round first.
+fn changes_seen_here(rounds: &[&ClusterView]) -> u64 {
+    let mut leaders_and_terms: Vec<(&str, u64)> =
+        rounds.iter().filter_map(|then| Some((then.leader.as_deref()?, then.highest_term))).collect();
+    leaders_and_terms.dedup();
+    leaders_and_terms.len().saturating_sub(1) as u64
+}
+
+/// By how much the node's own count of leader changes has grown, up to its `latest` report. `rounds` has the oldest
+/// round first.
+fn changes_seen_by(node: &NodeView, latest: &Report, rounds: &[&ClusterView]) -> u64 {
+    // Count from the first report in which this process knew a leader: finding one after a start is no change.
+    let first = rounds.iter().filter_map(|then| then.report_of(node.name())).find(|report| {
+        report.status.boot_nonce == latest.status.boot_nonce && report.status.current_leader.is_some()
+    });
+    first.map_or(0, |first| latest.status.leader_changes.saturating_sub(first.status.leader_changes))
 }
 
 /// Whether the leader of `before` refuses connections in `after`, without having announced a stop.
@@ -218,10 +250,10 @@ fn has_leader_crashed(before: &ClusterView, after: &ClusterView) -> bool {
     old_leader.is_some_and(|node| node.failure == Some(ScrapeFailure::Refused) && node.stopped_at.is_none())
 }
 
-/// Elections that nodes began by themselves in these rounds, and forced hand-overs.
+/// The unrequested events of all nodes in these rounds, which come oldest first. `None` if a node does not report them.
 ///
 /// A process's count is taken relative to its first report in these rounds, or to zero if it started during them.
-fn unasked_in(rounds: &[&ClusterView]) -> Option<u64> {
+fn unrequested_events(rounds: &[&ClusterView]) -> Option<u64> {
     // The first and the last count of each process, by its boot nonce.
     let mut processes: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
     let began = rounds.first()?.at;
@@ -240,8 +272,9 @@ fn unasked_in(rounds: &[&ClusterView]) -> Option<u64> {
 /// Whether the node's term is higher than that of every leader in its cluster.
 fn is_ahead(view: &ClusterView, name: &str) -> bool {
     let Some(report) = view.report_of(name) else { return false };
-    let led = view.leaders.iter().filter(|c| c.cluster_id == report.status.cluster_id).map(|c| c.term).max();
-    report.status.cluster_id.is_some() && led.is_some_and(|term| report.status.term > term)
+    let leaders = view.leaders.iter().filter(|claim| claim.cluster_id == report.status.cluster_id);
+    let leader_term = leaders.map(|claim| claim.term).max();
+    report.status.cluster_id.is_some() && leader_term.is_some_and(|term| report.status.term > term)
 }
 
 /// The finding for a node whose term has stayed ahead of the leader's.
@@ -251,9 +284,9 @@ fn runs_ahead(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -
         return None;
     }
     let report = now.report_of(name)?;
-    let led = now.leaders.iter().filter(|c| c.node_id != name).map(|c| c.term).max()?;
+    let leader_term = now.leaders.iter().filter(|c| c.node_id != name).map(|c| c.term).max()?;
     let evidence = vec![format!(
-        "{name} ({}) is in term {}, the leader in term {led}, for {}",
+        "{name} ({}) is in term {}, the leader in term {leader_term}, for {}",
         report.status.role,
         report.status.term,
         window.describe_length(held)

@@ -45,7 +45,7 @@ impl Window {
         Window { rounds: VecDeque::new(), capacity_rounds: capacity_rounds.max(1), cluster_id: None }
     }
 
-    /// A window that reaches `seconds` back at this interval, 120 to 1,000 rounds.
+    /// A window that reaches `seconds` back at this interval, but holds at least 120 and at most 1,000 rounds.
     pub fn reaching_back(seconds: f64, interval_seconds: f64) -> Self {
         let rounds = (seconds / interval_seconds.max(0.001)).ceil();
         Window::new((rounds as usize).clamp(120, 1_000))
@@ -110,7 +110,7 @@ impl Window {
         held
     }
 
-    /// A streak's length in words. A streak that fills the window may have begun before it.
+    /// A streak's length in words. If the streak fills the window, it may be longer, so the words begin with "more than".
     pub fn describe_length(&self, held: Streak) -> String {
         let more = if held.rounds as usize > self.capacity_rounds { "more than " } else { "" };
         format!("{more}{}", Span(held.seconds))

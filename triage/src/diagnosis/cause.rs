@@ -29,7 +29,7 @@ pub enum Place {
 /// A property that a cause may have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Property {
-    /// It can be why no task is accepted.
+    /// It can keep the cluster from accepting tasks.
     Stops,
     /// A recovery daemon has steps for it.
     HasSteps,
@@ -47,7 +47,7 @@ pub enum Property {
     Vague,
     /// It is critical even while tasks are accepted.
     Critical,
-    /// It is in the process's environment and takes time to show, so a restart only hides it for a while.
+    /// It lies outside the process, and takes some time to be detected. So a restart only hides it for a while.
     SurvivesRestart,
 }
 

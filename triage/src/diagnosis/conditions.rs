@@ -1,4 +1,14 @@
 //! PURE. Folds the programs' conditions into the incidents that explain them, so that one fault stays one incident.
+//!
+//! A *condition* is a lasting problem that a program reports about itself. It arrives here as a finding, and has:
+//!
+//! - a *reason*, which is the kind of problem;
+//! - an *area*, which is where the problem lies: in the program's host, in the cluster or in its credentials;
+//! - *subjects*, which are the files or peers concerned;
+//! - *remedies*, which tell an operator what to do.
+//!
+//! A *refusal* is a node's condition that it refuses the token of a worker or a recovery daemon. The observer misses that
+//! worker or daemon too, so a refusal is added to the incident about its absence.
 
 use super::Explained;
 use super::cause::{Cause, Place, Property};
@@ -12,8 +22,8 @@ use program::condition::Reason;
 const MAX_LINES: usize = 8;
 /// The most incidents that conditions open.
 const MAX_INCIDENTS: usize = 16;
-/// Each row has a condition about a refused caller, the causes that report that caller as missing, and the clause
-/// that is added to their evidence.
+/// For each kind of refusal: its reason, the causes that report the refused program as missing, and the clause that is
+/// added to their evidence.
 const REFUSALS: [(Reason, &[Cause], &str); 2] = [
     (Reason::WorkerRefused, &[Cause::NoWorkers], "; the nodes refuse a worker's token"),
     (Reason::DaemonRefused, &[Cause::RecoveryDown, Cause::Unguarded], "; the nodes refuse a daemon's token"),
@@ -26,18 +36,22 @@ impl Finding {
     }
 }
 
-/// Adds each condition to a cause that explains it. The rest become one incident for each reason.
-pub(super) fn fold(mut conditions: Vec<Finding>, causes: &mut Vec<Explained>, view: &ClusterView) {
+/// Adds each condition to an incident that explains it. The other conditions become one new incident for each reason.
+pub(super) fn fold(mut conditions: Vec<Finding>, incidents: &mut Vec<Explained>, view: &ClusterView) {
+    // The room for lines and incidents is limited, so the most severe conditions go first.
     conditions.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+
     let mut unexplained: Vec<Finding> = Vec::new();
     for finding in conditions {
-        if add_refusal(&finding, causes) {
+        let was_added = add_refusal(&finding, incidents);
+        if was_added {
             continue;
         }
 
-        let is_cause =
-            |cause: &Finding| finding.condition.as_ref().is_some_and(|it| explains(cause, it, view));
-        if let Some((_, symptoms)) = causes.iter_mut().find(|(cause, _)| is_cause(cause)) {
+        let explains_it = |root: &Finding| {
+            finding.condition.as_ref().is_some_and(|condition| explains(root, condition, view))
+        };
+        if let Some((_, symptoms)) = incidents.iter_mut().find(|(root, _)| explains_it(root)) {
             symptoms.extend(finding.evidence.into_iter().take(MAX_LINES.saturating_sub(symptoms.len())));
         } else if let Some(known) = unexplained.iter_mut().find(|known| has_same_reason(known, &finding)) {
             merge(known, finding);
@@ -45,52 +59,53 @@ pub(super) fn fold(mut conditions: Vec<Finding>, causes: &mut Vec<Explained>, vi
             unexplained.push(finding);
         }
     }
-    causes.extend(unexplained.into_iter().map(|finding| (finding, Vec::new())));
+    incidents.extend(unexplained.into_iter().map(|finding| (finding, Vec::new())));
 }
 
-/// If `finding` is about a refused token, adds it to the incident about the missing workers or daemons. Returns whether
-/// it was added.
-fn add_refusal(finding: &Finding, causes: &mut [Explained]) -> bool {
-    let Some(stated) = &finding.condition else { return false };
-    let Some((reason, absences, clause)) = REFUSALS.into_iter().find(|(it, ..)| it.as_str() == stated.reason)
-    else {
-        return false;
-    };
-    let Some((absence, _)) = causes.iter_mut().find(|(known, _)| absences.contains(&known.cause)) else {
+/// If `finding` is a refusal, adds it to the incident about the missing workers or daemons. Returns whether it was added.
+fn add_refusal(finding: &Finding, incidents: &mut [Explained]) -> bool {
+    let Some(condition) = &finding.condition else { return false };
+    let row = REFUSALS.into_iter().find(|(reason, ..)| reason.as_str() == condition.reason);
+    let Some((reason, causes, clause)) = row else { return false };
+    let Some((incident, _)) = incidents.iter_mut().find(|(root, _)| causes.contains(&root.cause)) else {
         return false;
     };
 
-    if !matches!(absence.detail, Detail::Refused { .. }) {
-        // The refusal may be why the caller is missing, so it goes into the first line of evidence, which alerts quote.
-        if let Some(first) = absence.evidence.first_mut() {
+    // The refusal may be why the program is missing, so the clause goes into the first line of evidence, which alerts
+    // quote. Several nodes may refuse the same token, but the clause is added only once.
+    let has_clause = matches!(incident.detail, Detail::Refused { .. });
+    if !has_clause {
+        if let Some(first) = incident.evidence.first_mut() {
             first.push_str(clause);
         }
-        absence.detail = Detail::Refused { reason };
+        incident.detail = Detail::Refused { reason };
     }
-    absence.evidence.extend_from_slice(&finding.evidence);
-    absence.evidence.truncate(MAX_LINES);
+    incident.evidence.extend_from_slice(&finding.evidence);
+    incident.evidence.truncate(MAX_LINES);
     true
 }
 
-/// Whether a program's condition follows from the finding.
+/// Whether a program's condition follows from the finding `root`.
 ///
-/// The finding must be about a node on which the condition depends, and its cause must fit the condition's area. A fault
-/// of the whole cluster needs no such node. A *lockout* is a clock so wrong that its host rejects valid certificates.
-fn explains(finding: &Finding, condition: &StatedCondition, view: &ClusterView) -> bool {
-    if finding.severity == Severity::Info {
+/// As a rule, `root` must be about a node on which the condition depends, and its cause must fit the condition's area.
+fn explains(root: &Finding, condition: &StatedCondition, view: &ClusterView) -> bool {
+    if root.severity == Severity::Info {
         return false;
     }
 
-    let cause = finding.cause;
-    let names_dependency = condition.depends_on.iter().any(|node| finding.names(node));
-    let is_lockout = super::clock_lockout::is_lockout(finding, view);
+    let cause = root.cause;
+    let names_dependency = condition.depends_on.iter().any(|node| root.names(node));
+    let is_lockout = super::clock_lockout::is_lockout(root, view);
     match condition.area {
-        Area::Cluster | Area::Credentials if is_lockout => names_dependency || finding.nodes.is_empty(),
+        // A lockout is a clock so wrong that its host rejects valid certificates. That looks like a fault of the network
+        // or of the credentials. A lockout that names no node concerns them all.
+        Area::Cluster | Area::Credentials if is_lockout => names_dependency || root.nodes.is_empty(),
         Area::Host => {
             let is_in_storage = matches!(cause.place(), Place::Disk | Place::Data);
             let is_shortage = matches!(cause, Cause::Descriptors | Cause::Memory);
             names_dependency && (is_in_storage || is_shortage)
         }
+        // An outage affects every program, whichever nodes it depends on.
         Area::Cluster => cause.is(Property::Stops) && (names_dependency || view.service.is_out()),
         Area::Credentials => names_dependency && cause.place() == Place::Credentials,
         _ => false,
@@ -125,9 +140,10 @@ pub(super) fn add_remedy(known: &mut Finding, other: &Finding) {
     }
     for (remedy, programs) in &other.remedies {
         match known.remedies.iter_mut().find(|(same, _)| same == remedy) {
-            Some((_, all)) => {
-                all.retain(|program| !programs.contains(program));
-                all.extend_from_slice(programs);
+            Some((_, known_programs)) => {
+                // Append the programs, without listing one twice.
+                known_programs.retain(|program| !programs.contains(program));
+                known_programs.extend_from_slice(programs);
             }
             None => known.remedies.push((remedy.clone(), programs.clone())),
         }

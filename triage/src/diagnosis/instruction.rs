@@ -1,5 +1,8 @@
 //! PURE. What an operator should do about each cause.
 //!
+//! The result is a [`NextStep`]: a text, and perhaps a command to copy. The *purpose* of a command is the text that
+//! leads up to it, such as "To list the workers".
+//!
 //! Invariants:
 //! - A command works when it is pasted, and says on which machine it belongs.
 //! - The command that is offered for copying is a [`Command`], and does no harm on the wrong machine.
@@ -40,44 +43,61 @@ pub(crate) fn next_step(situation: &Situation<'_>, from_detail: Option<NextStep>
             during_pause(situation, during_outage(situation, usual))
         });
 
+    // If systemd's watchdog is going to kill the node, say so in every case.
     match repairs.iter().find_map(|repair| repair.explanation.watchdog.as_ref()) {
         Some(watchdog) => step.then(&format!("{watchdog}.")),
         None => step,
     }
 }
 
-/// What helps against the finding's cause. `retry` makes a daemon that has given up try again.
+/// What helps against the finding's cause. `retry` is the command that makes a daemon try its repair again.
+///
+/// The sources are tried from the most exact one to the most general one, which is the table of causes.
 pub(crate) fn for_cause(finding: &Finding, view: &ClusterView, retry: Option<&HostCommand>) -> NextStep {
-    // What a program has said, or what is known of this site, is more exact than the table of causes.
     if let Some(condition) = &finding.condition {
         return NextStep::by_hand(condition.instruction());
     }
-    if let Some(step) = at_this_site(finding, view) {
+    if let Some(step) = start_missing_program(finding, view) {
         return step;
     }
+
+    // These texts take the place of the usual command for the cause.
     if let Some(text) = lost_log_instruction(finding, view)
-        .or_else(|| about_history(finding, view))
-        .or_else(|| after_restore(finding, view))
+        .or_else(|| history_instruction(finding, view))
+        .or_else(|| old_cluster_instruction(finding, view))
         .or_else(|| finding.daemon_instruction.clone())
     {
         return NextStep::by_hand(text);
     }
 
-    let nodes = in_words(&finding.nodes);
     if finding.cause == CrashLoop
         && let Some(retry) = retry
     {
         // This step fits whether the daemon has given up or only waits for its next attempt.
+        let nodes = in_words(&finding.nodes);
         let purpose = format!(
             "Fix the error that keeps {nodes} from starting. Then, to have the recovery daemon try right away"
         );
         return NextStep::to(&purpose, Command::retry(retry));
     }
-    if let Some((purpose, command)) = with_command(finding, view) {
-        return NextStep::to(&purpose, command);
+    if let Some(step) = step_with_command(finding, view) {
+        return step;
     }
 
-    let text = match finding.cause {
+    let text = manual_instruction(finding, view);
+    match retry {
+        Some(retry) => {
+            NextStep::to("Once that is done, have the recovery daemon try again", Command::retry(retry))
+                .after(&text)
+        }
+        None => NextStep::by_hand(text),
+    }
+}
+
+/// The instruction for a finding that no command of ours helps with.
+fn manual_instruction(finding: &Finding, view: &ClusterView) -> String {
+    let nodes = in_words(&finding.nodes);
+    match finding.cause {
         Hung | ThreadStuck if !view.quorum.is_met() => before_a_risky_restart(finding, view),
         Names if !finding.nodes.iter().any(|name| is_running(view, name)) => format!(
             "Check that the host or container of {nodes} is running: a container that has ended loses its name. \
@@ -88,15 +108,7 @@ pub(crate) fn for_cause(finding: &Finding, view: &ClusterView, retry: Option<&Ho
             in_words(&silent_nodes(view))
         ),
         DiskFull | DiskLow if let Some(text) = for_full_disk(finding, view) => text.replace("NODE", &nodes),
-        _ => manual_instruction(finding).replace("NODE", &nodes),
-    };
-
-    match retry {
-        Some(retry) => {
-            NextStep::to("Once that is done, have the recovery daemon try again", Command::retry(retry))
-                .after(&text)
-        }
-        None => NextStep::by_hand(text),
+        _ => general_instruction(finding).replace("NODE", &nodes),
     }
 }
 
@@ -125,8 +137,8 @@ fn for_full_disk(finding: &Finding, view: &ClusterView) -> Option<&'static str> 
     )
 }
 
-/// How to start what is missing, if it is known how this site runs its programs.
-fn at_this_site(finding: &Finding, view: &ClusterView) -> Option<NextStep> {
+/// How to start the missing nodes or daemons, if it is known how this site runs its programs.
+fn start_missing_program(finding: &Finding, view: &ClusterView) -> Option<NextStep> {
     match finding.cause {
         Crashed => start::nodes(&finding.nodes, view),
         Stopped if finding.severity == Severity::Critical => start::nodes(&finding.nodes, view),
@@ -230,7 +242,7 @@ pub(crate) fn lost_log_instruction(finding: &Finding, view: &ClusterView) -> Opt
 }
 
 /// What a node says to do about its incomplete history, or the warning that the usual repair would discard it.
-fn about_history(finding: &Finding, view: &ClusterView) -> Option<String> {
+fn history_instruction(finding: &Finding, view: &ClusterView) -> Option<String> {
     let name = finding.nodes.first()?;
     match finding.cause {
         HistoryBlocked | HistoryLost => Some(shorten(&view.history_of(name)?.instruction?, MAX_QUOTED_CHARS)),
@@ -243,8 +255,8 @@ fn about_history(finding: &Finding, view: &ClusterView) -> Option<String> {
 }
 
 /// The instruction for nodes that still run the cluster from before a restore. Returns `None` if the leader lists such
-/// nodes as members, because [`with_command`] then offers a command that sets them aside.
-fn after_restore(finding: &Finding, view: &ClusterView) -> Option<String> {
+/// nodes as members, because [`for_second_cluster`] then offers a command that sets them aside.
+fn old_cluster_instruction(finding: &Finding, view: &ClusterView) -> Option<String> {
     if finding.cause != TwoClusters || view.cluster_ids.len() != 2 || !view.defectors().is_empty() {
         return None;
     }
@@ -272,40 +284,104 @@ fn node_and_options(id: &str, options: &str) -> String {
     }
 }
 
-/// The words that lead up to a command, and the command.
-fn with_command(finding: &Finding, view: &ClusterView) -> Option<(String, Command)> {
-    let name = finding.nodes.first().map_or("", String::as_str);
-    let node = view.node(name);
-    let on_node = |repair: &str| Some(Command::for_node(view, node?, repair));
+/// The command `holdfast ARGUMENTS`, with the option that points it at this cluster.
+fn holdfast_command(view: &ClusterView, arguments: &str) -> Command {
+    Command::for_cluster(view, |cluster| format!("holdfast {arguments} {cluster}"))
+}
 
-    Some(match finding.cause {
-        StrayCluster | TwoClusters => {
-            let defectors = view.defectors();
-            let Some(stray) = defectors.first() else { return about_the_cluster(finding, view) };
-            let text = format!(
-                "Check that your recent tasks are on the other nodes. If they are, let {} rejoin them. The command \
-                 keeps its present data in quarantine",
-                stray.name()
-            );
-            (text, Command::set_aside(view, stray))
-        }
-        DataRemoved | LogDamaged if node?.role() != Some(Role::Failed) => (
-            format!(
-                "If the evidence has advice from {name} itself, follow that. Otherwise leave it running: its memory \
-                 may hold data that is no longer on its disk. Save the cluster's data with a backup first"
-            ),
-            Command::for_cluster(view, |cluster| {
-                format!("coordinator backup {cluster} --out holdfast-rescue.tar")
-            }),
-        ),
-        DataRemoved | LogDamaged if !view.quorum.is_met() => (
-            format!(
-                "If a majority has the role failed, copy every data directory and see `coordinator \
-                 recover-quorum --help`. Otherwise let {name} rejoin as a new member"
-            ),
-            on_node("rejoin")?,
-        ),
-        DataRemoved | LogDamaged => (format!("Let {name} rejoin as a new member"), on_node("rejoin")?),
+/// The step for a cause that one of our commands helps with. `None` for the other causes.
+fn step_with_command(finding: &Finding, view: &ClusterView) -> Option<NextStep> {
+    let name = finding.nodes.first().map_or("", String::as_str);
+    match finding.cause {
+        StrayCluster | TwoClusters => Some(for_second_cluster(view)),
+        DataRemoved | LogDamaged => for_lost_log(name, view),
+        UnplaceableTasks => Some(for_unplaceable_tasks(finding, view)),
+        _ => step_with_node_repair(finding, name, view)
+            .or_else(|| step_with_cluster_command(finding, name, view)),
+    }
+}
+
+/// The step for nodes that run as two clusters. If the leader lists a node of the other cluster as its member, that node
+/// is told to rejoin. Otherwise the operator has to choose the cluster to keep.
+fn for_second_cluster(view: &ClusterView) -> NextStep {
+    let defectors = view.defectors();
+    let Some(stray) = defectors.first() else {
+        return NextStep::to(
+            "Restart nothing, and keep every data directory. Stop submitting tasks until you have chosen the cluster \
+             to keep, and have stopped the nodes of the other one. To see which nodes form which cluster",
+            holdfast_command(view, "doctor"),
+        );
+    };
+    let purpose = format!(
+        "Check that your recent tasks are on the other nodes. If they are, let {} rejoin them. The command \
+         keeps its present data in quarantine",
+        stray.name()
+    );
+    NextStep::to(&purpose, Command::set_aside(view, stray))
+}
+
+/// The step for a node whose log is damaged or removed. `None` if the view has no node of that name.
+fn for_lost_log(name: &str, view: &ClusterView) -> Option<NextStep> {
+    let node = view.node(name)?;
+    if node.role() != Some(Role::Failed) {
+        let purpose = format!(
+            "If the evidence has advice from {name} itself, follow that. Otherwise leave it running: its memory \
+             may hold data that is no longer on its disk. Save the cluster's data with a backup first"
+        );
+        let backup = Command::for_cluster(view, |cluster| {
+            format!("coordinator backup {cluster} --out holdfast-rescue.tar")
+        });
+        return Some(NextStep::to(&purpose, backup));
+    }
+
+    let purpose = if view.quorum.is_met() {
+        format!("Let {name} rejoin as a new member")
+    } else {
+        format!(
+            "If a majority has the role failed, copy every data directory and see `coordinator \
+             recover-quorum --help`. Otherwise let {name} rejoin as a new member"
+        )
+    };
+    Some(NextStep::to(&purpose, Command::for_node(view, node, "rejoin")))
+}
+
+/// The step for tasks that no worker can run.
+fn for_unplaceable_tasks(finding: &Finding, view: &ClusterView) -> NextStep {
+    if finding.detail == Detail::NoWorker {
+        let cluster = cluster_option(view);
+        let purpose = format!(
+            "Start a worker on a host that has the tasks' programs and folders, since it would fail \
+             them anywhere else. On that host, run `holdfast worker {cluster}`. To list the waiting tasks"
+        );
+        NextStep::to(&purpose, holdfast_command(view, "tasks list --status pending"))
+    } else if finding.severity == Severity::Critical {
+        NextStep::to(
+            "The workers have changed. Restart them with the labels and resources that the tasks ask for. \
+             To list what they have now",
+            holdfast_command(view, "workers list"),
+        )
+    } else if view.workers(&[WorkerState::Held]) > 0 {
+        NextStep::to(
+            "Release a held worker that fits the tasks, start another one, or cancel them. To see the workers, \
+             and who holds them",
+            holdfast_command(view, "workers list"),
+        )
+    } else {
+        NextStep::to(
+            "Start a worker that has what the tasks ask for, or cancel the tasks and submit them with the right \
+             label. To list them",
+            holdfast_command(view, "tasks list --status pending"),
+        )
+    }
+}
+
+/// The step for a cause that a repair of the node `name` helps with. `None` for the other causes, and if the command
+/// can't be built because the view has no node of that name.
+fn step_with_node_repair(finding: &Finding, name: &str, view: &ClusterView) -> Option<NextStep> {
+    let on_node = |repair: &str| view.node(name).map(|node| Command::for_node(view, node, repair));
+
+    let (purpose, command): (String, Command) = match finding.cause {
+        // Without a leader, there is no data to replace the node's with.
         LogDiffers if view.acting_leader().is_none() => (
             "Copy every data directory, and start the voters that are down. If no leader is elected, read \
              how to found a new cluster from the side to keep"
@@ -329,22 +405,17 @@ fn with_command(finding: &Finding, view: &ClusterView) -> Option<(String, Comman
             (format!("Check the disk of {name}, then rebuild its database"), on_node("rebuild-db")?)
         }
         OperationOverdue => ("Cancel the operation that the evidence names".into(), on_node("cancel")?),
-        _ => return about_the_cluster(finding, view),
-    })
+        _ => return None,
+    };
+    Some(NextStep::to(&purpose, command))
 }
 
-/// As [`with_command`], for the causes whose command is not sent to a single node.
-fn about_the_cluster(finding: &Finding, view: &ClusterView) -> Option<(String, Command)> {
-    let name = finding.nodes.first().map_or("", String::as_str);
-    let holdfast =
-        |arguments: &str| Command::for_cluster(view, |cluster| format!("holdfast {arguments} {cluster}"));
+/// The step for a cause that a command to the whole cluster helps with. `None` for the other causes. `name` is the
+/// finding's first node, if it has one.
+fn step_with_cluster_command(finding: &Finding, name: &str, view: &ClusterView) -> Option<NextStep> {
+    let holdfast = |arguments: &str| holdfast_command(view, arguments);
 
-    Some(match finding.cause {
-        StrayCluster | TwoClusters => (
-            "Restart nothing, and keep every data directory. Stop submitting tasks until you have chosen the cluster \
-             to keep, and have stopped the nodes of the other one. To see which nodes form which cluster".into(),
-            holdfast("doctor"),
-        ),
+    let (purpose, command): (String, Command) = match finding.cause {
         TaskLimit => {
             let Detail::Limit(limit) = &finding.detail else { return None };
             let value = limit.value.saturating_mul(2).max(LEAST_RAISED_LIMIT);
@@ -372,14 +443,6 @@ fn about_the_cluster(finding: &Finding, view: &ClusterView) -> Option<(String, C
                 format!("holdfast members remove {}", node_and_options(name, cluster))
             }),
         ),
-        UnplaceableTasks if finding.detail == Detail::NoWorker => {
-            let cluster = cluster_option(view);
-            let text = format!(
-                "Start a worker on a host that has the tasks' programs and folders, since it would fail \
-                 them anywhere else. On that host, run `holdfast worker {cluster}`. To list the waiting tasks"
-            );
-            (text, holdfast("tasks list --status pending"))
-        }
         BadWorker => (
             "Run one of the failed tasks by hand on the worker's host, and fix what it lacks there. If Holdfast has \
              taken the worker out of service, it tests it now and then, and puts it back once it passes. You have to \
@@ -390,29 +453,19 @@ fn about_the_cluster(finding: &Finding, view: &ClusterView) -> Option<(String, C
             "Long jobs need nothing. If they hang, fix what they wait for, or cancel them. To list them".into(),
             holdfast("tasks list --status running"),
         ),
-        UnplaceableTasks if finding.severity == Severity::Critical => (
-            "The workers have changed. Restart them with the labels and resources that the tasks ask for. \
-             To list what they have now".into(),
-            holdfast("workers list"),
-        ),
-        UnplaceableTasks if view.workers(&[WorkerState::Held]) > 0 => (
-            "Release a held worker that fits the tasks, start another one, or cancel them. To see the workers, and who holds them".into(),
-            holdfast("workers list"),
-        ),
         NoWorkers => (
             "Check the workers' hosts, their network, their logs and their token. Restart a worker on its \
              own host: another machine may lack what the tasks need. To list the workers".into(),
             holdfast("workers list"),
         ),
-        UnplaceableTasks => (
-            "Start a worker that has what the tasks ask for, or cancel the tasks and submit them with the right label. To list them"
-                .into(),
-            holdfast("tasks list --status pending"),
+        Unknown => (
+            "Fix what the errors in the evidence name. If they name nothing, undo the latest change, and report a bug \
+             with the nodes' logs. To check every node and collect its log".into(),
+            holdfast("doctor"),
         ),
-        Unknown => ("Fix what the errors in the evidence name. If they name nothing, undo the latest change, and report a bug \
-             with the nodes' logs. To check every node and collect its log".into(), holdfast("doctor")),
         _ => return None,
-    })
+    };
+    Some(NextStep::to(&purpose, command))
 }
 
 /// What to do about hung nodes whose vote the cluster needs. Their memory may hold the only good copy of the state.
@@ -432,8 +485,8 @@ fn before_a_risky_restart(finding: &Finding, view: &ClusterView) -> String {
     )
 }
 
-/// The instruction for a finding that no command of ours helps with. `NODE` stands for its nodes.
-fn manual_instruction(finding: &Finding) -> &'static str {
+/// The instruction from the table of causes, or a variant that fits the finding better. `NODE` stands for its nodes.
+fn general_instruction(finding: &Finding) -> &'static str {
     match finding.cause {
         Stopped if finding.severity == Severity::Critical => "Start NODE: the cluster has no majority.",
         Crashed if finding.nodes.len() > 1 => {

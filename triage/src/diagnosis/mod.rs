@@ -1,8 +1,12 @@
 //! PURE. Reduces findings to their causes, for every observer. The [`crate::ledger`] turns the causes into incidents.
 //!
-//! A full disk also stalls the log, leaves the database behind and makes the node lag. Repairing or reporting
-//! those symptoms would be wrong, so each is folded into the cause that explains it. Findings that nothing
-//! explains stay separate incidents.
+//! A full disk also stalls the log, leaves the database behind and makes the node lag. Repairing or reporting those
+//! *symptoms* would be wrong. So the findings are reduced in two ways:
+//!
+//! - A symptom is *folded* into the finding that explains it, which is its *root*. Only evidence remains of the symptom.
+//! - Roots that have the same cause on several nodes may be *joined* into one finding that names all those nodes.
+//!
+//! A finding that nothing explains is a root itself. Each root becomes one incident.
 
 pub mod cause;
 mod clock_lockout;
@@ -24,158 +28,181 @@ use api::cluster::Report;
 /// How long after its node the recovery daemon of a host that has booted may take to check in.
 const DAEMON_START_SECONDS: f64 = 15.0;
 
-/// A cause, and the evidence of what follows from it.
+/// A root, and the lines of evidence from its symptoms.
 pub(crate) type Explained = (Finding, Vec<String>);
 
-/// Returns the causes among the findings, sorted so that a cause comes before its possible symptoms. If several nodes
-/// have the same cause, and that cause has `joining_property`, they share one entry. That property is
-/// [`Property::ShownJoined`] for what people see, and [`Property::Joined`] for what a daemon repairs.
+/// Returns the roots among the findings, sorted so that a cause comes before the causes that it may explain.
+///
+/// Roots are joined if their cause has `joining_property`. That property is [`Property::ShownJoined`] for what people
+/// see, and [`Property::Joined`] for what a daemon repairs.
 pub(crate) fn fold(
     view: &ClusterView,
     mut findings: Vec<Finding>,
     joining_property: Property,
 ) -> Vec<Explained> {
+    // In the table of causes, a cause stands above all that it explains. So this puts each root before its symptoms.
     findings.sort_by(|a, b| (a.cause as usize, &a.nodes).cmp(&(b.cause as usize, &b.nodes)));
 
     // The programs' own conditions, and a clock that locks its host out, have their own rules and are folded last.
     let mut condition_findings = findings.extract_if(.., |finding| finding.cause == Condition).collect();
     let lockout = findings.extract_if(.., |finding| clock_lockout::is_lockout(finding, view)).next();
 
-    let mut causes: Vec<Explained> = Vec::new();
+    let mut roots = fold_symptoms(findings, view);
+
+    // Failed starts with the same error are joined only for display. A daemon restarts each node separately.
+    if joining_property == Property::ShownJoined {
+        start_errors::join(&mut roots, &mut condition_findings);
+    }
+    join(&mut roots, view, joining_property);
+    blame_missing_authentication(&mut roots, view);
+    if let Some(lockout) = lockout {
+        clock_lockout::fold(lockout, &mut roots, view);
+    }
+    conditions::fold(condition_findings, &mut roots, view);
+    roots
+}
+
+/// Folds each finding into the first root that it repeats or follows from. `findings` is sorted by cause.
+fn fold_symptoms(findings: Vec<Finding>, view: &ClusterView) -> Vec<Explained> {
+    let mut roots: Vec<Explained> = Vec::new();
     for finding in findings {
-        match causes.iter_mut().find(|(cause, _)| explains(cause, &finding, view)) {
-            Some((same, _)) if same.cause == finding.cause => {
-                same.detail.join(&finding.detail);
-                same.evidence.extend(finding.evidence);
+        match roots
+            .iter_mut()
+            .find(|(root, _)| is_duplicate(root, &finding) || explains(root, &finding, view))
+        {
+            Some((root, _)) if is_duplicate(root, &finding) => {
+                root.detail.join(&finding.detail);
+                root.evidence.extend(finding.evidence);
             }
             // The headline already reports an outage, so an unknown cause of it adds no evidence.
             Some(_) if finding.cause == Unknown && finding.nodes.is_empty() => {}
             Some((_, symptoms)) => symptoms.extend(finding.evidence.into_iter().take(1)),
-            None => causes.push((finding, Vec::new())),
+            None => roots.push((finding, Vec::new())),
         }
     }
-
-    // Failed starts with the same error are joined only for display. A daemon restarts each node separately.
-    if joining_property == Property::ShownJoined {
-        start_errors::join(&mut causes, &mut condition_findings);
-    }
-    join(&mut causes, view, joining_property);
-    blame_missing_authentication(&mut causes, view);
-    if let Some(lockout) = lockout {
-        clock_lockout::fold(lockout, &mut causes, view);
-    }
-    conditions::fold(condition_findings, &mut causes, view);
-    causes
+    roots
 }
 
-/// Folds `SecretDiffers` into `AuthenticationOff` if the second covers the nodes of the first, unless the differing
-/// secret stops the service. Where the token secret is also the cluster secret, a node without authentication lacks both.
+/// Whether two findings report the same fault.
+fn is_duplicate(a: &Finding, b: &Finding) -> bool {
+    a.cause == b.cause && a.nodes == b.nodes && a.severity == b.severity
+}
+
+/// Folds `SecretDiffers` into `AuthenticationOff`, if every node with a differing secret has its authentication off.
+///
+/// A cluster may use its token secret as its cluster secret too. A node without authentication has no token secret, so
+/// it also lacks the cluster secret. The differing secret stays a root if it stops the service.
 ///
 /// The table of causes can't express this rule: the node's network faults follow from the missing authentication only if
 /// its secret differs.
-fn blame_missing_authentication(causes: &mut Vec<Explained>, view: &ClusterView) {
-    let find = |cause| causes.iter().position(|(finding, _)| finding.cause == cause);
+fn blame_missing_authentication(roots: &mut Vec<Explained>, view: &ClusterView) {
+    let find = |cause| roots.iter().position(|(finding, _)| finding.cause == cause);
     let (Some(auth_index), Some(secret_index)) = (find(AuthenticationOff), find(SecretDiffers)) else {
         return;
     };
-    let (secret_differs, secret_symptoms) = causes[secret_index].clone();
-    let (auth_off, auth_symptoms) = &mut causes[auth_index];
+    let (secret_differs, secret_symptoms) = roots[secret_index].clone();
+    let (auth_off, auth_symptoms) = &mut roots[auth_index];
 
     if secret_differs.nodes.iter().all(|node| auth_off.names(node)) && !stops_service(&secret_differs, view) {
         auth_symptoms.extend(secret_differs.evidence.into_iter().take(1).chain(secret_symptoms));
-        causes.remove(secret_index);
+        roots.remove(secret_index);
     }
 }
 
-/// Makes one incident of a cause that several nodes have. `causes` is sorted by cause.
-fn join(causes: &mut Vec<Explained>, view: &ClusterView, joining_property: Property) {
-    // Memory shortages are joined only if every voter has one. All voters store the same tasks, so no restart helps then.
-    let is_short =
-        |voter: &String| causes.iter().any(|(finding, _)| finding.cause == Memory && finding.names(voter));
-    let all_are_short = view.quorum.voters.iter().all(is_short);
+/// Joins the roots that have the same cause, if that cause has `joining_property`. `roots` is sorted by cause.
+fn join(roots: &mut Vec<Explained>, view: &ClusterView, joining_property: Property) {
+    // Memory shortages are also joined if every voter has one. All voters store the same tasks, so no restart helps then.
+    let lacks_memory =
+        |voter: &String| roots.iter().any(|(root, _)| root.cause == Memory && root.names(voter));
+    let all_lack_memory = view.quorum.voters.iter().all(lacks_memory);
 
-    causes.dedup_by(|(next, next_symptoms), (all, symptoms)| {
-        let is_joined = next.cause == all.cause
-            && (next.cause.is(joining_property) || (next.cause == Memory && all_are_short))
-            && next.severity.min(all.severity) > Severity::Info;
+    // `dedup_by` passes each root together with the last one that was kept, and removes it if the closure returns true.
+    roots.dedup_by(|(next, next_symptoms), (kept, kept_symptoms)| {
+        let is_joined = next.cause == kept.cause
+            && (next.cause.is(joining_property) || (next.cause == Memory && all_lack_memory))
+            && next.severity.min(kept.severity) > Severity::Info;
         if is_joined {
-            absorb(all, next);
-            symptoms.append(next_symptoms);
+            absorb(kept, next);
+            kept_symptoms.append(next_symptoms);
         }
         is_joined
     });
 }
 
-/// Adds the nodes and the evidence of `next` to the incident that it becomes part of.
-fn absorb(all: &mut Finding, next: &mut Finding) {
-    conditions::add_remedy(all, next);
-    all.nodes.append(&mut next.nodes);
-    all.nodes.sort();
-    all.nodes.dedup();
+/// Moves the nodes and the evidence of `next` into `joined`.
+fn absorb(joined: &mut Finding, next: &mut Finding) {
+    conditions::add_remedy(joined, next);
+    joined.nodes.append(&mut next.nodes);
+    joined.nodes.sort();
+    joined.nodes.dedup();
 
-    all.detail.join(&next.detail);
-    all.evidence.append(&mut next.evidence);
-    all.look_at.append(&mut next.look_at);
-    all.severity = all.severity.max(next.severity);
-    all.since = all.since.min(next.since);
+    joined.detail.join(&next.detail);
+    joined.evidence.append(&mut next.evidence);
+    joined.look_at.append(&mut next.look_at);
+    joined.severity = joined.severity.max(next.severity);
+    joined.since = joined.since.min(next.since);
 }
 
-/// Whether `symptom` follows from `cause`, which sorts before it.
-fn explains(cause: &Finding, symptom: &Finding, view: &ClusterView) -> bool {
-    if cause.cause == symptom.cause {
-        return cause.nodes == symptom.nodes && cause.severity == symptom.severity;
+/// Whether `symptom` follows from `root`, which sorts before it.
+fn explains(root: &Finding, symptom: &Finding, view: &ClusterView) -> bool {
+    if root.cause == symptom.cause {
+        return false;
     }
-    if cause.severity == Severity::Info && cause.cause != NotMember {
+    // A mere notice explains nothing, except that a node is not a member: the faults of such a node don't matter.
+    if root.severity == Severity::Info && root.cause != NotMember {
         return false;
     }
     if symptom.nodes.is_empty() {
-        return explains_cluster_symptom(cause, symptom.cause, view);
+        return explains_cluster_symptom(root, symptom.cause, view);
     }
 
-    // A node that has ended on its disk also shows all that a crashed one does.
+    // A node that has ended because its disk failed also has all the symptoms of a crash.
     let has_ended =
-        cause.cause == DiskFailing && cause.nodes.iter().all(|node| view.has_ended_on_failed_disk(node));
-    let follows = cause.cause.explains(symptom.cause) || (has_ended && Crashed.explains(symptom.cause));
-    (covers_nodes(cause, symptom, view) || cause.cause == SlowNetwork) && follows
+        root.cause == DiskFailing && root.nodes.iter().all(|node| view.has_ended_on_failed_disk(node));
+    let may_follow = root.cause.explains(symptom.cause) || (has_ended && Crashed.explains(symptom.cause));
+
+    // A slow network names no node, and concerns them all.
+    may_follow && (root.cause == SlowNetwork || covers_nodes(root, symptom, view))
 }
 
-/// Whether a symptom that names no node follows from `cause`.
-fn explains_cluster_symptom(cause: &Finding, symptom: Cause, view: &ClusterView) -> bool {
+/// Whether a symptom that names no node follows from `root`.
+fn explains_cluster_symptom(root: &Finding, symptom: Cause, view: &ClusterView) -> bool {
     let is_new = |(_, report): (_, &Report)| report.status.uptime_seconds < DAEMON_START_SECONDS;
     match symptom {
-        Unknown => stops_service(cause, view),
+        Unknown => stops_service(root, view),
         // A nearly full disk can still store a vote, so full disks are blamed only if no majority can store writes.
-        NoLeader if cause.cause == DiskFull => view.quorum.copies.len() < view.quorum.majority,
-        NoLeader => cause.cause.is(Property::BlocksElection),
-        RepeatedElections => cause.cause.is(Property::Unsettles),
-        SlowNetwork => cause.cause == FaultyLink,
+        NoLeader if root.cause == DiskFull => view.quorum.copies.len() < view.quorum.majority,
+        NoLeader => root.cause.is(Property::BlocksElection),
+        RepeatedElections => root.cause.is(Property::Unsettles),
+        SlowNetwork => root.cause == FaultyLink,
         // The daemons run on the hosts that this observer can't reach, or that have only just come back.
-        RecoveryDown => cause.cause == Unreachable && view.reporting().all(is_new),
-        LogDiffers | StateDiffers => cause.cause == TwoLeaders,
-        CapacityLost => cause.cause == NoWorkers,
-        LongQueue | RunStarved => cause.cause == CapacityLost,
-        BadWorker => cause.cause == WorkerKeepsCrashing && view.crashes_explain_bad_workers(),
+        RecoveryDown => root.cause == Unreachable && view.reporting().all(is_new),
+        LogDiffers | StateDiffers => root.cause == TwoLeaders,
+        CapacityLost => root.cause == NoWorkers,
+        LongQueue | RunStarved => root.cause == CapacityLost,
+        BadWorker => root.cause == WorkerKeepsCrashing && view.crashes_explain_bad_workers(),
         _ => false,
     }
 }
 
-/// Whether `cause` is on the nodes where it would have to be to produce `symptom`.
-fn covers_nodes(cause: &Finding, symptom: &Finding, view: &ClusterView) -> bool {
+/// Whether `root` is on the nodes where it would have to be to produce `symptom`.
+fn covers_nodes(root: &Finding, symptom: &Finding, view: &ClusterView) -> bool {
     match (symptom.cause, &symptom.nodes[..]) {
+        // These faults break a link from either of its ends, so one of the partition's nodes is enough.
         (Partition, ends)
-            if matches!(cause.cause, AddressMismatch | Certificate | SecretDiffers | Names | FaultyLink) =>
+            if matches!(root.cause, AddressMismatch | Certificate | SecretDiffers | Names | FaultyLink) =>
         {
-            ends.iter().any(|node| cause.names(node))
+            ends.iter().any(|node| root.names(node))
         }
         // A daemon checks in at the node on its own host, so a bad link can't explain its absence while that node runs.
         (Unguarded, [node])
-            if matches!(cause.cause, Partition | FaultyLink | SlowLink) && view.report_of(node).is_some() =>
+            if matches!(root.cause, Partition | FaultyLink | SlowLink) && view.report_of(node).is_some() =>
         {
             false
         }
-        // A single broken link names both of its ends.
-        (Partition | FaultyLink, [a, b]) => cause.names(a) || cause.names(b),
-        _ => symptom.nodes.iter().all(|node| cause.names(node)),
+        // A finding about a single link names both of its ends, although only one of them may be at fault.
+        (Partition | FaultyLink, [a, b]) => root.names(a) || root.names(b),
+        _ => symptom.nodes.iter().all(|node| root.names(node)),
     }
 }
 

@@ -65,12 +65,12 @@ impl StartError {
     /// that `other` contains an inner part of this chain. For "a: b: c", the parts tried are "a: b: c", "b: c" and "c".
     pub(crate) fn is_same_as(&self, other: &StartError) -> bool {
         let inner = self.0.match_indices(": ").map(|(at, separator)| &self.0[at + separator.len()..]);
-        std::iter::once(self.0.as_str()).chain(inner).enumerate().any(|(links_left_out, chain)| {
+        std::iter::once(self.0.as_str()).chain(inner).enumerate().any(|(messages_left_out, chain)| {
             let beginning = String::from_iter(chain.chars().take(COMPARED_CHARS));
 
-            // A part counts only if it is long, or if it has several links and lacks at most the first one.
-            // "No such file or directory" alone is shared by failures that have nothing in common.
-            let is_whole_error = links_left_out <= 1 && beginning.contains(": ");
+            // A short part such as "No such file or directory" is shared by failures that have nothing in common. So a
+            // part counts only if it is long, or if it has several messages and lacks at most the outermost one.
+            let is_whole_error = messages_left_out <= 1 && beginning.contains(": ");
             (is_whole_error || beginning.len() >= SPECIFIC_CHARS) && other.0.contains(&beginning)
         })
     }
@@ -85,7 +85,8 @@ pub(super) fn join(causes: &mut Vec<Explained>, conditions: &mut Vec<Finding>) {
             continue;
         };
 
-        // The joined incident takes the crash loop as its cause, because that next step has the daemon's retry command.
+        // The joined incident takes the crash loop as its cause, because the instruction for a crash loop has the
+        // command that makes the daemon try again.
         if all.cause != Cause::CrashLoop && next.cause == Cause::CrashLoop {
             std::mem::swap(all, &mut next);
         }

@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //! - "Unknown" is never "down". A node is down only when its host refused the connection *and* no
-//!   reporting peer hears it. Everything else that is not a report is unknown.
+//!   reporting peer hears it. Any other node that gives no report is unknown.
 //! - Counts from several replicas are never added up. Tasks and workers come from the spokesman, which the view names.
 //! - The view names a leader only if no second cluster answers, and only for the highest reported term. The leader is
 //!   the node that claims that term, or a node that gives no report while its followers hear it.
@@ -367,7 +367,8 @@ pub struct ClusterView {
     pub places: places::Places,
 }
 
-/// Orders nodes by how far they have come in the cluster's log. A failed node comes last, because its log may have forked.
+/// A sort key that is highest for the node that has applied the most of the cluster's log. A failed node has a lower key
+/// than all others, because its log may have forked.
 pub fn furthest_applied(status: &api::cluster::Status) -> (bool, u64) {
     (status.role != Role::Failed, status.applied_index)
 }

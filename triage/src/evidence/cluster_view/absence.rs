@@ -3,7 +3,10 @@
 //! Such a node may be dead, unreachable, busy, or stopped on purpose. Its peers' reports show whether they still hear
 //! it, and whether it sent them a *goodbye*, which announces an orderly stop. A goodbye counts only for the process that
 //! sent it, so that a crash after a restart is not mistaken for the earlier stop.
+//!
+//! An *answer* ([`NodeReport`]) is the result of asking one address. It holds either a report or a failure.
 
+use super::memory::LastKnownNode;
 use super::{Memory, NodeState, NodeView};
 use crate::evidence::released;
 use crate::evidence::report::{NodeReport, ScrapeFailure, seconds_between};
@@ -11,8 +14,7 @@ use api::cluster::{PeerStatus, Report};
 use api::report::NodeFacts;
 use jiff::{SignedDuration, Timestamp};
 
-/// How long a new process may take to give its first report, seconds; after that it is not
-/// responding.
+/// How long a new process may take to give its first report. After that, it counts as not responding.
 const START_SECONDS: f64 = 60.0;
 /// A peer counts as hearing a node if it has had contact within this time. Nodes signal each other ten times as often.
 const HEARD_MS: u64 = 1_000;
@@ -20,82 +22,115 @@ const HEARD_MS: u64 = 1_000;
 /// One reporting node's view of a peer: the id of the reporting node, and the status that it gives the peer.
 type PeerReport<'a> = (&'a str, &'a PeerStatus);
 
-/// Builds the view of the node whose answer is `asked`. `all` has the answers of all nodes in this round.
-pub(super) fn view(asked: &NodeReport, all: &[NodeReport], memory: &Memory) -> NodeView {
-    // A known id is used for a silent address only if no node reports under that id at another address.
-    let is_silent =
-        |id: &String| asked.outcome.is_err() && reporting(all).all(|report| report.status.node_id != *id);
-    let remembered = memory.nodes.get(&asked.address).filter(|known| is_silent(&known.node_id));
-    let (node_id, last_report_at, mut report, failure) = match &asked.outcome {
-        Ok(report) => (Some(report.status.node_id.clone()), Some(asked.at), Some(report.clone()), None),
-        Err(failure) => {
-            let node_id = remembered
-                .map(|r| r.node_id.clone())
-                .or_else(|| named_by_peers(&asked.address, all).map(str::to_owned))
-                .or_else(|| asked.expected.clone().filter(is_silent));
-            (node_id, remembered.map(|r| r.last_report_at), None, Some(failure.clone()))
-        }
-    };
-    let facts = report.as_mut().map(|report| own_facts(asked, report)).unwrap_or_default();
+/// Builds the view of the node that `answer` is from. `all` has the answers of all nodes in this round.
+pub(super) fn view(answer: &NodeReport, all: &[NodeReport], memory: &Memory) -> NodeView {
+    let mut report = answer.outcome.as_ref().ok().cloned();
+    let failure = answer.outcome.as_ref().err().cloned();
+    let facts = report.as_mut().map(|report| own_facts(answer, report)).unwrap_or_default();
 
-    let peer_reports = reports_about(node_id.as_deref(), &asked.address, all);
-    // A node that answers is not stopped, unless the answer is a server error: that may come from a proxy in front of it.
-    let may_be_stopped = |failure: &&ScrapeFailure| {
-        !failure.answered() || matches!(failure, ScrapeFailure::HttpStatus { status: 500.., .. })
-    };
-    let stopped_at = failure.as_ref().filter(may_be_stopped).and_then(|_| {
-        let boot_nonce = remembered.map(|r| r.boot_nonce.as_str());
-        let before = remembered.and_then(|r| r.stopped_at);
-        last_goodbye_at(&peer_reports, boot_nonce, before, asked.at)
-    });
+    let remembered = remembered_node(answer, all, memory);
+    let node_id = node_id_at(answer, all, remembered);
+    let last_report_at =
+        if report.is_some() { Some(answer.at) } else { remembered.map(|known| known.last_report_at) };
 
-    // A new process that accepts connections but does not answer counts as starting for `START_SECONDS`.
-    let starting_since = match (&failure, memory.starting.get(&asked.address)) {
-        (Some(ScrapeFailure::TimedOut { connected: true, .. }), Some(since)) => {
-            let since = since.unwrap_or(asked.at);
-            (seconds_between(since, asked.at) < START_SECONDS).then_some(since)
-        }
-        _ => None,
+    let peer_reports = reports_about(node_id.as_deref(), &answer.address, all);
+    let stopped_at = if failure.as_ref().is_some_and(may_be_stopped) {
+        last_goodbye_at(&peer_reports, remembered, answer.at)
+    } else {
+        None
     };
-
     let state = match &failure {
         None => NodeState::Reporting,
         Some(failure) => state_without_report(failure, &peer_reports, stopped_at.is_some()),
     };
-    let queue_is_full = matches!(failure, Some(ScrapeFailure::TimedOut { connected: false, .. }))
-        && memory.has_long_been_unresponsive(&asked.address);
 
     let has_contact =
         peer_reports.iter().any(|(_, peer)| peer.last_contact_ms.map_or(peer.reachable, |ms| ms < HEARD_MS));
     let is_heard = has_contact && !matches!(state, NodeState::Down { .. }) && stopped_at.is_none();
 
+    // A process that has long accepted connections without answering, and now accepts none, has a full listen queue.
+    let queue_is_full = matches!(failure, Some(ScrapeFailure::TimedOut { connected: false, .. }))
+        && memory.has_long_been_unresponsive(&answer.address);
+
     // The other parts of an answer count only together with its report.
-    let answer = report.is_some().then_some(asked);
+    let answer_with_report = report.is_some().then_some(answer);
     NodeView {
         queue_is_full,
         node_id,
-        address: asked.address.clone(),
-        took_ms: asked.took_ms,
+        address: answer.address.clone(),
+        took_ms: answer.took_ms,
         last_report_at,
         failure,
         stopped_at,
-        starting_since,
-        service: answer.and_then(|answer| answer.service.clone()),
-        stated: answer.and_then(|answer| answer.stated.clone()),
-        access: answer.and_then(|answer| answer.access.clone()),
-        witness: answer.and_then(|answer| answer.witness.clone()),
+        starting_since: starting_since(answer, memory),
+        service: answer_with_report.and_then(|answer| answer.service.clone()),
+        stated: answer_with_report.and_then(|answer| answer.stated.clone()),
+        access: answer_with_report.and_then(|answer| answer.access.clone()),
+        witness: answer_with_report.and_then(|answer| answer.witness.clone()),
         facts,
-        probe: asked.probe.clone(),
+        probe: answer.probe.clone(),
         is_heard,
         state,
         report,
     }
 }
 
-/// The facts of the node that gave this answer, without those of the daemons. `report` is the view's copy.
-fn own_facts(asked: &NodeReport, report: &mut Report) -> NodeFacts {
-    let Some(mut facts) = asked.facts.clone() else {
-        return released::node_facts(report, asked.service.as_ref(), asked.stated.as_ref());
+/// The node that last reported at this address, if the address gives no report now. `None` if that node has moved, and
+/// reports at another address.
+fn remembered_node<'a>(
+    answer: &NodeReport,
+    all: &[NodeReport],
+    memory: &'a Memory,
+) -> Option<&'a LastKnownNode> {
+    if answer.outcome.is_ok() {
+        return None;
+    }
+    memory.nodes.get(&answer.address).filter(|known| !is_reporting(&known.node_id, all))
+}
+
+/// The id of the node at this answer's address. Without a report, it is the remembered id, or else the id that peers
+/// give to the address, or else the id that the observer expects there.
+fn node_id_at(answer: &NodeReport, all: &[NodeReport], remembered: Option<&LastKnownNode>) -> Option<String> {
+    if let Ok(report) = &answer.outcome {
+        return Some(report.status.node_id.clone());
+    }
+    remembered
+        .map(|known| known.node_id.clone())
+        .or_else(|| named_by_peers(&answer.address, all).map(str::to_owned))
+        .or_else(|| answer.expected.clone().filter(|id| !is_reporting(id, all)))
+}
+
+/// Whether a node with this id reports at any address.
+fn is_reporting(node_id: &str, all: &[NodeReport]) -> bool {
+    reporting(all).any(|report| report.status.node_id == node_id)
+}
+
+/// Whether a stopped node could cause this failure. A stopped node does not respond, but a proxy in front of it may
+/// respond with a server error.
+fn may_be_stopped(failure: &ScrapeFailure) -> bool {
+    !failure.answered() || matches!(failure, ScrapeFailure::HttpStatus { status: 500.., .. })
+}
+
+/// Since when a new process at this address has been starting. A new process counts as starting while it accepts
+/// connections without responding, for at most [`START_SECONDS`].
+fn starting_since(answer: &NodeReport, memory: &Memory) -> Option<Timestamp> {
+    if !matches!(answer.outcome, Err(ScrapeFailure::TimedOut { connected: true, .. })) {
+        return None;
+    }
+
+    // Without an entry, the process is not new. An entry without a time means that this round is the first to see it.
+    let entry = memory.starting.get(&answer.address)?;
+    let since = entry.unwrap_or(answer.at);
+    (seconds_between(since, answer.at) < START_SECONDS).then_some(since)
+}
+
+/// The facts of the node that gave this answer, without those of the daemons.
+///
+/// A node of an earlier release sends no facts, so they are derived from its report. That also completes `report`,
+/// which is the view's own copy.
+fn own_facts(answer: &NodeReport, report: &mut Report) -> NodeFacts {
+    let Some(mut facts) = answer.facts.clone() else {
+        return released::node_facts(report, answer.service.as_ref(), answer.stated.as_ref());
     };
     facts.daemons.clear();
     facts
@@ -126,30 +161,32 @@ fn state_without_report(
 
 /// When the node's last known process sent its goodbye.
 ///
-/// `before` is the result of the previous round, and is kept if no peer reports the goodbye any more. It is dropped if a
-/// peer hears the node without having had a goodbye, because that shows a new process.
+/// The time from the previous round is kept if no peer reports the goodbye any more. It is dropped if a peer hears the
+/// node without having had a goodbye, because that shows a new process.
 fn last_goodbye_at(
     peer_reports: &[PeerReport],
-    boot_nonce: Option<&str>,
-    before: Option<Timestamp>,
-    at: Timestamp,
+    remembered: Option<&LastKnownNode>,
+    now: Timestamp,
 ) -> Option<Timestamp> {
-    let same_process = |nonce: &str| boot_nonce.is_none_or(|known| known.is_empty() || known == nonce);
+    // If the last process is unknown, any goodbye counts.
+    let is_last_process =
+        |nonce: &str| remembered.is_none_or(|known| known.boot_nonce.is_empty() || known.boot_nonce == nonce);
     let reported_at = peer_reports
         .iter()
         .filter_map(|(_, peer)| peer.goodbye.as_ref())
-        .filter(|goodbye| same_process(&goodbye.boot_nonce))
-        .map(|goodbye| at - SignedDuration::from_millis(i64::try_from(goodbye.ago_ms).unwrap_or(0)))
+        .filter(|goodbye| is_last_process(&goodbye.boot_nonce))
+        .map(|goodbye| now - SignedDuration::from_millis(i64::try_from(goodbye.ago_ms).unwrap_or(0)))
         .max();
+    let known_at = remembered.and_then(|known| known.stopped_at);
     let is_back = peer_reports.iter().any(|(_, peer)| peer.reachable && peer.goodbye.is_none());
 
     // The computed time varies with how long the answers took, so the known time is kept unless the new one is at least
     // a second later.
-    match (reported_at, before) {
-        (Some(reported_at), Some(before)) if seconds_between(before, reported_at) < 1.0 => Some(before),
+    match (reported_at, known_at) {
+        (Some(reported_at), Some(known_at)) if seconds_between(known_at, reported_at) < 1.0 => Some(known_at),
         (Some(reported_at), _) => Some(reported_at),
         (None, _) if is_back => None,
-        (None, before) => before,
+        (None, _) => known_at,
     }
 }
 

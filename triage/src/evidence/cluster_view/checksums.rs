@@ -2,7 +2,10 @@
 //!
 //! Every checkpoint has two hashes: the *chain* over the applied log, and the *checksum* of the state machine.
 //! Different chains mean that the logs differ. Equal chains with different checksums mean that the same log produced two
-//! states. A node is called wrong only if a majority of the voters agrees on another hash.
+//! states.
+//!
+//! A *dissent* is such a difference at one index. The nodes that report the same hash there form a *camp*. If one camp
+//! has a majority of the voters, the nodes of the other camps are the *minority*, and count as wrong.
 
 use super::{ClusterView, NodeView, reporting};
 use api::cluster::Report;
@@ -59,13 +62,13 @@ pub enum DissentIn {
     State,
 }
 
-/// A disagreement between nodes about the hashes at one index.
+/// A difference between the nodes' hashes at one index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dissent {
     pub index: u64,
-    /// Each hash with the nodes that report it (a *camp*), the largest group first.
+    /// Each hash with the nodes that report it, the largest camp first.
     pub camps: Vec<(String, Vec<String>)>,
-    /// The nodes outside the camp that has a majority of the voters. None if no camp is that large, because then it is
+    /// The nodes outside the camp that has a majority of the voters. `None` if no camp is that large, because then it is
     /// unknown which camp is right.
     pub minority: Option<Vec<String>>,
 }
@@ -86,7 +89,8 @@ fn hashes_of(report: &Report) -> Hashes<'_> {
     let mut hashes: BTreeMap<u64, (&str, &str)> =
         state.checkpoints.iter().map(|c| (c.index, (c.log_chain.as_str(), c.checksum.as_str()))).collect();
     hashes.insert(state.applied_index, (&state.log_chain, &state.checksum));
-    // Index 0 is not compared: no entry produced that state, and it is empty until a starting node has loaded its founders.
+    // Index 0 is not compared. No entry produced that state, and it changes while a starting node loads the list of the
+    // cluster's first members.
     hashes.remove(&0);
     hashes
 }
@@ -142,14 +146,13 @@ fn compare(a: &NodeHashes, b: &NodeHashes) -> Agreement {
     }
 }
 
-/// The current disagreements of this kind.
+/// The current dissents of this kind.
 ///
-/// Two nodes disagree if they differ at the highest index that both remember. A difference at a lower index only has
-/// been repaired since.
+/// Only the pairs of nodes that differ at their highest common index count. If a pair agrees there, any difference at a
+/// lower index has been repaired.
 ///
-/// A third node may not remember that index. So the search for the wrong nodes goes down from there, to the first index
-/// at which a majority of the voters agrees against one of the nodes. If two of the remaining nodes also differ, that is
-/// a separate disagreement.
+/// Usually one wrong node explains all those pairs, and there is one dissent. If two of the other nodes differ too, that
+/// is a second dissent.
 pub fn dissents(view: &ClusterView, kind: DissentIn) -> Vec<Dissent> {
     let unequal = |pair: &&PairComparison| {
         matches!(
@@ -158,47 +161,55 @@ pub fn dissents(view: &ClusterView, kind: DissentIn) -> Vec<Dissent> {
                 | (Agreement::StateUnequal { .. }, DissentIn::State)
         )
     };
-    let mut pairs: Vec<&PairComparison> = view.checksums.iter().filter(unequal).collect();
-    if pairs.is_empty() {
+    let mut unexplained: Vec<&PairComparison> = view.checksums.iter().filter(unequal).collect();
+    if unexplained.is_empty() {
         return Vec::new();
     }
 
     let all = hashes_of_reporting(&view.nodes);
     let mut found = Vec::new();
-    while let Some(top) = pairs.iter().filter_map(|pair| pair.agreement.index()).max() {
-        let dissent = find_wrong_nodes(view, &all, &pairs, top, kind);
+    while let Some(highest_index) = unexplained.iter().filter_map(|pair| pair.agreement.index()).max() {
+        let dissent = find_minority(view, &all, &unexplained, highest_index, kind);
 
-        // Drop the pairs that the wrong nodes explain. If they explain none, another pass would decide the same.
-        let unexplained = pairs.len();
-        let wrong = dissent.minority.as_deref().unwrap_or_default();
-        pairs.retain(|pair| !wrong.contains(&pair.a) && !wrong.contains(&pair.b));
-        if pairs.len() == unexplained {
-            pairs.clear();
-        }
+        // A pair is explained if one of its nodes is in the minority.
+        let count_before = unexplained.len();
+        let minority = dissent.minority.as_deref().unwrap_or_default();
+        unexplained.retain(|pair| !minority.contains(&pair.a) && !minority.contains(&pair.b));
         found.push(dissent);
+
+        // If this dissent explains no pair, another pass would only find it again.
+        if unexplained.len() == count_before {
+            break;
+        }
     }
     found
 }
 
-/// Decides which nodes of these pairs are wrong. `top` is the highest index at which one of the pairs differs.
-fn find_wrong_nodes(
+/// Finds the dissent that shows which nodes of these differing pairs are wrong. `highest_index` is the highest index at
+/// which one of the pairs differs.
+///
+/// Too few voters may remember that index to form a majority. So the search goes down from there, to the first index at
+/// which a node of the pairs is in the minority. If there is no such index, the result is the dissent at `highest_index`.
+fn find_minority(
     view: &ClusterView,
     all: &[NodeHashes],
     pairs: &[&PairComparison],
-    top: u64,
+    highest_index: u64,
     kind: DissentIn,
 ) -> Dissent {
     let mut indexes: Vec<u64> =
-        all.iter().flat_map(|entry| entry.hashes.range(..=top).map(|(i, _)| *i)).collect();
+        all.iter().flat_map(|entry| entry.hashes.range(..=highest_index).map(|(i, _)| *i)).collect();
     indexes.sort_unstable();
     indexes.dedup();
 
-    let in_question = |node: &String| pairs.iter().any(|pair| pair.a == *node || pair.b == *node);
-    let decided =
-        indexes.iter().rev().map(|index| camps_at(view, all, *index, kind)).find(|dissent| {
-            dissent.minority.as_ref().is_some_and(|minority| minority.iter().any(in_question))
-        });
-    decided.unwrap_or_else(|| camps_at(view, all, top, kind))
+    let is_in_a_pair = |node: &String| pairs.iter().any(|pair| pair.a == *node || pair.b == *node);
+    for index in indexes.into_iter().rev() {
+        let dissent = camps_at(view, all, index, kind);
+        if dissent.minority.iter().flatten().any(is_in_a_pair) {
+            return dissent;
+        }
+    }
+    camps_at(view, all, highest_index, kind)
 }
 
 /// Groups the nodes by their hashes at `index`, and finds the minority if a majority of the voters agrees.

@@ -22,7 +22,8 @@ pub struct HeardDaemon {
     /// How long ago the daemon sent these facts.
     pub age_ms: u64,
     pub facts: DaemonFacts,
-    /// Whether the facts were parsed from the notes in its check-in, as for an earlier release. Such facts are incomplete.
+    /// Whether the facts were *translated*: parsed from the notes in the daemon's check-in, because the daemon or the
+    /// node that relayed it is of an earlier release. Such facts are incomplete.
     #[serde(skip)]
     is_translated: bool,
 }
@@ -32,8 +33,10 @@ impl HeardDaemon {
         HeardDaemon { id, age_ms, facts, is_translated: false }
     }
 
-    /// Orders the entries of one daemon, the best first: recent before silent, sent before translated, then by age.
-    /// In a cluster of mixed releases, age alone would make facts come and go with the node that heard the daemon last.
+    /// Orders the entries of one daemon, the best first: recent before silent, complete before translated, then by age.
+    ///
+    /// Age alone would not do in a cluster of mixed releases. Some facts would vanish in every round in which an old node
+    /// happened to hear the daemon last.
     fn rank(&self) -> (bool, bool, u64) {
         (self.age_ms >= DAEMON_SILENCE_MS, self.is_translated, self.age_ms)
     }

@@ -58,7 +58,7 @@ impl EmptyStarts {
     pub(super) fn after(&self, view: &ClusterView) -> EmptyStarts {
         let mut next = EmptyStarts::default();
 
-        // A node that was removed is a new member when it returns.
+        // Forget the nodes that were removed from the cluster. Such a node is a new member when it returns.
         for node in view.nodes.iter().filter(|node| !view.non_members.iter().any(|name| name == node.name()))
         {
             if let Some(data) = self.data_to_remember(node) {

@@ -23,8 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Memory {
     /// The node that last reported at each address.
     pub(super) nodes: BTreeMap<String, LastKnownNode>,
-    /// The addresses at which a new process may be starting. The value is `None` if nothing listened there when last
-    /// asked. Otherwise it is the time since which the starting process has given no report.
+    /// The addresses at which a new process may be starting, each with the time since which that process has given no
+    /// report. The time is `None` if nothing listened at the address when last asked: whatever listens there next is new.
     #[serde(default)]
     pub(super) starting: BTreeMap<String, Option<Timestamp>>,
     /// Rounds in a row in which an address took a connection and gave no answer.
@@ -37,12 +37,12 @@ pub struct Memory {
     pub(super) majority_led_at: Option<Timestamp>,
     /// The time of the observer's first round. None until that round has ended.
     pub(super) began_at: Option<Timestamp>,
-    /// The last leader, and when it began to lead if the observer saw that.
-    #[serde(default)]
-    led: Option<(Reign, Option<Timestamp>)>,
+    /// The last known leader's reign, and when it began if the observer saw that.
+    #[serde(default, rename = "led")]
+    last_reign: Option<(Reign, Option<Timestamp>)>,
     /// Whether any node reported in the last round.
-    #[serde(default)]
-    heard: bool,
+    #[serde(default, rename = "heard")]
+    had_reports: bool,
     /// The cluster that the nodes are expected to belong to.
     #[serde(default)]
     cluster: Option<KnownCluster>,
@@ -61,7 +61,7 @@ pub struct Memory {
     /// Why automatic repair was paused in the last round.
     #[serde(default)]
     pub(super) repair_pause: Option<String>,
-    /// The count of submitted tasks in the last round, and when it last grew.
+    /// Two values: the count of submitted tasks in the last round, and the time at which that count last grew.
     #[serde(default)]
     submitted: (Option<u64>, Option<Timestamp>),
     /// How each node was run when it last reported.
@@ -126,6 +126,13 @@ impl KnownCluster {
         self.predecessors.origin_of(&self.cluster_id, status).is_some()
     }
 
+    /// Whether another cluster that answers in `view` may take this one's place. It may if it was restored from this
+    /// one, or if the observer asks none of this one's addresses any more.
+    fn may_be_replaced(&self, view: &ClusterView) -> bool {
+        let is_restored = view.reporting().any(|(_, report)| self.was_restored_as(&report.status));
+        is_restored || !self.nodes.iter().any(|address| is_asked(address, view))
+    }
+
     /// Whether this cluster is lost: no node reports it or a restore of it, and at its addresses either some node belongs
     /// to another cluster, or all nodes have no data.
     fn is_gone(&self, nodes: &[NodeView]) -> bool {
@@ -149,7 +156,40 @@ impl KnownCluster {
     }
 }
 
-/// Whether a node answers, and still reads its data.
+/// Whether the observer asks this address for a report.
+fn is_asked(address: &str, view: &ClusterView) -> bool {
+    view.nodes.iter().any(|node| node.address == address)
+}
+
+/// The addresses of the cluster `id`, which is the only one that answers in `view`. They are those at which it answers
+/// now, and those at which it has answered before and that are still asked.
+fn addresses_of(id: &str, previous: Option<&KnownCluster>, view: &ClusterView) -> BTreeSet<String> {
+    let members = view.reporting().filter(|(_, report)| report.status.cluster_id.is_some());
+    let mut addresses: BTreeSet<String> = members.map(|(node, _)| node.address.clone()).collect();
+    if let Some(previous) = previous
+        && previous.cluster_id == id
+    {
+        addresses.extend(previous.nodes.iter().filter(|address| is_asked(address, view)).cloned());
+    }
+    addresses
+}
+
+/// The predecessors of the cluster `id`: the clusters from which it was restored, or which it has replaced.
+fn predecessors_of(id: &str, previous: Option<KnownCluster>, view: &ClusterView) -> Predecessors {
+    let mut predecessors = Predecessors::default();
+    if let Some(previous) = previous {
+        predecessors = previous.predecessors;
+        if previous.cluster_id != id {
+            predecessors.add(&previous.cluster_id);
+        }
+    }
+    for origin in view.reporting().filter_map(|(_, report)| report.status.restored_from.as_ref()) {
+        predecessors.add(origin);
+    }
+    predecessors
+}
+
+/// Whether the node answers, but is still loading its data.
 pub(super) fn is_starting(status: &Status) -> bool {
     status.role == Role::Uninitialised && status.role_detail.as_deref() == Some(api::start::STARTING)
 }
@@ -157,7 +197,7 @@ pub(super) fn is_starting(status: &Status) -> bool {
 impl Memory {
     /// Remembers what later rounds need from `view`. The memory's size is bounded by the number of addresses asked.
     pub fn record_round(&mut self, view: &ClusterView) {
-        self.nodes.retain(|address, _| view.nodes.iter().any(|n| n.address == *address));
+        self.nodes.retain(|address, _| is_asked(address, view));
         self.began_at.get_or_insert(view.at);
 
         self.omissions.clone_from(&view.omissions);
@@ -173,7 +213,7 @@ impl Memory {
         self.worker_silence = WorkerSilence::after(view, self.worker_silence);
         self.submitted = (view.submitted(), self.accepted_at(view));
         self.non_members.clone_from(&view.non_members);
-        self.heard = view.reporting().next().is_some();
+        self.had_reports = view.reporting().next().is_some();
 
         if view.acting_leader().is_some() {
             self.majority_led_at = Some(view.at);
@@ -181,7 +221,7 @@ impl Memory {
         if let Some(leader) = &view.leader {
             self.led_at = Some(view.at);
             let reign = (view.cluster_ids.first().cloned(), leader.clone(), view.highest_term);
-            self.led = Some((reign, view.leader_since));
+            self.last_reign = Some((reign, view.leader_since));
         }
 
         self.starting = view.nodes.iter().filter_map(|node| self.next_starting_entry(node)).collect();
@@ -195,14 +235,16 @@ impl Memory {
     fn record_node(&mut self, node: &NodeView) {
         let (Some(node_id), Some(last_report_at)) = (&node.node_id, node.last_report_at) else { return };
 
-        // The first start time of a process is kept, so that a later step of its clock shows against it.
         let (boot_nonce, started_ms) = match &node.report {
+            // The first start time of a process is kept, so that a later jump of its clock shows against it.
             Some(report) => {
                 let first = self.first_started_ms(node, report).unwrap_or_else(|| started_ms(report));
                 (report.status.boot_nonce.clone(), Some(first))
             }
+            // A silent node keeps the process that it had when it last reported.
             None => {
-                self.nodes.remove(&node.address).map(|r| (r.boot_nonce, r.started_ms)).unwrap_or_default()
+                let known = self.nodes.get(&node.address);
+                known.map(|known| (known.boot_nonce.clone(), known.started_ms)).unwrap_or_default()
             }
         };
 
@@ -261,19 +303,22 @@ impl Memory {
         self.unresponsive.get(address).is_some_and(|rounds| *rounds >= LONG_UNRESPONSIVE_ROUNDS)
     }
 
-    /// The node's next entry in `starting`, if it has one.
+    /// The node's next entry in `starting`. `None` if no new process is expected at its address.
     fn next_starting_entry(&self, node: &NodeView) -> Option<(String, Option<Timestamp>)> {
-        let known = match (&node.failure, node.starting_since) {
+        let entry = |since: Option<Timestamp>| Some((node.address.clone(), since));
+        match (&node.failure, node.starting_since) {
             // The node reports that it is starting. On a busy host it may then miss rounds, so it gets the same grace
             // period as a process that has not answered yet, counted from this report.
-            (None, _) if node.facts.start.is_some() => node.last_report_at,
-            (None, _) => return None,
-            (Some(ScrapeFailure::Refused), _) => None,
-            (Some(_), Some(since)) => Some(since),
+            (None, _) if node.facts.start.is_some() => entry(node.last_report_at),
+            // The node has finished starting.
+            (None, _) => None,
+            // Nothing listens, so the next process will be new. Its grace period has not begun.
+            (Some(ScrapeFailure::Refused), _) => entry(None),
+            // A new process listens, and is within its grace period.
+            (Some(_), Some(since)) => entry(Some(since)),
             // Any other failure tells nothing new, so the previous entry is kept.
-            (Some(_), None) => *self.starting.get(&node.address)?,
-        };
-        Some((node.address.clone(), known))
+            (Some(_), None) => self.starting.get(&node.address).copied().and_then(entry),
+        }
     }
 
     /// Learns the cluster's identity from `view`. Call this only in an observer that lets an operator correct the
@@ -282,44 +327,22 @@ impl Memory {
         if let Some(known) = &mut self.cluster {
             known.stopped_at = view.planned_stops.announced_at;
         }
+
+        // Learn nothing unless exactly one cluster answers, and it is the known one or may replace it.
         let [id] = &view.cluster_ids[..] else { return };
-
-        // Another cluster replaces the known one only if it was restored from it, or if none of the known
-        // one's nodes is asked any more.
-        let is_asked = |address: &String| view.nodes.iter().any(|n| n.address == *address);
-        let earlier_addresses = match &self.cluster {
-            Some(known) if known.cluster_id == *id => {
-                known.nodes.iter().filter(|address| is_asked(address)).cloned().collect()
-            }
-            Some(known)
-                if known.nodes.iter().any(is_asked)
-                    && !view.reporting().any(|(_, r)| known.was_restored_as(&r.status)) =>
-            {
-                return;
-            }
-            _ => BTreeSet::new(),
-        };
-        let members = view.reporting().filter(|(_, r)| r.status.cluster_id.is_some());
-        let nodes = members.map(|(node, _)| node.address.clone()).chain(earlier_addresses).collect();
-
-        // The predecessors are the clusters from which this one was restored, or which it has replaced.
-        let mut predecessors = Predecessors::default();
-        if let Some(known) = self.cluster.take() {
-            predecessors = known.predecessors;
-            if known.cluster_id != *id {
-                predecessors.add(&known.cluster_id);
-            }
-        }
-        for origin in view.reporting().filter_map(|(_, r)| r.status.restored_from.as_ref()) {
-            predecessors.add(origin);
+        if let Some(known) = &self.cluster
+            && known.cluster_id != *id
+            && !known.may_be_replaced(view)
+        {
+            return;
         }
 
-        let maintenance = view.planned_stops.maintenance;
+        let previous = self.cluster.take();
         self.cluster = Some(KnownCluster {
             cluster_id: id.clone(),
-            nodes,
-            predecessors,
-            maintenance,
+            nodes: addresses_of(id, previous.as_ref(), view),
+            predecessors: predecessors_of(id, previous, view),
+            maintenance: view.planned_stops.maintenance,
             stopped_at: view.planned_stops.announced_at,
         });
     }
@@ -346,11 +369,12 @@ impl Memory {
         self.cluster.as_ref().filter(|known| known.is_gone(nodes)).map(|known| known.cluster_id.clone())
     }
 
-    /// Since when that node leads that term; none if the change was not seen.
+    /// When this reign began. `None` if the observer did not see it begin.
     pub(super) fn leads_since(&self, reign: &Reign, now: Timestamp) -> Option<Timestamp> {
-        match &self.led {
-            Some((led, since)) if led == reign => *since,
-            _ => self.heard.then_some(now),
+        match &self.last_reign {
+            Some((last_reign, since)) if last_reign == reign => *since,
+            // The reign is new to the observer. If no node reported in the last round, it may have begun long ago.
+            _ => self.had_reports.then_some(now),
         }
     }
 }
