@@ -242,7 +242,7 @@ pub fn of_finding(finding: &Finding, kind: EventKind, at: Timestamp) -> Event {
     }
     let severity = match kind {
         EventKind::FindingEnded => {
-            // Only the incident's record says how long it lasted.
+            // The text gives no duration. That is left to the incident's record.
             text.push_str(" is no longer seen");
             Severity::Info
         }

@@ -39,6 +39,9 @@ enum Reached {
 
 type Outcome = Result<Reached, ProbeFailure>;
 
+/// The status and the body of the answer to one request, or why there is no answer.
+type Answer = Result<(StatusCode, Vec<u8>), ProbeFailure>;
+
 /// Probes nodes, and keeps the last result of each.
 #[derive(Debug)]
 pub(crate) struct Prober {
@@ -57,7 +60,7 @@ struct Caller {
     /// Whether the nodes serve HTTPS.
     secure: bool,
     /// The timeout of a probe.
-    limit: Duration,
+    timeout: Duration,
 }
 
 /// The running probe of one node, and the result of the last probe that has ended.
@@ -74,8 +77,8 @@ struct ProbedNode {
 
 impl Prober {
     pub(crate) fn new(access: Access, secure: bool, timeout: Duration) -> Result<Self, ScraperError> {
-        let limit = timeout.max(MIN_TIMEOUT);
-        let caller = Caller { http: new_client(&access, secure, limit)?, access, secure, limit };
+        let timeout = timeout.max(MIN_TIMEOUT);
+        let caller = Caller { http: new_client(&access, secure, timeout)?, access, secure, timeout };
         Ok(Prober { caller, client_created_at: Instant::now(), nodes: HashMap::new() })
     }
 
@@ -84,7 +87,7 @@ impl Prober {
         let caller = &mut self.caller;
         if caller.secure && self.client_created_at.elapsed() >= TLS_CLIENT_LIFETIME {
             caller.http =
-                new_client(&caller.access, true, caller.limit).unwrap_or_else(|_| caller.http.clone());
+                new_client(&caller.access, true, caller.timeout).unwrap_or_else(|_| caller.http.clone());
             self.client_created_at = Instant::now();
         }
 
@@ -92,6 +95,7 @@ impl Prober {
         self.nodes.retain(|address, _| targets.iter().any(|target| target.address == *address));
         for target in targets {
             let node = self.nodes.entry(target.address.clone()).or_default();
+            // This deadline has already passed, so the call only collects a probe that has ended.
             node.await_result(Instant::now()).await;
             if node.running.is_none() && node.began_at.is_none_or(|at| at.elapsed() >= MIN_INTERVAL) {
                 let caller = caller.clone();
@@ -106,8 +110,8 @@ impl Prober {
 
     /// The result of the node's latest probe, after a short wait for the running one.
     ///
-    /// A failure is always returned. Any other result is outdated, and is withheld, once the running probe has taken
-    /// twice as long as the probe that gave the result.
+    /// A failure is always returned. Any other result is withheld once the running probe has taken twice as long as the
+    /// probe that gave the result. The running probe may be stuck, and the old result would then hide a new fault.
     pub(crate) async fn result(&mut self, address: &str) -> Option<Probe> {
         let node = self.nodes.get_mut(address)?;
         let began_at = node.began_at?;
@@ -145,64 +149,53 @@ impl Caller {
     async fn probe(&self, target: &Target) -> Outcome {
         let address = target.address.as_str();
         if self.access.token().is_some() {
-            match target.confirm(&self.http, self.secure, self.limit).await {
+            match target.confirm(&self.http, self.secure, self.timeout).await {
                 Ok(()) => {}
                 Err(Unconfirmed::Silent(error)) => {
                     return Err(failure_by_phase(
                         &error,
-                        classify_send_error(&error, self.limit, self.secure.then_some(address)).await,
+                        classify_send_error(&error, self.timeout, self.secure.then_some(address)).await,
                     ));
                 }
                 Err(refusal) => return Err(Phase::Admit.failed(refusal.to_string())),
             }
         }
 
-        let url = |path: &str| format!("{}://{address}{path}", client::http::scheme(self.secure));
-        let padded = |path: &str| self.access.authorize(self.http.post(url(path))).json(&Padded::large());
-        let probe = self.send(address, padded(PATH), self.limit);
-        tokio::pin!(probe);
-
-        // If the probe is late, a small and a large request to the node alone narrow down where it is stuck.
-        let (probe_answer, narrowed_failure) = match tokio::time::timeout(LATE_AFTER, &mut probe).await {
-            Ok(answer) => (answer, None),
-            Err(_) => {
-                let time_left = self.limit - LATE_AFTER;
-                let small_request = async {
-                    let began_at = Instant::now();
-                    let answer = self.send(address, self.http.head(url("/api/health/live")), time_left).await;
-                    answer.ok().map(|_| began_at.elapsed())
-                };
-                let (probe_answer, small_took, large_answer) =
-                    tokio::join!(probe, small_request, self.send(address, padded(ECHO_PATH), time_left));
-
-                // A failed name lookup takes precedence. If the name server answers only some lookups, the comparison
-                // of the two requests says nothing about their sizes, or about the node.
-                let unresolved = [&probe_answer, &large_answer].into_iter().find_map(|answer| {
-                    answer.as_ref().err().filter(|failure| failure.phase == Phase::Resolve).cloned()
-                });
-                let narrowed_failure =
-                    unresolved.or_else(|| narrow_down_failure(small_took, large_answer.is_ok(), time_left));
-                (probe_answer, narrowed_failure)
-            }
-        };
-
-        let (status, body) = probe_answer.map_err(|failure| narrowed_failure.unwrap_or(failure))?;
+        let (status, body) = self.send_probe(address).await?;
         interpret_answer(status, &body)
     }
 
+    /// Sends the probe's request. If its answer is late, two simpler requests find out where it is stuck.
+    async fn send_probe(&self, address: &str) -> Answer {
+        let url = |path: &str| format!("{}://{address}{path}", client::http::scheme(self.secure));
+        let padded = |path: &str| self.access.authorize(self.http.post(url(path))).json(&Padded::large());
+        let probe = self.send(address, padded(PATH), self.timeout);
+        tokio::pin!(probe);
+        if let Ok(answer) = tokio::time::timeout(LATE_AFTER, &mut probe).await {
+            return answer;
+        }
+
+        // While the probe goes on, send a small and a large request that the node answers without the leader.
+        let time_left = self.timeout - LATE_AFTER;
+        let small_request = async {
+            let began_at = Instant::now();
+            let answer = self.send(address, self.http.head(url("/api/health/live")), time_left).await;
+            answer.ok().map(|_| began_at.elapsed())
+        };
+        let large_request = self.send(address, padded(ECHO_PATH), time_left);
+        let (probe_answer, small_took, large_answer) = tokio::join!(probe, small_request, large_request);
+
+        probe_answer.map_err(|failure| explain_late_failure(failure, small_took, large_answer, time_left))
+    }
+
     /// Sends a request, and returns the status and the body of the answer.
-    async fn send(
-        &self,
-        address: &str,
-        request: RequestBuilder,
-        limit: Duration,
-    ) -> Result<(StatusCode, Vec<u8>), ProbeFailure> {
-        let response = match request.timeout(limit).send().await {
+    async fn send(&self, address: &str, request: RequestBuilder, timeout: Duration) -> Answer {
+        let response = match request.timeout(timeout).send().await {
             Ok(response) => response,
             Err(error) => {
                 return Err(failure_by_phase(
                     &error,
-                    classify_send_error(&error, limit, self.secure.then_some(address)).await,
+                    classify_send_error(&error, timeout, self.secure.then_some(address)).await,
                 ));
             }
         };
@@ -212,20 +205,43 @@ impl Caller {
     }
 }
 
-/// Why a late probe failed, judged by the two simpler requests, which each had the timeout `limit`. `small_took` is
-/// `None` if the small request failed. Returns `None` if both requests failed.
+/// The most telling failure for a late probe that ended with `probe_failure`. The other arguments describe the two
+/// simpler requests, as for [`narrow_down_failure`].
+fn explain_late_failure(
+    probe_failure: ProbeFailure,
+    small_took: Option<Duration>,
+    large_answer: Answer,
+    timeout: Duration,
+) -> ProbeFailure {
+    // A failed name lookup takes precedence. If the name server answers only some lookups, the comparison of the two
+    // requests says nothing about their sizes, or about the node.
+    if probe_failure.phase == Phase::Resolve {
+        return probe_failure;
+    }
+    match large_answer {
+        Err(failure) if failure.phase == Phase::Resolve => failure,
+        answer => narrow_down_failure(small_took, answer.is_ok(), timeout).unwrap_or(probe_failure),
+    }
+}
+
+/// Why a late probe failed, judged by the two simpler requests, which each had this `timeout`. `small_took` is `None` if
+/// the small request failed. Returns `None` if both requests failed.
 fn narrow_down_failure(
     small_took: Option<Duration>,
     has_large_passed: bool,
-    limit: Duration,
+    timeout: Duration,
 ) -> Option<ProbeFailure> {
-    // The size is blamed only if the small request was fast and the large one failed. A node that is short of CPU may
-    // barely answer one request and miss the next, whatever their sizes.
-    Some(if has_large_passed || small_took? > limit / 3 {
-        Phase::Forward.failed("the node answers, but the probe did not return")
-    } else {
-        Phase::LargeRequest.failed("a request of one packet is answered, but one of several is not")
-    })
+    if !has_large_passed {
+        // The size is blamed only if the small request was fast. A node that is short of CPU may barely answer one
+        // request and miss the next, whatever their sizes.
+        let small_took = small_took?;
+        if small_took <= timeout / 3 {
+            return Some(
+                Phase::LargeRequest.failed("a request of one packet is answered, but one of several is not"),
+            );
+        }
+    }
+    Some(Phase::Forward.failed("the node answers, but the probe did not return"))
 }
 
 /// Assigns a failed request to the phase of the probe in which it failed.
@@ -252,9 +268,11 @@ fn interpret_answer(status: StatusCode, body: &[u8]) -> Outcome {
         let Ok(answer) = serde_json::from_slice::<ProbeAnswer>(body) else {
             return Ok(Reached::Inconclusive);
         };
-        let failure = answer.failure.map(|failure| failure.phase.failed(shorten(&failure.detail, 300)));
-        let reached = if answer.padding.is_empty() { Reached::Inconclusive } else { Reached::Passed };
-        return failure.map_or(Ok(reached), Err);
+        if let Some(failure) = answer.failure {
+            return Err(failure.phase.failed(shorten(&failure.detail, 300)));
+        }
+        // Only a padded answer proves that several packets also get through on the way back.
+        return Ok(if answer.padding.is_empty() { Reached::Inconclusive } else { Reached::Passed });
     }
 
     let Ok(problem) = serde_json::from_slice::<Problem>(body) else { return Ok(Reached::Inconclusive) };
@@ -268,10 +286,10 @@ fn interpret_answer(status: StatusCode, body: &[u8]) -> Outcome {
 }
 
 /// Creates a client that keeps no connection, so that every probe connects anew.
-fn new_client(access: &Access, secure: bool, limit: Duration) -> Result<reqwest::Client, ScraperError> {
+fn new_client(access: &Access, secure: bool, timeout: Duration) -> Result<reqwest::Client, ScraperError> {
     Ok(crate::evidence::scrape::direct_client_builder(access, secure)?
-        .connect_timeout(limit * 2 / 3)
-        .dns_resolver(client::names::resolver(limit * 3 / 5))
+        .connect_timeout(timeout * 2 / 3)
+        .dns_resolver(client::names::resolver(timeout * 3 / 5))
         .pool_max_idle_per_host(0)
         .build()?)
 }

@@ -230,7 +230,8 @@ impl ScrapeFailure {
 
 /// Truncates every string in the JSON to about [`MAX_TEXT_BYTES`], because the reports of every round are kept and stored.
 pub(crate) fn with_short_texts(json: &[u8]) -> Cow<'_, [u8]> {
-    // Most reports need no cut. Without escaped quotes, every string is one piece between two quotes.
+    // Most reports need no cut, which is quick to check. If no quote is escaped, splitting at the quotes makes each string
+    // one piece. So the report is fine if all pieces are short, and none ends in a backslash that could escape a quote.
     if json.split(|byte| *byte == b'"').all(|piece| piece.len() < MAX_TEXT_BYTES && !piece.ends_with(b"\\")) {
         return Cow::Borrowed(json);
     }

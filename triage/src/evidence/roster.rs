@@ -1,7 +1,8 @@
 //! PURE. The addresses that an observer asks for reports.
 //!
 //! The *seeds* are the addresses that an operator gave. The observer learns the other members from the nodes' reports.
-//! A *candidate address* is another address at which a silent member may answer, and which the next round tries.
+//! A member is *silent* if it gives the observer no report. A *candidate address* is another address at which a silent
+//! member may answer, and which the next round tries.
 //!
 //! Invariants:
 //! - Only nodes of the observer's own cluster can add a member, and only its leader can remove one.
@@ -65,7 +66,8 @@ struct Member {
     address: String,
     /// The seed that the member has moved away from. That seed is not asked any more.
     left_seed: Option<String>,
-    /// The addresses at which peers reached the member while it answered the observer at `address`.
+    /// The addresses at which peers reached the member while it answered the observer at `address`. The peers may have a
+    /// network of their own. So these addresses are no sign of a move, and never become candidate addresses.
     peer_addresses: BTreeSet<String>,
     /// Whether the node has left the cluster, and is asked only because its address is a seed.
     is_removed: bool,
@@ -137,12 +139,15 @@ impl Roster {
         self.members.iter().map(|(id, member)| (id.clone(), self.target(&member.address))).collect()
     }
 
-    /// The target for an address. Only a seed gets the token without confirming its cluster, and not even a seed does
-    /// while it is a candidate address or belongs to a removed node.
+    /// The target for an address.
+    ///
+    /// A seed is trusted: it gets the token without confirming its cluster. But a seed is not trusted once its node has
+    /// moved away or was removed, because another program may have taken over the address.
     fn target(&self, address: &String) -> Target {
         // If a present and a removed member have this address, the present one is expected there.
-        let members_there = self.members.iter().filter(|(_, member)| member.address == *address);
-        let expected = members_there.min_by_key(|(_, member)| member.is_removed);
+        let members_there = || self.members.iter().filter(|(_, member)| member.address == *address);
+        let present = members_there().find(|(_, member)| !member.is_removed);
+        let expected = present.or_else(|| members_there().next());
 
         let is_trusted = self.seeds.contains(address)
             && !self.candidate_addresses.contains(address)
@@ -168,8 +173,12 @@ impl Roster {
             let was_seed = self.seeds.contains(&old.address);
             if candidate_addresses.contains(address) {
                 // The member has moved. Remember the seed that it left, unless it has just returned there.
-                let left_seed = old.left_seed.or_else(|| was_seed.then(|| old.address.clone()));
+                let mut left_seed = old.left_seed;
+                if left_seed.is_none() && was_seed {
+                    left_seed = Some(old.address.clone());
+                }
                 member.left_seed = left_seed.filter(|seed| seed != address);
+
                 let why = format!("{id} has moved there from {}", old.address);
                 changes.push(Change { address: address.clone(), added: true, why });
             } else if !was_seed {
@@ -188,7 +197,7 @@ impl Roster {
         changes
     }
 
-    /// The members that the view lacks, each with an address that is not asked yet.
+    /// The id and the address of each member that the view has neither under that id nor at that address.
     pub fn missing<'a>(view: &'a ClusterView, cluster_id: &str) -> Vec<(&'a String, &'a String)> {
         let Some(status) = newest_status(view, cluster_id) else { return Vec::new() };
         let unseen = status.peers.iter().filter(|peer| {
@@ -214,6 +223,7 @@ impl Roster {
         self.cluster_id = Some(cluster_id.to_owned());
         let mut changes = self.drop_removed_members(view, status);
 
+        // Add the members that the observer already asks, and then those that it only knows from their peers.
         for node in view.nodes.iter().filter(|node| lists_member(status, node.name())) {
             if self.members.len() < MAX_MEMBERS {
                 self.members.entry(node.name().to_owned()).or_insert_with(|| Member::at(&node.address));
@@ -238,22 +248,28 @@ impl Roster {
             return changes;
         }
         self.members.retain(|id, member| {
+            // The view's `non_members` are the unlisted nodes that are silent or know that they were removed.
             let is_in_view = view.node(id).is_some();
-            member.is_removed = !lists_member(status, id) && (!is_in_view || view.non_members.contains(id));
+            let is_still_active = is_in_view && !view.non_members.contains(id);
+            member.is_removed = !lists_member(status, id) && !is_still_active;
 
             // A removed node is kept while the view has it at a seed, because seeds are always asked.
-            let stays = !member.is_removed || (is_in_view && self.seeds.contains(&member.address));
-            if !stays && is_in_view {
+            let is_asked_as_seed = is_in_view && self.seeds.contains(&member.address);
+            if !member.is_removed || is_asked_as_seed {
+                return true;
+            }
+
+            if is_in_view {
                 let why = format!("{id} is no longer a member");
                 changes.push(Change { address: member.address.clone(), added: false, why });
             }
-            stays
+            false
         });
         changes
     }
 
-    /// Notes where peers reach each member. For a silent member, any new address and the seed that it left become
-    /// candidate addresses.
+    /// Looks for new addresses at which the peers reach each member. What a new address means depends on whether the
+    /// member reports.
     fn update_peer_and_candidate_addresses(&mut self, view: &ClusterView, cluster_id: &str) {
         for (id, member) in &mut self.members {
             let peers = reports_of(view, cluster_id).flat_map(|report| &report.status.peers);
@@ -261,16 +277,16 @@ impl Roster {
                 peers.filter(|peer| peer.node_id == *id && peer.reachable && is_valid_address(&peer.address));
             let new_addresses: BTreeSet<&String> =
                 reached.map(|peer| &peer.address).filter(|at| !member.peer_addresses.contains(*at)).collect();
+
             if view.report_of(id).is_some() {
+                // The member has not moved, so these are just the addresses that its peers use.
                 let room = MAX_ADDRESSES.saturating_sub(member.peer_addresses.len());
                 member.peer_addresses.extend(new_addresses.into_iter().take(room).cloned());
             } else {
-                let candidate_addresses = member
-                    .left_seed
-                    .iter()
-                    .chain(new_addresses)
-                    .filter(|at| **at != member.address && view.node_at(at).is_none());
-                self.candidate_addresses.extend(candidate_addresses.take(MAX_ADDRESSES).cloned());
+                // The member may have moved to a new address, or back to the seed that it left.
+                let possible = member.left_seed.iter().chain(new_addresses);
+                let not_asked = possible.filter(|at| **at != member.address && view.node_at(at).is_none());
+                self.candidate_addresses.extend(not_asked.take(MAX_ADDRESSES).cloned());
             }
         }
     }

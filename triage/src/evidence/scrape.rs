@@ -296,9 +296,10 @@ fn refusal(status: u16, text: String, token: Option<TokenRefusal>) -> ScrapeFail
 }
 
 impl Target {
-    /// Returns a failure if the report has both another cluster id and another node id than expected. Node ids repeat
-    /// among clusters, so that report could otherwise pass for a member's. The expected node is kept in the view even if
-    /// it reports another cluster.
+    /// Returns a failure if the report has both another cluster id and another node id than expected.
+    ///
+    /// Clusters often use the same node ids, so the report of such a stranger could pass for that of another member. If
+    /// only the cluster id differs, the report is accepted, so that the view shows the expected node in the wrong cluster.
     fn failure_if_stranger(&self, status: &api::cluster::Status) -> Option<ScrapeFailure> {
         let is_other_cluster = status.cluster_id.as_ref()? != self.member_of.as_ref()?;
         let is_other_node = status.node_id != *self.node_id.as_ref()?;

@@ -1,8 +1,9 @@
-//! The ledger's inputs other than the findings of its own detectors.
+//! The ledger's inputs other than the findings of its own detectors. They are called [`Accounts`], as in "an account of
+//! what happened".
 //!
 //! A *claim* is what the monitor or a recovery daemon says about an incident. Observers use each other's claims to
-//! agree on an incident's id and severity, and on whether an operator is needed. A daemon *guards* the nodes that it can
-//! restart.
+//! agree on an incident's id and severity, and on whether an operator is needed. A *bare* claim has only the incident's
+//! id, cause and nodes. A daemon *guards* the nodes that it can restart.
 
 use super::identity::{self, End, Likeness, Subject};
 use crate::detectors::finding::{Finding, Severity};
@@ -10,6 +11,7 @@ use crate::diagnosis::cause::{Cause, Place, Property};
 use crate::diagnosis::host_facts::HostFact;
 use crate::evidence::cluster_view::{ClusterView, ServiceState};
 use crate::verdict::{IncidentSummary, Verdict};
+use api::witness::HeldIncident;
 use serde::{Deserialize, Serialize};
 
 /// What an observer knows that is not in the nodes' reports.
@@ -39,8 +41,8 @@ pub struct Stored {
 #[serde(rename_all = "snake_case")]
 pub enum Source {
     Monitor,
-    /// A repair plan of the observing daemon. For the monitor, it is a plan of the daemon that the monitor asks. The
-    /// incident stays open as long as the plan exists.
+    /// A daemon's repair plan. In a daemon's ledger, it is the daemon's own plan. In the monitor's ledger, it is a plan
+    /// of the daemon that the monitor asks directly. The incident stays open as long as the plan exists.
     Plan,
     /// A daemon's check-in, relayed by a node.
     CheckIn {
@@ -55,7 +57,7 @@ pub enum Source {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RepairState {
-    /// The claim identifies the incident, and says nothing about its repair.
+    /// The claim is bare, and says nothing about the repair.
     Unstated,
     /// The claimant does not ask for an operator.
     InHand,
@@ -81,7 +83,7 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// A claim with only an incident's id, cause and nodes.
+    /// Creates a bare claim.
     pub fn identifying(source: Source, id: Option<&String>, subject: Subject<'_>) -> Claim {
         Claim {
             source,
@@ -98,8 +100,8 @@ impl Claim {
 
     /// One claim for each incident in the monitor's verdict that is graver than `Info`.
     ///
-    /// If the monitor does not know whether the cluster serves, its claims carry only the id, cause and nodes. Claims
-    /// about credentials are the exception, and are always complete.
+    /// If the monitor does not know whether the cluster serves, its claims are bare. Claims about credentials are the
+    /// exception, and are always complete.
     pub fn of_monitor(verdict: &Verdict) -> Vec<Claim> {
         let claim = |incident: &IncidentSummary| {
             let subject = Subject::parse(&incident.cause, &incident.nodes)?;
@@ -130,30 +132,29 @@ impl Claim {
         let mut claims = Vec::new();
         for daemon in view.live_daemons() {
             let Some(state) = view.state_of(daemon) else { continue };
-            for (index, reported_incident) in state.incidents.iter().chain(&state.suspected).enumerate() {
-                let Some(subject) = Subject::parse(&reported_incident.cause, &reported_incident.nodes) else {
-                    continue;
-                };
-                let guards_node = reported_incident.nodes.iter().any(|node| state.guards.contains(node));
+            let bare_claim = |incident: &HeldIncident| {
+                let subject = Subject::parse(&incident.cause, &incident.nodes)?;
+                let guards_node = incident.nodes.iter().any(|node| state.guards.contains(node));
                 let source = Source::CheckIn { host: daemon.host.clone(), guards_node };
-                let mut claim = Claim::identifying(source, Some(&reported_incident.id), subject);
+                Some(Claim::identifying(source, Some(&incident.id), subject))
+            };
 
-                // The claim for an incident that the daemon only suspects has just the id, cause and nodes.
-                let is_confirmed = index < state.incidents.len();
-                if is_confirmed {
-                    claim.state = if reported_incident.needs_operator {
-                        RepairState::GivenUp
-                    } else {
-                        RepairState::InHand
-                    };
-                    claim.evidence = vec![format!(
+            // An incident that the daemon has confirmed gets a complete claim.
+            for incident in &state.incidents {
+                let Some(claim) = bare_claim(incident) else { continue };
+                claims.push(Claim {
+                    state: if incident.needs_operator { RepairState::GivenUp } else { RepairState::InHand },
+                    evidence: vec![format!(
                         "the recovery daemon on {} reports: {}",
-                        daemon.host, reported_incident.evidence
-                    )];
-                    claim.instruction.clone_from(&reported_incident.instruction);
-                }
-                claims.push(claim);
+                        daemon.host, incident.evidence
+                    )],
+                    instruction: incident.instruction.clone(),
+                    ..claim
+                });
             }
+
+            // An incident that it only suspects gets a bare one.
+            claims.extend(state.suspected.iter().filter_map(bare_claim));
         }
         claims
     }
@@ -164,8 +165,8 @@ impl Claim {
 
     /// Why the claim and the finding are one incident, if they are.
     fn likeness(&self, finding: &Finding) -> Option<Likeness> {
-        // If either side names no node, only the condition's reason tells two incidents apart, so the reasons must
-        // match.
+        // All conditions have the same cause, and a subject without nodes matches any node. So unrelated conditions
+        // would look like one incident if either side names no node. In that case, their reasons must match too.
         if finding.cause == Cause::Condition
             && (self.nodes.is_empty() || finding.nodes.is_empty())
             && let Some(reason) = finding.condition_reason()
@@ -181,8 +182,9 @@ impl Claim {
         matches!(self.source, Source::CheckIn { guards_node: true, .. })
     }
 
-    /// Whether the claim adds something: the observer's own evidence neither explains it nor refutes it.
+    /// Whether the claim tells this observer something new, which its own view and findings neither explain nor refute.
     pub(super) fn adds_to_evidence(&self, view: &ClusterView, findings: &[Finding]) -> bool {
+        // A plan is new unless a finding is about the very same incident.
         if self.source == Source::Plan {
             return !findings.iter().any(|finding| finding.subject().is_about(self.subject()));
         }
@@ -192,8 +194,10 @@ impl Claim {
         !is_refuted && !problems.any(|finding| self.is_explained_by(finding))
     }
 
-    /// Whether the claim may follow from the finding, is the same incident, or is so vague that any finding explains it.
+    /// Whether the claimed problem may be an effect of the finding, or is the same incident.
     fn is_explained_by(&self, finding: &Finding) -> bool {
+        // A vague cause, such as a missing leader, may turn out to be any other. If the claim names no node either,
+        // every finding explains it.
         let fits_any_finding = self.nodes.is_empty() && self.cause.is(Property::Vague);
         self.may_follow_from(finding) || self.likeness(finding).is_some() || fits_any_finding
     }
@@ -205,10 +209,16 @@ impl Claim {
             return shares_node && finding.cause.explains(self.cause);
         }
 
-        // A daemon may know less than this observer, so any shared node is enough. Two problems of the network or of
-        // credentials need not even share a node, because a daemon behind a broken link blames the other nodes.
+        // The claim is a daemon's. A daemon may know less than this observer, and name the wrong cause. So any finding
+        // on one of the claim's nodes may be the real cause.
+        if shares_node {
+            return true;
+        }
+
+        // A daemon that is cut off, by the network or by its credentials, also names the wrong nodes: it blames those
+        // that it can't reach. So two problems of that sort need not share a node.
         let blocks_contact = |cause: Cause| matches!(cause.place(), Place::Network | Place::Credentials);
-        shares_node || (blocks_contact(self.cause) && blocks_contact(finding.cause))
+        blocks_contact(self.cause) && blocks_contact(finding.cause)
     }
 }
 

@@ -3,7 +3,8 @@
 //! An incident ends only on evidence that its cause is gone. A node that does not answer gives no such evidence. A link
 //! that has failed twice is *on probation*: it must work for a while before its incident ends.
 //!
-//! A round *shows* an incident if the incident is in that round's result. A *fact* is a finding of severity `Info`.
+//! A round *shows* an incident if the incident is in that round's result. A *fact* is a finding of severity `Info`. A
+//! cause's *place* is the part of the system that it is in, such as the disk or the network.
 
 use super::Incident;
 use super::identity::{End, FLICKER, Subject};
@@ -42,7 +43,7 @@ pub(super) struct Entry {
     pub(super) finding: Finding,
     /// The time of the last round that showed the incident.
     pub(super) shown_at: Timestamp,
-    /// The number of rounds since the incident was last shown.
+    /// The number of rounds since the incident was last shown, or `u32::MAX` if it was never shown.
     pub(super) absent_rounds: u32,
     /// When and how the incident ended. `None` while it is open.
     pub(super) end: Option<End>,
@@ -58,7 +59,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// An incident that has not been shown yet.
+    /// An incident that has not been shown yet. Until it is, its finding is a placeholder with only the cause and nodes.
     pub(super) fn new(id: String, subject: Subject<'_>, at: Timestamp) -> Entry {
         Entry {
             id,
@@ -85,6 +86,8 @@ impl Entry {
 
     /// Records that this round shows `incident`, and fills in its beginning and its waiting time from earlier rounds.
     /// `is_detected` says whether the observer's own detectors found it.
+    ///
+    /// The caller must already have counted this round in `absent_rounds`.
     pub(super) fn show(
         &mut self,
         incident: &mut Incident,
@@ -99,11 +102,13 @@ impl Entry {
             finding.rounds = finding.rounds.max(self.finding.rounds.saturating_add(1));
         }
 
-        // The ledger has already counted this round as absent.
+        // A network fault relapses if it was detected before, and is back after a pause.
         let was_in_previous_round = self.absent_rounds == 1;
-        self.has_relapsed |= !was_in_previous_round
-            && self.last_detection.is_some()
-            && self.finding.cause.place() == Place::Network;
+        let is_back = self.last_detection.is_some() && !was_in_previous_round;
+        if is_back && self.finding.cause.place() == Place::Network {
+            self.has_relapsed = true;
+        }
+
         if is_detected {
             let evidence = finding.evidence.first().cloned().unwrap_or_default();
             self.last_detection = Some(Detection { at, evidence });
@@ -112,9 +117,8 @@ impl Entry {
             self.failed_start = Some((at, error));
         }
 
-        let passed_ms =
-            if was_in_previous_round { (seconds_between(self.shown_at, at) * 1e3) as u64 } else { 0 };
-        self.waited_ms = incident.needs_operator.then(|| self.waited_ms.map_or(0, |ms| ms + passed_ms));
+        self.waited_ms =
+            if incident.needs_operator { Some(self.waited_ms_at(at, was_in_previous_round)) } else { None };
         incident.waited_ms = self.waited_ms.unwrap_or(0);
         incident.is_detected = is_detected;
 
@@ -124,12 +128,23 @@ impl Entry {
         self.end = None;
     }
 
-    /// Whether the incident has ended, and showing it at `at` would count as reopening it.
-    ///
-    /// Showing it within [`FLICKER`] of a repair does not count, because a daemon may verify the repair a moment before
-    /// this observer sees the effect.
+    /// For how long the incident has needed an operator, given that it needs one in the round at `at`.
+    fn waited_ms_at(&self, at: Timestamp, was_in_previous_round: bool) -> u64 {
+        let Some(waited_ms) = self.waited_ms else { return 0 };
+        if was_in_previous_round {
+            waited_ms + (seconds_between(self.shown_at, at) * 1e3) as u64
+        } else {
+            waited_ms
+        }
+    }
+
+    /// Whether the incident would count as reopened if a round showed it at `at`.
     pub(super) fn is_reopened_at(&self, at: Timestamp) -> bool {
-        self.end.is_some_and(|end| !end.is_repaired || at > end.at + FLICKER)
+        let Some(end) = self.end else { return false };
+        // A daemon may verify a repair a moment before this observer sees the effect. The incident is then still shown
+        // after its end, but it has not come back.
+        let is_just_after_repair = end.is_repaired && at <= end.at + FLICKER;
+        !is_just_after_repair
     }
 
     /// Whether this incident is open, and `finding` is a failed start with the same error that this incident has
@@ -149,42 +164,56 @@ impl Entry {
     /// The finding that keeps this incident visible although this round's detectors did not find it. There are two
     /// cases: a full or nearly full disk on a node that does not serve, and a network fault on probation.
     pub(super) fn remembered(&self, view: &ClusterView, detected: &[Finding]) -> Option<Finding> {
-        // An incident that the last round showed counts as open even if its stored record has ended. The record ends
-        // with the daemon's plan, which may happen while an intermittent fault pauses.
+        // A stored record ends when the daemon's plan does, and that may be during a pause of an intermittent fault. So
+        // the end is ignored as long as every round still shows the incident.
         let is_open = self.end.is_none() || self.absent_rounds == 0;
         if !is_open {
             return None;
         }
-        let Detection { at: detected_at, evidence } = self.last_detection.as_ref()?;
-
-        // A cause's place is the part of the system that it is in, such as the disk or the network.
-        let place = self.finding.cause.place();
-        let found_in_place = || detected.iter().filter(|found| found.cause.place() == place);
+        let detection = self.last_detection.as_ref()?;
 
         let mut finding = self.finding.clone();
         let why = if matches!(finding.cause, Cause::DiskFull | Cause::DiskLow) {
-            // A node that does not serve gives no evidence that its disk has space again.
-            finding.nodes.retain(|name| {
-                member(view, name).is_some_and(|node| !node.takes_part())
-                    && !found_in_place().any(|found| found.names(name))
-            });
+            finding.nodes.retain(|name| self.is_disk_state_unknown(name, view, detected));
             if finding.nodes.is_empty() {
                 return None;
             }
             "as last seen; the node does not serve now"
-        } else {
-            let is_on_probation = place == Place::Network
-                && self.has_relapsed
-                && seconds_between(*detected_at, view.at) < PROBATION_SECONDS;
-            let is_alike = |found: &Finding| found.subject().likeness(finding.subject()).is_some();
-            if !is_on_probation || found_in_place().any(is_alike) {
-                return None;
-            }
+        } else if self.is_on_probation(detection, view.at) && !self.is_detected_again(detected) {
             finding.severity = finding.severity.min(Severity::Warning);
             "it comes and goes"
+        } else {
+            return None;
         };
 
-        Some(Finding { evidence: vec![format!("{evidence} ({why})")], ..finding })
+        Some(Finding { evidence: vec![format!("{} ({why})", detection.evidence)], ..finding })
+    }
+
+    /// Whether this round tells nothing about the disk of the node `name`. A node that does not serve gives no evidence
+    /// that its disk has space again.
+    fn is_disk_state_unknown(&self, name: &String, view: &ClusterView, detected: &[Finding]) -> bool {
+        let is_out_of_service = member(view, name).is_some_and(|node| !node.takes_part());
+        let has_disk_finding = detected.iter().any(|found| self.is_in_same_place(found) && found.names(name));
+        is_out_of_service && !has_disk_finding
+    }
+
+    /// Whether the incident is a network fault that has relapsed, and the network has not worked for long enough since.
+    fn is_on_probation(&self, last_detection: &Detection, now: Timestamp) -> bool {
+        self.finding.cause.place() == Place::Network
+            && self.has_relapsed
+            && seconds_between(last_detection.at, now) < PROBATION_SECONDS
+    }
+
+    /// Whether one of this round's findings is this incident, with a cause in the same place.
+    fn is_detected_again(&self, detected: &[Finding]) -> bool {
+        let subject = self.finding.subject();
+        detected
+            .iter()
+            .any(|found| self.is_in_same_place(found) && found.subject().likeness(subject).is_some())
+    }
+
+    fn is_in_same_place(&self, other: &Finding) -> bool {
+        other.cause.place() == self.finding.cause.place()
     }
 
     /// Whether this round lacked the evidence to detect the incident. If so, the incident's absence must not end it.
@@ -202,16 +231,14 @@ impl Entry {
         let awaits_leader =
             self.finding.cause == Cause::NoWorkers && (view.leader.is_none() || view.service.work_stalled);
 
-        view.reporting().next().is_none()
+        let none_reports = view.reporting().next().is_none();
+        let mut own_nodes = self.finding.nodes.iter().filter_map(|name| member(view, name));
+
+        none_reports
             || lacks_a_voter
             || awaits_leader
             || has_expired
-            || self
-                .finding
-                .nodes
-                .iter()
-                .filter_map(|name| member(view, name))
-                .any(|node| self.node_lacks_evidence(node, view))
+            || own_nodes.any(|node| self.node_lacks_evidence(node, view))
     }
 
     /// Whether one of the incident's nodes can't show yet that the incident is over.
@@ -222,10 +249,12 @@ impl Entry {
         let is_starting_after_crash =
             self.finding.kind == FaultKind::ProcessCrash && node.facts.start.is_some();
 
-        // Some faults survive a restart, but take a while to show again.
-        let has_just_restarted =
-            report.status.uptime_seconds < seconds_between(self.shown_at, view.at).min(REDETECTION_SECONDS);
-        let may_show_again = has_just_restarted && self.finding.cause.is(Property::SurvivesRestart);
+        // Some faults survive a restart, but the detectors need a while to see them again in the new process.
+        let uptime_seconds = report.status.uptime_seconds;
+        let has_restarted_since_shown = uptime_seconds < seconds_between(self.shown_at, view.at);
+        let may_show_again = has_restarted_since_shown
+            && uptime_seconds < REDETECTION_SECONDS
+            && self.finding.cause.is(Property::SurvivesRestart);
 
         // A damaged log counts as repaired only once the node takes part in replication again.
         let may_have_damaged_log = self.finding.kind == FaultKind::LogCorruption && !node.takes_part();

@@ -1,7 +1,11 @@
 //! Grading: decides an incident's severity, and whether a daemon or an operator must act on it.
 //!
-//! An incident is *in hand* if a recovery daemon works on it or is about to. A [`Repair`] is what a daemon reports
-//! about its work on an incident. A daemon *guards* the nodes that it can restart.
+//! An incident is *in hand* if a recovery daemon works on it or is about to. A daemon *guards* the nodes that it can
+//! restart. The grader learns what the daemons do from two sources:
+//!
+//! - A [`Claim`] says whether a daemon has an incident in hand, or has given up on it. The claim comes from a daemon's
+//!   check-in, or from a repair *plan* that this observer knows directly.
+//! - A [`Repair`] is a daemon's detailed report on its work on an incident.
 
 use super::accounts::{self, Claim, RepairState, Source};
 use super::identity::Subject;
@@ -33,14 +37,21 @@ fn furthest_repair<'a>(repairs: &[&'a Repair]) -> Option<&'a Repair> {
     })
 }
 
+/// Whether one of `claims` says that a daemon which guards one of `nodes` has the incident on those nodes in hand.
+fn is_guard_at_work(claims: &[&Claim], nodes: &[String]) -> bool {
+    claims.iter().any(|claim| {
+        claim.is_from_guarding_daemon() && claim.state == RepairState::InHand && claim.nodes == nodes
+    })
+}
+
 /// The inputs for grading the incidents of one round.
 #[derive(Clone, Copy)]
 pub(super) struct Grader<'a> {
     pub(super) role: Role,
     pub(super) view: &'a ClusterView,
     pub(super) claims: &'a [Claim],
-    /// Whether a daemon makes its plans from these incidents. If so, an incident's next step must not quote a daemon's
-    /// explanation, because the daemon quotes the next step in that explanation.
+    /// Whether a daemon makes its plans from these incidents. The daemon's explanation of a repair quotes the incident's
+    /// next step. So that next step must not quote the explanation, or each text would contain the other.
     pub(super) is_for_plan: bool,
 }
 
@@ -55,14 +66,11 @@ impl<'a> Grader<'a> {
         }
 
         let repairs = self.repairs_of(finding);
-        let is_of_another_cause = |repair: &&Repair| {
+        let repairs_another_fault = |repair: &&Repair| {
             repair.in_hand && Cause::parse(&repair.cause).is_some_and(|cause| cause.kind() != finding.kind)
         };
-        if finding.cause == Crashed
-            && !repairs.is_empty()
-            && repairs.iter().all(is_of_another_cause)
-            && self.age_seconds(finding) < RESTART_SECONDS
-        {
+        let is_being_restarted = !repairs.is_empty() && repairs.iter().all(repairs_another_fault);
+        if finding.cause == Crashed && is_being_restarted && self.age_seconds(finding) < RESTART_SECONDS {
             finding.severity = Severity::Info;
             finding.evidence.insert(0, "it is being restarted for a repair".into());
         }
@@ -91,13 +99,7 @@ impl<'a> Grader<'a> {
         let needs_operator =
             finding.severity > Severity::Info && (is_beyond_daemons || !self.is_in_hand(&finding, repair));
 
-        // The text for people also uses repairs that a daemon has reported directly rather than through a node. While
-        // no node answers, nothing else is known about repairs.
-        let mut reported_repairs = Vec::new();
-        if !self.is_for_plan {
-            reported_repairs
-                .extend(view.recent_repairs().filter(|repair| self.repair_concerns(repair, &finding)));
-        }
+        let quotable_repairs = self.quotable_repairs(&finding);
         let account = account::of(&Situation {
             finding: &finding,
             view,
@@ -105,7 +107,7 @@ impl<'a> Grader<'a> {
             stops_service,
             needs_operator,
             is_beyond_daemons,
-            repairs: &reported_repairs,
+            repairs: &quotable_repairs,
         });
 
         Incident {
@@ -144,59 +146,60 @@ impl<'a> Grader<'a> {
 
     /// Whether only an operator can end the incident, whatever the daemons say.
     fn is_beyond_daemons(self, finding: &Finding, is_outage: bool) -> bool {
+        // Daemons don't repair a condition that a program reports about itself.
+        if finding.condition.is_some() {
+            return true;
+        }
+
         let quorum = &self.view.quorum;
         match finding.cause {
-            // Daemons don't repair a condition that a program reports about itself.
-            _ if finding.condition.is_some() => true,
             // Daemons never start a node that was stopped on purpose, so an outage from a stop needs an operator.
             Stopped => is_outage,
             // Daemons try one after another to free space, which can't help if other programs have filled the disk. So
             // a lasting outage needs an operator even while a daemon is still trying.
             DiskFull => is_outage && self.age_seconds(finding) >= PICK_UP_SECONDS,
-            // No step helps if all voters answer and the nodes say that they need the vote of the lost log.
+            // The nodes give an instruction if the cluster needs the vote of the node that has lost its log. If all
+            // voters already run, a daemon has no other voter to start in order to get that vote.
             DataRemoved | LogDamaged => {
                 instruction::lost_log_instruction(finding, self.view).is_some()
                     && quorum.reporting.len() == quorum.voters.len()
             }
             // A daemon can try a transfer of leadership.
             Unknown => false,
+            // Any other cause is beyond the daemons if they have no repair steps for it.
             cause => !cause.is(Property::HasSteps),
         }
     }
 
-    /// Whether a daemon works on the incident, or is about to. The daemon nearest to the fault decides: first the
-    /// daemon on the node's host, then the observer's own plans, then any other daemon.
+    /// Whether a daemon works on the incident, or is about to. `repair` is the repair that has got furthest. The first
+    /// of the rules below that applies decides.
     fn is_in_hand(self, finding: &Finding, repair: Option<&Repair>) -> bool {
-        let stated_claims = || self.claims.iter().filter(|claim| claim.state != RepairState::Unstated);
-        let matching_claims = || stated_claims().filter(|claim| claim.subject().is_about(finding.subject()));
-        let has_given_up = |claim: &Claim| claim.state == RepairState::GivenUp;
+        let claims = self.repair_claims_about(finding);
 
-        // If the daemon on the node's host has given up on this very cause, no other daemon can help.
-        if matching_claims().any(|claim| {
-            claim.is_from_guarding_daemon() && claim.cause == finding.cause && has_given_up(claim)
-        }) {
+        // If the daemon that guards the node has given up on this very cause, no other daemon can help.
+        let has_guard_given_up = claims.iter().any(|claim| {
+            claim.is_from_guarding_daemon()
+                && claim.cause == finding.cause
+                && claim.state == RepairState::GivenUp
+        });
+        if has_guard_given_up {
             return false;
         }
 
-        // A plan that has given up does not count while the daemon on the node's host still works on it.
-        let is_host_busy = |plan: &Claim| {
-            repair.is_some_and(|repair| repair.in_hand)
-                && matching_claims().any(|claim| {
-                    claim.is_from_guarding_daemon() && !has_given_up(claim) && claim.nodes == plan.nodes
-                })
-        };
-        let mut plans = matching_claims().filter(|claim| claim.source == Source::Plan).peekable();
-        if plans.peek().is_some() {
-            return plans.all(|plan| !has_given_up(plan) || is_host_busy(plan));
+        // If the incident has plans, each must be in hand. A plan that was given up still counts as in hand while the
+        // daemon that guards its nodes goes on with the repair.
+        let is_repair_in_hand = repair.is_some_and(|repair| repair.in_hand);
+        let plans: Vec<&Claim> =
+            claims.iter().copied().filter(|claim| claim.source == Source::Plan).collect();
+        if !plans.is_empty() {
+            return plans.iter().all(|plan| {
+                plan.state == RepairState::InHand
+                    || (is_repair_in_hand && is_guard_at_work(&claims, &plan.nodes))
+            });
         }
 
         // A finding on a node that is being repaired is in hand too, because it gets no plan of its own.
-        let is_under_repair = stated_claims().any(|plan| {
-            plan.source == Source::Plan
-                && !has_given_up(plan)
-                && plan.nodes.iter().any(|node| finding.names(node))
-        });
-        if is_under_repair {
+        if self.has_plan_on_node_of(finding) {
             return true;
         }
 
@@ -204,6 +207,21 @@ impl<'a> Grader<'a> {
             Some(repair) => repair.in_hand,
             None => self.will_be_picked_up(finding),
         }
+    }
+
+    /// The claims that are about the finding's incident, and say how far its repair has got.
+    fn repair_claims_about(self, finding: &Finding) -> Vec<&'a Claim> {
+        let with_state = self.claims.iter().filter(|claim| claim.state != RepairState::Unstated);
+        with_state.filter(|claim| claim.subject().is_about(finding.subject())).collect()
+    }
+
+    /// Whether a plan for any cause is in hand on one of the finding's nodes.
+    fn has_plan_on_node_of(self, finding: &Finding) -> bool {
+        self.claims.iter().any(|claim| {
+            claim.source == Source::Plan
+                && claim.state == RepairState::InHand
+                && claim.nodes.iter().any(|node| finding.names(node))
+        })
     }
 
     /// Whether a daemon can still be expected to take up an incident that no daemon has mentioned yet.
@@ -226,6 +244,17 @@ impl<'a> Grader<'a> {
     /// The running daemons' repairs that concern this finding.
     fn repairs_of(self, finding: &Finding) -> Vec<&'a Repair> {
         self.view.repairs().filter(|repair| self.repair_concerns(repair, finding)).collect()
+    }
+
+    /// The repairs that the incident's description for people may quote.
+    ///
+    /// Unlike [`Self::repairs_of`], this includes repairs that a daemon has reported directly rather than through a
+    /// node. While no node answers, those are the only repairs that the observer knows.
+    fn quotable_repairs(self, finding: &Finding) -> Vec<&'a Repair> {
+        if self.is_for_plan {
+            return Vec::new();
+        }
+        self.view.recent_repairs().filter(|repair| self.repair_concerns(repair, finding)).collect()
     }
 
     /// Whether the repair is for the same incident, or for one of the finding's nodes that gives no report.

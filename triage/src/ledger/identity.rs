@@ -4,7 +4,8 @@
 //! observers, stored records or alerts.
 //!
 //! Every cause has a *kind* ([`FaultKind`]), which is the coarser category that alerts use, and a *place* ([`Place`]),
-//! which is the part of the system that the fault is in, such as the disk or the network.
+//! which is the part of the system that the fault is in, such as the disk or the network. A cause is *vague* if it may
+//! turn out to be another cause. For example, a node that seems hung may turn out to have a stalled disk.
 
 use crate::detectors::finding::FaultKind::{self, NetworkPartition, ProcessCrash};
 use crate::detectors::finding::{Finding, overlap};
@@ -30,13 +31,13 @@ pub struct Subject<'a> {
 /// Why two subjects are one incident, the weakest reason first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Likeness {
-    /// A vague cause has turned out to be another one.
+    /// A vague cause has turned out to be a more precise one.
     Refined,
-    /// One cause on other nodes.
+    /// The cause is the same and the nodes differ, but people see this cause as one incident on all its nodes.
     Spread,
-    /// Two causes that describe the same problem of the same node.
+    /// The causes differ, but are two names for one problem of the same node.
     Renamed,
-    /// One cause on the same node.
+    /// The cause is the same, and the subjects have a node in common.
     Same,
 }
 
@@ -81,34 +82,49 @@ impl<'a> Subject<'a> {
 
     /// Whether both are one incident on the same node, so that what is said of one holds for the other.
     pub fn is_about(self, other: Subject<'_>) -> bool {
-        self.likeness(other) >= Some(Likeness::Renamed)
+        matches!(self.likeness(other), Some(Likeness::Renamed | Likeness::Same))
     }
 
     /// Why `finding` continues the incident on this subject, or `None` if it does not. That incident was last seen at
     /// `seen_at`, and `end` is its end, if it has ended.
     pub fn continuation(self, seen_at: Timestamp, end: Option<End>, finding: &Finding) -> Option<Likeness> {
-        // A vague incident is refined by a cause that can stop the service, and had begun while the incident was seen.
-        let is_refined = self.cause.is(Property::Vague)
-            && finding.cause.is(Property::Stops)
-            && finding.since <= seen_at
-            && self.may_share_nodes(finding.subject());
-        let likeness = self.likeness(finding.subject()).or(is_refined.then_some(Likeness::Refined))?;
+        let likeness = match self.likeness(finding.subject()) {
+            Some(likeness) => likeness,
+            None if self.is_refined_by(finding, seen_at) => Likeness::Refined,
+            None => return None,
+        };
         let Some(end) = end else { return Some(likeness) };
 
-        // An incident that has ended continues only if the finding began no later than `slack` after that end. There is
-        // no slack after a verified repair, for a weak likeness, or for a cause in another `Place`.
+        let pause = finding.since.duration_since(end.at);
+        (pause <= self.longest_pause(end, likeness, finding)).then_some(likeness)
+    }
+
+    /// Whether this subject's cause is vague, and `finding` reveals what was behind it. The finding must be able to
+    /// stop the service, and must have begun by `seen_at`, when the vague incident was last seen.
+    fn is_refined_by(self, finding: &Finding, seen_at: Timestamp) -> bool {
+        self.cause.is(Property::Vague)
+            && finding.cause.is(Property::Stops)
+            && finding.since <= seen_at
+            && self.may_share_nodes(finding.subject())
+    }
+
+    /// How long after the `end` of this subject's incident the finding may begin, and still continue that incident.
+    ///
+    /// A pause is allowed only if the problem returns on the same node and in the same place, and was not repaired.
+    fn longest_pause(self, end: End, likeness: Likeness, finding: &Finding) -> SignedDuration {
         let place = finding.cause.place();
-        let slack = if end.is_repaired || likeness < Likeness::Renamed || self.cause.place() != place {
+        let is_same_problem =
+            matches!(likeness, Likeness::Renamed | Likeness::Same) && self.cause.place() == place;
+        if end.is_repaired || !is_same_problem {
             SignedDuration::ZERO
         } else if place == Place::Network {
             NETWORK_FLICKER
         } else {
             FLICKER
-        };
-        (finding.since.duration_since(end.at) <= slack).then_some(likeness)
+        }
     }
 
-    /// Whether two different causes describe the same trouble, given that the subjects may share a node.
+    /// Whether two different causes describe the same problem, given that the subjects may share a node.
     fn is_other_name_for(self, other: Subject<'_>) -> bool {
         let a = self.cause;
         let b = other.cause;
@@ -119,22 +135,10 @@ impl<'a> Subject<'a> {
             return false;
         }
 
-        let same_kind = a.kind() == b.kind();
-        let same_place = a.place() == b.place();
-
-        // The causes of the kind `bad_report` have nothing in common.
-        let are_one_family = same_place && same_kind && a.kind() != FaultKind::BadReport;
-        let are_in_network = same_place && a.place() == Place::Network;
-        let one_explains_other = (same_place || same_kind) && (a.explains(b) || b.explains(a));
-        let are_about_secret =
-            [Cause::AuthenticationOff, Cause::SecretDiffers].iter().all(|cause| [a, b].contains(cause));
         let are_one_silence = is_silence(a) && is_silence(b) && overlap(self.nodes, other.nodes);
-
-        are_one_family
-            || are_in_network
-            || one_explains_other
-            || are_about_secret
+        are_closely_related(a, b)
             || are_one_silence
+            || are_both_about_secret(a, b)
             || is_exit_on_failing_disk(a, b)
             || is_exit_on_failing_disk(b, a)
     }
@@ -145,13 +149,40 @@ impl<'a> Subject<'a> {
     }
 }
 
+/// Whether the kinds and places of two causes show that they are one problem.
+fn are_closely_related(a: Cause, b: Cause) -> bool {
+    let same_kind = a.kind() == b.kind();
+    let same_place = a.place() == b.place();
+
+    // All faults of the network are related, whatever their kinds.
+    if same_place && a.place() == Place::Network {
+        return true;
+    }
+    // Elsewhere, the kinds must agree too. But the causes of the kind `BadReport` have nothing in common.
+    if same_place && same_kind && a.kind() != FaultKind::BadReport {
+        return true;
+    }
+    // If one cause can be an effect of the other, it is enough that either the places or the kinds agree.
+    (same_place || same_kind) && (a.explains(b) || b.explains(a))
+}
+
+/// Whether one cause is that authentication is off, and the other is that the cluster secret differs.
+fn are_both_about_secret(a: Cause, b: Cause) -> bool {
+    matches!(
+        (a, b),
+        (Cause::AuthenticationOff, Cause::SecretDiffers) | (Cause::SecretDiffers, Cause::AuthenticationOff)
+    )
+}
+
 /// Whether `crash` is the end of a process, and `fault` is still there after the restart.
 fn outlasts_crash(fault: Cause, crash: Cause) -> bool {
     crash.kind() == ProcessCrash && fault.is(Property::SurvivesRestart)
 }
 
-/// Whether `exit` is the end of a process and `disk` is a failing disk. The two are one incident, although the node
-/// exits a moment before its host reports the disk, and returns a moment after the disk does.
+/// Whether `exit` is the end of a process and `disk` is a failing disk.
+///
+/// A node exits a moment before its host reports the failing disk, and returns a moment after the disk does. So the
+/// cause looks like a plain exit at the beginning and at the end, although it is one incident throughout.
 fn is_exit_on_failing_disk(exit: Cause, disk: Cause) -> bool {
     disk == Cause::DiskFailing && matches!(exit, Cause::Crashed | Cause::CrashLoop | Cause::Stopped)
 }
@@ -164,7 +195,10 @@ fn is_silence(cause: Cause) -> bool {
         || matches!(cause.kind(), ProcessCrash | NetworkPartition)
 }
 
-/// For each of `new`, the index of its partner in `known`. The best fits pair first, and nothing pairs twice.
+/// Pairs items of `new` with items of `known`. `fit` rates a pair, or returns `None` if the two can't be paired. The
+/// best pairs are chosen first, and no item is in two pairs.
+///
+/// Returns, for each item of `new`, the index of its partner in `known`.
 pub fn pair<K, N, F: Ord>(known: &[K], new: &[N], fit: impl Fn(&K, &N) -> Option<F>) -> Vec<Option<usize>> {
     let mut fits = Vec::new();
     for (known_index, known_item) in known.iter().enumerate() {

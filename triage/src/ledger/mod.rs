@@ -42,7 +42,8 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// How long an entry is kept after its incident's end, so that a stale claim does not lend its id to the next incident.
+/// How long an entry is kept after its incident's end. Other observers may go on claiming the ended incident's id for a
+/// while. The entry marks that id as used, so that the next incident does not take it from such a claim.
 pub const REMEMBERED_SECONDS: f64 = 120.0;
 /// How long the monitor waits before it adopts a claim. The claimant may learn of an incident's end a few rounds later
 /// than the monitor does.
@@ -130,11 +131,12 @@ pub struct Ledger {
     /// One entry for each open or recently ended incident or fact.
     entries: Vec<Entry>,
     /// For each cause and its nodes, since when others have claimed it without a matching finding of this observer.
+    /// A claim is adopted once it has been here for long enough.
     unconfirmed_since: BTreeMap<(&'static str, Vec<String>), Timestamp>,
 }
 
 impl Ledger {
-    /// An empty ledger for detectors that need `confirmations` rounds.
+    /// An empty ledger, for detectors that report a problem once they have seen it in `confirmations` rounds.
     pub fn new(role: Role, confirmations: u32) -> Self {
         let max_gap_rounds = confirmations.max(1).saturating_add(1);
         Ledger { role, max_gap_rounds, entries: Vec::new(), unconfirmed_since: BTreeMap::new() }
@@ -154,32 +156,27 @@ impl Ledger {
         let mut findings = detected.to_vec();
         findings.extend(self.entries.iter().filter_map(|entry| entry.remembered(view, detected)));
         self.adopt(view, &claims, &mut findings);
-        for finding in &mut findings {
-            // A warning about an error that has just kept a node from starting is lowered to a fact. After an operator
-            // corrects a file, the failed nodes are back before the running nodes have read the correction.
-            if self.entries.iter().any(|entry| entry.is_warning_of_recent_start_error(finding, view.at)) {
-                finding.severity = Severity::Info;
-            }
-        }
+        self.lower_outdated_warnings(&mut findings, view.at);
 
         let grader = Grader { role: self.role, view, claims: &claims, is_for_plan: false };
         let mut incidents = assess(grader, findings, &accounts.host_facts, Property::ShownJoined);
         incidents.sort_by_key(|incident| Reverse((incident.stops_service, incident.finding.severity)));
 
         // `record_shown` erases an entry's end, so the entries that may reopen are listed before it is called.
-        let ended = self.entries.iter().filter(|entry| !entry.is_fact() && entry.is_reopened_at(view.at));
-        let mut reopened = Vec::from_iter(ended.map(|entry| entry.id.clone()));
+        let mut reopened = self.ids_that_may_reopen(view.at);
         let entry_indexes = self.record_shown(&mut incidents, detected, &claims, view.at);
         reopened.retain(|id| entry_indexes.iter().any(|index| self.entries[*index].id == *id));
 
         if self.role != Role::Monitor {
-            self.agree_on_ids(&claims, view.at);
+            self.add_entries_for_plans(&claims, view.at);
+            self.agree_on_ids(&claims);
         }
         for (incident, index) in incidents.iter_mut().zip(entry_indexes) {
             incident.id = self.shown_id(&self.entries[index], incident.finding.subject(), &claims);
         }
 
         let closed = self.close_absent(view, &claims);
+        self.prune(view.at);
         Update { incidents, closed, reopened }
     }
 
@@ -215,21 +212,11 @@ impl Ledger {
         }
     }
 
-    /// The index of the open entry that fits a claim best. An entry fits if it has a like subject or the claim's id.
-    /// The tuple below lists the preferences among such entries, the strongest first.
+    /// The index of the open entry that fits a claim best. Among equal fits, the newest entry wins.
     fn open_entry_index(&self, claim: &Claim) -> Option<usize> {
         let open = self.entries.iter().enumerate().filter(|(_, entry)| entry.is_open_incident());
-        let fits = open.filter_map(|(index, entry)| {
-            let likeness = entry.finding.subject().likeness(claim.subject());
-            let is_shown = entry.absent_rounds == 0;
-            let has_id = claim.id.as_ref() == Some(&entry.id);
-
-            // Prefer an entry that this round shows on the same node. Two entries may have merged into one incident,
-            // and a plan that stayed with the absent entry would keep the outdated id.
-            let is_shown_on_node = is_shown && likeness >= Some(Likeness::Renamed);
-            (likeness.is_some() || has_id).then_some((is_shown_on_node, likeness, is_shown, has_id, index))
-        });
-        fits.max().map(|(.., index)| index)
+        let fits = open.filter_map(|(index, entry)| Some((ClaimFit::between(entry, claim)?, index)));
+        fits.max().map(|(_, index)| index)
     }
 
     /// Makes sure that each stored incident has an entry. The storage decides whether the incident has ended.
@@ -245,11 +232,12 @@ impl Ledger {
         }
     }
 
-    /// Adds a finding for each incident that another observer holds open, and that no finding here accounts for.
+    /// Adds a finding for each incident that another observer holds open, and that none of `findings` explains.
     fn adopt(&mut self, view: &ClusterView, claims: &[Claim], findings: &mut Vec<Finding>) {
         // The map is rebuilt in each round, so a claim that lapses has to wait again.
         let previous = std::mem::take(&mut self.unconfirmed_since);
 
+        // A claim without an instruction would give the operator nothing to act on.
         for claim in claims.iter().filter(|claim| !claim.instruction.is_empty()) {
             let Some(wait_seconds) = self.adoption_wait_seconds(claim) else { continue };
             if !claim.adds_to_evidence(view, findings) {
@@ -276,12 +264,31 @@ impl Ledger {
             Role::Command => Some(0.0),
             Role::Monitor => is_given_up.then_some(ADOPTION_SECONDS),
             Role::Daemon => {
-                // Another daemon sends its own alerts, and a daemon that runs does not report that none does.
+                // Another daemon sends its own alerts, so adopting its claim would only repeat them. `RecoveryDown`
+                // says that no daemon runs, which a running daemon must not report.
                 let is_from_other_daemon = matches!(claim.source, Source::CheckIn { .. });
                 let is_ignored = is_from_other_daemon || claim.cause == Cause::RecoveryDown;
                 (is_given_up && !is_ignored).then_some(0.0)
             }
         }
+    }
+
+    /// Lowers a warning to a fact if it is about an error that has just kept a node from starting.
+    ///
+    /// For example, a broken config file keeps one node from starting, and an operator corrects the file. That node is
+    /// back at once. The running nodes still warn of the file until they read it again, but that is no new incident.
+    fn lower_outdated_warnings(&self, findings: &mut [Finding], at: Timestamp) {
+        for finding in findings {
+            if self.entries.iter().any(|entry| entry.is_warning_of_recent_start_error(finding, at)) {
+                finding.severity = Severity::Info;
+            }
+        }
+    }
+
+    /// The ids of the ended incidents that count as reopened if the round at `at` shows them.
+    fn ids_that_may_reopen(&self, at: Timestamp) -> Vec<String> {
+        let ended = self.entries.iter().filter(|entry| !entry.is_fact() && entry.is_reopened_at(at));
+        ended.map(|entry| entry.id.clone()).collect()
     }
 
     /// Continues or opens an entry for each incident, and returns the entries' indexes.
@@ -293,7 +300,7 @@ impl Ledger {
         at: Timestamp,
     ) -> Vec<usize> {
         let partners = identity::pair(&self.entries, incidents, |entry, incident| {
-            Fit::between(entry, &incident.finding)
+            FindingFit::between(entry, &incident.finding)
         });
 
         // Every entry counts as absent from this round until it is shown below.
@@ -335,16 +342,20 @@ impl Ledger {
         identity::new_id(finding, claimed, |id| self.is_unused_id(id))
     }
 
-    /// Gives every plan an incident, and every open incident the id that all observers will agree on.
-    fn agree_on_ids(&mut self, claims: &[Claim], at: Timestamp) {
+    /// Opens an entry for each plan that has none, so that every plan belongs to an incident with an id.
+    fn add_entries_for_plans(&mut self, claims: &[Claim], at: Timestamp) {
         for plan in claims.iter().filter(|claim| claim.source == Source::Plan) {
             if self.open_entry_index(plan).is_none() {
+                // A new id is made from a finding. This finding serves no other purpose.
                 let finding = Finding::first_seen(plan.cause, plan.nodes.clone(), Vec::new(), at);
                 let id = plan.id.clone().unwrap_or_else(|| self.new_id(claims, &finding));
                 self.entries.push(Entry::new(id, plan.subject(), at));
             }
         }
+    }
 
+    /// Gives every open incident the id that all observers will agree on.
+    fn agree_on_ids(&mut self, claims: &[Claim]) {
         for index in 0..self.entries.len() {
             let entry = &self.entries[index];
             if !entry.is_open_incident() {
@@ -380,8 +391,6 @@ impl Ledger {
                 }
             }
         }
-
-        self.prune(view.at);
         closed
     }
 
@@ -393,18 +402,47 @@ impl Ledger {
         let mut surplus = self.entries.len().saturating_sub(MAX_ENTRIES);
         self.entries.retain(|entry| {
             let is_dropped = surplus > 0 && entry.absent_rounds > 0;
-            surplus -= usize::from(is_dropped);
+            if is_dropped {
+                surplus -= 1;
+            }
             !is_dropped
         });
     }
 }
 
+/// How well a claim fits an entry. The greater fit wins, and the fields are compared in the order written.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ClaimFit {
+    /// Whether the last round showed the entry, and on the claim's node. This ranks first because two entries may have
+    /// merged into one incident, of which only one is still shown. A plan that stayed with the other entry would keep
+    /// an outdated id.
+    is_shown_on_node: bool,
+    likeness: Option<Likeness>,
+    is_shown: bool,
+    has_same_id: bool,
+}
+
+impl ClaimFit {
+    /// How well `claim` fits `entry`. Returns `None` if they have neither a like subject nor the same id.
+    fn between(entry: &Entry, claim: &Claim) -> Option<ClaimFit> {
+        let likeness = entry.finding.subject().likeness(claim.subject());
+        let has_same_id = claim.id.as_ref() == Some(&entry.id);
+        if likeness.is_none() && !has_same_id {
+            return None;
+        }
+
+        let is_shown = entry.absent_rounds == 0;
+        let is_shown_on_node = is_shown && matches!(likeness, Some(Likeness::Renamed | Likeness::Same));
+        Some(ClaimFit { is_shown_on_node, likeness, is_shown, has_same_id })
+    }
+}
+
 /// How well a finding continues an entry. The greater fit wins, and the fields are compared in the order written.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Fit {
-    /// Set if the entry and the finding have the same start error. Among several such entries the oldest continues,
-    /// because its alert was sent first.
-    seniority: Option<Reverse<Timestamp>>,
+struct FindingFit {
+    /// The entry's beginning, if the entry and the finding are about the same error at a node's start. Among several
+    /// such entries the oldest continues, because its alert was sent first.
+    same_error_since: Option<Reverse<Timestamp>>,
     likeness: Option<Likeness>,
     /// Ranks above `has_same_nodes`. When one of several lost hosts returns, the remaining nodes may happen to be those
     /// of an ended incident, and the open incident must still continue.
@@ -414,9 +452,9 @@ struct Fit {
     shown_at: Timestamp,
 }
 
-impl Fit {
+impl FindingFit {
     /// How well `finding` continues `entry`. Returns `None` if it can't continue the entry.
-    fn between(entry: &Entry, finding: &Finding) -> Option<Fit> {
+    fn between(entry: &Entry, finding: &Finding) -> Option<FindingFit> {
         // A fact continues only a fact, and an incident only an incident.
         let is_fact = finding.severity == Severity::Info;
         if entry.is_fact() != is_fact {
@@ -427,13 +465,13 @@ impl Fit {
         // that another node still has.
         let end = if entry.absent_rounds > 0 { entry.end } else { None };
         let likeness = entry.finding.subject().continuation(entry.shown_at, end, finding);
-        let seniority = entry.shares_error_with(finding).then_some(Reverse(entry.finding.since));
-        if likeness.is_none() && seniority.is_none() {
+        let same_error_since = entry.shares_error_with(finding).then_some(Reverse(entry.finding.since));
+        if likeness.is_none() && same_error_since.is_none() {
             return None;
         }
 
-        Some(Fit {
-            seniority,
+        Some(FindingFit {
+            same_error_since,
             likeness,
             is_open_network_fault: end.is_none() && finding.cause.place() == Place::Network,
             has_same_nodes: entry.finding.nodes == finding.nodes,
@@ -468,8 +506,11 @@ pub fn diagnose_on_host(view: &ClusterView, findings: Vec<Finding>, facts: &[Hos
     assess(grader, findings, facts, Property::Joined)
 }
 
-/// Refines each finding with what its host knows, folds symptoms into their causes, and grades each cause. If a cause
-/// has `joining_property`, its findings on several nodes become one incident.
+/// Refines each finding with what its host knows, folds symptoms into their causes, and grades each cause.
+///
+/// If a cause has `joining_property`, its findings on several nodes become one incident. [`Property::ShownJoined`] joins
+/// what people should see as one incident. [`Property::Joined`] joins fewer causes, because a daemon repairs most
+/// causes node by node.
 fn assess(
     grader: Grader<'_>,
     mut findings: Vec<Finding>,
@@ -478,6 +519,7 @@ fn assess(
 ) -> Vec<Incident> {
     for finding in &mut findings {
         host_facts::refine(finding, grader.view, facts);
+        // People are shown a failing disk in place of the exit that it caused. A daemon still plans for the exit.
         if !grader.is_for_plan {
             last_words::blame_disk(finding, grader.view);
         }

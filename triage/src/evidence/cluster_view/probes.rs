@@ -48,43 +48,63 @@ impl ClusterView {
 
 /// Why no new client gets a task accepted, if the probes prove that.
 pub(super) fn refusal(view: &ClusterView, memory: &Memory) -> Option<String> {
-    let members =
-        || view.nodes.iter().filter(|node| !view.non_members.iter().any(|name| name == node.name()));
+    let is_member = |node: &&NodeView| !view.non_members.iter().any(|name| name == node.name());
+    let members: Vec<&NodeView> = view.nodes.iter().filter(is_member).collect();
+
     // The probes of every member must have kept failing.
-    let failures: Vec<&ProbeFailure> =
-        members().map(NodeView::lasting_probe_failure).collect::<Option<_>>()?;
-    let all_fail_in = |phase: Phase| failures.iter().all(|failure| failure.phase == phase);
-
-    // The probes prove nothing if the observer itself may be at fault: its token is refused, it has never had a report,
-    // or no node reports and the failures suggest the observer's own TLS setting or network.
-    let none_reports = view.reporting().next().is_none();
-    let any_fails_in = |phase: Phase| failures.iter().any(|failure| failure.phase == phase);
-    let never_had_report = members().all(|node| node.last_report_at.is_none());
-    // The nodes may have turned TLS on or off, and their clients may know that.
-    let tls_may_differ =
-        members().any(|node| matches!(node.failure, Some(crate::ScrapeFailure::Malformed { .. })));
-    let is_in_doubt = any_fails_in(Phase::Authenticate)
-        || never_had_report
-        || (none_reports && (tls_may_differ || any_fails_in(Phase::Connect)));
-
-    let accepted_at = memory.accepted_at(view);
-    if is_in_doubt || accepted_at.is_some_and(|at| seconds_between(at, view.at) < ACCEPTED_SECONDS) {
-        return None;
+    let mut failures = Vec::new();
+    for member in &members {
+        failures.push(member.lasting_probe_failure()?);
     }
 
-    // A probe that got past the connection to its node says most about the reason.
-    let behind_the_node = failures.iter().find(|failure| {
-        matches!(failure.phase, Phase::Admit | Phase::Forward | Phase::Quorum | Phase::Commit)
-    });
-    Some(match behind_the_node.map(|failure| failure.phase) {
-        Some(Phase::Forward) => "requests do not get through to the leader".to_owned(),
-        Some(Phase::Quorum) => "no majority answers the leader".to_owned(),
-        Some(Phase::Commit) => "the leader commits nothing".to_owned(),
-        Some(_) => format!("the nodes refuse them ({})", shorten(&behind_the_node?.detail, 160)),
-        None if all_fail_in(Phase::Resolve) => "the nodes' names do not resolve".to_owned(),
-        None if all_fail_in(Phase::Handshake) => "the nodes' certificates are not accepted".to_owned(),
-        None => "a new client gets through to no node".to_owned(),
-    })
+    let has_just_accepted_task =
+        memory.accepted_at(view).is_some_and(|at| seconds_between(at, view.at) < ACCEPTED_SECONDS);
+    if has_just_accepted_task || may_be_observers_fault(view, &members, &failures) {
+        return None;
+    }
+    Some(describe_failures(&failures))
+}
+
+/// Whether the probes may fail only for this observer, and so prove nothing about other clients.
+fn may_be_observers_fault(view: &ClusterView, members: &[&NodeView], failures: &[&ProbeFailure]) -> bool {
+    let any_fails_in = |phase: Phase| failures.iter().any(|failure| failure.phase == phase);
+
+    let is_token_refused = any_fails_in(Phase::Authenticate);
+    let never_had_report = members.iter().all(|node| node.last_report_at.is_none());
+    if is_token_refused || never_had_report {
+        return true;
+    }
+
+    // If no node reports either, the observer's own network or TLS setting may be wrong. For example, the nodes may have
+    // turned TLS on. Their answers then look malformed to the observer, while clients that know of the change are served.
+    let none_reports = view.reporting().next().is_none();
+    let tls_may_differ =
+        members.iter().any(|node| matches!(node.failure, Some(crate::ScrapeFailure::Malformed { .. })));
+    none_reports && (tls_may_differ || any_fails_in(Phase::Connect))
+}
+
+/// The reason for the headline, given how the probe of each member has failed.
+fn describe_failures(failures: &[&ProbeFailure]) -> String {
+    // A probe that its node has received says most about the reason, so the first such probe decides.
+    for failure in failures {
+        match failure.phase {
+            Phase::Admit => return format!("the nodes refuse them ({})", shorten(&failure.detail, 160)),
+            Phase::Forward => return "requests do not get through to the leader".to_owned(),
+            Phase::Quorum => return "no majority answers the leader".to_owned(),
+            Phase::Commit => return "the leader commits nothing".to_owned(),
+            _ => {}
+        }
+    }
+
+    let all_fail_in = |phase: Phase| failures.iter().all(|failure| failure.phase == phase);
+    let why = if all_fail_in(Phase::Resolve) {
+        "the nodes' names do not resolve"
+    } else if all_fail_in(Phase::Handshake) {
+        "the nodes' certificates are not accepted"
+    } else {
+        "a new client gets through to no node"
+    };
+    why.to_owned()
 }
 
 impl ClusterView {
@@ -113,7 +133,7 @@ impl ClusterView {
         self.workers_silent_ms().is_some()
     }
 
-    /// For how long no worker has called the leader; none until that exceeds two heartbeats.
+    /// For how long no worker has called the leader. The leader reports this only once it exceeds two heartbeats.
     pub(super) fn workers_silent_ms(&self) -> Option<u64> {
         let spokesman = self.node(&self.work.as_ref()?.from)?;
         spokesman.witness.as_ref()?.workers_silent_ms
@@ -126,24 +146,33 @@ impl ClusterView {
         }
 
         let present = self.workers(&[WorkerState::Active, WorkerState::Busy]);
-        Some(match (present, self.workers(&[WorkerState::Lost])) {
-            (1.., _) if self.are_workers_silent() => SILENCE.to_owned(),
-            (1.., 1..) if self.has_only_failing_workers(present) => {
-                "workers were lost, and those that are left can't run the tasks".to_owned()
-            }
-            (1.., _) | (0, 0) => return None,
-            (0, 1) => "the only worker was lost".to_owned(),
-            (0, 2) => "both workers were lost".to_owned(),
-            (0, lost) => format!("all {lost} workers were lost"),
-        })
+        let lost = self.workers(&[WorkerState::Lost]);
+        if present == 0 {
+            return match lost {
+                0 => None,
+                1 => Some("the only worker was lost".to_owned()),
+                2 => Some("both workers were lost".to_owned()),
+                _ => Some(format!("all {lost} workers were lost")),
+            };
+        }
+
+        // Some workers are still registered, but they may be of no use.
+        if self.are_workers_silent() {
+            return Some(SILENCE.to_owned());
+        }
+        if lost > 0 && self.has_only_failing_workers(present) {
+            return Some("workers were lost, and those that are left can't run the tasks".to_owned());
+        }
+        None
     }
 
-    /// Whether all of the `present` workers are named as bad, while tasks wait that none of them can run.
+    /// Whether the spokesman lists all `present` workers as bad, while tasks wait that none of them can run.
     fn has_only_failing_workers(&self, present: u64) -> bool {
         let Some(work) = &self.work else { return false };
-        let failing = work.health.bad_workers.iter().filter(|bad| bad.not_held_because.is_some());
+        // Held workers are not among the present ones. A bad worker that is not held has a reason why it is not.
+        let bad_and_present = work.health.bad_workers.iter().filter(|bad| bad.not_held_because.is_some());
         let tasks_wait = self.report_of(&work.from).is_some_and(|report| !report.unplaceable.is_empty());
-        tasks_wait && failing.count() as u64 >= present
+        tasks_wait && bad_and_present.count() as u64 >= present
     }
 }
 
@@ -152,6 +181,7 @@ pub(super) fn stalled_work(view: &ClusterView, memory: &Memory) -> Option<String
     if let Some(why) = view.lost_workers() {
         return Some(why);
     }
+    // A new leader needs time to notice that the workers are silent. Until then, the old leader's report counts.
     if memory.worker_silence.is_some_and(|silence| silence.outlasts_election(view)) {
         return Some(SILENCE.into());
     }

@@ -1,6 +1,14 @@
-//! PURE. Whether the cluster accepts tasks, from what its leader would answer, what it did answer, and the probes.
+//! PURE. Decides whether the cluster accepts tasks, from the nodes' reports and the probes. See [`judge`].
 //!
 //! No detector has a say in this, so an outage shows even if nothing knows its cause.
+//!
+//! The end of the file has the functions with which the view finds its leader and its members. Terms:
+//!
+//! - A node *hears* a peer if its connection to that peer is up, and the peer has answered recently.
+//! - The *acting leader* is the leader that clients reach, among the nodes that report.
+//! - An *unseen leader* gives this observer no report, but a follower hears it.
+//!
+//! `view.leader` names a leader of either kind, but names none while several clusters answer.
 
 use super::memory::is_starting;
 use super::{ClusterView, Memory, NodeState, NodeView, probes, reporting};
@@ -125,19 +133,21 @@ pub(super) fn judge(view: &ClusterView, memory: &Memory) -> ServiceHealth {
     health
 }
 
-/// The service as the nodes' reports show it. If the leader gives no report, a passed probe shows that it serves.
+/// The service as the nodes' reports show it.
 fn by_reports(view: &ClusterView, memory: &Memory) -> ServiceHealth {
-    let Some((leader, report)) = view.acting_leader() else {
-        let is_led = view.leader.is_some() && view.passes_probe();
-        return if is_led && view.work.as_ref().is_some_and(|work| work.maintenance.enabled) {
-            ServiceHealth::of(ServiceState::Maintenance)
-        } else if is_led || is_brief_election(view, memory) {
-            serving(view)
-        } else {
-            without_leader(view)
-        };
-    };
+    match view.acting_leader() {
+        Some((leader, report)) => with_acting_leader(view, memory, leader, report),
+        None => without_acting_leader(view, memory),
+    }
+}
 
+/// The service while `leader` is the acting leader, and has given `report`.
+fn with_acting_leader(
+    view: &ClusterView,
+    memory: &Memory,
+    leader: &NodeView,
+    report: &Report,
+) -> ServiceHealth {
     if !view.has_majority() {
         return ServiceHealth::outage("a majority of the voters is not up");
     }
@@ -151,16 +161,37 @@ fn by_reports(view: &ClusterView, memory: &Memory) -> ServiceHealth {
         return ServiceHealth::outage("the disks of all nodes are full");
     }
 
-    // An outage continues until the leader commits something or has nothing left to commit. On slow links, a new
-    // leader may be deposed before its first commit.
-    let is_unproven = memory.service == ServiceState::NotServing
-        && view.cluster_ids.len() == 1
-        && view.highest_commit <= memory.highest_commit
-        && report.status.commit_index < report.status.last_log_index;
-    match refusal(view, leader, report).or_else(|| is_unproven.then(|| COMMITS_NOTHING.into())) {
-        Some(why) => ServiceHealth::outage(&format!("{} {why}", leader.name())),
-        None => serving(view),
+    if let Some(why) = why_leader_takes_no_task(view, leader, report) {
+        return ServiceHealth::outage(&format!("{} {why}", leader.name()));
     }
+    if awaits_first_commit_after_outage(view, memory, report) {
+        return ServiceHealth::outage(&format!("{} {COMMITS_NOTHING}", leader.name()));
+    }
+    serving(view)
+}
+
+/// Whether the previous round was an outage, and the leader has entries to commit but has committed none since.
+///
+/// A new leader alone does not end an outage, because on slow links it may be deposed before its first commit.
+fn awaits_first_commit_after_outage(view: &ClusterView, memory: &Memory, leader: &Report) -> bool {
+    let was_out = memory.service == ServiceState::NotServing;
+    // The commit indexes of two clusters can't be compared.
+    let has_committed_nothing = view.cluster_ids.len() == 1 && view.highest_commit <= memory.highest_commit;
+    let has_entries_to_commit = leader.status.commit_index < leader.status.last_log_index;
+    was_out && has_committed_nothing && has_entries_to_commit
+}
+
+/// The service while there is no acting leader. An unseen leader may be serving, or an election may have just begun.
+fn without_acting_leader(view: &ClusterView, memory: &Memory) -> ServiceHealth {
+    // A probe goes through the leader, so a passed probe proves that the leader works.
+    let has_working_leader = view.leader.is_some() && view.passes_probe();
+    if has_working_leader && view.work.as_ref().is_some_and(|work| work.maintenance.enabled) {
+        return ServiceHealth::of(ServiceState::Maintenance);
+    }
+    if has_working_leader || is_brief_election(view, memory) {
+        return serving(view);
+    }
+    outage_or_unknown(view)
 }
 
 fn serving(view: &ClusterView) -> ServiceHealth {
@@ -203,35 +234,20 @@ fn follows_unseen_leader(view: &ClusterView, report: &Report) -> bool {
     leader.is_some_and(|leader| view.report_of(leader).is_none() && hears(report, leader))
 }
 
-/// The leader of the term, if it gives no report or is not watched, but a follower hears it.
-pub(super) fn unseen_leader(nodes: &[NodeView], term: u64) -> Option<String> {
-    let mut named =
-        reporting(nodes).filter(|(_, report)| report.status.term == term).filter_map(|(_, report)| {
-            report.status.current_leader.as_ref().filter(|leader| hears(report, leader))
-        });
-    named
-        .find(|leader| nodes.iter().filter(|n| n.name() == *leader).all(|n| n.report.is_none() && n.is_heard))
-        .cloned()
-}
-
-/// The service while no leader reports. It is unknown if the fault may be in the observer's own network.
-fn without_leader(view: &ClusterView) -> ServiceHealth {
-    let is_down_or_hung =
-        |node: &&NodeView| matches!(node.state, NodeState::Down { .. }) || node.is_unresponsive();
+/// The service while nothing shows that the cluster serves. It is unknown if the fault may be in the observer's own
+/// network. Otherwise it is an outage.
+fn outage_or_unknown(view: &ClusterView) -> ServiceHealth {
     if view.reporting().next().is_none() {
-        let most_are_out = view.nodes.iter().filter(is_down_or_hung).count() * 2 > view.nodes.len();
-        return if most_are_out {
+        let down_or_hung = view.nodes.iter().filter(|node| is_down_or_hung(node)).count();
+        return if down_or_hung * 2 > view.nodes.len() {
             ServiceHealth::outage("no node answers")
         } else {
             ServiceHealth::of(ServiceState::Unknown)
         };
     }
 
-    // A leader that only this observer can't see may be serving, so an outage needs a further sign.
     if view.reporting().any(|(_, report)| follows_unseen_leader(view, report)) {
-        let fails = view.nodes.iter().filter_map(|n| n.service.as_ref()).any(|s| s.failing_ms >= OUTAGE_MS);
-        let mut leaders = view.reporting().filter_map(|(_, r)| view.node(r.status.current_leader.as_ref()?));
-        return if fails || leaders.any(NodeView::is_unresponsive) {
+        return if is_unseen_leader_failing(view) {
             ServiceHealth::outage("the leader does not answer")
         } else {
             ServiceHealth::of(ServiceState::Unknown)
@@ -244,7 +260,7 @@ fn without_leader(view: &ClusterView) -> ServiceHealth {
         "no cluster is founded yet"
     } else if view.quorum.is_met() {
         "there is no leader"
-    } else if view.nodes.iter().any(|node| node.report.is_none() && !is_down_or_hung(&node)) {
+    } else if view.nodes.iter().any(|node| node.report.is_none() && !is_down_or_hung(node)) {
         "a majority of the voters does not answer"
     } else {
         "a majority of the voters is not up"
@@ -252,39 +268,66 @@ fn without_leader(view: &ClusterView) -> ServiceHealth {
     ServiceHealth::outage(why)
 }
 
-/// Why the leader takes no task, as the words after its name.
-fn refusal(view: &ClusterView, leader: &NodeView, report: &Report) -> Option<String> {
+fn is_down_or_hung(node: &NodeView) -> bool {
+    matches!(node.state, NodeState::Down { .. }) || node.is_unresponsive()
+}
+
+/// Whether submissions keep failing at some node, or the leader's process is hung. Without such a sign, an unseen leader
+/// may be serving everyone but this observer.
+fn is_unseen_leader_failing(view: &ClusterView) -> bool {
+    let mut services = view.nodes.iter().filter_map(|node| node.service.as_ref());
+    let mut followed_leaders =
+        view.reporting().filter_map(|(_, report)| view.node(report.status.current_leader.as_ref()?));
+    services.any(|service| service.failing_ms >= OUTAGE_MS) || followed_leaders.any(NodeView::is_unresponsive)
+}
+
+/// Why the leader takes no task, as the words that follow its name in the headline.
+fn why_leader_takes_no_task(view: &ClusterView, leader: &NodeView, report: &Report) -> Option<String> {
     let Some(service) = &leader.service else {
+        // A node of an earlier release does not report on its service, so only its disk check is known.
         return fails_check(report, "disk").then(|| "has a full disk".to_owned());
     };
 
-    // The leader's connection limit is no outage while another node accepts connections. A client that is turned away
-    // asks that node, which forwards the request over its existing connection to the leader.
-    let has_open_node =
-        view.nodes.iter().any(|node| node.takes_part() && node.obstacle(Reason::Connections).is_none());
-    let hurts_nobody_yet = |reason| match reason {
-        Reason::Connections => has_open_node && service.failing_ms < OUTAGE_MS,
-        // The leader made its report while it won or lost an election, and requests wait until the election ends.
-        Reason::NoLeader => service.failing_ms < OUTAGE_MS,
-        _ => false,
-    };
-    if let Some(obstacle) = service.refuses.as_ref().or_else(|| view.task_limit())
-        && !hurts_nobody_yet(obstacle.reason)
+    let obstacle = service.refuses.as_ref().or_else(|| view.task_limit());
+    if let Some(obstacle) = obstacle
+        && !hurts_nobody_yet(view, service, obstacle.reason)
     {
-        return Some(match obstacle.reason {
-            Reason::Memory => "is over max_memory_mb".into(),
-            Reason::DiskFull => "has a full disk".into(),
-            Reason::MajorityDiskFull => "finds the disks of a majority full".into(),
-            Reason::TaskLimit => "is at the cluster's task limit".into(),
-            Reason::Connections => "is at its connection limit".into(),
-            _ => format!("refuses them ({})", shorten(&obstacle.detail, 160)),
-        });
+        return Some(describe_obstacle(obstacle));
     }
 
     if service.commit_wait_ms >= OUTAGE_MS {
         return Some(COMMITS_NOTHING.into());
     }
     (service.failing_ms >= OUTAGE_MS).then(|| "fails every submission".into())
+}
+
+/// Whether clients still get their tasks accepted, although the leader refuses tasks for this reason.
+fn hurts_nobody_yet(view: &ClusterView, leader_service: &Service, reason: Reason) -> bool {
+    if leader_service.failing_ms >= OUTAGE_MS {
+        return false;
+    }
+    match reason {
+        // A client that the leader turns away asks another node. If that node accepts the connection, it forwards the
+        // request over its existing connection to the leader.
+        Reason::Connections => {
+            view.nodes.iter().any(|node| node.takes_part() && node.obstacle(Reason::Connections).is_none())
+        }
+        // The leader made its report while it won or lost an election, and requests wait until the election ends.
+        Reason::NoLeader => true,
+        _ => false,
+    }
+}
+
+/// The leader's obstacle, as the words that follow its name in the headline.
+fn describe_obstacle(obstacle: &Obstacle) -> String {
+    match obstacle.reason {
+        Reason::Memory => "is over max_memory_mb".into(),
+        Reason::DiskFull => "has a full disk".into(),
+        Reason::MajorityDiskFull => "finds the disks of a majority full".into(),
+        Reason::TaskLimit => "is at the cluster's task limit".into(),
+        Reason::Connections => "is at its connection limit".into(),
+        _ => format!("refuses them ({})", shorten(&obstacle.detail, 160)),
+    }
 }
 
 impl ClusterView {
@@ -294,37 +337,44 @@ impl ClusterView {
         self.node_at_task_limit()?.obstacle(Reason::TaskLimit)
     }
 
-    /// The node that reports the task limit, preferably the leader.
+    /// The node that reports the task limit, preferably the leader. Another node counts only if clients are affected:
+    /// its submissions fail, or it reports a flood, which is a time in which the queue is full and tasks are refused.
     pub(crate) fn node_at_task_limit(&self) -> Option<&NodeView> {
-        let refusing = self.nodes.iter().filter(|node| {
-            node.service.as_ref().is_some_and(|service| service.failing_ms > 0)
-                || node.stated.as_ref().is_some_and(|stated| stated.work.flood.is_some())
-        });
-        self.acting_leader()
-            .map(|(node, _)| node)
-            .into_iter()
-            .chain(refusing)
-            .find(|node| node.obstacle(Reason::TaskLimit).is_some())
+        let is_at_limit = |node: &NodeView| node.obstacle(Reason::TaskLimit).is_some();
+        if let Some((leader, _)) = self.acting_leader()
+            && is_at_limit(leader)
+        {
+            return Some(leader);
+        }
+
+        self.nodes.iter().find(|node| {
+            let fails_submissions = node.service.as_ref().is_some_and(|service| service.failing_ms > 0);
+            let reports_flood = node.stated.as_ref().is_some_and(|stated| stated.work.flood.is_some());
+            is_at_limit(node) && (fails_submissions || reports_flood)
+        })
     }
 }
 
+/// Whether the node's health check of that name is failing.
 pub(super) fn fails_check(report: &Report, name: &str) -> bool {
     report.health.checks.iter().any(|check| check.name == name && check.status == HealthStatus::Failing)
 }
 
+/// Whether the node that gave `report` hears its peer `name`.
 fn hears(report: &Report, name: &str) -> bool {
     let mut peers = report.status.peers.iter().filter(|peer| peer.node_id == name);
     peers.any(|peer| peer.reachable && peer.last_contact_ms.is_none_or(|ms| ms < SILENT_MS))
 }
 
-/// Whether a write of the cluster that `spokesman` speaks for would reach this node's disk.
+/// Whether `node` would store a copy of a new write. `spokesman` is the report of the leader, or else of the node that
+/// is furthest ahead.
 pub(super) fn is_copy(node: &NodeView, spokesman: &Report) -> bool {
     let status = &spokesman.status;
-    let is_linked =
-        status.role != Role::Leader || status.node_id == node.name() || hears(spokesman, node.name());
-    is_linked
-        && node.persists()
-        && node.report.as_ref().is_some_and(|report| report.status.cluster_id == status.cluster_id)
+    let is_in_same_cluster =
+        node.report.as_ref().is_some_and(|report| report.status.cluster_id == status.cluster_id);
+    let is_cut_off_from_leader =
+        status.role == Role::Leader && status.node_id != node.name() && !hears(spokesman, node.name());
+    is_in_same_cluster && node.persists() && !is_cut_off_from_leader
 }
 
 /// The leader that clients reach. It has its cluster's highest term, and its cluster has most of the nodes that report
@@ -339,6 +389,21 @@ pub(super) fn acting_leader(nodes: &[NodeView]) -> Option<(&NodeView, &Report)> 
     })
 }
 
+/// The unseen leader of `term`, if there is one.
+pub(super) fn unseen_leader(nodes: &[NodeView], term: u64) -> Option<String> {
+    for (_, follower) in reporting(nodes).filter(|(_, report)| report.status.term == term) {
+        let Some(leader) = &follower.status.current_leader else { continue };
+
+        // If the observer does not ask the leader at all, `nodes` has no entry for it, and it is unseen too.
+        let mut leader_entries = nodes.iter().filter(|node| node.name() == leader.as_str());
+        let is_unseen = leader_entries.all(|node| node.report.is_none() && node.is_heard);
+        if is_unseen && hears(follower, leader) {
+            return Some(leader.clone());
+        }
+    }
+    None
+}
+
 /// Whether the node of that report counts `name` as a member.
 pub(super) fn lists(report: &Report, name: &str) -> bool {
     report.status.voters.iter().chain(&report.status.learners).any(|member| member == name)
@@ -347,16 +412,23 @@ pub(super) fn lists(report: &Report, name: &str) -> bool {
 /// The nodes that are silent or removed, and that the leader does not list as members. Without a leader, the previous
 /// round's result (`before`) is used, because a follower's list may be out of date.
 pub(super) fn non_members(nodes: &[NodeView], before: &[String]) -> Vec<String> {
-    let absent = nodes.iter().filter(|node| node.role().is_none_or(|role| role == Role::Removed));
+    let silent_or_removed = nodes.iter().filter(|node| node.role().is_none_or(|role| role == Role::Removed));
     let leader = acting_leader(nodes).filter(|(_, report)| !fails_check(report, "leader"));
-    let is_unlisted = |node: &&NodeView| match leader {
+    let is_non_member = |node: &&NodeView| match leader {
+        Some((_, report)) => is_unlisted(node, report, nodes),
         None => before.iter().any(|name| name == node.name()),
-        Some((_, leader)) if node.node_id.is_some() => !lists(leader, node.name()),
-        // An address that never answered has no known id. It is a non-member only if every member is found elsewhere.
-        Some((_, leader)) => {
-            let mut members = leader.status.voters.iter().chain(&leader.status.learners);
-            members.all(|member| nodes.iter().any(|known| known.name() == member))
-        }
     };
-    absent.filter(is_unlisted).map(|node| node.name().to_owned()).collect()
+    silent_or_removed.filter(is_non_member).map(|node| node.name().to_owned()).collect()
+}
+
+/// Whether `node` is certainly none of the members that the leader lists. `nodes` are all nodes of the view.
+fn is_unlisted(node: &NodeView, leader: &Report, nodes: &[NodeView]) -> bool {
+    if node.node_id.is_some() {
+        return !lists(leader, node.name());
+    }
+
+    // This address has never answered, so any member could be behind it. That is ruled out only if the view has every
+    // member at another address.
+    let mut members = leader.status.voters.iter().chain(&leader.status.learners);
+    members.all(|member| nodes.iter().any(|known| known.name() == member))
 }

@@ -1,4 +1,5 @@
-//! PURE. One sentence on the cluster, and how bad it is.
+//! PURE. Sums the cluster up for people: one sentence with its severity ([`judge`]), and what to do first if too few
+//! nodes run ([`advice`]).
 //!
 //! The sentence leads with what matters most: does any node answer, is there one leader, is there a quorum,
 //! how much may still be lost. It says so when something is unknown. The sentence contains no elapsed times, because
@@ -20,15 +21,21 @@ const MAX_CLAUSES: usize = 7;
 /// something is known to be wrong with it.
 pub(super) fn judge(view: &ClusterView, findings: &[Finding]) -> (String, Severity) {
     let (mut sentence, mut severity) = of_nodes(view, findings);
-    if view.service.is_out() && view.leader.is_some() && view.has_majority() {
+
+    // The service's headline goes first if the state of the nodes does not already explain why no work gets done.
+    let is_out_despite_leader = view.service.is_out() && view.leader.is_some() && view.has_majority();
+    if is_out_despite_leader || view.service.work_stalled {
         sentence = format!("{}; {sentence}", view.service.headline);
         severity = Severity::Critical;
     }
-    if view.service.work_stalled {
-        sentence = format!("{}; {sentence}", view.service.headline);
-        severity = Severity::Critical;
+
+    for finding in findings.iter().filter(|finding| finding.severity > Severity::Info) {
+        severity = severity.max(finding.severity);
+        if !is_already_mentioned(finding, &sentence) {
+            sentence.push_str("; ");
+            sentence.push_str(&finding_clause(finding));
+        }
     }
-    add_findings(findings, &mut sentence, &mut severity);
     (sentence, severity)
 }
 
@@ -58,37 +65,7 @@ fn of_nodes(view: &ClusterView, findings: &[Finding]) -> (String, Severity) {
         return (format!("Split brain: {names} both lead term {}", view.highest_term), Severity::Critical);
     }
 
-    let has_finding = |node: &NodeView| {
-        findings
-            .iter()
-            .any(|f| f.severity > Severity::Info && !f.cause.is_about_protection() && f.names(node.name()))
-    };
-    let healthy = view.nodes.iter().filter(|n| view.standing(n).is_healthy() && !has_finding(n)).count();
-    let quorum = &view.quorum;
-    let (mut sentence, mut severity) = match &view.leader {
-        None if quorum.voters.is_empty() => {
-            (format!("{reporting} of {total} report, no cluster founded yet"), Severity::Warning)
-        }
-        _ if !view.has_majority() => {
-            let up = quorum.reporting.len();
-            let voters = quorum.voters.len();
-            let head = format!("No majority ({up} of {voters} voters up): no task is accepted or assigned");
-            (head, Severity::Critical)
-        }
-        Some(leader) => {
-            let has_lost_spare = quorum.can_lose == 0 && quorum.voters.len() > 2;
-            let severity = if healthy < total || has_lost_spare { Severity::Warning } else { Severity::Info };
-            let since = leader_since_clause(view).unwrap_or_default();
-            (format!("{healthy} of {total} healthy, leader {leader}{since}, {}", spare(quorum)), severity)
-        }
-        None => {
-            let seconds = view.leaderless_seconds.unwrap_or(0.0);
-            let severity =
-                if seconds > LEADERLESS_CRITICAL_SECONDS { Severity::Critical } else { Severity::Warning };
-            (format!("{healthy} of {total} healthy, no leader"), severity)
-        }
-    };
-
+    let (mut sentence, mut severity) = first_clause(view, findings, total);
     for clause in unhealthy_node_clauses(view) {
         sentence.push_str("; ");
         sentence.push_str(&clause);
@@ -99,11 +76,49 @@ fn of_nodes(view: &ClusterView, findings: &[Finding]) -> (String, Severity) {
         sentence.push_str("; maintenance is on: nothing new starts until `holdfast maintenance disable`");
         severity = severity.max(Severity::Warning);
     }
-    if !quorum.unwatched.is_empty() {
-        sentence.push_str(&format!("; not watched: {}", quorum.unwatched.join(", ")));
+    if !view.quorum.unwatched.is_empty() {
+        sentence.push_str(&format!("; not watched: {}", view.quorum.unwatched.join(", ")));
         severity = severity.max(Severity::Warning);
     }
     (sentence, severity)
+}
+
+/// The clause on the quorum and the leader, and its severity. `total` is the number of members.
+fn first_clause(view: &ClusterView, findings: &[Finding], total: usize) -> (String, Severity) {
+    let quorum = &view.quorum;
+    if view.leader.is_none() && quorum.voters.is_empty() {
+        let reporting = view.reporting().count();
+        return (format!("{reporting} of {total} report, no cluster founded yet"), Severity::Warning);
+    }
+    if !view.has_majority() {
+        let up = quorum.reporting.len();
+        let voters = quorum.voters.len();
+        let clause = format!("No majority ({up} of {voters} voters up): no task is accepted or assigned");
+        return (clause, Severity::Critical);
+    }
+
+    let healthy = view.nodes.iter().filter(|node| is_healthy(view, node, findings)).count();
+    let Some(leader) = &view.leader else {
+        let seconds = view.leaderless_seconds.unwrap_or(0.0);
+        let severity =
+            if seconds > LEADERLESS_CRITICAL_SECONDS { Severity::Critical } else { Severity::Warning };
+        return (format!("{healthy} of {total} healthy, no leader"), severity);
+    };
+
+    let has_lost_spare = quorum.can_lose == 0 && quorum.voters.len() > 2;
+    let severity = if healthy < total || has_lost_spare { Severity::Warning } else { Severity::Info };
+    let since = leader_since_clause(view).unwrap_or_default();
+    (format!("{healthy} of {total} healthy, leader {leader}{since}, {}", spare(quorum)), severity)
+}
+
+/// Whether the node's standing is healthy, and no problem was found on it. A missing safeguard does not count.
+fn is_healthy(view: &ClusterView, node: &NodeView, findings: &[Finding]) -> bool {
+    let has_problem = findings.iter().any(|finding| {
+        finding.severity > Severity::Info
+            && !finding.cause.is_about_protection()
+            && finding.names(node.name())
+    });
+    view.standing(node).is_healthy() && !has_problem
 }
 
 /// How much may still fail.
@@ -136,34 +151,15 @@ pub(super) fn advice(view: &ClusterView) -> String {
         return String::new();
     }
 
-    // Voters that are already starting count toward the majority.
-    let voters_that = |standings: &[Standing]| -> Vec<&str> {
-        let is_wanted = |n: &&NodeView| view.is_voter(n.name()) && standings.contains(&view.standing(n));
-        view.nodes.iter().filter(is_wanted).map(NodeView::name).collect()
-    };
-    let starting = voters_that(&[Standing::Starting]);
-    let down = voters_that(&[Standing::Down, Standing::Stopped]);
-    let still_needed = missing.saturating_sub(starting.len());
-
     let mut steps = Vec::new();
+    let starting = voters_with(view, &[Standing::Starting]);
     if !starting.is_empty() {
         steps.push(format!("Wait for {} to start.", listed(&starting, "and")));
     }
-    match still_needed {
-        0 => {}
-        _ if down.len() <= still_needed => {
-            if !down.is_empty() {
-                steps.push(format!("Start {}.", listed(&down, "and")));
-            }
-            if down.len() < still_needed {
-                let others = voters_that(&[Standing::NotResponding, Standing::Unknown]);
-                if !others.is_empty() {
-                    steps.push(format!("Check the host and the network of {}.", listed(&others, "and")));
-                }
-            }
-        }
-        1 => steps.push(format!("Start {}.", listed(&down, "or"))),
-        n => steps.push(format!("Start {n} of {}.", listed(&down, "and"))),
+
+    // Voters that are already starting count toward the majority.
+    if missing > starting.len() {
+        steps.extend(steps_to_bring_back(view, missing - starting.len()));
     }
 
     let up: Vec<&str> = quorum.reporting.iter().map(String::as_str).collect();
@@ -171,6 +167,37 @@ pub(super) fn advice(view: &ClusterView) -> String {
         steps.push(format!("Don't restart {}.", listed(&up, "or")));
     }
     steps.join(" ")
+}
+
+/// What an operator should do to get `needed` more voters running.
+fn steps_to_bring_back(view: &ClusterView, needed: usize) -> Vec<String> {
+    // If more voters are down than are needed, the operator may choose among them.
+    let down = voters_with(view, &[Standing::Down, Standing::Stopped]);
+    if down.len() > needed {
+        let step = if needed == 1 {
+            format!("Start {}.", listed(&down, "or"))
+        } else {
+            format!("Start {needed} of {}.", listed(&down, "and"))
+        };
+        return vec![step];
+    }
+
+    // Otherwise all of them must start. If that is not enough, the voters that don't answer are needed too.
+    let mut steps = Vec::new();
+    if !down.is_empty() {
+        steps.push(format!("Start {}.", listed(&down, "and")));
+    }
+    let silent = voters_with(view, &[Standing::NotResponding, Standing::Unknown]);
+    if down.len() < needed && !silent.is_empty() {
+        steps.push(format!("Check the host and the network of {}.", listed(&silent, "and")));
+    }
+    steps
+}
+
+/// The names of the voters that have one of these standings.
+fn voters_with<'a>(view: &'a ClusterView, standings: &[Standing]) -> Vec<&'a str> {
+    let is_wanted = |node: &&NodeView| view.is_voter(node.name()) && standings.contains(&view.standing(node));
+    view.nodes.iter().filter(is_wanted).map(NodeView::name).collect()
 }
 
 /// `a, b and c`.
@@ -190,25 +217,29 @@ fn leader_since_clause(view: &ClusterView) -> Option<String> {
     Some(format!(" since {}", since.strftime(form)))
 }
 
-/// A clause for each finding. A crash is in the sentence already, as a node that is down.
-fn add_findings(findings: &[Finding], sentence: &mut String, severity: &mut Severity) {
-    for finding in findings.iter().filter(|f| f.severity > Severity::Info) {
-        *severity = finding.severity.max(*severity);
-        let title = finding.title();
-        let is_said = |node: &String| sentence.contains(&format!("{node} {title}"));
-        let is_known = if finding.nodes.is_empty() {
-            sentence.contains(&title)
-        } else {
-            finding.nodes.iter().all(is_said)
-        };
-        if matches!(finding.cause, Cause::Crashed | Cause::Stopped | Cause::NoWorkers) || is_known {
-            continue;
-        }
-        sentence.push_str("; ");
-        sentence.push_str(&title);
-        if !finding.nodes.is_empty() {
-            sentence.push_str(&format!(" on {}", finding.nodes.join(", ")));
-        }
+/// Whether the sentence already tells what the finding would add.
+fn is_already_mentioned(finding: &Finding, sentence: &str) -> bool {
+    // A crashed or stopped node has its own clause, and the service's headline tells of missing workers.
+    if matches!(finding.cause, Cause::Crashed | Cause::Stopped | Cause::NoWorkers) {
+        return true;
+    }
+
+    // Another clause may happen to have the finding's very words, such as "no leader". A finding on nodes is covered
+    // only if each node's name is followed by those words.
+    let title = finding.title();
+    if finding.nodes.is_empty() {
+        sentence.contains(&title)
+    } else {
+        finding.nodes.iter().all(|node| sentence.contains(&format!("{node} {title}")))
+    }
+}
+
+/// The finding's title, followed by its nodes if it has any.
+fn finding_clause(finding: &Finding) -> String {
+    if finding.nodes.is_empty() {
+        finding.title()
+    } else {
+        format!("{} on {}", finding.title(), finding.nodes.join(", "))
     }
 }
 

@@ -127,7 +127,8 @@ fn add_database_flags(database: &mut PartHealth) {
     // The database is damaged if the reason why it takes no writes says so, or if its last check proves it.
     let fault = storage::write_fault(database);
     let names_damage = fault.is_some_and(|fault| fault.contains(" is damaged (") && !is_out_of_memory(fault));
-    // A failed check proves damage only if it does not just repeat the writer's fault, as checks of those releases do.
+    // In those releases, a check also fails whenever the database takes no writes, and then just repeats that fault. Such
+    // a failure does not prove damage.
     let is_proof = |result: CheckResult| {
         result.outcome() == CheckOutcome::Damaged
             && fault.is_none_or(|fault| !result.check.detail.starts_with(fault))
