@@ -16,6 +16,11 @@ use std::path::{Component, Path, PathBuf};
 /// The most links in one path, as in Linux.
 const MAX_LINKS: usize = 40;
 
+// Bits of a file's mode.
+const STICKY: u32 = 0o1000;
+const GROUP_WRITABLE: u32 = 0o020;
+const WORLD_WRITABLE: u32 = 0o002;
+
 /// Somebody other than root who can write or redirect a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Writer {
@@ -58,7 +63,7 @@ impl Walk {
         walk
     }
 
-    /// Walks on from `resolved` along `path`, and notes who can write each entry. It calls itself for a link's target.
+    /// Walks on from `resolved` along `path`, and notes who can write each entry.
     fn follow(&mut self, path: &Path) {
         for part in path.components() {
             match part {
@@ -66,26 +71,49 @@ impl Walk {
                 Component::CurDir => continue,
                 part => self.resolved.push(part),
             }
-            let Ok(found) = std::fs::symlink_metadata(&self.resolved) else { continue };
+            let Ok(entry) = std::fs::symlink_metadata(&self.resolved) else { continue };
 
-            let uid = found.uid();
-            let mode = found.mode();
-            self.writers.extend((uid != 0).then_some(Writer::User(uid)));
-            if !found.is_symlink() {
-                // Ignore the write bits of a sticky folder, such as /tmp: there, users can't replace each other's
-                // entries.
-                let mode = if found.is_dir() && mode & 0o1000 != 0 { 0 } else { mode };
-                self.writers.extend((mode & 0o020 != 0).then_some(Writer::Group(found.gid())));
-                self.writers.extend((mode & 0o002 != 0).then_some(Writer::Anyone));
-                self.last_entry = Some(found);
-            } else if let Ok(target) = std::fs::read_link(&self.resolved)
-                && self.links_followed < MAX_LINKS
-            {
-                self.user_links.extend((uid != 0).then(|| (self.resolved.clone(), uid)));
-                self.links_followed += 1;
-                self.resolved.pop();
-                self.follow(&target);
+            let owner = entry.uid();
+            if owner != 0 {
+                self.writers.insert(Writer::User(owner));
             }
+            if entry.is_symlink() {
+                self.follow_link(owner);
+            } else {
+                self.note_write_bits(&entry);
+                self.last_entry = Some(entry);
+            }
+        }
+    }
+
+    /// Replaces the link at the end of `resolved` with its target.
+    fn follow_link(&mut self, owner: u32) {
+        let Ok(target) = std::fs::read_link(&self.resolved) else { return };
+        if self.links_followed >= MAX_LINKS {
+            return;
+        }
+
+        if owner != 0 {
+            self.user_links.push((self.resolved.clone(), owner));
+        }
+        self.links_followed += 1;
+        self.resolved.pop();
+        self.follow(&target);
+    }
+
+    /// Notes whom the entry's mode allows to write, besides its owner.
+    fn note_write_bits(&mut self, entry: &Metadata) {
+        let mode = entry.mode();
+        // In a sticky folder, such as /tmp, users can't replace each other's entries.
+        if entry.is_dir() && mode & STICKY != 0 {
+            return;
+        }
+
+        if mode & GROUP_WRITABLE != 0 {
+            self.writers.insert(Writer::Group(entry.gid()));
+        }
+        if mode & WORLD_WRITABLE != 0 {
+            self.writers.insert(Writer::Anyone);
         }
     }
 }
@@ -109,17 +137,23 @@ fn resolve_safely(path: &Path) -> Result<Option<PathBuf>> {
         return Ok(None);
     }
 
-    let owner = last_entry.as_ref().map_or(0, Metadata::uid);
-    let why = match user_links.iter().find(|(_, uid)| *uid != owner) {
-        Some((link, uid)) => {
-            format!("{} is a link of user {uid} to something of user {owner}", link.display())
-        }
-        None if last_entry.is_some_and(|entry| entry.is_file() && entry.nlink() > 1 && owner == 0) => {
-            format!("{} is a hard link to a file of root in another user's folder", resolved.display())
-        }
-        None => return Ok(Some(resolved)),
-    };
-    Err(Error::new(ErrorKind::InvalidInput, format!("{why}, and root does not follow it; remove the link")))
+    let target_owner = last_entry.as_ref().map_or(0, Metadata::uid);
+    if let Some((link, uid)) = user_links.iter().find(|(_, uid)| *uid != target_owner) {
+        let why = format!("{} is a link of user {uid} to something of user {target_owner}", link.display());
+        return Err(refuse_link(&why));
+    }
+
+    // A hard link has no owner of its own. So if a file of root has several names, the user may have made this one.
+    let is_hard_link = last_entry.is_some_and(|entry| entry.is_file() && entry.nlink() > 1);
+    if is_hard_link && target_owner == 0 {
+        let why = format!("{} is a hard link to a file of root in another user's folder", resolved.display());
+        return Err(refuse_link(&why));
+    }
+    Ok(Some(resolved))
+}
+
+fn refuse_link(why: &str) -> Error {
+    Error::new(ErrorKind::InvalidInput, format!("{why}, and root does not follow it; remove the link"))
 }
 
 /// Opens a file; one that is created is for its owner alone.
@@ -127,7 +161,8 @@ pub fn open(path: &Path, flags: OFlags) -> Result<File> {
     let flags = flags | OFlags::CLOEXEC;
     let mode = if flags.contains(OFlags::CREATE) { Mode::RUSR | Mode::WUSR } else { Mode::empty() };
     let Some(path) = resolve_safely(path)? else { return Ok(rustix::fs::open(path, flags, mode)?.into()) };
-    // A link that appeared since the check is refused, and a named pipe does not block the daemon.
+
+    // These flags refuse a link that has appeared since the check, and keep a named pipe from blocking the daemon.
     let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK;
     let opened = match rustix::fs::openat2(CWD, &path, flags, mode, ResolveFlags::NO_SYMLINKS) {
         // Kernels before 5.6, and some container runtimes, lack that call.

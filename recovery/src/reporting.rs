@@ -1,7 +1,16 @@
 //! PURE. The daemon's side of the [`Ledger`]: what it enters after a round, and the alerts that follow.
 //!
-//! The ledger keeps the open incidents and their ids. A *claim* tells the ledger of an incident that a plan or the
-//! monitor knows. The ledger runs after the round's steps are decided, so nothing in the ledger can cause a step.
+//! The daemon keeps two lists of what is wrong:
+//!
+//! - The *audit* is on disk, and `history` is what its records add up to. It lists *faults*, each as an [`OpenIncident`]
+//!   under the id of the plan that deals with it (`plan.id`).
+//! - The *ledger* lists *incidents*, under the ids on which all observers agree (`plan.incident`). One incident may span
+//!   several faults, and so several plans.
+//!
+//! A *claim* tells the ledger of an incident that a plan or the monitor knows. [`Accounts`] holds the claims and the
+//! ledger's other inputs. It is unrelated to [`Account`], which describes one incident for people.
+//!
+//! The ledger runs after the round's steps are decided, so nothing in the ledger can cause a step.
 
 use crate::act::outbox::Alert;
 use crate::audit::incident_history::{IncidentHistory, OpenIncident};
@@ -27,7 +36,7 @@ pub struct Report {
     pub alerts: Vec<Alert>,
     /// The ids of the open incidents that operators have taken over.
     pub taken_over: Vec<String>,
-    /// How the cluster stands, for the messages about incidents that have ended.
+    /// The cluster's present state, for the messages about incidents that have ended.
     pub present: Present,
 }
 
@@ -40,7 +49,7 @@ pub fn report(ledger: &mut Ledger, round: &Round<'_>, decision: &mut Decision) -
     let plans = decision.plans.iter().map(|plan| claim(plan, history));
     let accounts = Accounts {
         claims: plans.chain(observation.monitor.iter().flat_map(Claim::of_monitor)).collect(),
-        stored: decision.records.iter().filter_map(|record| repaired(record, history)).collect(),
+        stored: decision.records.iter().filter_map(|record| repaired_incident(record, history)).collect(),
         host_facts: host_facts(observation),
     };
     let (planned_findings, _proofs) = findings_of(observation, history);
@@ -58,8 +67,8 @@ pub fn report(ledger: &mut Ledger, round: &Round<'_>, decision: &mut Decision) -
 
     let open = ledger.open().filter(|(id, finding)| !is_taken_over(id, finding, history));
     let alerts = open.map(|(id, finding)| {
-        let shown = incidents.iter().find(|incident| incident.finding == *finding);
-        alert(id, finding, shown, &decision.plans, round)
+        let seen_now = incidents.iter().find(|incident| incident.finding == *finding);
+        alert(id, finding, seen_now, &decision.plans, round)
     });
     let taken_over = ledger.open().filter(|(id, finding)| is_taken_over(id, finding, history));
 
@@ -78,9 +87,11 @@ fn assign_incidents(ledger: &Ledger, round: &Round<'_>, claims: &[Claim], decisi
         plan.severity =
             ledger.open().filter(|(id, _)| **id == plan.incident).map(|(_, open)| open.severity).max();
 
-        // If the incident's id is new to the audit, add a record for it. The audit learns ids only from records, and
-        // this round may have no other record about the plan.
-        if round.history.open.contains_key(&plan.id) && claim.id.as_ref() != Some(&plan.incident) {
+        // The audit learns an incident's id only from a record, and this round may have no record about the plan. So add
+        // one if the id is new. The claim has the id that the audit knew before this round.
+        let is_in_audit = round.history.open.contains_key(&plan.id);
+        let is_new_id = claim.id.as_ref() != Some(&plan.incident);
+        if is_in_audit && is_new_id {
             let detail = format!("the incident's id is {} from now on", plan.incident);
             let record = Record::new(round.at, &plan.id, Phase::Config, round.generation, detail);
             decision.records.insert(0, record);
@@ -97,7 +108,7 @@ fn subject(plan: &PlanView) -> Subject<'_> {
     Subject::of_kind(plan.kind, plan.cause, &plan.nodes)
 }
 
-/// Why the daemon has given up on a plan. The earlier reason stands while a gate keeps the plan waiting.
+/// Why the daemon has given up on a plan, or `None` if it has not.
 fn why_given_up<'a>(plan: &'a PlanView, history: &'a IncidentHistory) -> Option<&'a Explanation> {
     if plan.needs_operator {
         return Some(&plan.explanation);
@@ -106,8 +117,9 @@ fn why_given_up<'a>(plan: &'a PlanView, history: &'a IncidentHistory) -> Option<
         return None;
     }
 
-    let earlier = history.open.get(&plan.id)?.asks.as_ref()?;
-    Some(&earlier.explanation)
+    // A gate keeps the plan waiting. If the daemon asked for an operator in an earlier round, that request still stands.
+    let earlier_request = history.open.get(&plan.id)?.asks.as_ref()?;
+    Some(&earlier_request.explanation)
 }
 
 /// What a plan tells the ledger about its incident.
@@ -127,8 +139,8 @@ fn claim(plan: &PlanView, history: &IncidentHistory) -> Claim {
     }
 }
 
-/// The end of an incident, if this record says that it was repaired.
-fn repaired(record: &Record, history: &IncidentHistory) -> Option<Stored> {
+/// The incident with its end, if this record says that the incident was repaired.
+fn repaired_incident(record: &Record, history: &IncidentHistory) -> Option<Stored> {
     if record.outcome != Some(Outcome::Repaired) {
         return None;
     }
@@ -141,8 +153,7 @@ fn repaired(record: &Record, history: &IncidentHistory) -> Option<Stored> {
 /// Whether operators have taken over the incident. The audit may have several open faults for one incident: it must
 /// have at least one, and all of them must be taken over.
 fn is_taken_over(id: &String, finding: &Finding, history: &IncidentHistory) -> bool {
-    // A crash also matches a failing disk, because the daemon plans for a node that its disk has stopped as for a
-    // crash.
+    // If a failing disk has stopped a node, the ledger lists the disk, but the audit lists a crash.
     let has_its_kind = |open: &OpenIncident| {
         open.kind == finding.kind
             || (finding.cause == triage::Cause::DiskFailing && open.kind == triage::FaultKind::ProcessCrash)
@@ -152,64 +163,88 @@ fn is_taken_over(id: &String, finding: &Finding, history: &IncidentHistory) -> b
     faults.peek().is_some() && faults.all(|open| open.acknowledged)
 }
 
-/// The alert for an open incident. `shown` is that incident if this round shows it. An incident that is open only
-/// because its end is not proven does not ask for an operator.
+/// The alert for an open incident.
+///
+/// `seen_now` is the incident as this round has found it. It is `None` if the incident is open only because its end is not
+/// proven yet. Such an alert does not ask for an operator.
 fn alert(
-    id: &String,
+    id: &str,
     finding: &Finding,
-    shown: Option<&Incident>,
-    plans: &[PlanView],
+    seen_now: Option<&Incident>,
+    all_plans: &[PlanView],
     round: &Round<'_>,
 ) -> Alert {
-    let observation = round.observation;
-    let history = round.history;
+    let plans = plans_for_incident(id, finding, all_plans);
+    let main_plan = most_urgent_plan(&plans, round);
 
-    // If a program has reported a condition, ignore the plans: they know only that the program is silent.
-    let plans = if finding.condition.is_some() { &[] } else { plans };
-    let its_plans =
-        || plans.iter().filter(|plan| plan.incident == *id && subject(plan).is_about(finding.subject()));
-
-    // Of several plans, the alert speaks for the one that an operator most needs to hear of. In this order, it
-    // prefers a plan that was given up, that warns against a restart, and that is about a node on this host.
-    let is_local = |node: &String| observation.nodes.get(node).is_some_and(|view| view.startable);
-    let plan = its_plans().rev().max_by_key(|plan| {
-        (why_given_up(plan, history).is_some(), plan.must_not_restart, plan.nodes.iter().any(is_local))
-    });
-
-    // The alert asks for no operator if the policy does not escalate this kind of fault, or if all of its plans wait by
-    // an operator's own order. That operator already knows why nothing happens.
-    let waits_by_order = |plan: &PlanView| {
-        why_given_up(plan, history).is_none()
-            && (plan.acknowledged
-                || matches!(plan.gate, Some(Gate::Stopped | Gate::Maintenance | Gate::DryRun)))
-    };
-    let is_muted =
-        !round.policy.rule(finding.kind).escalate || (plan.is_some() && its_plans().all(waits_by_order));
-    let asking = shown.filter(|incident| incident.needs_operator && !is_muted);
+    let is_muted = is_muted(finding, &plans, round);
+    let for_operator = seen_now.filter(|incident| incident.needs_operator && !is_muted);
 
     // Prefer the plan's evidence, except for a refused token. Plans are made without the informational findings that
     // show such a refusal.
-    let evidence = match plan {
+    let evidence = match main_plan {
         Some(plan) if !matches!(finding.detail, triage::Detail::Refused { .. }) => &plan.evidence,
         _ => &finding.evidence,
     };
-    let plan_start_times_ms = its_plans().map(|plan| round.now_ms().saturating_sub(plan.age_ms));
+
+    // The alert dates from the finding or from its oldest plan, whichever began first.
+    let plan_start_times_ms = plans.iter().map(|plan| round.now_ms().saturating_sub(plan.age_ms));
+    let since_ms = plan_start_times_ms.fold(finding.since.as_millisecond().unsigned_abs(), u64::min);
 
     Alert {
-        id: plan.map_or_else(|| id_without_plan(finding), |plan| plan.id.clone()),
-        incident: Some(id.clone()),
+        id: main_plan.map_or_else(|| id_without_plan(finding), |plan| plan.id.clone()),
+        incident: Some(id.to_owned()),
         kind: finding.kind.as_str().to_owned(),
         cause: Some(finding.cause),
         is_explained: finding.detail.explains_cause(),
         title: finding.title(),
         nodes: finding.nodes.clone(),
-        why: asking.map(|incident| reason_and_advice(incident, plan, round)).unwrap_or_default(),
+        why: for_operator.map(|incident| reason_and_advice(incident, main_plan, round)).unwrap_or_default(),
         evidence: evidence.clone(),
         severity: finding.severity,
-        since_ms: plan_start_times_ms.fold(finding.since.as_millisecond().unsigned_abs(), u64::min),
-        asks_since_ms: asking.map(|incident| observation.at_ms.saturating_sub(incident.waited_ms)),
-        account: shown.map(|incident| account(incident, round)),
+        since_ms,
+        asks_since_ms: for_operator
+            .map(|incident| round.observation.at_ms.saturating_sub(incident.waited_ms)),
+        account: seen_now.map(|incident| account(incident, round)),
     }
+}
+
+/// The plans that an incident's alert draws on.
+fn plans_for_incident<'a>(id: &str, finding: &Finding, plans: &'a [PlanView]) -> Vec<&'a PlanView> {
+    // A program that reports a condition has said what is wrong. The plans know only that the program is silent.
+    if finding.condition.is_some() {
+        return Vec::new();
+    }
+    plans.iter().filter(|plan| plan.incident == id && subject(plan).is_about(finding.subject())).collect()
+}
+
+/// The plan that an operator most needs to hear of. In this order, it prefers a plan that was given up, that warns
+/// against a restart, and that is about a node on this host.
+fn most_urgent_plan<'a>(plans: &[&'a PlanView], round: &Round<'_>) -> Option<&'a PlanView> {
+    let is_local = |node: &String| round.observation.nodes.get(node).is_some_and(|view| view.startable);
+
+    // `max_by_key` takes the last of equal plans, so `rev` makes it take the first.
+    plans.iter().copied().rev().max_by_key(|plan| {
+        let is_given_up = why_given_up(plan, round.history).is_some();
+        (is_given_up, plan.must_not_restart, plan.nodes.iter().any(is_local))
+    })
+}
+
+/// Whether an alert must not ask for an operator. That is so in two cases:
+///
+/// - The policy does not escalate this kind of fault.
+/// - All of the incident's plans wait because an operator has said so. That operator already knows why nothing happens.
+fn is_muted(finding: &Finding, plans: &[&PlanView], round: &Round<'_>) -> bool {
+    if !round.policy.rule(finding.kind).escalate {
+        return true;
+    }
+
+    let waits_by_order = |plan: &PlanView| {
+        let is_ordered =
+            plan.acknowledged || matches!(plan.gate, Some(Gate::Stopped | Gate::Maintenance | Gate::DryRun));
+        is_ordered && why_given_up(plan, round.history).is_none()
+    };
+    !plans.is_empty() && plans.iter().copied().all(waits_by_order)
 }
 
 /// The id of an alert that has no plan to take its id from.
@@ -235,7 +270,7 @@ fn account(incident: &Incident, round: &Round<'_>) -> Account {
         return account;
     };
 
-    // This daemon has not found an adopted incident itself, so the monitor knows more about it.
+    // An incident is *adopted* if this daemon has only heard of it from another observer. The monitor then knows more.
     let is_adopted = incident.finding.daemon_instruction.is_some();
     if is_adopted {
         return monitor_account.clone();
@@ -249,28 +284,34 @@ fn account(incident: &Incident, round: &Round<'_>) -> Account {
     account
 }
 
-/// Why an incident is not repaired, and what to do. A plan's advice covers only the plan's own nodes. If the incident
-/// has other nodes, its own instruction replaces that advice, unless the plan warns against a restart.
+/// Why an incident is not repaired, and what to do.
+///
+/// The text may include a *watchdog warning*: the daemon leaves a hung node running, but systemd's watchdog will kill it.
 fn reason_and_advice(incident: &Incident, plan: Option<&PlanView>, round: &Round<'_>) -> String {
     let finding = &incident.finding;
     let from_monitor = monitor_summary(incident, round);
     let instruction = from_monitor.map_or(&incident.instruction, |summary| &summary.instruction);
 
+    // Unless the daemon has given up on a plan, it has nothing to add to the incident's instruction.
     let Some((plan, why)) = plan.and_then(|plan| Some((plan, why_given_up(plan, round.history)?))) else {
         return instruction.trim_end_matches('.').to_owned();
     };
 
-    // If the plan has no warning about systemd's watchdog, add the incident's. Only the daemon on the node's host knows
-    // the watchdog, and another daemon may be the one that sends the alert.
+    // A plan's advice covers only the plan's own nodes. Use it if those are the incident's nodes, or if it warns against
+    // a restart.
     if plan.nodes == finding.nodes || plan.must_not_restart {
+        // Only the daemon on the node's host knows the watchdog, and another daemon may be the one that sends the alert.
+        // So if the plan has no watchdog warning, take the incident's.
         let mut with_watchdog = why.clone();
         with_watchdog.watchdog = why.watchdog.as_ref().or(incident.facts.watchdog.as_ref()).cloned();
         return with_watchdog.to_string();
     }
 
+    // Otherwise give the plan's reason with the incident's instruction, which covers all nodes. Keep the plan's watchdog
+    // warning, unless the instruction has one already.
     let mut for_all_nodes = Explanation::new(&why.reason).advise(instruction);
-    let instruction_warns = from_monitor.map_or(&incident.facts, |summary| &summary.facts).watchdog.is_some();
-    if !instruction_warns {
+    let facts = from_monitor.map_or(&incident.facts, |summary| &summary.facts);
+    if facts.watchdog.is_none() {
         for_all_nodes.watchdog.clone_from(&why.watchdog);
     }
     for_all_nodes.to_string()

@@ -1,8 +1,18 @@
-//! What the loop publishes for the API, the alerts and the check-ins, and the signals with which they wake the loop.
+//! What the daemon's main loop publishes for the API, the alerts and the check-ins, and the signals with which they wake
+//! the loop.
 //!
-//! A `HeldIncident` is an incident as a daemon shares it in a check-in. It has nothing to do with an operator's holds.
+//! Each daemon checks in at every node, and the nodes *relay* what it has said to the other daemons
+//! and to the monitor. A check-in carries three things:
 //!
-//! A daemon *guards* the nodes whose process it can start. Methods that begin with `show_` write to the published status.
+//! - The *holds*: the pause of repairs, and the incidents that operators have taken over. An operator changes them by
+//!   giving one daemon an *order*.
+//! - The *state* ([`DaemonState`]): the daemon's incidents, its webhook, and the nodes that it *guards*, which are those
+//!   whose process it can start. The state lists each incident as a [`HeldIncident`], which is unrelated to the holds.
+//! - The *facts* ([`DaemonFacts`]), such as the commands that start the nodes, and the changes on the daemon's host.
+//!
+//! A *plan* is what the daemon will do about one fault. A [`Repair`] is the summary of a plan for other programs.
+//!
+//! Methods that begin with `show_` or `note_` write to the published status.
 
 mod known_daemons;
 
@@ -44,7 +54,8 @@ pub enum HoldsPart {
     TakeOvers,
 }
 
-/// The part of a check-in that follows from the plans: the confirmed incidents and the suspected ones.
+/// A state that has only the incidents of these plans, divided into confirmed and suspected ones. An incident is
+/// confirmed once the audit lists its plan as open.
 pub fn incidents_to_share(plans: &[PlanView], history: &IncidentHistory) -> DaemonState {
     let lasting = plans.iter().filter(|plan| !plan.is_over);
     let (confirmed, suspected): (Vec<_>, _) = lasting.partition(|plan| history.open.contains_key(&plan.id));
@@ -73,29 +84,31 @@ pub fn incidents_to_share(plans: &[PlanView], history: &IncidentHistory) -> Daem
     DaemonState { incidents, suspected, ..DaemonState::default() }
 }
 
-/// Why the plan's node is down, if the alert's incident knows more of that than the plan.
-fn deeper_cause(plan: &PlanView, alert: &Alert) -> Option<Cause> {
-    let is_its_incident = alert.incident.as_ref() == Some(&plan.incident);
+/// Why the plan's node is down, if the alert explains that better than the plan does. Returns `None` if the alert is
+/// about something else, or adds nothing.
+fn better_cause(plan: &PlanView, alert: &Alert) -> Option<Cause> {
+    let is_same_incident = alert.incident.as_ref() == Some(&plan.incident);
     // If several nodes fail with the same error, they share one incident, but only one of their plans has its id. The
     // other plans are matched by their node.
-    let names_its_node =
+    let is_same_node =
         alert.account.is_some() && plan.nodes.first().is_some_and(|node| alert.nodes.contains(node));
-    let is_stopped = plan.cause == Some(Cause::Stopped);
+    let looks_stopped = plan.cause == Some(Cause::Stopped);
+    let looks_crashed = plan.kind == triage::FaultKind::ProcessCrash;
 
     match alert.cause? {
-        Cause::CannotStart if is_its_incident => Some(Cause::CannotStart),
-        Cause::CannotStart | Cause::CrashLoop if is_stopped && names_its_node => Some(Cause::CannotStart),
-        Cause::DiskFailing if is_its_incident && plan.kind == triage::FaultKind::ProcessCrash => {
-            Some(Cause::DiskFailing)
-        }
+        Cause::CannotStart if is_same_incident => Some(Cause::CannotStart),
+        // The plan says that the node was stopped on purpose, but the alert knows that the node's starts fail.
+        Cause::CannotStart | Cause::CrashLoop if looks_stopped && is_same_node => Some(Cause::CannotStart),
+        // The plan sees only a dead process, but the alert knows that a failing disk has stopped it.
+        Cause::DiskFailing if is_same_incident && looks_crashed => Some(Cause::DiskFailing),
         _ => None,
     }
 }
 
-/// What the API shows.
+/// What the daemon knows, for the API, the alerts and the check-ins. The main loop writes most of it after each round.
 #[derive(Debug, Default)]
 pub struct PublishedStatus {
-    /// The newest records, oldest first.
+    /// The newest audit records, oldest first.
     pub records: VecDeque<Record>,
     /// The plans of the last round.
     pub plans: Vec<PlanView>,
@@ -111,6 +124,7 @@ pub struct PublishedStatus {
     pub config_fault: Option<String>,
     /// When the last round ended.
     pub last_round_at: Option<Timestamp>,
+    /// The number of the last round.
     pub generation: u64,
     /// Nodes that gave a report in the last round.
     pub nodes_reporting: usize,
@@ -153,7 +167,7 @@ pub struct PublishedStatus {
     pub answers: BTreeMap<String, Option<CheckInAnswer>>,
     /// What the daemon does about each incident, with the time of the last round that had a plan for the incident.
     pub repairs: Vec<(Repair, u64)>,
-    /// The facts that the last round left.
+    /// The facts for the check-ins, as of the last round.
     pub facts: DaemonFacts,
     /// What has changed on this host.
     pub changes: program::changes::RecentChanges,
@@ -189,7 +203,7 @@ impl PublishedStatus {
 
         check_in.state = Some(self.state());
 
-        // The last round may be some time ago, and the ages of changes count from the moment they are sent.
+        // A change is reported with its age. Compute the ages now, because the last round may be some time ago.
         let mut facts = self.facts.clone();
         facts.changes = self.changes.report();
         facts.bound();
@@ -203,59 +217,24 @@ impl PublishedStatus {
     /// the start commands and the alerts.
     pub fn state(&self) -> DaemonState {
         let Some((mut state, published_at)) = self.round_state.clone() else { return DaemonState::default() };
+
+        // This field is an age, which has grown since the round.
         state.moved_leadership_ms =
             state.moved_leadership_ms.map(|age_ms| age_ms + published_at.elapsed().as_millis() as u64);
 
-        // Put the start command into the instruction's text too. Older nodes do not relay `facts`, and older observers
-        // do not read them.
-        for shared in state.incidents.iter_mut().filter(|shared| shared.cause == Cause::Crashed.as_str()) {
-            if let [node] = &shared.nodes[..]
-                && let Some(command) = self.facts.start_commands.get(node)
-            {
-                shared.instruction = HeldIncident::start_instruction(node, command);
+        self.write_start_instructions(&mut state.incidents);
+
+        // Despite its name, `suspected` also lists this daemon's alerts. That is how the other daemons learn of incidents
+        // that have no plan. The list has a limited length, so the alerts that ask for an operator come first.
+        let asking = self.alerts_asking_for_operator();
+        let under_repair = self.sent_alerts_under_repair(&state.guards);
+        state.suspected =
+            asking.into_iter().chain(state.suspected).chain(under_repair).take(MAX_NOTES).collect();
+
+        for incident in state.incidents.iter_mut().chain(&mut state.suspected) {
+            if let Some(subject) = Subject::parse(&incident.cause, &incident.nodes) {
+                incident.alerted = self.has_sent_alert(&incident.id, subject);
             }
-        }
-
-        // Alerts that ask for an operator come first in `suspected`, which has a limited length. That is how the other
-        // daemons learn of the incidents that have no plan.
-        let alerts = self.alerts.iter().flatten().filter(|alert| alert.asks_since_ms.is_some());
-        let asking = alerts.filter_map(|alert| {
-            let id = alert.incident.clone()?;
-            let cause = alert.cause?.as_str().to_owned();
-            Some(HeldIncident {
-                id,
-                cause,
-                nodes: alert.nodes.clone(),
-                needs_operator: true,
-                ..HeldIncident::default()
-            })
-        });
-
-        // Also list the alerts that were sent about a node that this daemon is repairing. Such an alert stops asking
-        // for an operator while the node is down or restarts, and another daemon would then send it again.
-        let has_plan_here = |node: &String| {
-            state.guards.contains(node) && self.repairs.iter().any(|(repair, _)| repair.nodes.contains(node))
-        };
-        let under_repair =
-            self.alerted.iter().filter(|sent| matches!(&sent.nodes[..], [node] if has_plan_here(node)));
-        // These entries get no id, because a later incident could inherit it.
-        let under_repair = under_repair.filter_map(|sent| {
-            Some(HeldIncident {
-                cause: sent.cause?.as_str().to_owned(),
-                nodes: sent.nodes.clone(),
-                ..HeldIncident::default()
-            })
-        });
-        state.suspected = asking.chain(state.suspected).chain(under_repair).take(MAX_NOTES).collect();
-
-        for shared in state.incidents.iter_mut().chain(&mut state.suspected) {
-            let Some(subject) = Subject::parse(&shared.cause, &shared.nodes) else { continue };
-            let mut sent_subjects = self.alerted.iter().filter_map(Alert::subject);
-            shared.alerted = sent_subjects
-                .any(|sent| sent.cause.kind() == subject.cause.kind() && sent.likeness(subject).is_some());
-            // Match by id as well. If an incident's cause has changed, the daemon that sent its alert must still be the
-            // one that updates the alert.
-            shared.alerted |= self.alerted.iter().any(|sent| sent.incident.as_ref() == Some(&shared.id));
         }
 
         // A halted daemon announces no webhook. It opens no incident, so the other daemons must not wait for its
@@ -264,18 +243,85 @@ impl PublishedStatus {
         state
     }
 
-    /// The plans as operators read them. A plan knows only that a node is silent; the ledger may know the node's reason.
+    /// Replaces the instruction for each crashed node with one that has the node's start command. The facts have that
+    /// command too, but older nodes do not relay the facts, and older observers do not read them.
+    fn write_start_instructions(&self, incidents: &mut [HeldIncident]) {
+        for incident in incidents {
+            if incident.cause == Cause::Crashed.as_str()
+                && let [node] = &incident.nodes[..]
+                && let Some(command) = self.facts.start_commands.get(node)
+            {
+                incident.instruction = HeldIncident::start_instruction(node, command);
+            }
+        }
+    }
+
+    /// An entry for each open alert that asks for an operator.
+    fn alerts_asking_for_operator(&self) -> Vec<HeldIncident> {
+        let asking = self.alerts.iter().flatten().filter(|alert| alert.asks_since_ms.is_some());
+        let entries = asking.filter_map(|alert| {
+            Some(HeldIncident {
+                id: alert.incident.clone()?,
+                cause: alert.cause?.as_str().to_owned(),
+                nodes: alert.nodes.clone(),
+                needs_operator: true,
+                ..HeldIncident::default()
+            })
+        });
+        entries.collect()
+    }
+
+    /// An entry for each alert that this daemon has sent about one of its `guarded` nodes, while it repairs that node.
+    ///
+    /// Such an alert stops asking for an operator while the node is down or restarts. Without this entry, the other
+    /// daemons would no longer see that the alert was sent, and one of them would send it again.
+    fn sent_alerts_under_repair(&self, guarded: &[String]) -> Vec<HeldIncident> {
+        let is_under_repair = |node: &String| {
+            guarded.contains(node) && self.repairs.iter().any(|(repair, _)| repair.nodes.contains(node))
+        };
+
+        let mut entries = Vec::new();
+        for sent in &self.alerted {
+            if let [node] = &sent.nodes[..]
+                && is_under_repair(node)
+                && let Some(cause) = sent.cause
+            {
+                // The entry gets no id, because a later incident could inherit it.
+                entries.push(HeldIncident {
+                    cause: cause.as_str().to_owned(),
+                    nodes: sent.nodes.clone(),
+                    ..HeldIncident::default()
+                });
+            }
+        }
+        entries
+    }
+
+    /// Whether this daemon has sent an alert about the incident that has this id or this subject.
+    ///
+    /// The id is needed when an incident's cause has changed. The subjects then differ, but the daemon that sent the alert
+    /// must still be the one that updates it.
+    fn has_sent_alert(&self, incident_id: &str, subject: Subject<'_>) -> bool {
+        let mut sent_subjects = self.alerted.iter().filter_map(Alert::subject);
+        let matches_subject = sent_subjects
+            .any(|sent| sent.cause.kind() == subject.cause.kind() && sent.likeness(subject).is_some());
+        matches_subject || self.alerted.iter().any(|sent| sent.incident.as_deref() == Some(incident_id))
+    }
+
+    /// The plans as operators read them. A plan knows only that a node is silent. If an alert knows why, the plan is
+    /// shown with the alert's cause and evidence.
     pub fn shown_plans(&self) -> Vec<PlanView> {
         let mut plans = self.plans.clone();
         for plan in &mut plans {
             let mut alerts = self.alerts.iter().flatten();
-            let Some((alert, cause)) = alerts.find_map(|alert| Some((alert, deeper_cause(plan, alert)?)))
+            let Some((alert, cause)) = alerts.find_map(|alert| Some((alert, better_cause(plan, alert)?)))
             else {
                 continue;
             };
             plan.cause = Some(cause);
             plan.evidence.clone_from(&alert.evidence);
 
+            // A gate keeps the daemon from acting, and the alert asks for an operator. Make the plan say the same.
             if cause == Cause::CannotStart && plan.gate.is_some() && alert.asks_since_ms.is_some() {
                 plan.needs_operator = true;
                 plan.instruction.clone_from(&alert.why);
@@ -285,9 +331,10 @@ impl PublishedStatus {
         plans
     }
 
-    /// Whether so few members answer that this host's own network may be at fault.
+    /// Whether fewer than half of the members answer, so that this host's own network may be at fault.
     pub fn may_be_cut_off(&self) -> bool {
-        2 * self.nodes_reporting + self.non_members.len() < self.nodes
+        let members = self.nodes.saturating_sub(self.non_members.len());
+        2 * self.nodes_reporting < members
     }
 
     /// Whether a plan or an alert needs frequent observations.
@@ -295,18 +342,18 @@ impl PublishedStatus {
         !self.repairs.is_empty() || self.alerts.iter().flatten().any(|alert| alert.asks_since_ms.is_some())
     }
 
-    /// Whether one of these plans has an incident id that is not published yet.
+    /// Whether one of these plans is not published yet, or is published with another incident id.
     pub fn lacks_an_id_of(&self, plans: &[PlanView]) -> bool {
-        plans
-            .iter()
-            .any(|new| self.plans.iter().all(|old| (&old.id, &old.incident) != (&new.id, &new.incident)))
+        let is_published =
+            |new: &PlanView| self.plans.iter().any(|old| old.id == new.id && old.incident == new.incident);
+        !plans.iter().all(is_published)
     }
 
     /// Publishes the daemon's state after a round. The caller's `state` supplies the fields that don't depend on the
     /// round.
     pub fn show_state(&mut self, state: DaemonState, history: &IncidentHistory, observation: &Observation) {
         let DaemonState { incidents, suspected, .. } = incidents_to_share(&self.plans, history);
-        // The history has the time of the move, but the check-in carries its age.
+        // The history has the time at which the daemon last moved the leadership, but the check-in carries an age.
         let move_age_ms = history.moved_leadership_ms.map(|at_ms| observation.at_ms.saturating_sub(at_ms));
         self.round_state = Some((
             DaemonState { incidents, suspected, moved_leadership_ms: move_age_ms, ..state },
@@ -336,13 +383,16 @@ impl PublishedStatus {
         self.answers.keys().filter(move |node| !is_guarded(*node) && !self.non_members.contains(node))
     }
 
-    /// Which other daemons have confirmed the holds that `part` selects. A daemon confirms only by having exactly the
-    /// same holds, because newer holds may have overwritten this daemon's order.
+    /// Which other daemons an order has reached. `part` is the part of the holds that the order has changed.
+    ///
+    /// A daemon confirms the order by checking in with exactly the same part as this daemon has. A newer version does not
+    /// count, because it may have overwritten the order.
     pub fn other_daemons(&self, part: HoldsPart) -> Confirmations {
         let mut confirmed = BTreeSet::new();
         for answer in self.relaying(part) {
             let has_confirmed = |other: &&DaemonContact| match part {
                 HoldsPart::Pause => other.check_in.pause == self.holds.pause,
+                // A node does not list each daemon's take-overs. It lists its own, and the daemons that have them all.
                 HoldsPart::TakeOvers => {
                     answer.take_overs == self.holds.take_overs && answer.informed.contains(&other.check_in.id)
                 }
@@ -361,8 +411,9 @@ impl PublishedStatus {
         daemons
     }
 
-    /// The answers of the nodes that keep this part of the daemon's holds for the other daemons.
+    /// The answers of the nodes that have this part of the daemon's holds, and so relay it to the other daemons.
     pub fn relaying(&self, part: HoldsPart) -> impl Iterator<Item = &CheckInAnswer> {
+        // `includes` compares whole holds. Leave the other part empty, so that it has no effect on the comparison.
         let own = match part {
             HoldsPart::Pause => Holds { take_overs: Vec::new(), ..self.holds.clone() },
             HoldsPart::TakeOvers => Holds { pause: RepairPause::default(), ..self.holds.clone() },
@@ -434,10 +485,13 @@ impl PublishedStatus {
         repair.cause = cause.as_str().to_owned();
         repair.nodes.clone_from(&plan.nodes);
         repair.explanation.clone_from(&plan.explanation);
+
+        // For these causes, the first line of evidence comes from the node's host, which other programs can't inspect.
         if matches!(cause, Cause::CrashLoop | Cause::Cpu | Cause::Stopped) {
             repair.host_evidence = plan.evidence.first().map(|text| one_line(text, MAX_NOTE_CHARS - 1));
         }
 
+        // A repair is *in hand* if the daemon still has a step that it may take.
         let is_halted = self.halted.is_some();
         repair.in_hand =
             !(plan.needs_operator || plan.is_left_alone() || cause == Cause::CrashLoop || is_halted);
@@ -449,10 +503,10 @@ impl PublishedStatus {
     }
 }
 
-/// What is shared with the API.
+/// What the main loop shares with the daemon's other tasks.
 #[derive(Debug)]
 pub struct Shared {
-    /// What the last round left.
+    /// The status as of the last round.
     pub published: RwLock<PublishedStatus>,
     /// Makes the loop start a round at once.
     pub wake: Notify,

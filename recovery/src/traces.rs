@@ -4,7 +4,8 @@
 //! trace. The root span is exported only when the incident ends, which may take days. Short child spans make the trace
 //! visible before that.
 //!
-//! A *plan id* is the `id` of an audit record. It differs from the incident's id, on which all observers agree.
+//! A *plan* is the daemon's repair of one fault, and each plan has its own trace. The plan's id is the `id` of its audit
+//! records. It differs from the incident's id, on which all observers agree.
 
 use crate::audit::incident_history::IncidentHistory;
 use crate::audit::record::{DAEMON, Phase, Record};
@@ -40,48 +41,40 @@ impl std::fmt::Debug for RepairTraces {
 }
 
 impl RepairTraces {
-    /// The trace id for an audit record that is about to be written. The first record of an open incident begins a
-    /// trace.
+    /// The trace id for an audit record that is about to be written. The first record of an open plan begins a trace.
     pub(crate) fn trace_id(&mut self, record: &Record, history: &IncidentHistory) -> Option<String> {
         if !self.0.contains_key(&record.id) {
-            let kind = match history.open.get(&record.id) {
-                Some(open) => open.kind,
-                None if record.phase == Phase::Seen => record.kind?,
-                None => return None,
-            };
-            let root = Export::installed().tracer().begin_rare("recovery.repair")?;
-            let root = root
-                .with("holdfast.repair.id", record.id.clone())
-                .with("holdfast.incident.kind", kind.as_str())
-                .with("holdfast.node.id", record.nodes.join(","));
+            let root = begin_root_span(record, history)?;
+            // The incident's id is set below.
             self.0.insert(record.id.clone(), RepairTrace { root, incident: String::new() });
         }
 
+        // Keep the incident's id current. The plan's id stands in if the record names no incident.
         let trace = self.0.get_mut(&record.id)?;
-        record.incident.as_ref().unwrap_or(&record.id).clone_into(&mut trace.incident);
+        trace.incident.clone_from(record.incident.as_ref().unwrap_or(&record.id));
         Some(trace.root.context().trace.to_string())
     }
 
     /// Calls `log` so that the lines that it logs carry the ids of the record's incident and trace.
     pub(crate) fn log(&self, record: &Record, log: impl FnOnce()) {
-        match record.id.as_str() {
-            DAEMON => log(),
-            id => {
-                let root = self.0.get(id).map(|trace| &trace.root);
-                IncidentScope::new(record.incident.as_deref().unwrap_or(id), root).call(log)
-            }
+        // A record about the daemon itself belongs to no incident.
+        if record.id == DAEMON {
+            log();
+            return;
         }
+
+        let incident_id = record.incident.as_deref().unwrap_or(&record.id);
+        let root = self.0.get(&record.id).map(|trace| &trace.root);
+        IncidentScope::new(incident_id, root).call(log)
     }
 
-    /// Adds a written record to its trace, and ends the traces of incidents that are no longer open.
+    /// Adds a written record to its trace, and ends the traces of the plans that are no longer open.
     pub(crate) fn add_record(&mut self, record: &Record, history: &IncidentHistory) {
-        let event = match record.phase {
-            Phase::Seen => self.child_span(&record.id, "recovery.detected"),
-            Phase::NeedsPerson => self.child_span(&record.id, "recovery.needs_operator"),
-            _ => None,
-        };
-        // Dropping the span ends it.
-        drop(event.map(|span| span.with("holdfast.incident.detail", record.detail.clone())));
+        match record.phase {
+            Phase::Seen => self.add_event(record, "recovery.detected"),
+            Phase::NeedsPerson => self.add_event(record, "recovery.needs_operator"),
+            _ => {}
+        }
 
         if let Some(RepairTrace { root, .. }) = self.0.get_mut(&record.id) {
             if let Some(outcome @ (Outcome::Repaired | Outcome::Gone)) = record.outcome {
@@ -93,25 +86,49 @@ impl RepairTraces {
         self.0.retain(|id, _| history.open.contains_key(id));
     }
 
-    /// Begins a span below the root span of the plan `id`.
-    fn child_span(&self, id: &str, name: &'static str) -> Option<Span> {
-        let RepairTrace { root, incident } = self.0.get(id)?;
+    /// Marks a moment in the record's trace, with a child span that ends at once.
+    fn add_event(&self, record: &Record, name: &'static str) {
+        if let Some(mut span) = self.child_span(&record.id, name) {
+            span.put("holdfast.incident.detail", record.detail.clone());
+        }
+    }
+
+    /// Begins a span below the root span of a plan.
+    fn child_span(&self, plan_id: &str, name: &'static str) -> Option<Span> {
+        let RepairTrace { root, incident } = self.0.get(plan_id)?;
         let span = Export::installed().tracer().span(name, SpanKind::Internal, root.context().into())?;
         Some(span.with(INCIDENT_ID, incident.clone()))
     }
 
-    /// The span of a step of this incident's repair.
-    pub(crate) fn step(&self, id: &str, step: &Step) -> Option<Span> {
+    /// Begins the span for one step of a plan.
+    pub(crate) fn step(&self, plan_id: &str, step: &Step) -> Option<Span> {
         let name = match step.action {
             Action::StartProcess => "recovery.start_process",
             Action::RestartProcess => "recovery.restart_process",
             Action::Backup => "recovery.backup",
             _ => "recovery.repair_call",
         };
-        let span = self.child_span(id, name)?;
+        let span = self.child_span(plan_id, name)?;
         Some(
             span.with("holdfast.node.id", step.node.clone())
                 .with("holdfast.repair.step", step.action.as_str()),
         )
     }
+}
+
+/// Begins the root span for the record's plan. Returns `None` if the plan is not open, or if nothing is traced.
+fn begin_root_span(record: &Record, history: &IncidentHistory) -> Option<Span> {
+    let kind = match history.open.get(&record.id) {
+        Some(open) => open.kind,
+        // A `Seen` record opens its plan. The record is not written yet, so the history does not list the plan.
+        None if record.phase == Phase::Seen => record.kind?,
+        None => return None,
+    };
+
+    let root = Export::installed().tracer().begin_rare("recovery.repair")?;
+    Some(
+        root.with("holdfast.repair.id", record.id.clone())
+            .with("holdfast.incident.kind", kind.as_str())
+            .with("holdfast.node.id", record.nodes.join(",")),
+    )
 }

@@ -36,6 +36,13 @@ pub(crate) struct MonitorFault {
     pub(crate) is_refusal: bool,
 }
 
+impl MonitorFault {
+    /// A fault for which there is no HTTP status. Only the error's text shows whether a certificate was not accepted.
+    fn from_error(why: String) -> MonitorFault {
+        MonitorFault { is_refusal: program::certificate_fault(&why).is_some(), why }
+    }
+}
+
 impl Monitor {
     /// None if the config names no monitor.
     pub fn new(config: &Config) -> Result<Option<Monitor>, RecoveryError> {
@@ -56,10 +63,9 @@ impl Monitor {
 
     /// Checks that the monitor gives a verdict on this cluster. It waits longer for the answer than `ask` does.
     pub(crate) async fn check_usable(&self, cluster_id: Option<String>) -> Result<(), MonitorFault> {
-        let fault =
-            |why: String| MonitorFault { is_refusal: program::certificate_fault(&why).is_some(), why };
         let sent = self.get("/api/incidents").timeout(CHECK_LIMIT).send().await;
-        let answer = sent.map_err(|error| fault(program::error_chain(&error.without_url())))?;
+        let answer =
+            sent.map_err(|error| MonitorFault::from_error(program::error_chain(&error.without_url())))?;
         let status = answer.status();
         if !status.is_success() {
             return Err(MonitorFault {
@@ -68,14 +74,20 @@ impl Monitor {
             });
         }
         let read = client::body::json::<MonitorAnswer>(answer).await;
-        let answer = read.map_err(|_| fault("the answer is not a monitor's".into()))?;
+        let answer = read.map_err(|_| MonitorFault::from_error("the answer is not a monitor's".into()))?;
 
         // A monitor that reaches no node passes this check, because it reports that problem itself.
         if answer.sees_no_cluster() {
             return Ok(());
         }
+
+        // Check that the verdict is fresh, and about this cluster. The clusters are compared by id, not by address.
         let Some(id) = cluster_id else { return Ok(()) };
-        answer.verdict_on(&[id], &[]).map(drop).map_err(|why| fault(format!("that monitor {why}")))
+        let no_addresses: &[String] = &[];
+        match answer.verdict_on(&[id], no_addresses) {
+            Ok(_) => Ok(()),
+            Err(why) => Err(MonitorFault::from_error(format!("that monitor {why}"))),
+        }
     }
 
     /// Fetches the monitor's verdict. Returns `None` if no readable answer arrives in time.
@@ -87,32 +99,42 @@ impl Monitor {
 /// Makes the daemon observe more often whenever the monitor's count of problems changes. The monitor sees problems that
 /// no single node does, such as checksums that differ.
 pub async fn follow(monitor: Monitor, shared: Arc<Shared>) {
+    // The monitor sends the count as text for its pages, such as "(1)". An empty text means no problems.
     let mut last_problems = serde_json::Value::from("");
     loop {
-        if let Ok(mut stream) = monitor.get("/api/stream?page=plain").send().await {
-            let mut pending = Vec::new();
-            while pending.len() <= MAX_LINE_BYTES
-                && let Ok(Some(chunk)) = stream.chunk().await
-            {
-                pending.extend_from_slice(&chunk);
-
-                // A chunk may end in the middle of a line, which then waits for the next chunk.
-                let complete_bytes = pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-                let lines = pending[..complete_bytes].split(|byte| *byte == b'\n');
-                let rounds = lines.filter_map(|line| {
-                    serde_json::from_slice::<serde_json::Value>(line.strip_prefix(b"data:")?).ok()
-                });
-                for problems in rounds.filter_map(|round| round.get("problems").cloned()) {
-                    if problems != last_problems {
-                        last_problems = problems;
-                        shared.suspicion.notify_one();
-                    }
-                }
-                pending.drain(..complete_bytes);
-            }
+        if let Ok(stream) = monitor.get("/api/stream?page=plain").send().await {
+            read_stream(stream, &mut last_problems, &shared).await;
         }
         tokio::time::sleep(RECONNECT_DELAY).await;
     }
+}
+
+/// Reads the monitor's server-sent events, and signals the main loop whenever the count of problems changes. Returns when
+/// the stream ends or fails, or when a line is too long.
+async fn read_stream(mut stream: reqwest::Response, last_problems: &mut serde_json::Value, shared: &Shared) {
+    let mut pending = Vec::new();
+    while pending.len() <= MAX_LINE_BYTES
+        && let Ok(Some(chunk)) = stream.chunk().await
+    {
+        pending.extend_from_slice(&chunk);
+
+        // A chunk may end in the middle of a line, which then waits for the next chunk.
+        let complete_bytes = pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+        let lines = pending[..complete_bytes].split(|byte| *byte == b'\n');
+        for problems in lines.filter_map(problems_in) {
+            if problems != *last_problems {
+                *last_problems = problems;
+                shared.suspicion.notify_one();
+            }
+        }
+        pending.drain(..complete_bytes);
+    }
+}
+
+/// The count of problems in a line such as `data: {"problems": "(1)"}`. Returns `None` for any other line.
+fn problems_in(line: &[u8]) -> Option<serde_json::Value> {
+    let event: serde_json::Value = serde_json::from_slice(line.strip_prefix(b"data:")?).ok()?;
+    event.get("problems").cloned()
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ pub enum ProcessState {
     Paused { pid: i32 },
     /// The process is ready to run, but gets almost no CPU.
     Starved { pid: i32 },
-    /// Proven dead: its lock is free, its port refuses, and no process of it is alive.
+    /// Proven dead: the node's lock file is free, its port refuses connections, and none of its processes is alive.
     Dead {
         /// What proves it, and what is known of its end.
         proof: Vec<String>,
@@ -49,8 +49,8 @@ pub enum ProcessState {
 /// How the daemon's requests get to a node's process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Route {
-    /// The network does not explain the node's silence. Either the process listens at the node's address on this host,
-    /// or a check inside its container gets no answer either.
+    /// Nothing stands between the daemon and the process, so the network can't explain the node's silence. Either the
+    /// process listens at the node's address on this host, or a check inside its container gets no answer either.
     Direct,
     /// The process is on this host, but something else, such as a proxy, listens at the node's address.
     Proxied,
@@ -115,7 +115,8 @@ pub fn not_ready(report: &Report) -> Option<String> {
 /// What the daemon saw of the cluster in one round.
 #[derive(Debug, Clone)]
 pub struct Observation {
-    /// When the observation was complete, in Unix milliseconds on the daemon's steady clock.
+    /// When the observation was complete, in Unix milliseconds. It is read from the daemon's steady clock, which does not
+    /// jump when the host's clock is set.
     pub at_ms: u64,
     /// Every member and every configured node, by id.
     pub nodes: BTreeMap<String, NodeView>,
@@ -179,7 +180,8 @@ impl Observation {
         triage::evidence::cluster_view::highest_commit(self.reports().map(|(_, report)| report))
     }
 
-    /// The commit index of each cluster that a node names. After a restore, old nodes may still be running.
+    /// The commit index of each cluster, by the cluster's id. There may be several clusters, because the old nodes may
+    /// still be running after a restore.
     pub fn commit_indexes(&self) -> BTreeMap<String, u64> {
         let cluster_and_index = |report: &Report| {
             Some((report.status.cluster_id.clone()?, self.cluster.commit_index_for(report)))
@@ -222,8 +224,10 @@ impl Observation {
             .unwrap_or_else(|| self.nodes.keys().cloned().collect())
     }
 
-    /// The healthy nodes that vote and can write to disk. Each node's own role decides, and not the list of voters,
-    /// because a learner may have the id of the voter that it will replace.
+    /// The healthy nodes that vote and can write to disk.
+    ///
+    /// A learner may have the same id as the voter that it will replace, so the list of voters can't show who votes. Each
+    /// node's own role does.
     pub fn healthy_voters(&self) -> Vec<String> {
         let votes = |node: &String| self.report_of(node).is_some_and(|r| r.status.role != Role::Learner);
         let persists = |node: &String| {

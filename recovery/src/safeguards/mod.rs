@@ -3,8 +3,11 @@
 //!
 //! [`program::checks`] publishes the result of each check in the daemon's statement.
 //!
-//! Invariant: these checks run beside the loop, and only read what the loop has published. No repair waits for a check,
-//! or depends on its result.
+//! The *watchdog alert* is a Prometheus alert that always fires. As long as it keeps arriving at the daemon, the path from
+//! Prometheus through Alertmanager works.
+//!
+//! Invariant: these checks run beside the daemon's main loop, and only read what that loop has published. No repair waits
+//! for a check, or depends on its result.
 
 pub(crate) mod alertmanager_config;
 mod own_files;
@@ -13,7 +16,7 @@ mod restart;
 
 use crate::act::Actuators;
 use crate::config::{Config, LoadedConfig};
-use crate::observe::monitor::Monitor;
+use crate::observe::monitor::{Monitor, MonitorFault};
 use crate::status::Shared;
 use api::protection::{Answer, Safeguard};
 use listener::expiry::Authority;
@@ -28,8 +31,7 @@ use std::time::{Duration, Instant};
 /// How long the monitor may take to start after the daemon.
 const MONITOR_GRACE: Duration = Duration::from_secs(10);
 
-/// Tracks the arrivals of the watchdog alert, which always fires. An arrival counts only if Prometheus has evaluated
-/// the alert anew.
+/// Tracks the arrivals of the watchdog alert. An arrival counts only if Prometheus has evaluated the alert anew.
 pub(crate) static WATCHDOG: Calls = Calls::new(
     Safeguard::Alertmanager,
     // Prometheus renews an alert a little more than a minute after the last time.
@@ -39,8 +41,10 @@ pub(crate) static WATCHDOG: Calls = Calls::new(
      HoldfastWatchdog to every recovery daemon, as alerts/alertmanager.yml does.",
 );
 
-/// Whether Alertmanager has sent the same evaluation of the watchdog alert twice. It then sends often enough to pass on
-/// every new evaluation, so a missing one is a real failure.
+/// Whether Alertmanager has sent the same evaluation of the watchdog alert twice.
+///
+/// A repeat shows that Alertmanager sends more often than Prometheus evaluates. So every new evaluation should arrive, and
+/// a missing one is a real failure.
 pub(crate) static WATCHDOG_REPEATS: AtomicBool = AtomicBool::new(false);
 
 /// This daemon's name in a sentence.
@@ -73,7 +77,9 @@ pub(crate) fn start(
         reboot::publish(&who);
         let policy = shared.published.read().policy.clone();
         files::publish(&who, own_files.drift(policy.as_ref()));
-        ca_files.iter().flatten().filter_map(|file| Authority::last_in(file)).for_each(|it| it.publish());
+        for authority in ca_files.iter().flatten().filter_map(|file| Authority::last_in(file)) {
+            authority.publish();
+        }
         backup_timer::publish();
     });
 }
@@ -86,8 +92,11 @@ fn publish_call_checks(who: &str, is_cut_off: bool) {
         SCRAPES.excuse(now);
         WATCHDOG.excuse(now);
     }
+
     let token = "the token of the daemon's `webhook_token_file` (`token_file` if it has none)";
     let mut watchdog = WATCHDOG.check(who, Some(token), now);
+    // `Unknown` means that the alert is overdue, but has not arrived regularly enough for that to prove a failure. If
+    // Alertmanager has repeated itself, it does prove one.
     if watchdog.answer == Answer::Unknown && WATCHDOG_REPEATS.load(Ordering::Relaxed) {
         watchdog.answer = Answer::No;
     }
@@ -113,22 +122,32 @@ async fn watch_monitor(mut monitor: Monitor, config: Config, shared: Arc<Shared>
         }
 
         let cluster_id = shared.published.read().cluster_id.clone();
-        let check = |answer, evidence: String| Safeguard::Monitor.check(&who, answer, evidence);
         match monitor.check_usable(cluster_id).await {
             Ok(()) => {
                 has_answered = true;
-                checks::publish(check(Answer::Yes, format!("{who} reaches the monitor")), None);
+                let passed =
+                    Safeguard::Monitor.check(&who, Answer::Yes, format!("{who} reaches the monitor"));
+                checks::publish(passed, None);
             }
             Err(fault) => {
+                // The monitor is not to blame if it may still be starting, or if this host may be cut off.
                 let is_excused = began.elapsed() < MONITOR_GRACE || shared.published.read().may_be_cut_off();
                 let answer = if is_excused { Answer::Unknown } else { Answer::No };
-                let failed = check(answer, format!("{who} can't use its `monitor_url`: {}", fault.why)).remedy(
+                let evidence = format!("{who} can't use its `monitor_url`: {}", fault.why);
+                let failed = Safeguard::Monitor.check(&who, answer, evidence).remedy(
                     "Start the monitor, or correct `monitor_url`, `monitor_token_file` and `monitor_ca_path` in the daemon's config.",
                 );
-                let is_gone = has_answered && !fault.is_refusal;
-                checks::publish(failed, if is_gone { Reason::MonitorGone } else { Reason::MonitoringBroken });
+                checks::publish(failed, reason_for(&fault, has_answered));
             }
         }
         tokio::time::sleep(checks::INTERVAL).await;
     }
+}
+
+/// The condition to raise for a monitor that can't be used.
+///
+/// If the monitor has answered before and does not refuse the daemon, it has gone away, and another alert reports that.
+/// Otherwise the daemon's config is probably wrong, which an operator must correct.
+fn reason_for(fault: &MonitorFault, has_answered: bool) -> Reason {
+    if has_answered && !fault.is_refusal { Reason::MonitorGone } else { Reason::MonitoringBroken }
 }

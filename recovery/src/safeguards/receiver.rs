@@ -1,5 +1,9 @@
 //! Whether one receiver would get an alert: how the last delivery ended, and whether it can be reached now.
 //!
+//! A *receiver* is a webhook or an Alertmanager. A *delivery* sends it a real message, and a *probe* tests it without
+//! alerting anybody. The daemon publishes the results of both as one *check*. A failed check also raises a *condition*,
+//! which observers show as an incident.
+//!
 //! Invariant: the check shows a failed delivery until a delivery from this daemon succeeds. That holds across restarts,
 //! and even if another daemon has delivered the alert.
 
@@ -34,7 +38,7 @@ const REMEDY: &str = "Check that the daemon's host can reach that receiver, and 
 struct Delivery {
     at: Timestamp,
     failure: Option<Failure>,
-    /// The fingerprint of the address and token that it used.
+    /// The fingerprint of the address and token that the delivery used.
     settings: u64,
 }
 
@@ -46,7 +50,7 @@ struct Failure {
     is_refusal: bool,
 }
 
-/// How the last delivery and the last probe ended. A *probe* tests the receiver without alerting anybody.
+/// How the last delivery and the last probe ended.
 #[derive(Default)]
 struct LastResults {
     delivery: Option<Delivery>,
@@ -81,7 +85,7 @@ impl Endpoint {
 
     /// Delivers a message, and remembers how that ended.
     pub(crate) async fn send(&self, body: &serde_json::Value) -> Result<(), String> {
-        let settings = self.settings();
+        let settings = self.settings_fingerprint();
         let sent = self.post(body).await;
 
         let mut results = self.results.lock();
@@ -95,7 +99,7 @@ impl Endpoint {
         sent.map_err(|failure| failure.why)
     }
 
-    /// Delivers a notification to a webhook that expects Alertmanager's.
+    /// Delivers a notification to a webhook that expects Alertmanager's format.
     pub(crate) async fn notify(
         &self,
         notification: &Notification,
@@ -129,10 +133,11 @@ impl Endpoint {
     }
 
     /// The fingerprint of the address and token that are in use.
-    fn settings(&self) -> u64 {
+    fn settings_fingerprint(&self) -> u64 {
         fingerprint((self.url.as_str(), self.access.token()))
     }
 
+    /// A failure whose text also names the HTTP proxy, if one is in use.
     fn failure(&self, why: String, is_refusal: bool) -> Failure {
         Failure { why: why + &client::http::proxy_note(self.url.as_str()), is_refusal }
     }
@@ -161,7 +166,7 @@ impl Endpoint {
         client::body::text(answer.error_for_status().ok()?, client::body::MAX_BYTES).await.ok()
     }
 
-    /// Alertmanager's receivers that notify nobody; none if it does not show its config.
+    /// The names of the receivers in Alertmanager's own config that notify nobody. `None` if it does not show its config.
     pub(crate) async fn empty_receivers(&self) -> Option<Vec<String>> {
         let status: serde_json::Value = serde_json::from_str(&self.get("status").await?).ok()?;
         status["config"]["original"].as_str().map(alertmanager_config::empty_receivers)
@@ -203,13 +208,7 @@ impl Endpoint {
                 let delivery = self.publish_check(&shared);
                 if delivery != saved {
                     saved = delivery;
-                    let file = file.clone();
-                    let json = serde_json::to_vec(&saved).unwrap_or_default();
-                    if let Ok(Err(error)) =
-                        tokio::task::spawn_blocking(move || program::durable::replace(&file, &json)).await
-                    {
-                        program::passing!(warn, %error, "the last delivery was not saved: a restart forgets it");
-                    }
+                    save_delivery(file.clone(), &saved).await;
                 }
                 tokio::time::sleep(TICK).await;
             }
@@ -235,15 +234,27 @@ impl Endpoint {
                 self.publish_empty_receivers().await;
             }
             pause = if probe.is_ok() { PROBE_INTERVAL } else { checks::INTERVAL };
-
-            let is_excused = probe.is_err() && shared.published.read().may_be_cut_off();
-            // A probe of Alertmanager is a real delivery, so its success clears an earlier failure. It does not while a
-            // message is still being retried, because Alertmanager may keep refusing that message.
-            let clears_failure = probe.is_ok() && !self.is_webhook && !self.is_retried(shared);
-            let mut results = self.results.lock();
-            results.delivery.take_if(|last| clears_failure && last.failure.is_some());
-            results.probe = (!is_excused).then_some(probe);
+            self.record_probe(probe, shared);
         }
+    }
+
+    /// Remembers how a probe has ended.
+    fn record_probe(&self, probe: Result<(), String>, shared: &Shared) {
+        // While this host may be cut off, a failed probe says nothing about the receiver.
+        if probe.is_err() && shared.published.read().may_be_cut_off() {
+            self.results.lock().probe = None;
+            return;
+        }
+
+        // A probe of Alertmanager uses the same request as a delivery, so its success clears a failed delivery. The
+        // exception is a message that is still being retried, because Alertmanager may keep refusing just that message.
+        let clears_failure = probe.is_ok() && !self.is_webhook && !self.is_retried(shared);
+
+        let mut results = self.results.lock();
+        if clears_failure && results.delivery.as_ref().is_some_and(|last| last.failure.is_some()) {
+            results.delivery = None;
+        }
+        results.probe = Some(probe);
     }
 
     /// Whether a message to this receiver has failed, and is still being retried.
@@ -253,7 +264,7 @@ impl Endpoint {
 
     /// Publishes the receiver's check, and returns the last delivery.
     fn publish_check(&self, shared: &Shared) -> Option<Delivery> {
-        let settings = self.settings();
+        let settings = self.settings_fingerprint();
         let is_retried = self.is_retried(shared);
 
         let mut results = self.results.lock();
@@ -262,8 +273,10 @@ impl Endpoint {
             results.broken_at = Some(Instant::now());
         }
 
-        let is_early = is_retried && results.failing_since.is_some_and(|at| at.elapsed() < FIRST_RETRIES);
-        checks::publish(check, if is_early { None } else { reason });
+        // Raise no condition yet if one of the first retries may still succeed.
+        let has_just_failed =
+            is_retried && results.failing_since.is_some_and(|at| at.elapsed() < FIRST_RETRIES);
+        checks::publish(check, if has_just_failed { None } else { reason });
         results.delivery.clone()
     }
 
@@ -286,9 +299,13 @@ impl Endpoint {
         {
             return failed(unusable(&failure.why), Reason::AlertsUndelivered);
         }
+
+        // No alert is known to be stuck, but the receiver can't be reached now.
         if let Some(Err(why)) = &results.probe {
             return failed(unusable(why), Reason::MonitoringBroken);
         }
+
+        // The last delivery failed, but the cause may have passed. This condition does not ask for an operator.
         if let Some(Failure { why, .. }) = failure {
             return failed(
                 format!("the last alert from {who} did not reach the {name}: {why}"),
@@ -308,5 +325,14 @@ impl Endpoint {
             check(Answer::Yes, format!("the {name} takes alerts"))
         };
         (without_failure, None)
+    }
+}
+
+/// Saves the last delivery, so that a restarted daemon still knows of a failure.
+async fn save_delivery(file: PathBuf, delivery: &Option<Delivery>) {
+    let json = serde_json::to_vec(delivery).unwrap_or_default();
+    let written = tokio::task::spawn_blocking(move || program::durable::replace(&file, &json)).await;
+    if let Ok(Err(error)) = written {
+        program::passing!(warn, %error, "the last delivery was not saved: a restart forgets it");
     }
 }

@@ -27,8 +27,7 @@ struct KnownDaemon {
     /// Its host and address at its last check-in.
     name: String,
     checked_in_at: Instant,
-    /// The members whose process it can start. None if it has never reported them, as a daemon of an older version
-    /// doesn't.
+    /// The members whose process it can start. `None` if it has never reported them; older versions do not.
     guards: Option<Vec<String>>,
 }
 
