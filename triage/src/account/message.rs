@@ -10,8 +10,8 @@
 //! Details   https://ops.example:8090/incidents/…
 //! ```
 //!
-//! A message holds other people's text. Each output, such as a chat or a terminal, escapes that text in its own way,
-//! with [`Message::lines`].
+//! A message quotes text that can't be trusted, such as a program's last log line. Each output, such as a chat or a
+//! terminal, escapes that text in its own way, with [`Message::lines`].
 
 use super::words::time_of_day;
 use super::{Account, RepairProgress};
@@ -79,7 +79,7 @@ pub enum Label {
     DoThis,
     /// The next step of an incident that needs no operator yet.
     IfNeeded,
-    /// Links that the installation has configured. They are the only lines that hold nobody else's text.
+    /// Links from the installation's config. They quote no untrusted text, and are the only lines that are not escaped.
     Details,
 }
 

@@ -107,7 +107,7 @@ pub(crate) struct Situation<'a> {
     /// Whether this incident is the reason that no task is accepted.
     pub(crate) stops_service: bool,
     pub(crate) needs_operator: bool,
-    /// Whether no step of a recovery daemon could end it.
+    /// Whether only an operator can end the incident, whatever the recovery daemons say.
     pub(crate) is_beyond_daemons: bool,
     /// What each recovery daemon reports about its repair of the incident.
     pub(crate) repairs: &'a [&'a api::repair::Repair],

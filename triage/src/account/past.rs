@@ -1,4 +1,4 @@
-//! The wording of the causes that are found by comparing with the past.
+//! The wording of the causes that show only over time, such as repeated crashes or a queue that has grown.
 
 use super::{Command, NextStep, Wording};
 use crate::detectors::finding::Finding;
@@ -57,8 +57,8 @@ fn crashing_workers(view: &ClusterView) -> Wording {
     ids.sort();
     let title = fill("[Worker|Workers] NAMES [keeps|keep] crashing", "NAMES", &ids, "");
 
-    // The view has only the number of workers in each state, not their ids. So say "every worker" if at least that many
-    // workers crash.
+    // The view has only the number of workers in each state, not their ids. So every worker counts as affected if as many
+    // workers crash as the cluster has.
     let worker_count =
         view.workers(&[WorkerState::Active, WorkerState::Busy, WorkerState::Lost, WorkerState::Held]);
     let impact = if worker_count > 0 && ids.len() as u64 >= worker_count {

@@ -1,4 +1,7 @@
 //! What automatic repair does about an incident, or why it does nothing.
+//!
+//! The input is a daemon's *report*, an [`api::repair::Repair`]. The output is the account's own [`Repair`], which has
+//! the text for people.
 
 use super::{Repair, RepairProgress, Situation};
 use crate::detectors::finding::{FaultKind, Severity};

@@ -8,8 +8,9 @@ use api::installation::Installation;
 use program::headline::{fill, in_words};
 use program::shell_word;
 
-/// The package's systemd units. The daemon is assumed to run as `DAEMON_UNIT` only if its node runs in the package's unit.
+/// The package runs each node in a systemd unit whose name has this prefix.
 const NODE_UNIT_PREFIX: &str = "holdfast-coordinator@";
+/// The package's unit for the recovery daemon. A daemon is assumed to use it only if its node uses the package's unit too.
 const DAEMON_UNIT: &str = "holdfast-recovery";
 
 /// How to start these nodes; `None` if it is not known how they are installed.
@@ -103,7 +104,7 @@ fn installation<'a>(name: &str, view: &'a ClusterView) -> Option<&'a Installatio
     let mut peers = view.installations.values();
     let first = peers.next()?;
 
-    // Do not conclude from a single peer's systemd unit, because the unit may be named after that peer.
+    // A systemd unit may be named after its node. So one peer's unit is not enough: two must have the same name.
     let is_convincing = view.installations.len() > 1 || !matches!(first, Installation::Systemd { .. });
     (is_convincing && peers.all(|other| other == first)).then_some(first)
 }

@@ -30,7 +30,7 @@ pub(crate) fn of_condition(finding: &Finding) -> Option<String> {
     let reason = finding.condition_reason()?;
     let stated = finding.condition.as_ref();
 
-    // If the observer took the finding over from the monitor, it knows only the reason and the nodes.
+    // A finding that was adopted from the monitor has no `condition`. Its nodes then stand in for the programs.
     let programs = stated.map_or_else(|| finding.nodes.clone(), StatedCondition::programs);
 
     // The reason of a worker's condition has a prefix, so that it joins no other program's incident.

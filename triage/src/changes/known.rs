@@ -1,7 +1,13 @@
 //! PURE. The changes that an observer has heard of, each once, and dated by its own clock.
 //!
-//! Every node reports a change to the cluster, and a node and its recovery daemon both report a change on their host.
-//! Their clocks may be hours apart, so only the reported ages count.
+//! A *change* is something that was installed, edited or ordered, such as a new config. A *reporter* is a program that
+//! tells of one. One change often has several reporters: every node reports a change to the cluster, and a node and its
+//! recovery daemon both report a change on their host.
+//!
+//! The reporters' clocks may be hours apart. So a change has two dates:
+//!
+//! - The *reported date* is by the reporter's clock. It is the same in every report, so it identifies a repeat.
+//! - The *observed date* is the observer's present time minus the change's age. It can be compared between reporters.
 //!
 //! Invariant: a change stays known when the program that reported it falls silent.
 
@@ -15,10 +21,10 @@ const REMEMBERED_FOR: SignedDuration = SignedDuration::from_hours(24);
 /// The most changes that are remembered.
 const MAX_KNOWN: usize = 512;
 /// The most reporters that are remembered for one change.
-const MAX_ORIGINS: usize = 32;
+const MAX_REPORTERS: usize = 32;
 /// If two programs report equal changes whose dates are this close, the two count as one change.
 pub const SAME_WITHIN: SignedDuration = SignedDuration::from_secs(15);
-/// A reporter's own date is kept if it is this close to the observer's, so that all observers show the same time.
+/// The reported date is kept if it is this close to the observed one, so that all observers show the same time.
 const CLOCKS_AGREE_WITHIN: SignedDuration = SignedDuration::from_secs(3);
 
 /// The changes that one program has reported.
@@ -35,9 +41,15 @@ pub struct ChangeReport<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct KnownChange {
     change: Change,
-    /// Each program that has reported the change, with the date by that program's clock. The first program's report
-    /// determines `change.at`.
-    origins: Vec<(String, Timestamp)>,
+    /// The programs that have reported the change. The first one's report determines `change.at`.
+    reporters: Vec<Reporter>,
+}
+
+/// A program that has reported a change, with the change's date by that program's clock.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Reporter {
+    name: String,
+    reported_at: Timestamp,
 }
 
 /// The known changes. Cheap to clone.
@@ -72,10 +84,12 @@ impl KnownChanges {
             let age_ms = i64::try_from(reported.age_ms.saturating_add(report.age_ms)).unwrap_or(i64::MAX);
             let age = SignedDuration::from_millis(age_ms);
             if age < REMEMBERED_FOR {
-                self.add_change(report.from, reported.change.bounded(), at.checked_sub(age).unwrap_or(at));
+                let observed_at = at.checked_sub(age).unwrap_or(at);
+                self.add_change(report.from, reported.change.bounded(), observed_at);
             }
         }
 
+        // `make_mut` may copy the whole list, so call it only if there is something to forget.
         let is_recent = |known: &KnownChange| at.duration_since(known.change.at) < REMEMBERED_FOR;
         if self.0.len() > MAX_KNOWN || !self.0.iter().all(is_recent) {
             let all = Arc::make_mut(&mut self.0);
@@ -84,42 +98,69 @@ impl KnownChanges {
         }
     }
 
-    /// Adds a change, unless it is known. `happened_at` is by the observer's clock, and `change.at` by the reporter's.
-    fn add_change(&mut self, from: &str, mut change: Change, happened_at: Timestamp) {
-        let origin = (from.to_owned(), change.at);
-        let distance = |at: Timestamp| at.duration_since(happened_at).abs();
+    /// Adds a change, unless it is known. `change.at` is the reported date.
+    fn add_change(&mut self, from: &str, mut change: Change, observed_at: Timestamp) {
+        let reporter = Reporter { name: from.to_owned(), reported_at: change.at };
 
-        let is_repeated =
-            |known: &KnownChange| known.change.says_the_same_as(&change) && known.origins.contains(&origin);
-        if let Some(index) = self.0.iter().position(is_repeated) {
-            // Keep the date, unless the first reporter now implies a clearly different one. That happens when the
-            // observer's own clock has been set.
-            let known = &self.0[index];
-            if known.origins[0] == origin && distance(known.change.at) > SAME_WITHIN {
-                let all = Arc::make_mut(&mut self.0);
-                all[index].change.at = happened_at;
-                all.sort_by_key(|known| known.change.at);
+        if let Some(index) = self.find_repeat(&change, &reporter) {
+            self.correct_date(index, &reporter, observed_at);
+            return;
+        }
+
+        if let Some(index) = self.find_from_other_reporters(&change, from, observed_at) {
+            if self.0[index].reporters.len() < MAX_REPORTERS {
+                Arc::make_mut(&mut self.0)[index].reporters.push(reporter);
             }
             return;
         }
 
-        // Two programs may report one change, but what one program reports under two dates has happened twice.
-        let is_known_from_another = |known: &KnownChange| {
-            known.change.says_the_same_as(&change)
-                && distance(known.change.at) <= SAME_WITHIN
-                && known.origins.iter().all(|(reporter, _)| reporter != from)
-        };
-        if let Some(index) = self.0.iter().position(is_known_from_another) {
-            if self.0[index].origins.len() < MAX_ORIGINS {
-                Arc::make_mut(&mut self.0)[index].origins.push(origin);
-            }
-            return;
-        }
-
-        if distance(change.at) > CLOCKS_AGREE_WITHIN {
-            change.at = happened_at;
+        // The change is new.
+        if distance(change.at, observed_at) > CLOCKS_AGREE_WITHIN {
+            change.at = observed_at;
         }
         let index = self.0.partition_point(|known| known.change.at <= change.at);
-        Arc::make_mut(&mut self.0).insert(index, KnownChange { change, origins: vec![origin] });
+        Arc::make_mut(&mut self.0).insert(index, KnownChange { change, reporters: vec![reporter] });
     }
+
+    /// The index of the change, if the same program has already reported it under the same date.
+    fn find_repeat(&self, change: &Change, reporter: &Reporter) -> Option<usize> {
+        self.0
+            .iter()
+            .position(|known| known.change.says_the_same_as(change) && known.reporters.contains(reporter))
+    }
+
+    /// The index of an equal change that only other programs have reported, for about the same time.
+    ///
+    /// A change that `from` has reported before does not count. If one program reports a change under two dates, the
+    /// change has happened twice.
+    fn find_from_other_reporters(
+        &self,
+        change: &Change,
+        from: &str,
+        observed_at: Timestamp,
+    ) -> Option<usize> {
+        self.0.iter().position(|known| {
+            known.change.says_the_same_as(change)
+                && distance(known.change.at, observed_at) <= SAME_WITHIN
+                && known.reporters.iter().all(|reporter| reporter.name != from)
+        })
+    }
+
+    /// Moves a known change to `observed_at`, if a repeat from its first reporter gives a clearly different date.
+    ///
+    /// Every repeat normally gives about the same observed date. A different one means that the observer's own clock has
+    /// been set, so that the stored date no longer fits that clock.
+    fn correct_date(&mut self, index: usize, reporter: &Reporter, observed_at: Timestamp) {
+        let known = &self.0[index];
+        if known.reporters[0] == *reporter && distance(known.change.at, observed_at) > SAME_WITHIN {
+            let all = Arc::make_mut(&mut self.0);
+            all[index].change.at = observed_at;
+            all.sort_by_key(|known| known.change.at);
+        }
+    }
+}
+
+/// How far two dates are apart.
+fn distance(a: Timestamp, b: Timestamp) -> SignedDuration {
+    a.duration_since(b).abs()
 }

@@ -1,4 +1,4 @@
-//! Access: the members don't let the same callers in, so the cluster is as open as its most open node.
+//! Access: the members don't accept the same callers. A caller whom one member refuses can then get in through another.
 //!
 //! Members with different access settings keep working together; otherwise authentication could not be turned on one node
 //! at a time. Even an observer without a valid token can see a difference: some members refuse it, and another answers.
@@ -10,7 +10,7 @@ use crate::evidence::cluster_view::{ClusterView, NodeView};
 use crate::evidence::difference::{Difference, difference};
 use api::access::TokenRefusal;
 
-/// For this long after a member's restart, a difference in users may be a rolling restart in progress.
+/// For this long after a member's restart, a difference in `auth_users` may be a rolling restart in progress.
 const USERS_ROLL_OUT_SECONDS: f64 = 90.0;
 
 /// One finding for the members that require no token, and one for those that differ otherwise.
@@ -21,30 +21,39 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
         held.at_least(limits.confirmations, 0.0).then(|| Finding::new(cause, severity, held, nodes, evidence))
     };
 
-    let open = confirmed(Cause::AuthenticationOff, Severity::Critical, open_members);
+    let mut findings = Vec::new();
+    findings.extend(confirmed(Cause::AuthenticationOff, Severity::Critical, members_without_authentication));
+
     let severity = if is_rolling_out_users(now) { Severity::Info } else { Severity::Critical };
-    open.into_iter().chain(confirmed(Cause::AccessDiffers, severity, differing_settings)).collect()
+    findings.extend(confirmed(Cause::AccessDiffers, severity, differing_settings));
+    findings
 }
 
-/// Whether only the users differ, and a member has just restarted. Adding a user is routine, and takes a rolling restart.
+/// Whether a member has just restarted, and no setting but `auth_users` differs. Adding a user is routine, and takes a
+/// rolling restart.
 fn is_rolling_out_users(view: &ClusterView) -> bool {
     let mut reports = members(view).filter_map(|node| node.report.as_ref());
     let has_just_restarted = reports.any(|report| report.status.uptime_seconds < USERS_ROLL_OUT_SECONDS);
 
-    has_just_restarted && difference(all_settings(view).filter(|(_, key, _)| *key != "auth_users")).is_none()
+    let other_settings = all_settings(view).filter(|(_, key, _)| *key != "auth_users");
+    has_just_restarted && difference(other_settings).is_none()
 }
 
 /// The watched nodes that are members, sorted by name. Empty if several clusters answer, because those need not agree.
 fn members(view: &ClusterView) -> impl Iterator<Item = &NodeView> {
-    let is_listed = move |node: &&NodeView| {
-        let mut listed = view
-            .reporting()
-            .flat_map(|(_, report)| report.status.voters.iter().chain(&report.status.learners));
-        view.cluster_ids.len() <= 1 && listed.any(|id| id == node.name())
-    };
-    let mut members = Vec::from_iter(view.nodes.iter().filter(is_listed));
+    let mut members: Vec<&NodeView> = Vec::new();
+    if view.cluster_ids.len() <= 1 {
+        members.extend(view.nodes.iter().filter(|node| is_member(view, node.name())));
+    }
     members.sort_by_key(|node| node.name());
     members.into_iter()
+}
+
+/// Whether any report lists the node as a voter or a learner.
+fn is_member(view: &ClusterView, name: &str) -> bool {
+    let mut listed =
+        view.reporting().flat_map(|(_, report)| report.status.voters.iter().chain(&report.status.learners));
+    listed.any(|id| id == name)
 }
 
 fn token_refusal(node: &NodeView) -> Option<TokenRefusal> {
@@ -54,7 +63,8 @@ fn token_refusal(node: &NodeView) -> Option<TokenRefusal> {
     }
 }
 
-/// Whether the node requires a token. It does if it says so, or if it has refused this observer's token.
+/// Whether the node requires a token, or `None` if that is unknown. A node that has refused this observer's token gives
+/// no report, but evidently requires one.
 fn requires_token(node: &NodeView) -> Option<bool> {
     match &node.access {
         Some(rules) => Some(rules.requires_token),
@@ -63,31 +73,45 @@ fn requires_token(node: &NodeView) -> Option<bool> {
 }
 
 /// The members that require no token, if other members do require one.
-fn open_members(view: &ClusterView) -> Option<Difference> {
-    let members_where_required = |requires| {
-        let nodes = members(view).filter(|node| requires_token(node) == Some(requires));
-        Some(Vec::from_iter(nodes.map(|node| node.name().to_owned()))).filter(|names| !names.is_empty())
-    };
-    let closed = members_where_required(true)?;
-    let open = members_where_required(false)?;
-    let evidence = format!("a token is required on {}, but not on {}", closed.join(", "), open.join(", "));
-    Some((open, vec![evidence]))
+fn members_without_authentication(view: &ClusterView) -> Option<Difference> {
+    let mut with_token: Vec<String> = Vec::new();
+    let mut without_token: Vec<String> = Vec::new();
+    for node in members(view) {
+        match requires_token(node) {
+            Some(true) => with_token.push(node.name().to_owned()),
+            Some(false) => without_token.push(node.name().to_owned()),
+            None => {}
+        }
+    }
+    if with_token.is_empty() || without_token.is_empty() {
+        return None;
+    }
+
+    let evidence =
+        format!("a token is required on {}, but not on {}", with_token.join(", "), without_token.join(", "));
+    Some((without_token, vec![evidence]))
 }
 
-/// What is known of a node's settings, by config key.
+/// What is known of a node's settings, as pairs of config key and value.
 fn settings(node: &NodeView) -> impl Iterator<Item = (&str, &str)> {
-    let secret = match &node.access {
-        Some(rules) => rules.requires_token.then_some("the one that signed this program's token"),
-        // A node that rejects our token's signature has another JWT secret. Count that only if its peers hear the node:
-        // if they don't, the cluster secret differs, which has its own cause.
-        None => {
-            (node.is_heard && token_refusal(node) == Some(TokenRefusal::Signature)).then_some("another one")
-        }
-    };
-    let described = node.access.iter().flat_map(|rules| &rules.settings);
-    described
-        .map(|(key, value)| (key.as_str(), value.as_str()))
-        .chain(secret.map(|secret| ("jwt_secret", secret)))
+    let reported = node.access.iter().flat_map(|rules| &rules.settings);
+    let secret = describe_jwt_secret(node).map(|secret| ("jwt_secret", secret));
+    reported.map(|(key, value)| (key.as_str(), value.as_str())).chain(secret)
+}
+
+/// A text that stands in for the node's `jwt_secret` when the settings are compared.
+///
+/// No node reports its secret. But the way in which it treats this observer's token shows whether its secret is the one
+/// that signed the token.
+fn describe_jwt_secret(node: &NodeView) -> Option<&'static str> {
+    if let Some(rules) = &node.access {
+        return rules.requires_token.then_some("the one that signed this program's token");
+    }
+
+    // A node that rejects the token's signature has another secret. Count that only if its peers hear the node. If they
+    // don't, the cluster secret differs, which has its own cause.
+    let has_other_secret = node.is_heard && token_refusal(node) == Some(TokenRefusal::Signature);
+    has_other_secret.then_some("another one")
 }
 
 /// Rows of node, key and value.

@@ -1,4 +1,4 @@
-//! Clock offset: a node's wall clock is away from those of most others.
+//! Clock offset: a node's wall clock differs from those of most others.
 //!
 //! Replication does not depend on the wall clock, so no repair follows from this. It makes the times in logs and on
 //! pages wrong, and a host whose clock is far off rejects valid certificates. Each node measures the offsets
@@ -16,8 +16,35 @@ use std::collections::BTreeMap;
 /// The most pairs that the evidence lists.
 const MAX_LINES: usize = 8;
 
-/// Two nodes, and by how many milliseconds the clock of the second is ahead.
-type Pair<'a> = ((&'a str, &'a str), i64);
+/// A link that is slow in only one direction looks like a clock offset of up to half its round trip. This is that half,
+/// with a margin.
+const RTT_SHARE_MISTAKEN_FOR_OFFSET: f64 = 0.6;
+
+/// Two nodes, and the difference between their clocks.
+#[derive(Clone, Copy)]
+struct Pair<'a> {
+    a: &'a str,
+    b: &'a str,
+    /// By how much the clock of `b` is ahead of that of `a`. Negative if it is behind.
+    offset_ms: i64,
+}
+
+impl Pair<'_> {
+    fn includes(&self, node: &str) -> bool {
+        self.a == node || self.b == node
+    }
+
+    /// By how much the clock of `node` is ahead of the other one. `None` if the node is not in this pair.
+    fn ahead_ms(&self, node: &str) -> Option<i64> {
+        if self.b == node {
+            Some(self.offset_ms)
+        } else if self.a == node {
+            Some(self.offset_ms.saturating_neg())
+        } else {
+            None
+        }
+    }
+}
 
 /// The offset of each pair of nodes. If both nodes have measured it, the larger measurement counts.
 fn pairs<'a>(view: &'a ClusterView) -> Vec<Pair<'a>> {
@@ -36,11 +63,10 @@ fn pairs<'a>(view: &'a ClusterView) -> Vec<Pair<'a>> {
         for peer in report.status.peers.iter().filter(|peer| peer.reachable) {
             let Some(offset_ms) = peer.clock_offset_ms else { continue };
 
-            // Ignore an offset that the link's delay could explain: a link that is slow in one direction looks like an
-            // offset of up to half its round trip.
+            // Ignore an offset that the link's delay could explain.
             let link = node.witness.as_ref().and_then(|witness| witness.links.get(&peer.node_id));
             let rtt_ms = link.and_then(|link| link.shortest_rtt_ms);
-            if rtt_ms.is_some_and(|ms| ms * 0.6 > offset_ms.unsigned_abs() as f64) {
+            if rtt_ms.is_some_and(|ms| ms * RTT_SHARE_MISTAKEN_FOR_OFFSET > offset_ms.unsigned_abs() as f64) {
                 continue;
             }
 
@@ -59,57 +85,69 @@ fn pairs<'a>(view: &'a ClusterView) -> Vec<Pair<'a>> {
             }
         }
     }
-    found.into_iter().collect()
+    found.into_iter().map(|((a, b), offset_ms)| Pair { a, b, offset_ms }).collect()
 }
 
 /// The pairs of nodes whose clocks differ by more than `limit_ms`.
 fn pairs_beyond(view: &ClusterView, limit_ms: u64) -> Vec<Pair<'_>> {
     let mut found = pairs(view);
-    found.retain(|(_, offset_ms)| offset_ms.unsigned_abs() > limit_ms);
+    found.retain(|pair| pair.offset_ms.unsigned_abs() > limit_ms);
     found
 }
 
 /// One finding for all clocks that are off.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
-    // If no node's certificate is valid yet, either the observer's clock or the issuer's is wrong.
-    let postdated = window.held(now, ClusterView::are_all_certificates_postdated);
-    if postdated.at_least(limits.confirmations, 0.0) {
-        let time = now.at.strftime("%Y-%m-%d %H:%M UTC");
-        let evidence = vec![
-            format!(
-                "by the clock of the host that reports this, it is {time}, and no node's certificate is valid yet"
-            ),
-            "if that time is right, the certificates were issued by a wrong clock and have to be renewed"
-                .to_owned(),
-        ];
-        return vec![Finding::new(Cause::ClockOffset, Severity::Warning, postdated, Vec::new(), evidence)];
+    let finding =
+        postdated_certificates(now, window, limits).or_else(|| differing_clocks(now, window, limits));
+    Vec::from_iter(finding)
+}
+
+/// Finds that no node's certificate is valid yet. Either the observer's clock or the issuer's is then wrong.
+fn postdated_certificates(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
+    let held = window.held(now, ClusterView::are_all_certificates_postdated);
+    if !held.at_least(limits.confirmations, 0.0) {
+        return None;
     }
 
+    let time = now.at.strftime("%Y-%m-%d %H:%M UTC");
+    let evidence = vec![
+        format!(
+            "by the clock of the host that reports this, it is {time}, and no node's certificate is valid yet"
+        ),
+        "if that time is right, the certificates were issued by a wrong clock and have to be renewed"
+            .to_owned(),
+    ];
+    Some(Finding::new(Cause::ClockOffset, Severity::Warning, held, Vec::new(), evidence))
+}
+
+/// Finds nodes whose clocks differ from each other.
+fn differing_clocks(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let held = window.streak_with_hysteresis(
         now,
         limits.confirmations,
         0.0,
         |view| !pairs_beyond(view, limits.clock_offset_ms).is_empty(),
         |view| !pairs_beyond(view, limits.clock_offset_low_ms).is_empty(),
-    );
-    let Some(held) = held else { return Vec::new() };
+    )?;
 
     let differing = pairs_beyond(now, limits.clock_offset_low_ms);
     let evidence = differing.iter().take(MAX_LINES).map(|pair| describe(pair, limits)).collect();
 
-    // Take the blamed nodes from the newest round of the streak whose answer still fits the present pairs. The present
-    // round alone may blame nobody, because a link that has broken since hides one of the pairs.
-    let is_in_every_pair = |name: &String| differing.iter().all(|((a, b), _)| a == name || b == name);
+    // The present round alone may blame nobody. For example, x differs from y and z, but the link between x and z has
+    // broken, so only one pair is left. So go back through the streak to the newest round that blames a node. That node
+    // must still be in every pair that differs now.
+    let is_in_every_pair = |name: &String| differing.iter().all(|pair| pair.includes(name));
     let nodes = window
         .recent(now, held.seconds)
-        .map(|then| nodes_to_blame(then, &pairs_beyond(then, limits.clock_offset_low_ms), limits))
+        .map(|then| nodes_to_blame(then, limits))
         .find(|nodes| !nodes.is_empty() && nodes.iter().all(is_in_every_pair));
-    vec![Finding::new(Cause::ClockOffset, Severity::Warning, held, nodes.unwrap_or_default(), evidence)]
+    Some(Finding::new(Cause::ClockOffset, Severity::Warning, held, nodes.unwrap_or_default(), evidence))
 }
 
 /// The line of evidence for one pair.
-fn describe(((a, b), offset_ms): &Pair<'_>, limits: &Limits) -> String {
-    let direction = if *offset_ms > 0 { "ahead of" } else { "behind" };
+fn describe(pair: &Pair<'_>, limits: &Limits) -> String {
+    let Pair { a, b, offset_ms } = *pair;
+    let direction = if offset_ms > 0 { "ahead of" } else { "behind" };
     format!(
         "the clock of {b} is {} {direction} that of {a} (the limit is {})",
         duration(offset_ms.unsigned_abs()),
@@ -119,35 +157,43 @@ fn describe(((a, b), offset_ms): &Pair<'_>, limits: &Limits) -> String {
 
 /// By how much a node's clock is ahead of the nearest other one; negative if it is behind.
 pub(crate) fn ahead_of_others_ms(view: &ClusterView, node: &str) -> Option<i64> {
-    let of_node = |((a, b), offset_ms): Pair<'_>| {
-        if b == node { Some(offset_ms) } else { (a == node).then(|| offset_ms.saturating_neg()) }
-    };
-    pairs(view).into_iter().filter_map(of_node).min_by_key(|offset_ms| offset_ms.unsigned_abs())
+    pairs(view).into_iter().filter_map(|pair| pair.ahead_ms(node)).min_by_key(|ms| ms.unsigned_abs())
 }
 
 /// The largest difference between two nodes' clocks.
 pub(crate) fn widest_ms(view: &ClusterView) -> Option<u64> {
-    pairs(view).into_iter().map(|(_, offset_ms)| offset_ms.unsigned_abs()).max()
+    pairs(view).into_iter().map(|pair| pair.offset_ms.unsigned_abs()).max()
 }
 
-/// The node that is in every pair of `differing` clocks, if there are at least two such pairs or its clock has jumped.
-fn nodes_to_blame(now: &ClusterView, differing: &[Pair<'_>], limits: &Limits) -> Vec<String> {
-    // A single pair does not show which of its two clocks is wrong, but a jump of the same size does.
-    if let [((a, b), offset_ms)] = *differing {
-        let has_jumped = |(name, by_ms): &(&str, i64)| {
-            let step_ms = now.clock_steps.get(*name).copied().unwrap_or(0);
-            step_ms.abs_diff(*by_ms) < limits.clock_offset_low_ms.min(by_ms.unsigned_abs() / 2)
-        };
-        // Either `b` has jumped by the offset, or `a` has jumped as far in the other direction.
-        let jumped = [(b, offset_ms), (a, offset_ms.saturating_neg())].into_iter().filter(has_jumped);
-        return jumped.map(|(name, _)| name.to_owned()).collect();
+/// The nodes whose clocks this round shows to be wrong. Empty if it does not show which they are.
+fn nodes_to_blame(view: &ClusterView, limits: &Limits) -> Vec<String> {
+    let differing = pairs_beyond(view, limits.clock_offset_low_ms);
+
+    // A single pair does not show which of its two clocks is wrong, but a jump of the same size does. Either `b` has
+    // jumped by the offset, or `a` has jumped as far in the other direction.
+    if let [Pair { a, b, offset_ms }] = differing[..] {
+        let mut jumped = Vec::new();
+        for (name, by_ms) in [(b, offset_ms), (a, offset_ms.saturating_neg())] {
+            if has_jumped(view, name, by_ms, limits) {
+                jumped.push(name.to_owned());
+            }
+        }
+        return jumped;
     }
 
-    let is_in_every_pair = |name: &str| differing.iter().all(|((a, b), _)| *a == name || *b == name);
+    let is_in_every_pair = |name: &str| differing.iter().all(|pair| pair.includes(name));
     let suspects: Vec<&str> =
-        now.nodes.iter().map(|n| n.name()).filter(|name| is_in_every_pair(name)).collect();
+        view.nodes.iter().map(|node| node.name()).filter(|name| is_in_every_pair(name)).collect();
     match suspects[..] {
         [only] => vec![only.to_owned()],
         _ => Vec::new(),
     }
+}
+
+/// Whether the node's clock was seen to jump by about `by_ms`.
+fn has_jumped(view: &ClusterView, name: &str, by_ms: i64, limits: &Limits) -> bool {
+    let jump_ms = view.clock_steps.get(name).copied().unwrap_or(0);
+    // Without the jump, the clocks would have to agree. The jump must also make up more than half of the offset.
+    let tolerance_ms = limits.clock_offset_low_ms.min(by_ms.unsigned_abs() / 2);
+    jump_ms.abs_diff(by_ms) < tolerance_ms
 }

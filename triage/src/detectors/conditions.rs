@@ -1,5 +1,8 @@
 //! Conditions: what a node, a daemon, the monitor or a worker says is wrong with itself.
 //!
+//! A program lists its conditions in its *statement*. Each condition has a *reason*, which names the kind of trouble, a
+//! *subject*, such as a file or a peer, and a *remedy*, which says what to do.
+//!
 //! A program publishes only trouble that has lasted, so one round is enough. Every condition is shown, even if its reason
 //! is new to this version. A few reasons map to a cause of their own, because they explain what other detectors find.
 
@@ -44,35 +47,28 @@ fn as_untrusted(condition: &Condition) -> Condition {
     }
 }
 
+/// The finding for one condition of the program that has made `statement`.
 fn finding(now: &ClusterView, statement: &Statement, condition: &Condition) -> Finding {
     let cause = cause(now, statement, condition);
     let who = now.speaker(statement);
-    let since = condition.since.strftime("%Y-%m-%d %H:%M:%S UTC");
-    let mut evidence = vec![format!("{who}: {} (since {since})", condition.message)];
-    let mut nodes = Vec::from_iter((statement.program == Program::Node).then(|| statement.name.clone()));
 
-    // The remedy's text, and the programs that it is for. That list is empty if the text already names them.
-    let remedy = match cause {
-        Cause::Cloned => {
-            nodes = vec![condition.subject.clone()];
-            (condition.remedy.clone(), Vec::new())
-        }
-        Cause::DataRemoved => {
-            evidence.insert(
-                0,
-                format!("{who} is a voter, but runs without its data, and can't rejoin without a leader"),
-            );
-            let remedy = format!(
-                "If the data directory of {who} was moved or is not mounted, stop {who}, put it back and start it. \
-                 Otherwise bring back any voter that is down. Empty no other node. \
-                 If a majority's data is gone for good, see `coordinator recover-quorum --help`."
-            );
-            (remedy, Vec::new())
-        }
-        _ => (condition.remedy.clone(), vec![who]),
+    let nodes = if cause == Cause::Cloned {
+        // The node that reports this is only being called by the clone. The subject is the node that was cloned.
+        vec![condition.subject.clone()]
+    } else if statement.program == Program::Node {
+        vec![statement.name.clone()]
+    } else {
+        Vec::new()
     };
 
-    let depends_on = depends_on(now, statement, condition);
+    let mut evidence = Vec::new();
+    if cause == Cause::DataRemoved {
+        evidence
+            .push(format!("{who} is a voter, but runs without its data, and can't rejoin without a leader"));
+    }
+    let since = condition.since.strftime("%Y-%m-%d %H:%M:%S UTC");
+    evidence.push(format!("{who}: {} (since {since})", condition.message));
+
     Finding {
         severity: if condition.needs_operator { Severity::Warning } else { Severity::Info },
         condition: Some(StatedCondition {
@@ -80,40 +76,68 @@ fn finding(now: &ClusterView, statement: &Statement, condition: &Condition) -> F
             message: condition.message.clone(),
             subjects: vec![condition.subject.clone()],
             area: condition.area,
-            depends_on,
-            remedies: vec![remedy],
+            depends_on: depends_on(now, statement, condition),
+            remedies: vec![remedy(cause, condition, who)],
         }),
         ..Finding::first_seen(cause, nodes, evidence, now.at)
     }
 }
 
-/// The cause of a condition's finding. It is `Cause::Condition`, except for a few conditions of nodes.
-fn cause(now: &ClusterView, statement: &Statement, condition: &Condition) -> Cause {
-    let is = |reason: Reason| condition.reason == reason.as_str();
-    // `NotJoined` counts as a blocked start only if no cluster exists although every node reports. If a node is missing,
-    // its absence already explains why the others create no cluster.
-    let all_wait = || now.quorum.voters.is_empty() && now.reporting().count() == now.nodes.len();
-    if statement.program != Program::Node {
-        Cause::Condition
-    } else if is(Reason::Cloned) {
-        Cause::Cloned
-    } else if is(Reason::NotJoined) && now.is_voter(&statement.name) && !now.has_majority() {
-        Cause::DataRemoved
-    } else if condition.area == Area::Start || (is(Reason::NotJoined) && all_wait()) {
-        Cause::CannotStart
-    } else {
-        Cause::Condition
+/// The remedy's text, and the programs that it is for. That list is empty if the text already names them. `who` is the
+/// program that reports the condition.
+fn remedy(cause: Cause, condition: &Condition, who: String) -> (String, Vec<String>) {
+    match cause {
+        // The remedy is for the clone, and not for the node that reports it.
+        Cause::Cloned => (condition.remedy.clone(), Vec::new()),
+        // The node knows only that it can't join. The observer also knows that it is a voter, and so can advise better.
+        Cause::DataRemoved => {
+            let text = format!(
+                "If the data directory of {who} was moved or is not mounted, stop {who}, put it back and start it. \
+                 Otherwise bring back any voter that is down. Empty no other node. \
+                 If a majority's data is gone for good, see `coordinator recover-quorum --help`."
+            );
+            (text, Vec::new())
+        }
+        _ => (condition.remedy.clone(), vec![who]),
     }
 }
 
-/// The nodes that the program may share a fault with.
+/// The cause of a condition's finding. It is `Cause::Condition`, except for a few conditions of nodes.
+fn cause(now: &ClusterView, statement: &Statement, condition: &Condition) -> Cause {
+    if statement.program != Program::Node {
+        return Cause::Condition;
+    }
+    if condition.reason == Reason::Cloned.as_str() {
+        return Cause::Cloned;
+    }
+
+    // `NotJoined` comes from a node without data that can neither join a cluster nor create one.
+    if condition.reason == Reason::NotJoined.as_str() {
+        // A voter once had data, so it has lost it. Without a majority, there is no leader to take the node back.
+        if now.is_voter(&statement.name) && !now.has_majority() {
+            return Cause::DataRemoved;
+        }
+        // No cluster exists although every node reports. If a node were missing, its absence would already explain why
+        // the others create no cluster.
+        if now.quorum.voters.is_empty() && now.reporting().count() == now.nodes.len() {
+            return Cause::CannotStart;
+        }
+    }
+
+    if condition.area == Area::Start { Cause::CannotStart } else { Cause::Condition }
+}
+
+/// The nodes whose incidents may explain the condition.
 fn depends_on(now: &ClusterView, statement: &Statement, condition: &Condition) -> Vec<String> {
     let daemon = now.daemons().into_iter().find(|(daemon, _)| daemon.id == statement.name);
     let is_related = |node: &&str| match statement.program {
+        // A node depends on itself, and on the peer that its condition is about.
         Program::Node => *node == statement.name || *node == condition.subject,
+        // A daemon shares a host with the nodes that it guards, which are those whose process it can start.
         Program::Daemon => daemon.is_some_and(|(daemon, _)| now.guards(daemon, node)),
         // The monitor often shares a host with a node, but it is unknown with which.
         Program::Monitor => true,
+        // A worker depends on the nodes only if its trouble is with the cluster.
         _ => condition.area == Area::Cluster,
     };
     now.nodes.iter().map(|node| node.name()).filter(is_related).map(str::to_owned).collect()

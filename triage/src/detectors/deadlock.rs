@@ -1,7 +1,9 @@
 //! Deadlock: one of a node's threads makes no progress while there is work, or the node does not respond.
 //!
 //! A slow disk makes progress, slowly; a stuck thread makes none. So this detector compares the progress counters of one
-//! process between rounds.
+//! process between rounds. Three threads have such a counter: the *applier* counts the entries that it has applied, the
+//! *log writer* its syncs, and the *Raft thread* its *turns*, which are the passes through its loop. A node also lists
+//! its running *operations*, such as rebuilding its database.
 //!
 //! A process that accepts connections and answers nothing, round after round, is *not responding*. (A crashed process
 //! refuses connections, and a partitioned one can't be connected to.) [`Finding::title`] does not call that a deadlock,
@@ -38,7 +40,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
 fn of_node(node: &NodeView, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let signs = match &node.report {
         Some(report) => {
-            let mut signs = stuck_threads(node.name(), report, now, window, limits);
+            let mut signs = ThreadChecks { name: node.name(), report, now, window, limits }.signs();
             signs.extend(overdue_operation(node.name(), report, now, window, limits));
             signs
         }
@@ -58,67 +60,114 @@ fn of_node(node: &NodeView, now: &ClusterView, window: &Window, limits: &Limits)
     Some(Finding::new(cause, severity, longest, nodes, evidence))
 }
 
-/// Checks three threads in turn: the applier, the log writer and the Raft thread. Returns a sign for each one that has
-/// made no progress for too long.
-fn stuck_threads(
-    name: &str,
-    report: &Report,
-    now: &ClusterView,
-    window: &Window,
-    limits: &Limits,
-) -> Vec<Sign> {
-    let same_process = |then: &Report| then.status.boot_nonce == report.status.boot_nonce;
-    let held_in_process = |is_so: &dyn Fn(&Report) -> bool| {
-        window.held(now, |view| view.report_of(name).is_some_and(|then| same_process(then) && is_so(then)))
-    };
-    let mut signs = Vec::new();
+/// Checks the threads of one node that has given a report.
+struct ThreadChecks<'a> {
+    name: &'a str,
+    /// The node's report in the present round.
+    report: &'a Report,
+    now: &'a ClusterView,
+    window: &'a Window,
+    limits: &'a Limits,
+}
 
-    // An applier that is idle behind a slow log write is not stuck itself.
-    let disk_stall = window.held(now, |view| {
-        view.node(name).is_some_and(|then| then.obstacle(Reason::DiskStalled).is_some())
-            && view.report_of(name).is_some_and(|then| then.progress.log_syncs == report.progress.log_syncs)
-    });
-    let waits_for_log = report.progress.apply_busy_ms == 0
-        && (report.progress.log_busy_ms >= SLOW_WRITE_MS || disk_stall.rounds > 0);
+impl ThreadChecks<'_> {
+    /// A sign for each thread that has made no progress for too long.
+    fn signs(&self) -> Vec<Sign> {
+        let disk_stall = self.reported_disk_stall();
 
-    // The applier is stuck if committed entries wait while its counter stands still.
-    let applied = report.progress.applied_entries;
-    let apply_stall = held_in_process(&|then| {
-        then.progress.applied_entries == applied && then.status.commit_index > then.status.applied_index
-    });
-    let busy_seconds = report.progress.apply_busy_ms as f64 / 1_000.0;
-    let apply_seconds = apply_stall.seconds.max(if apply_stall.rounds > 0 { busy_seconds } else { 0.0 });
-    if !waits_for_log && apply_stall.rounds >= limits.confirmations && apply_seconds >= limits.stall_seconds {
+        let mut signs = Vec::new();
+        signs.extend(self.stuck_applier(disk_stall));
+        signs.extend(self.stuck_log_writer(disk_stall));
+        signs.extend(self.stuck_raft_thread());
+        signs
+    }
+
+    /// For how long `is_so` has been true of the node's reports. A restart ends the streak, because it resets the counters.
+    fn held_in_process(&self, is_so: impl Fn(&Report) -> bool) -> Streak {
+        let is_same_process = |then: &Report| then.status.boot_nonce == self.report.status.boot_nonce;
+        self.window.held(self.now, |view| {
+            view.report_of(self.name).is_some_and(|then| is_same_process(then) && is_so(then))
+        })
+    }
+
+    /// For how long the node itself has said that its disk is stalled, and has completed no sync.
+    fn reported_disk_stall(&self) -> Streak {
+        let syncs = self.report.progress.log_syncs;
+        self.window.held(self.now, |view| {
+            view.node(self.name).is_some_and(|then| then.obstacle(Reason::DiskStalled).is_some())
+                && view.report_of(self.name).is_some_and(|then| then.progress.log_syncs == syncs)
+        })
+    }
+
+    /// The applier is stuck if committed entries wait while its counter stands still.
+    fn stuck_applier(&self, disk_stall: Streak) -> Option<Sign> {
+        let ThreadChecks { name, report, limits, .. } = *self;
+
+        // An applier that is idle behind a slow log write is not stuck itself.
+        let is_idle = report.progress.apply_busy_ms == 0;
+        let is_log_slow = report.progress.log_busy_ms >= SLOW_WRITE_MS || disk_stall.rounds > 0;
+        if is_idle && is_log_slow {
+            return None;
+        }
+
+        let applied = report.progress.applied_entries;
+        let held = self.held_in_process(|then| {
+            then.progress.applied_entries == applied && then.status.commit_index > then.status.applied_index
+        });
+
+        // The node says how long the applier has been in its current batch. That may reach further back than the streak.
+        let busy_seconds = if held.rounds > 0 { report.progress.apply_busy_ms as f64 / 1_000.0 } else { 0.0 };
+        let stuck_seconds = held.seconds.max(busy_seconds);
+        let is_stuck = held.rounds >= limits.confirmations && stuck_seconds >= limits.stall_seconds;
+        if !is_stuck {
+            return None;
+        }
+
         let waiting = report.status.commit_index - report.status.applied_index;
         let evidence =
-            format!("{name} applied nothing for {}, {waiting} committed entries wait", Span(apply_seconds));
-        signs.push(Sign { cause: Cause::ThreadStuck, held: apply_stall, evidence });
+            format!("{name} applied nothing for {}, {waiting} committed entries wait", Span(stuck_seconds));
+        Some(Sign { cause: Cause::ThreadStuck, held, evidence })
     }
 
-    // The log writer is stuck if it is busy and completes no sync. If the node itself reports a stalled disk, half of
-    // the usual time is enough.
-    let syncs = report.progress.log_syncs;
-    let log_stall =
-        held_in_process(&|then| then.progress.log_syncs == syncs && then.progress.log_busy_ms > 0);
-    let log_seconds = report.progress.log_busy_ms as f64 / 1_000.0;
-    if log_stall.rounds >= limits.confirmations && log_seconds >= limits.log_stall_seconds {
-        let evidence = format!("{name}'s log writer has waited for its disk for {}", Span(log_seconds));
-        signs.push(Sign { cause: Cause::DiskStalled, held: log_stall, evidence });
-    } else if disk_stall.at_least(limits.confirmations, limits.log_stall_seconds / 2.0) {
-        let evidence =
-            format!("{name}'s log writer has waited for its disk for more than {}", Span(disk_stall.seconds));
-        signs.push(Sign { cause: Cause::DiskStalled, held: disk_stall, evidence });
+    /// The log writer is stuck if it is busy and completes no sync.
+    fn stuck_log_writer(&self, disk_stall: Streak) -> Option<Sign> {
+        let ThreadChecks { name, report, limits, .. } = *self;
+
+        let syncs = report.progress.log_syncs;
+        let held =
+            self.held_in_process(|then| then.progress.log_syncs == syncs && then.progress.log_busy_ms > 0);
+        let busy_seconds = report.progress.log_busy_ms as f64 / 1_000.0;
+        if held.rounds >= limits.confirmations && busy_seconds >= limits.log_stall_seconds {
+            let evidence = format!("{name}'s log writer has waited for its disk for {}", Span(busy_seconds));
+            return Some(Sign { cause: Cause::DiskStalled, held, evidence });
+        }
+
+        // If the node itself reports a stalled disk, half of the usual time is enough.
+        if disk_stall.at_least(limits.confirmations, limits.log_stall_seconds / 2.0) {
+            let evidence = format!(
+                "{name}'s log writer has waited for its disk for more than {}",
+                Span(disk_stall.seconds)
+            );
+            return Some(Sign { cause: Cause::DiskStalled, held: disk_stall, evidence });
+        }
+        None
     }
 
-    let turns = report.progress.raft_turns;
-    let raft_stall = held_in_process(&|then| takes_part(then) && then.progress.raft_turns == turns);
-    // Require one round more than usual: the first round only read the counter, and the later ones found it unchanged.
-    if raft_stall.rounds > limits.confirmations && raft_stall.seconds >= limits.stall_seconds {
-        let evidence =
-            format!("{name}'s Raft thread has not turned for {}", window.describe_length(raft_stall));
-        signs.push(Sign { cause: Cause::ThreadStuck, held: raft_stall, evidence });
+    /// The Raft thread is stuck if its counter stands still, because it turns even when the node is idle.
+    fn stuck_raft_thread(&self) -> Option<Sign> {
+        let ThreadChecks { name, report, window, limits, .. } = *self;
+
+        let turns = report.progress.raft_turns;
+        let held = self.held_in_process(|then| takes_part(then) && then.progress.raft_turns == turns);
+        // Require one round more than usual: the first round only read the counter, and the later ones found it unchanged.
+        let is_stuck = held.rounds > limits.confirmations && held.seconds >= limits.stall_seconds;
+        if !is_stuck {
+            return None;
+        }
+
+        let evidence = format!("{name}'s Raft thread has not turned for {}", window.describe_length(held));
+        Some(Sign { cause: Cause::ThreadStuck, held, evidence })
     }
-    signs
 }
 
 /// Whether the node has a role in which its Raft thread must keep turning.
@@ -175,11 +224,12 @@ fn answers_nothing(node: &NodeView, now: &ClusterView, window: &Window, limits: 
             view.node_at(address).is_some_and(|then| then.starting_since.is_none() && is_so(then))
         })
     };
+    // A node is *silent* if it does not answer this observer. It is *unheard* if no peer hears from it either.
     let silent = held(NodeView::answers_nothing);
     let unheard = held(NodeView::is_unresponsive);
 
-    // The node must be silent to the observer, and unheard by its peers. The second streak may be one round shorter,
-    // because in the first silent round a peer has usually heard the node within the last second.
+    // The second streak may be one round shorter. In the first silent round, a peer has usually heard from the node
+    // within the last second.
     let is_confirmed = silent.rounds > limits.confirmations && unheard.rounds >= limits.confirmations.max(2);
     if !is_confirmed {
         return None;

@@ -1,6 +1,7 @@
 //! PURE. What a detector has seen, as values, for the parts of the diagnosis that act on it.
 //!
-//! A finding's evidence is for people, and no code reads it. What an instruction needs to know gets a variant here.
+//! A finding's evidence is text for people, and no code reads it. If code needs a fact about a finding, for example to
+//! choose an instruction, that fact gets a variant here.
 
 use crate::Cause;
 use crate::evidence::report::bytes;
@@ -25,7 +26,7 @@ pub enum Detail {
     StalledStart(api::start::StartStage),
     /// The finding was adopted from the monitor, and is about conditions with this reason.
     AdoptedCondition { reason: String },
-    /// The finding was stored without a cause, and is shown under the title of the given cause.
+    /// The finding was stored without a cause. This cause was guessed from its evidence, and gives it its title.
     Resembles(Cause),
     /// The nodes refuse the token of a worker or a daemon, which may be why it is missing.
     Refused { reason: program::condition::Reason },

@@ -1,6 +1,6 @@
 //! PURE. What may be wrong with a cluster, and how much it matters.
 //!
-//! The detectors make findings; the view's verdict, events, pages and the recovery daemon read them.
+//! The detectors make findings. The verdict, the monitor's events and pages, and the recovery daemon read them.
 
 use crate::detectors::detail::Detail;
 use crate::diagnosis::cause::Cause;
@@ -53,9 +53,9 @@ pub enum FaultKind {
     LogCorruption,
     /// More than one leader, more than one cluster, or another cluster than the known one.
     SplitBrain,
-    /// Terms run apart, or leaders change too often.
+    /// The nodes' terms differ, or the leader changes too often.
     TermDivergence,
-    /// Equal logs made different states.
+    /// Nodes have applied the same log, but their state machines differ.
     StateDivergence,
     /// A thread makes no progress while there is work.
     Deadlock,

@@ -9,57 +9,57 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
-    /// Rounds in a row before anything is a finding.
+    /// In how many rounds in a row a detector must see a problem before it reports a finding.
     pub confirmations: u32,
-    /// Entries a voter may be behind.
+    /// How many log entries a voter may be behind.
     pub lag_entries: u64,
-    /// A lag that was too long is over below this.
+    /// The low-water mark of `lag_entries`.
     pub lag_low_entries: u64,
-    /// For how long that may last.
+    /// For how long a voter may exceed `lag_entries` or `ack_p99_ms` before that is reported.
     pub lag_hold_seconds: f64,
-    /// How long a voter may take to acknowledge: its round trip from the leader and the time below
-    /// which 99 of 100 of its log's syncs stayed, milliseconds. It holds as long as a lag does.
+    /// How long a voter may take to acknowledge an entry. That time is its round trip from the leader, plus the 99th
+    /// percentile of its log's syncs. This is also the limit for the round trip of a link.
     pub ack_p99_ms: f64,
-    /// Slow acknowledgement is over below this.
+    /// The low-water mark of `ack_p99_ms`.
     pub ack_low_ms: f64,
-    /// How long one operation may go without progress.
+    /// How long one of a node's operations, such as rebuilding its database, may go without progress.
     pub operation_seconds: f64,
     /// How long the applier or the Raft thread may stall while there is work.
     pub stall_seconds: f64,
     /// How long one synced log write may take. Disks stall for a while without being stuck.
     pub log_stall_seconds: f64,
-    /// Disk use that is a warning, percent.
+    /// The used share of a disk at which a warning begins.
     pub disk_warn_percent: f64,
-    /// Such a warning is over below this.
+    /// The low-water mark of `disk_warn_percent`.
     pub disk_low_percent: f64,
-    /// Disk use at which the node's floor is near, percent.
+    /// The used share of a disk at which the disk counts as full, and the finding becomes critical.
     pub disk_floor_percent: f64,
-    /// Free disk space at which no used share is too much, MiB.
+    /// A disk with this many free MiB is not reported, however large its used share is.
     pub disk_plenty_mb: u64,
-    /// Memory use, percent of the machine's or of `max_memory_mb`.
+    /// How much memory a node may use, as a share of its machine's memory or of its `max_memory_mb`.
     pub memory_percent: f64,
-    /// Too much memory is over below this.
+    /// The low-water mark of `memory_percent`.
     pub memory_low_percent: f64,
-    /// Open file descriptors, percent of their limit.
+    /// How many file descriptors a node may have open, as a share of its limit.
     pub fds_percent: f64,
-    /// Too many descriptors are over below this.
+    /// The low-water mark of `fds_percent`.
     pub fds_low_percent: f64,
-    /// Share of the time in which a node may wait for CPU, percent. Starvation is over at half of it.
+    /// The share of the time in which a node may wait for a CPU. Its low-water mark is half of this value.
     pub cpu_wait_percent: f64,
-    /// Milliseconds between the clocks of two nodes.
+    /// By how much the clocks of two nodes may differ.
     pub clock_offset_ms: u64,
-    /// Clocks agree again below this.
+    /// The low-water mark of `clock_offset_ms`.
     pub clock_offset_low_ms: u64,
-    /// Leader changes within a minute.
+    /// How often the leader may change within a minute.
     pub leader_changes_per_minute: u64,
     /// How long a node's term may run ahead of the leader's.
     pub term_ahead_seconds: f64,
-    /// How long a leader without a quorum, or of an old term, may keep claiming to lead. A sound one steps
-    /// down within an election time-out.
+    /// How long a leader without a quorum, or of an old term, may keep claiming to lead. A healthy leader steps down
+    /// within an election timeout.
     pub stale_leader_seconds: f64,
-    /// Links of a process this young are still being made.
+    /// How long a new process may take to connect to its peers.
     pub settle_seconds: f64,
-    /// How long a node that said goodbye may stay away, as long as the others are a quorum.
+    /// How long a node that has announced its stop may stay away, as long as the others are a quorum.
     pub stop_grace_seconds: f64,
 }
 
@@ -100,6 +100,7 @@ impl Limits {
     pub fn low_water(&self) -> Limits {
         Limits {
             disk_warn_percent: self.disk_low_percent,
+            // This limit is on free space, so a shortage ends at a higher value.
             disk_plenty_mb: self.disk_plenty_mb.saturating_add(self.disk_plenty_mb / 5),
             memory_percent: self.memory_low_percent,
             fds_percent: self.fds_low_percent,
@@ -113,13 +114,18 @@ impl Limits {
     pub fn changed(&self) -> BTreeMap<String, f64> {
         let defaults = serde_json::json!(Limits::default());
         let serde_json::Value::Object(fields) = serde_json::json!(self) else { return BTreeMap::new() };
-        let shared = fields
-            .into_iter()
-            .filter(|(key, _)| !["confirmations", "stop_grace_seconds"].contains(&key.as_str()));
-        shared
-            .filter(|(key, value)| defaults[key] != *value)
-            .filter_map(|(key, value)| Some((key, value.as_f64()?)))
-            .collect()
+
+        let mut changed = BTreeMap::new();
+        for (key, value) in fields {
+            let has_own_config_key = ["confirmations", "stop_grace_seconds"].contains(&key.as_str());
+            if !has_own_config_key
+                && defaults[&key] != value
+                && let Some(number) = value.as_f64()
+            {
+                changed.insert(key, number);
+            }
+        }
+        changed
     }
 
     /// The defaults with what another program has [changed](Self::changed). Unknown keys are left out.
@@ -127,6 +133,7 @@ impl Limits {
         let mut fields = serde_json::json!(Limits::default());
         for (key, value) in changed {
             if let Some(field) = fields.get_mut(key) {
+                // Every value arrives as a float, which serde would not accept for an integer field.
                 *field = if field.is_u64() { (*value as u64).into() } else { (*value).into() };
             }
         }
@@ -164,10 +171,11 @@ impl Limits {
             ("fds_low_percent", self.fds_low_percent, self.fds_percent),
             ("clock_offset_low_ms", self.clock_offset_low_ms as f64, self.clock_offset_ms as f64),
         ];
-        for (key, low, high) in
-            ordered_pairs.into_iter().filter(|(_, low, high)| !(*low <= *high && *low >= 0.0))
-        {
-            faults.push((key, format!("{low} must not be above its limit, which is {high}")));
+        for (key, low, high) in ordered_pairs {
+            let is_valid = (0.0..=high).contains(&low);
+            if !is_valid {
+                faults.push((key, format!("{low} must not be above its limit, which is {high}")));
+            }
         }
         faults
     }

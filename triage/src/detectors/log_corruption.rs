@@ -16,7 +16,7 @@ use api::service::Reason;
 
 /// How long a node with a torn tail may take to catch up before the finding becomes critical.
 const CATCH_UP_SECONDS: f64 = 5.0;
-/// A node may call its log unhealthy because one write has taken this long.
+/// If a write has taken this long, that explains why the node calls its log unhealthy.
 const BLOCKED_MS: u64 = 10_000;
 
 /// Whether the node reports its log as removed or damaged. A log that is merely "unhealthy" counts too, unless a failing
@@ -30,7 +30,7 @@ fn is_damaged(node: &NodeView) -> bool {
         || (!report.log.healthy && !is_blocked)
 }
 
-/// What a node says about the fork that it has stopped for.
+/// What the node says about the fork in its log, if it has stopped voting because of one.
 fn fork_evidence(node: &NodeView) -> Option<String> {
     let fork = node.report.as_ref()?.log.details.get("fork")?;
     let said: Vec<&str> = ["evidence", "tasks"].iter().filter_map(|key| fork[key].as_str()).collect();
@@ -51,7 +51,8 @@ fn fork_sightings(view: &ClusterView) -> Vec<(&str, &str)> {
     pairs
 }
 
-/// Adds the forks for which no node has stopped: there is no leader, or the node is of an earlier release.
+/// Adds the forks that only a peer reports. The forked node itself reports none if there is no leader, or if it is of an
+/// earlier release.
 fn add_sighted_forks(findings: &mut Vec<Finding>, now: &ClusterView, window: &Window) {
     for (reporter, peer) in fork_sightings(now) {
         let held = window.held(now, |view| fork_sightings(view).contains(&(reporter, peer)));

@@ -13,7 +13,8 @@ use api::service::Service;
 pub(super) const SLOW_VOTES_SECONDS: f64 = 4.0;
 /// The period over which a log's syncs are measured.
 pub(super) const SYNC_SECONDS: f64 = 10.0;
-/// The period for the median of the syncs. It can be shorter, because a single slow sync does not move the median.
+/// The period over which the median sync is measured. It can be shorter than `SYNC_SECONDS`, because a single slow sync
+/// does not move the median.
 const TYPICAL_SYNC_SECONDS: f64 = 3.5;
 /// The fewest syncs from which a quantile is taken.
 const LEAST_SYNCS: u64 = 2;
@@ -21,7 +22,7 @@ const LEAST_SYNCS: u64 = 2;
 pub(super) const COUNTED_SECONDS: f64 = 8.0;
 /// A node that waits for the CPU for this share of the time answers late even over a good link.
 const STARVED_PERCENT: f64 = 30.0;
-/// A database that could not be written is behind, not damaged. It gets this long to catch up.
+/// How long a database may take to catch up after it could not be written. Until then it counts as behind, not damaged.
 pub(super) const CATCH_UP_SECONDS: f64 = 20.0;
 /// The most details that become evidence.
 const MAX_DETAILS: usize = 8;
@@ -79,7 +80,8 @@ pub(super) fn service_counter_growth(
     counter(new).saturating_sub(counter(old))
 }
 
-/// The median of the node's last log syncs, in milliseconds. An observer with long intervals looks further back.
+/// The median of the node's last log syncs, in milliseconds. If `TYPICAL_SYNC_SECONDS` covers too few rounds or syncs,
+/// the median is taken over `SYNC_SECONDS`.
 pub(super) fn typical_sync_ms(view: &ClusterView, window: &Window, name: &str) -> Option<f64> {
     sync_ms(view, window, name, 0.5, TYPICAL_SYNC_SECONDS)
         .or_else(|| sync_ms(view, window, name, 0.5, SYNC_SECONDS))
@@ -133,7 +135,7 @@ pub(super) fn interruptions(view: &ClusterView, window: &Window, a: &str, b: &st
     Some(count.saturating_sub(process_stalls(a) + process_stalls(b)))
 }
 
-/// Whether a link of the node shows signs that may yet become a finding.
+/// Whether a link of the node is slow or has been interrupted more than once, even if that is not a finding yet.
 pub(super) fn has_doubtful_link(view: &ClusterView, window: &Window, name: &str, limits: &Limits) -> bool {
     let is_often_interrupted =
         |peer: &String| interruptions(view, window, name, peer).is_some_and(|count| count > 1);

@@ -10,8 +10,8 @@
 //!   included. A detector skips this only for proof, such as two leaders of one term, or for trouble that has
 //!   already lasted when a program reports it.
 //! - Every finding carries what was seen, in words an operator can check against the nodes.
-//! - The observer itself may be at fault. If no node answers it or refuses its connection, there is one finding about
-//!   the observer, and none about the nodes.
+//! - The observer itself may be at fault. If it gets nothing from any node, not even a refused connection, there is one
+//!   finding about the observer, and none about the nodes.
 //! - A finding that begins above a limit ends only below a lower value, the low-water mark. So a measurement that
 //!   hovers around the limit makes one finding, not ten.
 //! - A node that is stopped on purpose announces it to its peers. It is not reported during a grace period,
