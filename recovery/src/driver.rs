@@ -3,6 +3,12 @@
 //! The driver owns all mutable state: the audit, the tracker and the policy. Other tasks send it commands, and read the
 //! status that it publishes. Steps run in the background, so the driver keeps observing during a slow step. If the
 //! audit can't be written, the driver is *halted*: it observes but repairs nothing, and retries in each round.
+//!
+//! A *round* is one turn of the loop, and its number is its *generation*. The *pace* says how soon the next round must
+//! follow. As a daemon, the program runs rounds until it is ended ([`Driver::run`]). Otherwise it makes one *pass*, which
+//! has as many rounds as the present faults need ([`Driver::one_pass`]).
+//!
+//! A *hold* is an operator's order that stops repairs: a pause, or the take-over of one incident.
 
 mod drills;
 mod facts;
@@ -50,14 +56,15 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-/// The longest pause of `one_pass` between two rounds.
-const MAX_UNSETTLED_PAUSE: Duration = Duration::from_secs(2);
-/// `one_pass` observes the cluster at least this often, whatever the interval.
+/// The longest time that `one_pass` sleeps between two rounds.
+const MAX_ONE_PASS_SLEEP: Duration = Duration::from_secs(2);
+/// `one_pass` uses this interval between rounds if the configured one is longer.
 const ONE_PASS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the daemon waits for running steps when it shuts down.
 const FINISH_LIMIT: Duration = Duration::from_secs(20);
-/// How long the daemon observes every second after a hint of trouble. Some detectors need 10 s to report a finding.
-const WATCH_AFTER_HINT: Duration = Duration::from_secs(15);
+/// For how long rounds follow every second after another task has signalled possible trouble. Some detectors need 10 s
+/// to report a finding.
+const FAST_ROUNDS_AFTER_SIGNAL: Duration = Duration::from_secs(15);
 /// The most audit records that the daemon keeps in memory for its API.
 pub const MAX_PUBLISHED: usize = 1_000;
 
@@ -66,7 +73,7 @@ pub const MAX_PUBLISHED: usize = 1_000;
 pub struct Options {
     /// The config file, read again on request.
     pub config_path: PathBuf,
-    /// The pause between rounds.
+    /// The time between two rounds while nothing is wrong.
     pub interval: Duration,
     /// Only observe, and take no step.
     pub dry_run: bool,
@@ -128,7 +135,7 @@ pub struct Driver {
     ledger: Ledger,
     traces: RepairTraces,
     policy: Policy,
-    /// The keys of the config that a reload does not change.
+    /// The config's keys that a reload does not apply, with the values that they had when the daemon started.
     fixed: serde_json::Map<String, serde_json::Value>,
     /// The detectors' limits that the config sets to other values than the defaults.
     changed_limits: BTreeMap<String, f64>,
@@ -190,6 +197,7 @@ impl Driver {
             called_off: CancellationToken::new(),
             nodes_use_tls: loaded.config.enable_tls,
             running: JoinSet::new(),
+            // The daemon's detectors report a finding after one round, because the tracker does the confirming.
             ledger: Ledger::new(Role::Daemon, 1),
             audit,
             tracker,
@@ -220,17 +228,19 @@ impl Driver {
         self.shared.clone()
     }
 
-    /// Starts checking in at the nodes as the daemon `id`, whose API is at `listen`. With `wakes`, check-ins, exits of
-    /// processes and the monitor wake the loop.
-    pub fn start_check_ins(&mut self, id: String, listen: String, wakes: bool) {
+    /// Starts checking in at the nodes as the daemon `id`, whose API is at `listen`.
+    ///
+    /// If `wakes_on_trouble` is set, three things also start a round early: a sign of trouble in a check-in, the exit of
+    /// a node's process, and news from the monitor.
+    pub fn start_check_ins(&mut self, id: String, listen: String, wakes_on_trouble: bool) {
         let host = program::machine::host_name();
         self.observer.conditions.set_daemon_id(&id);
         self.shared.published.write().conditions = self.observer.conditions.clone();
         self.shared.published.write().check_in = CheckIn { id, host, listen, ..CheckIn::default() };
 
-        self.exits = wakes.then(BTreeMap::new);
-        check_ins::start(&self.relay, &self.shared, wakes);
-        if wakes && let Some(configured) = self.observer.monitor.clone() {
+        self.exits = wakes_on_trouble.then(BTreeMap::new);
+        check_ins::start(&self.relay, &self.shared, wakes_on_trouble);
+        if wakes_on_trouble && let Some(configured) = self.observer.monitor.clone() {
             tokio::spawn(monitor::follow(configured, self.shared.clone()));
         }
     }
@@ -260,32 +270,37 @@ impl Driver {
         reload: Arc<Notify>,
         end: CancellationToken,
     ) {
+        // A separate task notices if this loop stalls, and then gives up the lease.
         let release_lease = self.lease.as_ref().map(LeaseKeeper::releaser);
-        let watching = crate::stall::watch(self.shared(), self.clock, self.options.interval, release_lease);
-        tokio::spawn(end.clone().run_until_cancelled_owned(watching));
+        let stall_check =
+            crate::stall::watch(self.shared(), self.clock, self.options.interval, release_lease);
+        tokio::spawn(end.clone().run_until_cancelled_owned(stall_check));
 
-        let mut watch_until = Instant::now();
+        let mut fast_rounds_until = Instant::now();
         loop {
-            let pace = self.round().await.pace;
-            let is_watching = Instant::now() < watch_until || self.shared.published.read().has_incidents();
-            let pace = if is_watching { pace.max(CheckUrgency::Watching) } else { pace };
+            let mut pace = self.round().await.pace;
+            if Instant::now() < fast_rounds_until || self.shared.published.read().has_incidents() {
+                pace = pace.max(CheckUrgency::Watching);
+            }
 
-            // Orders and reloads are served during the pause, and neither end nor restart it.
-            let pause = tokio::time::sleep(self.time_to_next_round(pace));
-            tokio::pin!(pause);
+            // Wait for the next round, which each `break` starts. Commands and reloads are served meanwhile, and
+            // neither end nor restart the wait.
+            let next_round = tokio::time::sleep(self.time_to_next_round(pace));
+            tokio::pin!(next_round);
             loop {
                 tokio::select! {
-                    () = &mut pause => break,
+                    () = &mut next_round => break,
                     Some(ended) = self.running.join_next() => {
                         self.record_step_result(ended);
                         break;
                     }
                     () = self.shared.wake.notified() => {
-                        watch_until = Instant::now() + WATCH_AFTER_HINT;
+                        fast_rounds_until = Instant::now() + FAST_ROUNDS_AFTER_SIGNAL;
                         break;
                     }
+                    // `suspicion` is a weaker signal than `wake`. It starts no extra round if rounds are fast already.
                     () = self.shared.suspicion.notified() => {
-                        watch_until = Instant::now() + WATCH_AFTER_HINT;
+                        fast_rounds_until = Instant::now() + FAST_ROUNDS_AFTER_SIGNAL;
                         if pace == CheckUrgency::Calm {
                             break;
                         }
@@ -313,13 +328,15 @@ impl Driver {
             let ended = decision.records.iter().filter(|r| r.outcome == Some(Outcome::Repaired)).cloned();
             repaired.extend(ended);
 
-            let needs_another_look = decision.pace > CheckUrgency::Watching || decision.unsettled;
-            if !needs_another_look && decision.start.is_empty() && !self.tracker.is_repairing() {
+            // A round can leave a question open: a fault may be unconfirmed, or a step may wait for the lease.
+            let has_open_question = decision.pace > CheckUrgency::Watching || decision.unsettled;
+            let is_repairing = !decision.start.is_empty() || self.tracker.is_repairing();
+            if !has_open_question && !is_repairing {
                 let reporting = self.count_reporting();
                 return Summary { open: decision.plans, repaired, reporting, blind: decision.blind };
             }
 
-            tokio::time::sleep(self.time_to_next_round(decision.pace).min(MAX_UNSETTLED_PAUSE)).await;
+            tokio::time::sleep(self.time_to_next_round(decision.pace).min(MAX_ONE_PASS_SLEEP)).await;
         }
     }
 
@@ -350,25 +367,28 @@ impl Driver {
     /// Observes the cluster, and at the same time checks in at the nodes that answered the last check-in.
     async fn observe_and_check_in(&mut self) -> (Observation, Vec<CheckInAnswer>) {
         let check_in = self.shared.published.read().next_check_in();
-        let this_daemon =
-            HeardDaemon::new(check_in.id.clone(), 0, self.facts(&self.shared.published.read(), &[]));
-        let silent: Vec<String> = {
-            let published = self.shared.published.read();
-            published
-                .answers
-                .iter()
-                .filter(|(_, answer)| answer.is_none())
-                .map(|(node, _)| node.clone())
-                .collect()
-        };
+        // The detectors get this daemon's own facts in the same form as another daemon's, with an age of 0 ms. The facts
+        // have no last words of nodes, because the observation collects those anew.
+        let own_facts = self.facts(&self.shared.published.read(), &[]);
+        let this_daemon = HeardDaemon::new(check_in.id.clone(), 0, own_facts);
+        let silent = self.nodes_silent_at_last_check_in();
 
+        // During a pause, the daemon keeps its estimate of the nodes' time, so that a jump of their clocks can't end the
+        // pause early.
         let history = self.audit.history();
         self.observer.clock_skew.is_pinned =
             history.brake.is_some() || history.paused_nodes().next().is_some();
+
         tokio::join!(
             self.observer.look(&self.clock, this_daemon, !silent.is_empty()),
             self.relay.check_in_everywhere(&check_in, &silent)
         )
+    }
+
+    fn nodes_silent_at_last_check_in(&self) -> Vec<String> {
+        let published = self.shared.published.read();
+        let unanswered = published.answers.iter().filter(|(_, answer)| answer.is_none());
+        unanswered.map(|(node, _)| node.clone()).collect()
     }
 
     /// The work of [`Driver::round`], without its trace span.
@@ -378,65 +398,94 @@ impl Driver {
             self.record_step_result(ended);
         }
 
+        // Observe.
         let (observation, answers) = self.observe_and_check_in().await;
         self.watch_exits(&observation);
         self.follow_drill(&observation.cluster);
-        let adopted = self.adopt_holds(&observation, &answers).await.and_then(|()| self.serve_retries());
 
+        // Write the orders that operators gave to other daemons to the audit first, so that the decision obeys them.
+        let orders_written =
+            self.adopt_holds(&observation, &answers).await.and_then(|()| self.serve_retries());
+
+        // Decide.
+        let generation = self.audit.history().generation.max(self.shared.published.read().generation) + 1;
+        let (mut decision, report) = self.decide(&observation, generation);
+        let has_new_incident_id = self.shared.published.read().lacks_an_id_of(&decision.plans);
+
+        // Write the audit. If either write of this round has failed, the daemon is halted.
+        let decision_written = self.write_all(&decision.records);
+        let audit_error = decision_written.and(orders_written).err().map(|e| e.to_string());
+        self.halt_or_resume(audit_error.as_deref(), &mut decision);
+
+        // Publish. The other observers should learn a new incident's id at once, so that all use the same one.
+        self.publish(&observation, &decision, report, generation, audit_error);
+        if has_new_incident_id {
+            self.shared.check_in_now.notify_waiters();
+        }
+        let is_halted = self.shared.published.read().halted.is_some();
+
+        // Act.
+        self.carry_out(&decision.start, &observation);
+        decision.unsettled |= self.follow_members(&observation);
+
+        self.record_round_metrics(began, &decision, is_halted);
+        decision
+    }
+
+    /// Has the tracker plan this round's steps, and the ledger group the plans into incidents. It also tells the lease
+    /// keeper whether those steps need the lease. It writes nothing to the audit.
+    fn decide(&mut self, observation: &Observation, generation: u64) -> (Decision, Report) {
         let timing = self.timing();
         let round = Round {
-            observation: &observation,
+            observation,
             policy: &self.policy,
             history: self.audit.history(),
             at: self.clock.now(),
-            generation: self.audit.history().generation.max(self.shared.published.read().generation) + 1,
+            generation,
             max_evidence_age_ms: timing.max_evidence_age_ms(),
             round_gap_ms: timing.round_gap_ms(),
             proven_gap_ms: timing.proven_gap_ms(),
             dry_run: self.options.dry_run,
             lease: self.lease.as_ref().map_or(Lease::Asked, LeaseKeeper::lease),
         };
-        let generation = round.generation;
         let mut decision = self.tracker.round(&round, &mut || ulid::Ulid::generate().to_string());
+
         if let Some(lease) = &self.lease {
-            lease.want(
-                decision.wants_lease(),
-                observation.cluster.acting_leader().map(|(node, _)| node.address.clone()),
-            );
+            let leader_address = observation.cluster.acting_leader().map(|(node, _)| node.address.clone());
+            lease.want(decision.wants_lease(), leader_address);
         }
 
         self.shared.published.read().add_retry_commands(&mut decision.plans);
         let report = reporting::report(&mut self.ledger, &round, &mut decision);
-        let has_new_id = self.shared.published.read().lacks_an_id_of(&decision.plans);
+        (decision, report)
+    }
 
-        // No step may begin before its intent is in the audit, so a failed write drops this round's steps.
-        let halted = self.write_all(&decision.records).and(adopted).err().map(|e| e.to_string());
+    /// Halts the daemon if this round could not write the audit, and otherwise ends any halt.
+    ///
+    /// No step may begin before its intent is in the audit, so a halt removes this round's steps from `decision`.
+    fn halt_or_resume(&mut self, audit_error: Option<&str>, decision: &mut Decision) {
         let message =
-            halted.as_ref().map(|why| format!("the audit can't be written: nothing is repaired: {why}"));
+            audit_error.map(|why| format!("the audit can't be written: nothing is repaired: {why}"));
         Reason::RepairHalted.about("").set(message, "Free space in `recovery_dir`, or make it writable.");
-        if halted.is_some() {
-            for plan in decision.start.drain(..) {
-                self.tracker.drop_repair(&plan.id);
-            }
-        }
-        let since_ms = self.halted_since_ms.unwrap_or_else(|| self.clock.now_ms());
-        self.halted_since_ms = halted.as_ref().map(|_| since_ms);
-
-        self.publish(&observation, &decision, report, generation, halted);
-        if has_new_id {
-            self.shared.check_in_now.notify_waiters();
+        if audit_error.is_none() {
+            self.halted_since_ms = None;
+            return;
         }
 
-        let is_halted = self.shared.published.read().halted.is_some();
-        self.carry_out(&decision.start, &observation);
-        decision.unsettled |= self.follow_members(&observation);
+        for plan in decision.start.drain(..) {
+            self.tracker.drop_repair(&plan.id);
+        }
+        if self.halted_since_ms.is_none() {
+            self.halted_since_ms = Some(self.clock.now_ms());
+        }
+    }
 
+    fn record_round_metrics(&self, began: jiff::Timestamp, decision: &Decision, is_halted: bool) {
         let took = self.clock.now().duration_since(began).unsigned_abs();
         // A node that was just stopped on purpose is no fault.
-        let open = decision.plans.iter().filter(|plan| plan.gate != Some(Gate::Stopped));
-        let open: Vec<_> = open.map(|plan| plan.kind).collect();
-        self.shared.metrics.round_ended(took, &open, is_halted);
-        decision
+        let faults = decision.plans.iter().filter(|plan| plan.gate != Some(Gate::Stopped));
+        let kinds: Vec<_> = faults.map(|plan| plan.kind).collect();
+        self.shared.metrics.round_ended(took, &kinds, is_halted);
     }
 
     /// Publishes what a round saw and decided. `halted` is why the audit can't be written.
@@ -449,10 +498,17 @@ impl Driver {
         halted: Option<String>,
     ) {
         let history = self.audit.history();
-        alerts.extend(halted.as_ref().zip(self.halted_since_ms).map(|(why, since_ms)| {
-            Alert::halted(format!("nothing is repaired while the audit can't be written: {why}"), since_ms)
-        }));
+        if let Some(why) = &halted
+            && let Some(since_ms) = self.halted_since_ms
+        {
+            alerts.push(Alert::halted(
+                format!("nothing is repaired while the audit can't be written: {why}"),
+                since_ms,
+            ));
+        }
+        // If an alert already reports that this host's disk is full or failing, the halt needs no alert of its own.
         sender::leave_halt_to_disk(&mut alerts, |node| self.actuators.shares_disk_with(node));
+        // If no node answers, the daemons can't hear each other, so each one alerts about its own host.
         if observation.reports().next().is_none() {
             sender::keep_to_own_host(&mut alerts, &self.actuators.startable_nodes());
         }
@@ -476,18 +532,18 @@ impl Driver {
         published.blind = decision.blind;
     }
 
-    /// Updates the list of members. Returns true if it has a member that this round did not ask. The next round then
-    /// starts at once.
+    /// Updates the list of members. If the list has a member that this round did not ask for a report, it wakes the loop
+    /// for another round, and returns true.
     fn follow_members(&mut self, observation: &Observation) -> bool {
         let Some(cluster_id) = &self.audit.history().cluster_id else { return false };
-        let has_missed = self.observer.members.update_from_round(&observation.cluster, cluster_id);
-        if has_missed {
+        let has_unasked_member = self.observer.members.update_from_round(&observation.cluster, cluster_id);
+        if has_unasked_member {
             self.shared.wake.notify_one();
         }
         if !self.options.dry_run {
             self.observer.members.save();
         }
-        has_missed
+        has_unasked_member
     }
 
     /// What this daemon tells the other daemons about itself.
@@ -524,16 +580,24 @@ impl Driver {
         observation: &Observation,
         answers: &[CheckInAnswer],
     ) -> Result<(), RecoveryError> {
+        // From this round's check-ins, and from the last answers that the check-in tasks have published.
         let mut relayed: Vec<Holds> = answers.iter().map(CheckInAnswer::holds).collect();
         relayed.extend(self.shared.published.read().answers.values().flatten().map(CheckInAnswer::holds));
+
+        // From the reports, which give each daemon's pause.
         let reported = observation.cluster.daemons().into_iter().map(|(daemon, _)| daemon.pause.clone());
         relayed.extend(reported.map(|pause| Holds { pause, ..Holds::default() }));
+
+        // From the disks of silent nodes.
         for node in observation.nodes.keys().filter(|node| observation.report_of(node).is_none()) {
             relayed.extend(self.actuators.stored_holds(node).await);
         }
 
         let mut newest = Holds::default();
-        relayed.into_iter().for_each(|holds| newest.merge(&holds.liftable(self.clock.now_ms())));
+        for holds in relayed {
+            // `liftable` discards a version that is so high that no later order could exceed it.
+            newest.merge(&holds.liftable(self.clock.now_ms()));
+        }
         self.write_all(&holds::adopt(self.audit.history(), &newest, self.clock.now()))
     }
 
@@ -542,6 +606,9 @@ impl Driver {
     fn carry_out(&mut self, plans: &[Plan], observation: &Observation) {
         for plan in plans {
             let Some(step) = plan.step().cloned() else { continue };
+
+            // A step may copy data only from a healthy voter that the incident and the step don't name, and whose data
+            // is not suspected to differ from the majority's.
             let mut trusted = observation.healthy_voters();
             trusted.retain(|node| {
                 !plan.incident.nodes.contains(node) && *node != step.node && !self.tracker.is_disputed(node)
@@ -623,7 +690,8 @@ impl Driver {
             self.shared.check_in_now.notify_waiters();
         }
 
-        // A take-over, maintenance or a pause also calls off the steps that have already begun.
+        // A take-over, maintenance or a pause also calls off the steps that have already begun. Later steps get the new
+        // token that `take` leaves behind.
         let is_taken_over = record.take_over.as_ref().is_some_and(|new| new.state == TakeOverState::Held);
         if is_taken_over || record.maintenance == Some(true) || published.brake.is_some() {
             std::mem::take(&mut self.called_off).cancel();

@@ -47,6 +47,9 @@ const MAX_BODY_BYTES: usize = 1024 * 1024;
 const DEFAULT_LIMIT: usize = 100;
 /// The most alerts that are remembered in order to recognise a repeated delivery.
 const MAX_KNOWN_ALERTS: usize = 4_096;
+/// The Raft term and log index in this daemon's tickets. A node puts its own there, but a daemon has neither.
+const NO_TERM: u64 = 0;
+const NO_INDEX: u64 = 0;
 
 /// What the handlers share.
 #[derive(Debug, Clone)]
@@ -66,7 +69,7 @@ pub struct Api {
     /// Hashes of the alerts that arrived most recently, oldest first.
     known_alerts: Arc<Mutex<VecDeque<u64>>>,
     /// The `evaluated_at` annotation of the last watchdog alert. That alert always fires, to prove that alerts arrive.
-    watchdog_stamp: Arc<Mutex<Option<String>>>,
+    watchdog_evaluated_at: Arc<Mutex<Option<String>>>,
 }
 
 impl Api {
@@ -84,7 +87,7 @@ impl Api {
             own_names: Arc::new(Names::new([host])),
             orders: Arc::default(),
             known_alerts: Arc::default(),
-            watchdog_stamp: Arc::default(),
+            watchdog_evaluated_at: Arc::default(),
         }
     }
 
@@ -196,17 +199,17 @@ async fn authorize(State(api): State<Api>, mut request: Request, next: Next) -> 
         return listener::answer::refuse(&refusal);
     }
 
-    // If the daemon's own token does not authorize the request, an operator's token of the cluster may do so.
-    // Alertmanager's webhook accepts only the daemon's own token.
-    let is_alertmanager = request.uri().path() == "/alertmanager";
-    let token = if is_alertmanager { None } else { bearer(&request).map(str::to_owned) };
-    let name = match (api.why_unauthorized(&request), api.verifier.as_ref().zip(token)) {
-        (None, _) => unverified_name(request.headers(), api.access.token().is_some()),
-        (Some(why), None) => return refuse(ErrorCode::Unauthorized, why),
-        (Some(_), Some((verifier, token))) => match verifier.operator(&token).await {
+    let why_unauthorized = api.why_unauthorized(&request);
+    let name = if let Some(why) = why_unauthorized {
+        // The daemon's own token does not authorize the request, but the token of one of the cluster's operators may.
+        let Some(verifier) = &api.verifier else { return refuse(ErrorCode::Unauthorized, why) };
+        let Some(token) = operator_token(&request) else { return refuse(ErrorCode::Unauthorized, why) };
+        match verifier.operator(&token).await {
             Ok(name) => name,
             Err(refusal) => return listener::answer::refuse(&refusal),
-        },
+        }
+    } else {
+        unverified_name(request.headers(), api.access.token().is_some())
     };
 
     request.extensions_mut().insert(Caller(name));
@@ -225,12 +228,12 @@ async fn note_alertmanager(request: Request, next: Next) -> Response {
 
 /// Answers with a reading of the daemon's clock, from which a client computes when its order expires.
 async fn ticket(State(api): State<Api>) -> Response {
-    api.orders.ticket(0, 0)
+    api.orders.ticket(NO_TERM, NO_INDEX)
 }
 
 /// Keeps a late or repeated copy of an order from undoing a newer one.
 async fn reject_stale_orders(State(api): State<Api>, request: Request, next: Next) -> Response {
-    match api.orders.admit(request.headers(), || 0) {
+    match api.orders.admit(request.headers(), || NO_TERM) {
         Ok(Some(order)) => api.orders.once(order, &request.uri().clone(), next.run(request)).await,
         Ok(None) => next.run(request).await,
         Err(refusal) => listener::answer::refuse(&refusal),
@@ -254,7 +257,16 @@ fn unverified_name(headers: &HeaderMap, has_token: bool) -> String {
 #[derive(Clone)]
 struct Caller(String);
 
-fn bearer(request: &Request) -> Option<&str> {
+/// The request's token, which may be an operator's. `None` for Alertmanager's webhook, which accepts only the daemon's
+/// own token.
+fn operator_token(request: &Request) -> Option<String> {
+    if request.uri().path() == "/alertmanager" {
+        return None;
+    }
+    bearer_token(request).map(str::to_owned)
+}
+
+fn bearer_token(request: &Request) -> Option<&str> {
     request.headers().get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix("Bearer ")
 }
 
@@ -504,8 +516,8 @@ impl Api {
                 "others than this machine reach this daemon, and it has no token to know you by: name one in `webhook_token_file` of its config, or let it listen on 127.0.0.1",
             );
         };
-        let shown = bearer(request).unwrap_or_default();
-        (!tokens_match(shown, &token)).then_some(
+        let given = bearer_token(request).unwrap_or_default();
+        (!tokens_match(given, &token)).then_some(
             "the bearer token is missing or wrong: send `Authorization: Bearer` with the token of `webhook_token_file`, or of `token_file` where the daemon's config has no other",
         )
     }
@@ -515,9 +527,12 @@ impl Api {
     /// annotation, so an alert without it always counts.
     fn note_watchdog(&self, webhook: &Webhook) {
         let firing = webhook.alerts.iter().filter(|alert| alert.is_watchdog() && alert.status == "firing");
-        let Some(stamp) = firing.map(|alert| alert.annotations.get("evaluated_at")).max() else { return };
-        let before = std::mem::replace(&mut *self.watchdog_stamp.lock(), stamp.cloned());
-        if stamp.is_none() || stamp != before.as_ref() {
+        let evaluation_times = firing.map(|alert| alert.annotations.get("evaluated_at"));
+        // Return if no watchdog alert fires. Otherwise `latest` is `None` only if none of them has the annotation.
+        let Some(latest) = evaluation_times.max() else { return };
+
+        let previous = std::mem::replace(&mut *self.watchdog_evaluated_at.lock(), latest.cloned());
+        if latest.is_none() || latest != previous.as_ref() {
             WATCHDOG.arrived(Instant::now());
         } else {
             WATCHDOG_REPEATS.store(true, std::sync::atomic::Ordering::Relaxed);

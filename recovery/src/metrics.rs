@@ -92,7 +92,7 @@ impl Metrics {
         self.halted.record(u64::from(is_halted), &[]);
     }
 
-    /// Sets the gauge that says whether the last reload was refused.
+    /// Sets the gauge that says whether the last reload refused the config, so that the daemon would not start again.
     pub fn show_start_blocked(&self, is_blocked: bool) {
         self.start_blocked.record(u64::from(is_blocked), &[]);
     }

@@ -4,9 +4,11 @@
 //! which order, is in [`crate::decide::repair_steps`]; which of them were taken is in the audit. So a daemon
 //! that was killed resumes where it stopped, from the audit alone.
 //!
-//! Invariant: a step that failed is not repeated for the same fault, except the start of a dead process
-//! and a containment, which have a budget and a cooldown ([`crate::decide::policy`]). When no step is left,
-//! the fault waits for an operator.
+//! A *fault* is one kind of failure on one set of nodes. A step is *spent* if it may not be taken for the fault at present.
+//!
+//! Invariant: a step that failed is not repeated for the same fault. The exceptions are the start of a dead process, a
+//! containment and a transfer of leadership, whose repetitions [`crate::decide::policy`] limits. When every step is
+//! spent, the fault waits for an operator.
 
 use crate::decide::preconditions::{BackupNeed, Preconditions, QuorumNeed};
 use crate::decide::remedy::{PlanInput, Remedy};
@@ -16,7 +18,7 @@ use crate::observe::incidents::Incident;
 use api::repair::Explanation;
 use triage::FaultKind;
 
-/// Interruptions (the daemon or the lease ended in the middle) after which a step counts as failed.
+/// A step is spent once it has been interrupted this many times, for example because the daemon ended or lost the lease.
 const MAX_INTERRUPTIONS: usize = 2;
 /// The minimum time before a repeatable step is repeated. The reports take a moment to show a step's effect.
 const REPEAT_AFTER_MS: u64 = 5_000;
@@ -25,9 +27,9 @@ const REPEAT_AFTER_MS: u64 = 5_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Next {
     Take(Step),
-    /// Nothing yet: it may end by itself.
+    /// Take no step yet, for this reason. The fault may end by itself.
     Wait(String),
-    /// No step is left. The cause is out of reach, and clients are served in spite of it.
+    /// No step is left. The daemon can't remove the cause, but clients are served in spite of it.
     Contained(Explanation),
     /// An operator is needed, for this reason.
     Operator(Explanation),
@@ -39,7 +41,7 @@ pub struct Plan {
     pub id: String,
     pub incident: Incident,
     pub next: Next,
-    /// The observation it was made on.
+    /// The number of the round that made the plan.
     pub generation: u64,
 }
 
@@ -52,18 +54,21 @@ impl Plan {
         }
     }
 
-    /// The node under repair. For some steps, it is not the node that carries out the step.
+    /// The node under repair. That is the step's node if the incident names it, and otherwise the incident's first node.
+    /// For example, a transfer of leadership names the new leader, but the patient is the faulty node.
+    ///
+    /// If the incident names no node, this is the step's node, or empty if there is no step either.
     pub fn patient(&self) -> &str {
-        let acting = self.step().map_or("", |step| step.node.as_str());
-        if self.incident.nodes.iter().any(|node| node == acting) {
-            acting
+        let step_node = self.step().map_or("", |step| step.node.as_str());
+        if self.incident.nodes.iter().any(|node| node == step_node) {
+            step_node
         } else {
-            self.incident.nodes.first().map_or(acting, String::as_str)
+            self.incident.nodes.first().map_or(step_node, String::as_str)
         }
     }
 }
 
-/// The plan for one cause.
+/// Makes the plan for one incident. Its step is the first one of the remedy that is not spent.
 pub fn plan(id: &str, incident: &Incident, input: PlanInput<'_>, generation: u64) -> Plan {
     let instruct = |why: String| Explanation::new(why).advise(&incident.instruction);
     let next = match remedy(id, incident, &input) {
@@ -79,30 +84,36 @@ pub fn plan(id: &str, incident: &Incident, input: PlanInput<'_>, generation: u64
     Plan { id: id.to_owned(), incident: incident.clone(), next, generation }
 }
 
-/// Whether the step is used up for this fault.
-///
-/// Most steps are taken once, and get another chance only after an interruption. A containment is renewed when it
-/// expires or is lost. A move of leadership is used up while the cluster's budget allows none.
+/// Whether the step may not be taken for this fault at present.
 pub(super) fn is_spent(step: &Step, input: &PlanInput<'_>) -> bool {
-    let same = |past: &&PastStep| past.step.action == step.action && past.step.node == step.node;
-    let interrupted = |past: &&PastStep| matches!(past.outcome, None | Some(Outcome::Interrupted));
-    let attempts: Vec<&PastStep> = input.taken.iter().filter(same).collect();
+    let is_same_step = |past: &&PastStep| past.step.action == step.action && past.step.node == step.node;
+    let attempts: Vec<&PastStep> = input.taken.iter().filter(is_same_step).collect();
 
+    // Leadership may move only so often in the whole cluster.
     if step.action.moves_leadership() && !input.may_move_leadership {
         return true;
     }
+
+    // A repeatable step is spent only for a moment. A containment, for example, must be renewed when it expires.
     if step.action.is_repeatable() {
         return attempts
             .last()
             .is_some_and(|last| input.observation.at_ms.saturating_sub(last.at_ms) < REPEAT_AFTER_MS);
     }
 
-    // The start of a dead process is never used up: the policy limits it instead.
-    step.action != Action::StartProcess
-        && (attempts.iter().any(|past| !interrupted(past)) || attempts.len() >= MAX_INTERRUPTIONS)
+    // The start of a dead process is never spent. The policy limits it instead.
+    if step.action == Action::StartProcess {
+        return false;
+    }
+
+    // Any other step is taken once, and gets another chance only if it was interrupted.
+    let has_run_to_its_end =
+        attempts.iter().any(|past| !matches!(past.outcome, None | Some(Outcome::Interrupted)));
+    has_run_to_its_end || attempts.len() >= MAX_INTERRUPTIONS
 }
 
-/// Puts a backup before a step that replaces data. If the backup fails, only damaged data may be replaced.
+/// Puts a backup before a step that replaces data. If the backup has failed, the step goes ahead only if the data that
+/// it replaces is damaged anyway (`BackupNeed::Attempted`).
 fn with_backup(step: Step, input: &PlanInput<'_>) -> Next {
     let has_backup = input
         .taken
@@ -145,7 +156,7 @@ fn describe_attempts(taken: &[PastStep]) -> String {
 /// What a step does to the quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Risk {
-    /// Nothing: no voter is away for it.
+    /// It takes no voter out of service.
     None,
     /// It repairs a node that is already not working properly.
     RepairsBroken,

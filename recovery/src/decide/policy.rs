@@ -149,8 +149,8 @@ pub struct Circumstances<'a> {
     pub ambiguity: Option<&'a str>,
     /// The cluster's lease for repairs.
     pub lease: Lease,
-    /// True if this step follows an earlier step of the same repair, and does not start a process. Such a step skips
-    /// the cooldown.
+    /// True if the plan's step is a further step of a repair that has already begun, and so skips the cooldown. Never
+    /// true for the start of a process.
     pub continues_repair: bool,
     /// Voters and which of them serve.
     pub quorum: QuorumView<'a>,
@@ -306,7 +306,7 @@ fn denial_by_past_attempts(
     rule: &Rule,
     circumstances: &Circumstances<'_>,
 ) -> Option<PolicyDecision> {
-    // These two steps must still be possible when the attempts are spent.
+    // Replacing a voter and ending a containment are still needed after every other attempt has failed.
     if matches!(step.action, Action::ReplaceMember | Action::Release) {
         return None;
     }
@@ -317,8 +317,8 @@ fn denial_by_past_attempts(
         return Some(deny(Gate::Budget, format!("{why}; the daemon has given up")));
     }
 
-    // The back-off counts only the failures since the last verified repair. The budget counts `failures`, which is
-    // reset only after the nodes have stayed healthy for the hold time.
+    // The back-off counts only the failures since the last verified repair. The budget counts `failures`, which a
+    // verified repair does not reset: the nodes must also stay healthy for a while.
     let wait_ms = backoff_ms(rule.cooldown_ms, history.unrepaired_failures);
     match history.last_failed_ms {
         Some(at) if !circumstances.continues_repair && circumstances.now_ms < at.saturating_add(wait_ms) => {
@@ -350,5 +350,6 @@ fn spent_budget(step: &Step, policy: &Policy, history: &AttemptHistory, now_ms: 
         Action::StartProcess => (MAX_STARTS_IN_WINDOW, "starts within 10 minutes: a crash loop"),
         _ => (MAX_STEPS_IN_WINDOW, "steps within 10 minutes: the fault keeps coming back"),
     };
+    // Once the daemon has given up, the budget stays spent even after those steps have left the window.
     (history.gave_up || recent_steps >= most).then(|| format!("{most} {what}"))
 }

@@ -23,7 +23,7 @@ pub enum QuorumNeed {
     /// A majority must be healthy. If the step takes down a node that still works, one more voter must be.
     Majority,
     AllOthers,
-    /// The voters that the next step needs.
+    /// For a backup: the voters that are needed by the step which the backup prepares.
     OfNextStep,
 }
 
@@ -73,7 +73,7 @@ pub struct Preconditions {
     pub lease: LeaseNeed,
     pub quorum: QuorumNeed,
     pub certainty: Certainty,
-    /// Whether the step must wait while another step with this flag runs anywhere in the cluster.
+    /// Whether the step is exclusive. Only one exclusive step may run in the whole cluster at a time.
     pub alone: bool,
     pub backup: BackupNeed,
     pub start: StartProof,

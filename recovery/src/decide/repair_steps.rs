@@ -2,6 +2,12 @@
 //!
 //! Only steps that fit the current observation are listed: a node that does not answer can't be asked to cancel
 //! anything. What an operator should do once no step is left comes from the diagnosis.
+//!
+//! A *remedy* is a list of steps, or the reason why there are none. The two kinds of list differ in what follows the last
+//! step: after `Remedy::repair` an operator is needed, and after `Remedy::contain` the incident counts as contained. With
+//! an empty list, that follows at once.
+//!
+//! A *spare* is a learner that may take over the vote of a node that stays down.
 
 use super::containment::{self, orderly_restart};
 use super::leadership;
@@ -30,7 +36,7 @@ pub const PENDING_GRACE_MS: u64 = 120_000;
 /// How long a node may take to begin the repair of its own database. It needs a second, unless it is backing off.
 const SELF_REPAIR_GRACE_MS: u64 = 1_800;
 /// How long a node with a damaged log may take to agree with the others that it stops voting.
-const RELEASE_GRACE_MS: u64 = 15_000;
+const STOP_VOTING_GRACE_MS: u64 = 15_000;
 /// How long a node that lost the end of its log may take to catch up with a leader.
 const CATCH_UP_GRACE_MS: u64 = 600_000;
 /// A containment hides its own cause, so the cause may return when the containment ends. A containment therefore lasts
@@ -76,23 +82,18 @@ pub fn remedy(id: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
         return Remedy::Blocked(Explanation::new(why).advise(&advice));
     }
 
-    if let Some(step) =
-        containment::replacement(incident, input).filter(|step| stays_down(&step.node, incident, input))
+    // If a node is not coming back, its replacement by a spare takes precedence over any other remedy.
+    if let Some(step) = containment::replacement(incident, input)
+        && stays_down(&step.node, incident, input)
     {
         return Remedy::repair(vec![step]);
     }
+    if incident.proof == Proof::Over {
+        return release_remedy(input);
+    }
 
-    // The causes that are not repaired like the others of their kind.
+    // Some causes have a remedy of their own. The others share the remedy of their kind of fault.
     match (incident.cause, incident.nodes.first()) {
-        _ if incident.proof == Proof::Over => {
-            // The cause is gone. Release the containment, but later if the cause has returned before.
-            let is_due = input.age_ms >= input.earlier_steps.min(4) * RELAPSE_HOLD_MS;
-            if is_due {
-                Remedy::contain(Vec::from_iter(containment::release(input.taken, observation)))
-            } else {
-                Remedy::contain(Vec::new())
-            }
-        }
         (LogDiffers | StateDiffers, None) => {
             needs_operator("no majority agrees, so nobody can say which node is wrong")
         }
@@ -108,10 +109,20 @@ pub fn remedy(id: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
         (SlowDisks | SlowNetwork, _) => containment::stretch_timers(observation),
         (StrayCluster, Some(node)) => stray_cluster_remedy(node, input),
         (Unknown, _) => Remedy::repair(Vec::from_iter(leadership::transfer_for_outage(observation))),
+        // These causes get no step, whatever the other causes of their kind get.
         (StrayCluster | ClusterReplaced | TaskLimit | NoLeader, _) => Remedy::repair(Vec::new()),
         (cause, _) if cause.is(Property::HasSteps) => remedy_of_kind(incident, input),
         _ => Remedy::repair(Vec::new()),
     }
+}
+
+/// Ends the containment of a cause that is gone. If the cause has come back before, the containment is kept for a while.
+fn release_remedy(input: &PlanInput<'_>) -> Remedy {
+    let keep_ms = input.earlier_steps.min(4) * RELAPSE_HOLD_MS;
+    if input.age_ms < keep_ms {
+        return Remedy::contain(Vec::new());
+    }
+    Remedy::contain(Vec::from_iter(containment::release(input.taken, input.observation)))
 }
 
 /// The remedy that the causes of one kind share.
@@ -235,7 +246,7 @@ fn log_remedy(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
 
     if let Some((node, report)) = reports().find(|(_, report)| report.status.role == Role::Suspect) {
         let grace_ms =
-            if report.status.current_leader.is_some() { CATCH_UP_GRACE_MS } else { RELEASE_GRACE_MS };
+            if report.status.current_leader.is_some() { CATCH_UP_GRACE_MS } else { STOP_VOTING_GRACE_MS };
         if input.age_ms < grace_ms {
             return Remedy::Wait("the node lost the end of its log in a crash, and catches up".into());
         }
@@ -245,7 +256,7 @@ fn log_remedy(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     }
 
     match reports().find(|(_, report)| !report.log.healthy || incident.cause == DataRemoved) {
-        Some(_) if input.age_ms < RELEASE_GRACE_MS => {
+        Some(_) if input.age_ms < STOP_VOTING_GRACE_MS => {
             Remedy::Wait("the node asks the leader whether it may stop voting".into())
         }
         Some((node, _)) => needs_operator(format!(
@@ -267,12 +278,13 @@ fn most_overdue_operation<'a>(node: &str, observation: &'a Observation, limit: f
 /// The remedy for a stuck node: cancel the overdue operation, move leadership away, and restart the process. If the
 /// only finding is an overdue operation, the node otherwise works, and at most that operation is cancelled.
 fn deadlock_remedy(node: &str, incident: &Incident, observation: &Observation) -> Remedy {
-    let only_slow = incident.cause == OperationOverdue;
+    let otherwise_works = incident.cause == OperationOverdue;
     let mut steps = Vec::new();
-    // If the finding is an overdue operation, the detector has already applied a limit, so none is needed here.
-    let limit = if only_slow { 0.0 } else { observation.limits.operation_seconds };
-    if let Some(operation) = most_overdue_operation(node, observation, limit) {
-        if only_slow && LONG_OPERATIONS.contains(&operation.kind.as_str()) {
+
+    // For the cause `OperationOverdue`, the detector has already applied the time limit, so none is needed here.
+    let limit_seconds = if otherwise_works { 0.0 } else { observation.limits.operation_seconds };
+    if let Some(operation) = most_overdue_operation(node, observation, limit_seconds) {
+        if otherwise_works && LONG_OPERATIONS.contains(&operation.kind.as_str()) {
             return needs_operator(format!(
                 "{node} is taking long over {}, but otherwise works",
                 operation.kind
@@ -281,7 +293,8 @@ fn deadlock_remedy(node: &str, incident: &Incident, observation: &Observation) -
         let operation = Some(operation.id.clone());
         steps.push(Step { operation, ..Step::new(Action::CancelOperation, node) });
     }
-    if !only_slow {
+
+    if !otherwise_works {
         // Only the real leader is asked. A deposed one may still claim to lead, but has nothing to hand over.
         if observation.leader() == Some(node) {
             steps.push(Step::new(Action::StepDown, node));
@@ -297,34 +310,50 @@ fn deadlock_remedy(node: &str, incident: &Incident, observation: &Observation) -
 /// the node without the lease, but only if the node's own host proves the hang.
 fn hang_remedy(node: &str, input: &PlanInput<'_>) -> Remedy {
     let observation = input.observation;
-    let process = observation.nodes.get(node).map(|view| &view.process);
-    let accepts_without_answering = observation.host_of(node).route != Route::Proxied
-        && observation
-            .nodes
-            .get(node)
-            .is_some_and(|view| matches!(view.report, Err(ScrapeFailure::TimedOut { connected: true, .. })));
-    let is_heard = observation.cluster.heard_by(node).next().is_some();
-
-    // The host proves the hang if the process is paused. It also does if no peer hears the node, and its running
-    // process accepts the daemon's connection without answering.
-    let (grace_ms, is_proven) = match process {
-        Some(ProcessState::Paused { .. }) => (PAUSED_GRACE_MS, true),
-        _ if is_heard => (BUSY_GRACE_MS, false),
-        _ => (
-            SILENT_GRACE_MS,
-            accepts_without_answering && matches!(process, Some(ProcessState::Running { pid: Some(_) })),
-        ),
-    };
-    if input.age_ms < grace_ms {
+    if input.age_ms < hang_grace_ms(node, observation) {
         return Remedy::Wait("it may answer again in a moment".into());
     }
 
-    // Skip the lease only if the daemon, too, sees no healthy majority. The leader alone may be cut off, and the other
-    // voters may be about to elect a new leader, which would grant the lease.
-    let are_too_few =
-        observation.lacks_quorum() && observation.healthy_voters().len() <= observation.voters().len() / 2;
-    let restart = (is_proven && are_too_few).then_some(Restart::WithoutQuorum);
+    // A leader that can't commit is not enough to skip the lease. It alone may be cut off, and the other voters may be
+    // about to elect a new leader, which would grant the lease. So the daemon must also see no healthy majority.
+    let has_healthy_majority = observation.healthy_voters().len() > observation.voters().len() / 2;
+    let cannot_grant_lease = observation.lacks_quorum() && !has_healthy_majority;
+    let skips_lease = cannot_grant_lease && host_proves_hang(node, observation);
+
+    let restart = skips_lease.then_some(Restart::WithoutQuorum);
     Remedy::repair(vec![Step { restart, ..Step::new(Action::RestartProcess, node) }])
+}
+
+/// How long a node may leave the daemon without an answer before it is restarted.
+fn hang_grace_ms(node: &str, observation: &Observation) -> u64 {
+    let process = observation.nodes.get(node).map(|view| &view.process);
+    if matches!(process, Some(ProcessState::Paused { .. })) {
+        PAUSED_GRACE_MS
+    } else if is_heard_by_a_peer(node, observation) {
+        BUSY_GRACE_MS
+    } else {
+        SILENT_GRACE_MS
+    }
+}
+
+/// Whether the node's own host proves that its process hangs. It does if the process is paused. It also does if no peer
+/// hears the node, and the running process accepts the daemon's connection without answering.
+fn host_proves_hang(node: &str, observation: &Observation) -> bool {
+    let Some(view) = observation.nodes.get(node) else { return false };
+    match view.process {
+        ProcessState::Paused { .. } => true,
+        ProcessState::Running { pid: Some(_) } => {
+            // Behind a proxy, it is the proxy that accepts the connection, which says nothing about the process.
+            let accepts_without_answering = observation.host_of(node).route != Route::Proxied
+                && matches!(view.report, Err(ScrapeFailure::TimedOut { connected: true, .. }));
+            accepts_without_answering && !is_heard_by_a_peer(node, observation)
+        }
+        _ => false,
+    }
+}
+
+fn is_heard_by_a_peer(node: &str, observation: &Observation) -> bool {
+    observation.cluster.heard_by(node).next().is_some()
 }
 
 /// How many times leadership may move for one shortage. The next leader may be short of the same resource.
@@ -335,53 +364,63 @@ const MAX_STEP_DOWNS: usize = 2;
 /// Leadership moves first, because that ends the outage. Then the node cleans up. A restart comes last, and only for
 /// memory and descriptors: a new process frees those, but its disk is as full as before.
 fn exhaustion_remedy(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
-    let observation = input.observation;
-    let has_room = |other: &String| !observation.shows(FaultKind::ResourceExhaustion, other);
-    let others_have_room = observation.healthy_voters().iter().any(has_room);
-    let mut steps = Vec::new();
-
-    // If several nodes have too many connections, take no step: the clients would overload any new leader too.
-    if incident.cause == Connections && incident.nodes.len() > 1 {
-        return Remedy::contain(steps);
-    }
-
-    let leader = observation.leader().filter(|leader| incident.nodes.iter().any(|node| node == leader));
-    let moves = input.taken.iter().filter(|past| past.step.action == Action::StepDown).count();
-    let may_move = others_have_room && moves < MAX_STEP_DOWNS;
-    if may_move && let Some(leader) = leader {
-        steps.push(Step::new(Action::StepDown, leader));
-    }
-
     if incident.cause == Connections {
-        // Keep only the containment, and drop a transfer of leadership. A node at its connection limit accepts only
-        // admin calls, and a transfer is not one.
-        steps.extend(
-            containment::sideline(node, observation)
-                .into_iter()
-                .filter(|step| step.action == Action::Contain),
-        );
-        return Remedy::contain(steps);
+        return connection_limit_remedy(node, incident, input);
     }
 
+    let mut steps = Vec::from_iter(step_down_for_shortage(incident, input));
     if incident.cause != DiskFailing {
         steps.extend(incident.nodes.iter().map(|node| Step::new(Action::CleanUpResources, node)));
     }
-    if !matches!(incident.cause, Memory | Descriptors) || incident.nodes.len() > 1 {
+
+    // No node is restarted if several have the same shortage.
+    let restart_frees_it = matches!(incident.cause, Memory | Descriptors);
+    if !restart_frees_it || incident.nodes.len() > 1 {
         return Remedy::repair(steps);
     }
+    steps.extend(restart_for_shortage(node, incident, input));
+    Remedy::contain(steps)
+}
 
-    // A node that fails for lack of descriptors gets an ordinary restart. Any other node gets at most an orderly one,
-    // which needs all other voters to be healthy. A node that knows no leader does not count as failing, because an
-    // election ends by itself.
+/// The remedy for a node that has too many connections: leadership and reads are kept away from it.
+fn connection_limit_remedy(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
+    // If several nodes have too many connections, take no step: the clients would overload any new leader too.
+    if incident.nodes.len() > 1 {
+        return Remedy::contain(Vec::new());
+    }
+
+    let mut steps = Vec::from_iter(step_down_for_shortage(incident, input));
+    // `sideline` may also list a transfer of leadership, which is dropped. A node at its connection limit accepts only
+    // admin calls, and a transfer is not one.
+    let sidelining = containment::sideline(node, input.observation);
+    steps.extend(sidelining.into_iter().filter(|step| step.action == Action::Contain));
+    Remedy::contain(steps)
+}
+
+/// The step that moves leadership away from a leader that has the shortage, if some healthy voter has none.
+fn step_down_for_shortage(incident: &Incident, input: &PlanInput<'_>) -> Option<Step> {
+    let observation = input.observation;
+    let leader = observation.leader().filter(|leader| incident.nodes.iter().any(|node| node == leader))?;
+
+    let has_no_shortage = |voter: &String| !observation.shows(FaultKind::ResourceExhaustion, voter);
+    let has_successor = observation.healthy_voters().iter().any(has_no_shortage);
+    let step_downs = input.taken.iter().filter(|past| past.step.action == Action::StepDown).count();
+    (has_successor && step_downs < MAX_STEP_DOWNS).then(|| Step::new(Action::StepDown, leader))
+}
+
+/// The steps that restart a node that is short of memory or descriptors.
+///
+/// A node that fails for lack of descriptors gets an ordinary restart. Any other node gets at most an orderly one, which
+/// needs all other voters to be healthy.
+fn restart_for_shortage(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Vec<Step> {
+    // A node that knows no leader does not count as failing, because an election ends by itself.
     let is_failing = |report: &Report| {
         report.status.current_leader.is_some() && report.health.status == HealthStatus::Failing
     };
-    if incident.cause == Descriptors && observation.report_of(node).is_some_and(is_failing) {
-        steps.push(Step::new(Action::RestartProcess, node));
-    } else {
-        steps.extend(orderly_restart(node, input));
+    if incident.cause == Descriptors && input.observation.report_of(node).is_some_and(is_failing) {
+        return vec![Step::new(Action::RestartProcess, node)];
     }
-    Remedy::contain(steps)
+    Vec::from_iter(orderly_restart(node, input))
 }
 
 /// Fences a node of an accidental second cluster, then sets its data aside. Once fenced, the node checks again that its
@@ -397,30 +436,47 @@ fn stray_cluster_remedy(node: &str, input: &PlanInput<'_>) -> Remedy {
 /// Repairs the only clear case: a single cluster with a leader that should have stepped down. In any other case,
 /// a repair could destroy acknowledged writes.
 fn split_brain_remedy(incident: &Incident, observation: &Observation) -> Remedy {
-    let hands_off = || needs_operator("nothing is touched and nothing merged");
-    let clusters: BTreeSet<_> =
-        observation.reports().filter_map(|(_, r)| r.status.cluster_id.as_deref()).collect();
-    let ids: BTreeSet<_> = observation.reports().map(|(_, report)| report.status.node_id.as_str()).collect();
-    let terms: Vec<u64> = observation
-        .reports()
-        .filter(|(_, report)| report.status.role == Role::Leader)
-        .map(|(_, report)| report.status.term)
-        .collect();
-    let distinct: BTreeSet<u64> = terms.iter().copied().collect();
-
-    let [node] = &incident.nodes[..] else { return hands_off() };
-    let Some(report) = observation.report_of(node) else { return hands_off() };
-    let has_successor = terms.iter().any(|term| *term > report.status.term);
-    let reachable_peers = report.status.peers.iter().filter(|peer| peer.reachable).map(|peer| &peer.node_id);
-    let voters_in_reach = reachable_peers.filter(|peer| report.status.voters.contains(peer)).count() + 1;
-    let lacks_majority = voters_in_reach < report.status.voters.len() / 2 + 1;
-    let is_stale_leader = report.status.role == Role::Leader && (has_successor || lacks_majority);
-
-    // The nodes form one cluster, no two share an id, and no two lead in the same term.
-    let is_consistent =
-        clusters.len() == 1 && ids.len() == observation.reports().count() && distinct.len() == terms.len();
-    if !is_consistent || !is_stale_leader {
-        return hands_off();
+    if let [node] = &incident.nodes[..]
+        && is_one_consistent_cluster(observation)
+        && is_stale_leader(node, observation)
+    {
+        return Remedy::repair(vec![
+            Step::new(Action::StepDown, node),
+            Step::new(Action::RestartProcess, node),
+        ]);
     }
-    Remedy::repair(vec![Step::new(Action::StepDown, node), Step::new(Action::RestartProcess, node)])
+    needs_operator("nothing is touched and nothing merged")
+}
+
+/// Whether the reporting nodes form one cluster, no two of them share an id, and no two lead in the same term.
+fn is_one_consistent_cluster(observation: &Observation) -> bool {
+    let statuses: Vec<_> = observation.reports().map(|(_, report)| &report.status).collect();
+    let cluster_ids: BTreeSet<_> =
+        statuses.iter().filter_map(|status| status.cluster_id.as_deref()).collect();
+    let node_ids: BTreeSet<_> = statuses.iter().map(|status| status.node_id.as_str()).collect();
+    let terms = leaders_terms(observation);
+    let distinct_terms: BTreeSet<u64> = terms.iter().copied().collect();
+
+    cluster_ids.len() == 1 && node_ids.len() == statuses.len() && distinct_terms.len() == terms.len()
+}
+
+/// Whether the node claims to lead although another node leads in a later term, or although it reaches no majority.
+fn is_stale_leader(node: &str, observation: &Observation) -> bool {
+    let Some(report) = observation.report_of(node) else { return false };
+    let status = &report.status;
+    let has_successor = leaders_terms(observation).into_iter().any(|term| term > status.term);
+
+    let reachable_voters =
+        status.peers.iter().filter(|peer| peer.reachable && status.voters.contains(&peer.node_id)).count();
+    // The leader's own vote counts too.
+    let votes = reachable_voters + 1;
+    let majority = status.voters.len() / 2 + 1;
+
+    status.role == Role::Leader && (has_successor || votes < majority)
+}
+
+/// The term of each node that claims to lead.
+fn leaders_terms(observation: &Observation) -> Vec<u64> {
+    let leaders = observation.reports().filter(|(_, report)| report.status.role == Role::Leader);
+    leaders.map(|(_, report)| report.status.term).collect()
 }

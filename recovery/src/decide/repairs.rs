@@ -6,7 +6,8 @@
 //! step can't be verified: it ends at once, and the next round decides what to repair first.
 //!
 //! A step is *announced* once the audit has the intent to take it. If an earlier process of this daemon announced a
-//! step and then ended, this process checks what became of the step before it repeats anything.
+//! step and then ended, this process checks what became of the step before it repeats anything. If the step may have
+//! worked, this process *adopts* it, and verifies it like one of its own.
 //!
 //! The *patient* is the node that a repair is meant to make healthy.
 
@@ -19,7 +20,7 @@ use crate::decide::step::{Action, Gate, Outcome, Step};
 use crate::decide::verify::{self, Judgement, Target};
 use crate::decide::{Decision, PlanState, PlanView, Round, Tracker};
 use crate::error::RecoveryError;
-use crate::observe::observation::{Observation, ProcessState};
+use crate::observe::observation::{NodeView, Observation, ProcessState};
 use api::cluster::Role;
 use jiff::Timestamp;
 use triage::{Cause, FaultKind};
@@ -46,7 +47,7 @@ pub(crate) struct Repair {
     /// An earlier process of this daemon announced the step.
     adopted: bool,
     /// Whether the node has reported any role other than `Failed` or `Removed` since the step.
-    took_part: bool,
+    has_taken_part: bool,
     /// Since when the node has been healthy and free of the fault, without interruption.
     well_since_ms: Option<u64>,
 }
@@ -80,7 +81,7 @@ impl Repair {
             is_running: true,
             cause: None,
             adopted: false,
-            took_part: false,
+            has_taken_part: false,
             well_since_ms: None,
         }
     }
@@ -155,11 +156,16 @@ impl Repair {
         };
 
         let has_dropped_out = matches!(report.status.role, Role::Failed | Role::Removed);
-        self.took_part |= !has_dropped_out;
+        self.has_taken_part |= !has_dropped_out;
+
         // The roles `Failed` and `Removed` are a new failure, unless the step explains them. A node that is set aside
-        // may have them at any time. A node that rejoins keeps such a role until it has put its old log aside.
-        let is_expected =
-            self.step.action == Action::SetAside || (self.step.action == Action::Rejoin && !self.took_part);
+        // may have them at any time. A node that rejoins has such a role to begin with, so the role is a new failure
+        // only after the node has reported another one.
+        let is_expected = match self.step.action {
+            Action::SetAside => true,
+            Action::Rejoin => !self.has_taken_part,
+            _ => false,
+        };
         let detail = report.status.role_detail.as_deref().map(|why| format!(" ({why})")).unwrap_or_default();
         (has_dropped_out && !is_expected).then(|| format!("its role is {} now{detail}", report.status.role))
     }
@@ -231,7 +237,7 @@ impl Tracker {
         result: Result<String, RecoveryError>,
         at: Timestamp,
     ) -> Option<Record> {
-        let is_refused = matches!(result, Err(RecoveryError::WouldNotStart { .. }));
+        let has_failed_start_check = matches!(result, Err(RecoveryError::WouldNotStart { .. }));
         let (outcome, detail) = match result {
             Ok(answer) if step.action.ends_with_its_answer() => (Some(Outcome::Done), answer),
             Ok(answer) => (None, answer),
@@ -247,6 +253,8 @@ impl Tracker {
             Some(_) => self.drop_repair(&plan.id),
             None => self.start_verifying(&plan.id, u64::try_from(at.as_millisecond()).unwrap_or(0)),
         }
+
+        // The start of a process gets no `Taken` record. The audit has its intent, and gets its outcome later.
         if outcome.is_none() && step.action == Action::StartProcess {
             return None;
         }
@@ -256,7 +264,8 @@ impl Tracker {
         record.kind = Some(plan.incident.kind);
         record.nodes = plan.incident.nodes.clone();
         record.outcome = outcome;
-        record.gate = is_refused.then_some(Gate::Evidence);
+        // This gate makes the history remember that the node was left running because it would not start again.
+        record.gate = has_failed_start_check.then_some(Gate::Evidence);
         Some(record)
     }
 
@@ -284,6 +293,8 @@ impl Tracker {
                     (Outcome::Done, format!("{why}; its history is not complete yet"))
                 }
                 Judgement::Repaired(why) => (Outcome::Repaired, why),
+                // The earlier daemon may have ended before it carried the step out, so an adopted step gets another
+                // chance. The start of a crashed node needs none, because it is repeated after a failure too.
                 Judgement::Failed(why) if repair.adopted && repair.kind != FaultKind::ProcessCrash => {
                     (Outcome::Interrupted, why)
                 }
@@ -305,50 +316,21 @@ impl Tracker {
     /// Finds out what became of the steps that an earlier daemon announced and did not finish.
     pub(crate) fn examine_unfinished(&mut self, round: &Round<'_>, decision: &mut Decision) {
         for (id, open) in std::mem::take(&mut self.unfinished) {
-            // The patient is the step's node if the fault names it, and otherwise the fault's first node.
-            let step = open.taken.last().map(|taken| taken.step.clone());
-            let Some(node) = open.nodes.first().or(step.as_ref().map(|step| &step.node)).cloned() else {
-                continue;
-            };
-            let step = step.unwrap_or_else(|| Step::new(Action::StartProcess, &node));
-            let patient = if open.nodes.contains(&step.node) { step.node.clone() } else { node };
+            let Some((step, patient)) = last_step_and_patient(&open) else { continue };
 
-            let view = round.observation.nodes.get(&patient);
-            let answers = view.is_some_and(|view| view.report.is_ok());
-            let process = view.map(|view| &view.process);
-            let is_alive = answers
-                || matches!(process, Some(ProcessState::Running { .. } | ProcessState::Paused { .. }));
-            let (outcome, detail) = match process {
-                // The host can't tell yet whether the process runs, so the next round checks again.
-                Some(ProcessState::Unclear { .. } | ProcessState::Pending { .. }) if !answers => {
+            match what_became_of(&step, round.observation.nodes.get(&patient)) {
+                Aftermath::NotKnownYet => {
+                    // The next round checks again.
                     self.unfinished.insert(id, open);
-                    continue;
                 }
-                _ if step.action.ends_with_its_answer() => {
-                    (Outcome::Interrupted, "the daemon ended in the middle of this")
+                Aftermath::MayHaveWorked => self.adopt(round, &id, &open, &patient, step, decision),
+                Aftermath::Ended(outcome, detail) => {
+                    let mut record = fault_record(round, &id, &open, Phase::Outcome, detail);
+                    record.outcome = Some(outcome);
+                    decision.records.push(record);
+                    self.restart_confirmation(&id);
                 }
-                Some(ProcessState::Stopped { .. }) if !answers => {
-                    // A node that was stopped on purpose has not failed.
-                    (Outcome::Gone, "the daemon ended in the middle of this; the node was stopped on purpose")
-                }
-                Some(ProcessState::Paused { .. }) if !answers && step.action == Action::RestartProcess => (
-                    Outcome::Interrupted,
-                    "the daemon ended in the middle of this; the process is still paused",
-                ),
-                _ if is_alive => {
-                    self.adopt(round, &id, &open, &patient, step, decision);
-                    continue;
-                }
-                _ if step.action == Action::StartProcess => {
-                    (Outcome::Failed, "the daemon ended in the middle of this; the process does not run")
-                }
-                _ => (Outcome::Interrupted, "the daemon ended in the middle of this; the node does not run"),
-            };
-
-            let mut record = fault_record(round, &id, &open, Phase::Outcome, detail);
-            record.outcome = Some(outcome);
-            decision.records.push(record);
-            self.restart_confirmation(&id);
+            }
         }
     }
 
@@ -372,5 +354,70 @@ impl Tracker {
         repair.is_running = false;
         repair.adopted = true;
         self.under_way.insert(patient.to_owned(), repair);
+    }
+}
+
+/// What became of a step that an earlier daemon announced and did not finish.
+enum Aftermath {
+    /// The host can't tell yet whether the patient's process runs.
+    NotKnownYet,
+    /// The patient's process is alive, so the step has to be verified.
+    MayHaveWorked,
+    /// The step has this outcome, with this text for the audit.
+    Ended(Outcome, &'static str),
+}
+
+/// The last step that was announced for an open fault, and its patient. `None` if the fault has neither steps nor nodes.
+fn last_step_and_patient(open: &OpenIncident) -> Option<(Step, String)> {
+    let step = match open.taken.last() {
+        Some(taken) => taken.step.clone(),
+        // The audit has an intent, but does not say for which step. Assume the start of the fault's first node.
+        None => Step::new(Action::StartProcess, open.nodes.first()?),
+    };
+
+    // The rule is that of `Plan::patient`: the step's node if the fault names it, and otherwise the fault's first node.
+    let patient = match open.nodes.first() {
+        Some(first) if !open.nodes.contains(&step.node) => first.clone(),
+        _ => step.node.clone(),
+    };
+    Some((step, patient))
+}
+
+/// Judges an unfinished step by the present state of its patient.
+fn what_became_of(step: &Step, patient: Option<&NodeView>) -> Aftermath {
+    let answers = patient.is_some_and(|view| view.report.is_ok());
+    let process = patient.map(|view| &view.process);
+    if !answers && matches!(process, Some(ProcessState::Unclear { .. } | ProcessState::Pending { .. })) {
+        return Aftermath::NotKnownYet;
+    }
+
+    // Such a step is never verified, and its answer was lost with the earlier daemon.
+    if step.action.ends_with_its_answer() {
+        return Aftermath::Ended(Outcome::Interrupted, "the daemon ended in the middle of this");
+    }
+    if answers {
+        return Aftermath::MayHaveWorked;
+    }
+
+    match process {
+        // A node that was stopped on purpose has not failed.
+        Some(ProcessState::Stopped { .. }) => Aftermath::Ended(
+            Outcome::Gone,
+            "the daemon ended in the middle of this; the node was stopped on purpose",
+        ),
+        Some(ProcessState::Paused { .. }) if step.action == Action::RestartProcess => Aftermath::Ended(
+            Outcome::Interrupted,
+            "the daemon ended in the middle of this; the process is still paused",
+        ),
+        Some(ProcessState::Running { .. } | ProcessState::Paused { .. }) => Aftermath::MayHaveWorked,
+        // In the remaining cases, the process is not known to run. Only a start has failed by that.
+        _ if step.action == Action::StartProcess => Aftermath::Ended(
+            Outcome::Failed,
+            "the daemon ended in the middle of this; the process does not run",
+        ),
+        _ => Aftermath::Ended(
+            Outcome::Interrupted,
+            "the daemon ended in the middle of this; the node does not run",
+        ),
     }
 }

@@ -1,15 +1,18 @@
 //! PURE. An operator's order to retry a repair: whether it leads to a new attempt, and how it reaches the right daemon.
 //!
 //! A daemon *guards* the nodes that it can start. Only the guarding daemon can have given up on starting a node, so any
-//! other daemon passes the order on in a *request*. A request is encoded as a take-over with a kind such as
-//! `retry:deadlock`, because nodes of every Holdfast version relay take-overs. The guarding daemon answers by writing
-//! the next version of that entry. An older daemon never answers, so the order counts as not carried out.
+//! other daemon passes the order on in a *request*.
+//!
+//! A *take-over* is an operator's order to leave a fault alone. Nodes of every Holdfast version relay the list of
+//! take-overs between the daemons. So a request travels as an *entry* of that list, with a kind such as `retry:deadlock`.
+//! The guarding daemon answers by writing the next version of that entry. An older daemon never answers, so the order
+//! counts as not carried out.
 //!
 //! Invariant: a request concerns one fault, and ends no take-over. The requesting daemon has already ended the
 //! take-over that its operator meant, so any remaining take-over belongs to another operator who is still at work.
 //!
-//! Invariant: every request is closed, by its answer or by the requesting daemon. A request that stayed open would let
-//! a later incident skip the checks that only an operator may override.
+//! Invariant: every request is closed, by its answer or by the requesting daemon. A request that stayed open could be
+//! carried out for a later incident. That incident would then skip the checks that only an operator may override.
 //!
 //! An *obstacle* is a reason why a daemon takes no step even after such an order.
 
@@ -47,9 +50,13 @@ pub fn obstacle(history: &IncidentHistory, plan: &PlanView) -> Option<String> {
         return Some(format!("automatic repair of {node} is paused by {}", pause.by));
     }
 
+    // The plan waits for nothing but this order.
+    if plan.can_retry {
+        return None;
+    }
+
     let has_taken_steps = history.open.get(&plan.id).is_some_and(|open| !open.taken.is_empty());
     let is_blocked = match plan.gate {
-        _ if plan.can_retry => false,
         Some(Gate::Stopped | Gate::DryRun | Gate::Actuator | Gate::Maintenance) => true,
         // `Gate::Policy` also refuses a plan whose steps have all been taken. That does not block a retry, which takes
         // the steps again. It does block if no step was ever taken, or the node was stopped on purpose.
@@ -61,6 +68,7 @@ pub fn obstacle(history: &IncidentHistory, plan: &PlanView) -> Option<String> {
 
 /// The record that asks the daemon which guards `node` for another attempt at its fault of this kind.
 pub fn request(history: &IncidentHistory, at: Timestamp, kind: FaultKind, node: &str, by: &str) -> Record {
+    // This record is never written. It only passes the operator and the time to `next_version`.
     let order = Record { by: Some(by.to_owned()), ..daemon_record(history, at, Phase::Config, "") };
     let kind = format!("{RETRY}{kind}");
     let request = next_version(history, &order, TakeOverState::Withdrawn, &kind, vec![node.to_owned()]);
@@ -90,31 +98,48 @@ pub fn serve(
 
     let mut records = Vec::new();
     for request in history.take_overs.iter().filter(is_open).filter(is_ours) {
-        let Some(kind) = requested_kind(request) else { continue };
-        // Two daemons may diagnose one silent node differently (a crash or a partition, say). `covers` allows for that,
-        // so the request is matched with the plans as if it were a take-over.
-        let fault = TakeOver { kind: kind.to_owned(), ..request.clone() };
-        let is_meant = |plan: &&PlanView| plan.nodes == fault.nodes && covers(&fault, plan.kind, &plan.nodes);
+        if let Some(kind) = requested_kind(request) {
+            records.extend(serve_request(history, at, request, kind, plans));
+        }
+    }
+    records
+}
 
-        let mut obstacles = Vec::new();
-        for plan in plans.iter().filter(is_meant) {
-            if let Some(operator) = operator_at_work(history, plan) {
-                obstacles.push(Some(format!("{operator} has taken this fault over")));
-                continue;
-            }
-            records.extend(holds::retry(history, at, &plan.id, &request.by).into_iter().flatten());
-            obstacles.push(obstacle(history, plan));
+/// The records that retry the plans which one request means, and then close the request. `kind` is the kind of fault
+/// that the request names.
+///
+/// The request succeeds if any of those plans has no obstacle. Otherwise the answer is the last plan's obstacle, or that
+/// there is no such plan.
+fn serve_request(
+    history: &IncidentHistory,
+    at: Timestamp,
+    request: &TakeOver,
+    kind: &str,
+    plans: &[PlanView],
+) -> Vec<Record> {
+    // Two daemons may diagnose one silent node differently (a crash or a partition, say). `covers` allows for that,
+    // so the request is matched with the plans as if it were a take-over.
+    let fault = TakeOver { kind: kind.to_owned(), ..request.clone() };
+    let is_meant = |plan: &&PlanView| plan.nodes == fault.nodes && covers(&fault, plan.kind, &plan.nodes);
+
+    let mut records = Vec::new();
+    let mut is_trying = false;
+    let mut last_obstacle = NO_SUCH_FAULT.to_owned();
+    for plan in plans.iter().filter(is_meant) {
+        if let Some(operator) = operator_at_work(history, plan) {
+            last_obstacle = format!("{operator} has taken this fault over");
+            continue;
         }
 
-        // The request succeeds if any matching plan has no obstacle. Otherwise the answer is the last obstacle, or that
-        // no plan matches.
-        let why_not = if obstacles.contains(&None) {
-            None
-        } else {
-            Some(obstacles.pop().flatten().unwrap_or_else(|| NO_SUCH_FAULT.to_owned()))
-        };
-        records.push(close(history, at, request, why_not.as_deref()));
+        records.extend(holds::retry(history, at, &plan.id, &request.by).into_iter().flatten());
+        match obstacle(history, plan) {
+            Some(why) => last_obstacle = why,
+            None => is_trying = true,
+        }
     }
+
+    let why_not = if is_trying { None } else { Some(last_obstacle.as_str()) };
+    records.push(close(history, at, request, why_not));
     records
 }
 

@@ -17,7 +17,7 @@ pub enum Action {
     CancelOperation,
     /// Snapshot, purge the log, prune history, drop caches.
     CleanUpResources,
-    /// Have the leader take a snapshot, which a node far behind gets in place of many entries.
+    /// Have the leader take a snapshot. A node that is far behind then gets that snapshot instead of many entries.
     Snapshot,
     /// Move leadership to another voter.
     StepDown,
@@ -94,7 +94,8 @@ impl Action {
         matches!(self, Action::RebuildDatabase | Action::ForceSync | Action::Rejoin)
     }
 
-    /// Whether the step ends as soon as it is answered. The next round then shows whether the fault is gone.
+    /// Whether the step needs no verification, and so ends as soon as its request is answered. The next round then shows
+    /// whether the fault is gone.
     pub const fn ends_with_its_answer(self) -> bool {
         self.is_repeatable()
             || matches!(self, Action::Backup | Action::StepDown | Action::FenceWrites | Action::ReplaceMember)
@@ -354,7 +355,7 @@ impl Gate {
 pub enum Lease {
     /// This daemon holds it, in this epoch.
     Held(u64),
-    /// This daemon has asked for the lease and has no answer yet, or does not want the lease.
+    /// The state is unknown: this daemon either has not asked for the lease, or has no answer yet.
     Asked,
     /// Another daemon holds it.
     Taken,

@@ -31,9 +31,10 @@ pub struct Target {
     pub action: Action,
     /// Whether the node was a voter at the time of the step.
     pub votes: bool,
-    /// The highest commit index at the time of the step.
+    /// The highest commit index of any node at the time of the step.
     pub commit_index: u64,
-    /// The commit index of each cluster at that time. It takes precedence once the node says which cluster it is in.
+    /// The commit index of each cluster at that time, by cluster id. If the node's own cluster is listed, the node must
+    /// reach that index instead of `commit_index`.
     pub by_cluster: BTreeMap<String, u64>,
     /// When waiting ends, Unix milliseconds on the daemon's steady clock.
     pub deadline_ms: u64,
@@ -42,14 +43,14 @@ pub struct Target {
 /// What one observation says about a repair. Each variant has a reason for the audit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Judgement {
-    /// Not there yet.
+    /// The node has not reached its target yet.
     Wait(String),
     Repaired(String),
-    /// It did not come back.
+    /// The node did not reach its target.
     Failed(String),
     /// Another failure of the node came in between.
     Interrupted(String),
-    /// It was stopped on purpose meanwhile.
+    /// The node was stopped on purpose meanwhile.
     Stopped(String),
 }
 
@@ -62,32 +63,25 @@ pub fn judge(target: &Target, observation: &Observation) -> Judgement {
     let Some(view) = observation.nodes.get(&target.node) else {
         return Judgement::Failed("it is no longer in the config".into());
     };
-    let extra_ms = if view.reported().is_some_and(|r| is_at_work(target, r)) { WORK_LIMIT_MS } else { 0 };
+    let is_repair_running = view.reported().is_some_and(|report| is_still_repairing(target, report));
+    let extra_ms = if is_repair_running { WORK_LIMIT_MS } else { 0 };
     let expired = observation.at_ms >= target.deadline_ms + extra_ms;
     let wait_or_fail = |why: String| {
         if expired { Judgement::Failed(format!("not verified in time: {why}")) } else { Judgement::Wait(why) }
     };
 
-    let report = match &view.report {
-        Ok(report) => report,
-        Err(failure) => {
-            return match &view.process {
-                ProcessState::Dead { proof } => {
-                    let exit = observation
-                        .cluster
-                        .last_words(&target.node)
-                        .and_then(|words| describe_exit(&words.exit));
-                    Judgement::Failed(format!(
-                        "the process ended again: {}",
-                        exit.unwrap_or_else(|| proof.join("; "))
-                    ))
-                }
-                ProcessState::Stopped { .. } => {
-                    Judgement::Stopped("it was stopped on purpose while it was being repaired".into())
-                }
-                _ => wait_or_fail(format!("no report: {failure}")),
-            };
+    let report = match (&view.report, &view.process) {
+        (Ok(report), _) => report,
+        (Err(_), ProcessState::Dead { proof }) => {
+            let last_words = observation.cluster.last_words(&target.node);
+            let exit = last_words.and_then(|words| describe_exit(&words.exit));
+            let how = exit.unwrap_or_else(|| proof.join("; "));
+            return Judgement::Failed(format!("the process ended again: {how}"));
         }
+        (Err(_), ProcessState::Stopped { .. }) => {
+            return Judgement::Stopped("it was stopped on purpose while it was being repaired".into());
+        }
+        (Err(failure), _) => return wait_or_fail(format!("no report: {failure}")),
     };
 
     if let Some(why) = not_ready(report).or_else(|| not_restored(target, report)) {
@@ -95,9 +89,7 @@ pub fn judge(target: &Target, observation: &Observation) -> Judgement {
     }
 
     let applied = report.status.applied_index;
-    // A node that is set aside must catch up with the real cluster, and not with its own separate one.
-    let cluster = if target.action == Action::SetAside { None } else { report.status.cluster_id.as_ref() };
-    let committed = *cluster.and_then(|id| target.by_cluster.get(id)).unwrap_or(&target.commit_index);
+    let committed = index_to_reach(target, report);
     if applied < committed {
         return wait_or_fail(format!("applied {applied} of {committed}"));
     }
@@ -120,33 +112,51 @@ pub fn judge(target: &Target, observation: &Observation) -> Judgement {
     }
 }
 
+/// The log index that the node must have applied to count as caught up.
+fn index_to_reach(target: &Target, report: &Report) -> u64 {
+    // A node that is set aside may still report its own separate cluster, but must catch up with the real one.
+    if target.action == Action::SetAside {
+        return target.commit_index;
+    }
+    let of_own_cluster = report.status.cluster_id.as_ref().and_then(|id| target.by_cluster.get(id));
+    of_own_cluster.copied().unwrap_or(target.commit_index)
+}
+
 /// Moves the deadline of a step, so that its time limit counts from the node's last progress.
 pub fn extend_for_progress(target: &mut Target, observation: &Observation) {
-    // A node that is stuck in its start gets as much extra time as the detector of stalled starts allows. That detector
-    // then fires first, so the incident names the stalled start and not a failed repair.
+    // While the node loads its data, it also gets the time after which a detector reports a stalled start. If the start
+    // does stall, that detector fires before the deadline. The incident then names the start, and not a failed repair.
     let uptime_seconds =
         observation.report_of(&target.node).map_or(0.0, |report| report.status.uptime_seconds);
     if let Some(start) = observation.start_of(&target.node)
         && uptime_seconds < LONGEST_START_SECONDS
     {
-        let progress_ms = observation.at_ms.saturating_sub(start.still_ms);
-        let patience_ms = (observation.limits.operation_seconds * 1e3) as u64;
-        target.deadline_ms = target.deadline_ms.max(progress_ms + patience_ms + limit_ms(target.action));
+        let last_progress_ms = observation.at_ms.saturating_sub(start.still_ms);
+        let detector_limit_ms = (observation.limits.operation_seconds * 1e3) as u64;
+        target.deadline_ms =
+            target.deadline_ms.max(last_progress_ms + detector_limit_ms + limit_ms(target.action));
     }
 
-    let work = observation.report_of(&target.node).into_iter().flat_map(triage::evidence::storage::long_work);
-    for operation in work.filter(|operation| REPAIR_OPERATIONS.contains(&operation.kind.as_str())) {
-        let still_ms = (observation.cluster.seconds_without_progress(&target.node, operation) * 1e3) as u64;
-        let progress_ms = observation.at_ms.saturating_sub(still_ms);
-        target.deadline_ms = target.deadline_ms.max(progress_ms + limit_ms(target.action));
+    // An operation that a repair step has started may take any time, as long as it makes progress.
+    let operations =
+        observation.report_of(&target.node).into_iter().flat_map(triage::evidence::storage::long_work);
+    for operation in operations.filter(|operation| REPAIR_OPERATIONS.contains(&operation.kind.as_str())) {
+        let stalled_ms = (observation.cluster.seconds_without_progress(&target.node, operation) * 1e3) as u64;
+        let last_progress_ms = observation.at_ms.saturating_sub(stalled_ms);
+        target.deadline_ms = target.deadline_ms.max(last_progress_ms + limit_ms(target.action));
     }
 }
 
-/// Whether the node reports that it is still carrying out the step, or is on its way back into the cluster.
-fn is_at_work(target: &Target, report: &Report) -> bool {
-    let works = report.operations.operations.iter().any(|o| REPAIR_OPERATIONS.contains(&o.kind.as_str()));
-    let returns = matches!(report.status.role, Role::Joining | Role::Learner | Role::Suspect);
-    returns || (works && target.action != Action::StartProcess)
+/// Whether the node reports that it is on its way back into the cluster, or is still carrying out the step.
+fn is_still_repairing(target: &Target, report: &Report) -> bool {
+    if matches!(report.status.role, Role::Joining | Role::Learner | Role::Suspect) {
+        return true;
+    }
+    // The start of a process orders no operation, so any that runs is not part of this repair.
+    if target.action == Action::StartProcess {
+        return false;
+    }
+    report.operations.operations.iter().any(|operation| REPAIR_OPERATIONS.contains(&operation.kind.as_str()))
 }
 
 /// What the step has yet to restore on a node that already serves: its database, its log or its vote.
@@ -184,7 +194,7 @@ enum Comparison {
 
 /// Compares the node's data with that of each other ready node of its cluster, at the newest index that both report.
 fn compare(node: &str, report: &Report, observation: &Observation) -> Comparison {
-    let mine = hashes_by_index(&report.state_checksum);
+    let own_hashes = hashes_by_index(&report.state_checksum);
     let mut result = Comparison::Alone;
 
     // A node that is damaged itself can't vouch for another.
@@ -198,20 +208,25 @@ fn compare(node: &str, report: &Report, observation: &Observation) -> Comparison
             && other.status.cluster_id == report.status.cluster_id
     });
 
+    // One node that differs decides at once. Otherwise one node that agrees is enough.
     for (id, other) in others {
-        let theirs = hashes_by_index(&other.state_checksum);
-        let shared = mine.iter().rev().find_map(|(index, hashes)| Some((*index, hashes, theirs.get(index)?)));
-        match shared {
-            Some((index, (_, chain), (_, their_chain))) if chain != their_chain => {
-                return Comparison::Differs { index, with: id.clone(), what: "log chain" };
+        let their_hashes = hashes_by_index(&other.state_checksum);
+        let Some(&index) = own_hashes.keys().rev().find(|index| their_hashes.contains_key(*index)) else {
+            if matches!(result, Comparison::Alone) {
+                result = Comparison::NotYet;
             }
-            Some((index, (checksum, _), (their_checksum, _))) if checksum != their_checksum => {
-                return Comparison::Differs { index, with: id.clone(), what: "checksum" };
-            }
-            Some(_) => result = Comparison::Equal { with: id.clone() },
-            None if matches!(result, Comparison::Alone) => result = Comparison::NotYet,
-            None => {}
+            continue;
+        };
+
+        let (own_checksum, own_chain) = own_hashes[&index];
+        let (their_checksum, their_chain) = their_hashes[&index];
+        if own_chain != their_chain {
+            return Comparison::Differs { index, with: id.clone(), what: "log chain" };
         }
+        if own_checksum != their_checksum {
+            return Comparison::Differs { index, with: id.clone(), what: "checksum" };
+        }
+        result = Comparison::Equal { with: id.clone() };
     }
     result
 }

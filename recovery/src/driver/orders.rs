@@ -1,6 +1,7 @@
-//! The operators' orders, which the loop carries out between two rounds.
+//! The operators' orders, which the loop carries out between two rounds. The API sends each order as a [`Command`].
 //!
-//! A daemon *guards* the nodes that it can start. A *request* passes an order to retry on to the guarding daemon.
+//! A daemon *guards* the nodes that it can start. If an operator orders a retry for a node that another daemon guards,
+//! this daemon passes the order on in a *request* (see [`crate::decide::retries`]).
 
 use super::Driver;
 use crate::audit::record::Record;
@@ -8,6 +9,7 @@ use crate::decide::pauses::{PauseOrder, PauseReceipt};
 use crate::decide::{holds, retries};
 use crate::error::RecoveryError;
 use api::holds::TakeOver;
+use jiff::Timestamp;
 use tokio::sync::oneshot;
 
 /// What an operator asks of the daemon. The outer error of each reply says why the audit can't be written.
@@ -48,55 +50,84 @@ impl Driver {
         match command {
             // Drop a resume whose caller has hung up, because that operator believes that repairs are still paused.
             Command::Pause { order, reply } if !order.on && reply.is_closed() => {}
-            Command::Pause { mut order, reply } => {
-                order.clock_skew = self.observer.clock_skew.agreed.unwrap_or_default();
-                let history = self.audit.history();
-
-                // A node that has left the cluster still counts as known while it is paused.
-                let unknown_node = order.node.as_ref().filter(|node| {
-                    !self.relay.nodes.borrow().contains_key(*node)
-                        && history.paused_nodes().all(|(paused, _)| paused != *node)
-                });
-                let unknown_node_refusal = unknown_node.map(|node| {
-                    let known = Vec::from_iter(self.relay.nodes.borrow().keys().cloned()).join(", ");
-                    format!("this daemon knows no node with the id `{node}`; the nodes are {known}")
-                });
-
-                let receipt = order.receipt(history, now);
-                let answer = match unknown_node_refusal.or_else(|| order.conflict(history, now)) {
-                    None => self.write(order.record(history, now)).map(|()| Ok(receipt)),
-                    Some(refusal) => Ok(Err(refusal)),
-                };
-                let _ = reply.send(answer.map_err(|e| e.to_string()));
+            Command::Pause { order, reply } => {
+                let _ = reply.send(self.pause_or_resume(order, now).map_err(|e| e.to_string()));
             }
             Command::Acknowledge { id, by, reply } => {
-                let history = self.audit.history();
-                // A confirmed fault is in the audit. An unconfirmed one is only among the last round's plans.
-                let confirmed = history.open.get(&id).map(|open| (open.kind, open.cause, open.nodes.clone()));
-                let unconfirmed = || {
-                    let published = self.shared.published.read();
-                    let plan = published.plans.iter().find(|plan| plan.id == id)?;
-                    Some((plan.kind, plan.cause, plan.nodes.clone()))
-                };
-
-                let records = confirmed
-                    .or_else(unconfirmed)
-                    .map(|fault| holds::take_over(history, now, &id, fault, &by));
-                let written =
-                    records.map(|records| self.write_all(&records).map(|()| take_overs_in(&records)));
-                let _ = reply.send(written.transpose().map_err(|e| e.to_string()));
+                let _ = reply.send(self.take_over(&id, &by, now).map_err(|e| e.to_string()));
             }
             Command::Retry { id, by, reply } => {
                 let _ = reply.send(self.retry(&id, &by).map_err(|e| e.to_string()));
             }
-            Command::CloseRequest(request) => {
-                let history = self.audit.history();
-                if history.take_overs.contains(&request) {
-                    let record = retries::close(history, now, &request, Some("it did not answer in time"));
-                    // The error can be ignored: if the audit can't be written, the next round reports that.
-                    let _ = self.write(record);
-                }
-            }
+            Command::CloseRequest(request) => self.close_unanswered(&request, now),
+        }
+    }
+
+    /// Writes a pause or a resume to the audit. The inner error is why the order is refused.
+    fn pause_or_resume(
+        &mut self,
+        mut order: PauseOrder,
+        now: Timestamp,
+    ) -> Result<Result<PauseReceipt, String>, RecoveryError> {
+        // The end of a pause is given in the nodes' time, so that all daemons agree on it.
+        order.clock_skew = self.observer.clock_skew.agreed.unwrap_or_default();
+
+        let history = self.audit.history();
+        if let Some(refusal) = self.unknown_node_refusal(&order).or_else(|| order.conflict(history, now)) {
+            return Ok(Err(refusal));
+        }
+
+        let receipt = order.receipt(history, now);
+        let record = order.record(history, now);
+        self.write(record)?;
+        Ok(Ok(receipt))
+    }
+
+    /// The refusal of an order that names an unknown node. A node that has left the cluster still counts as known while
+    /// it is paused, so that its pause can be ended.
+    fn unknown_node_refusal(&self, order: &PauseOrder) -> Option<String> {
+        let node = order.node.as_ref()?;
+        let nodes = self.relay.nodes.borrow();
+        let is_paused = self.audit.history().paused_nodes().any(|(paused, _)| paused == node);
+        if nodes.contains_key(node) || is_paused {
+            return None;
+        }
+
+        let known = Vec::from_iter(nodes.keys().cloned()).join(", ");
+        Some(format!("this daemon knows no node with the id `{node}`; the nodes are {known}"))
+    }
+
+    /// Writes an operator's take-over of the fault `id` to the audit. Returns the take-overs that must reach the other
+    /// daemons, or `None` if the fault is unknown.
+    fn take_over(
+        &mut self,
+        id: &str,
+        by: &str,
+        now: Timestamp,
+    ) -> Result<Option<Vec<TakeOver>>, RecoveryError> {
+        let history = self.audit.history();
+        // A confirmed fault is in the audit. An unconfirmed one is only among the last round's plans.
+        let confirmed = history.open.get(id).map(|open| (open.kind, open.cause, open.nodes.clone()));
+        let unconfirmed = || {
+            let published = self.shared.published.read();
+            let plan = published.plans.iter().find(|plan| plan.id == id)?;
+            Some((plan.kind, plan.cause, plan.nodes.clone()))
+        };
+        let Some(fault) = confirmed.or_else(unconfirmed) else { return Ok(None) };
+
+        let records = holds::take_over(history, now, id, fault, by);
+        self.write_all(&records)?;
+        Ok(Some(take_overs_in(&records)))
+    }
+
+    /// Closes a request whose answer has not come in time.
+    fn close_unanswered(&mut self, request: &TakeOver, now: Timestamp) {
+        // If the audit no longer has this version of the request, an answer or a newer request has replaced it.
+        let history = self.audit.history();
+        if history.take_overs.contains(request) {
+            let record = retries::close(history, now, request, Some("it did not answer in time"));
+            // The error can be ignored: if the audit can't be written, the next round reports that.
+            let _ = self.write(record);
         }
     }
 

@@ -3,6 +3,9 @@
 //! Invariant: an answer names every daemon that has not confirmed the order. An order is refused if it has no effect,
 //! or if another order has overwritten it.
 //!
+//! An order *spreads* through the nodes: this daemon sends its holds (pauses and take-overs) with each check-in, and the
+//! nodes *relay* them to the other daemons. Another daemon has *confirmed* the order once its own check-in has them too.
+//!
 //! A daemon *guards* the nodes that it can start. An *obstacle* is a reason why a daemon takes no step after a retry.
 
 use super::{Api, Refusal, refuse, send};
@@ -19,7 +22,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use triage::evidence::daemon_orders::OrderAnswer;
 
-/// How long other daemons get to confirm an order: their check-in, their round, and our next check-in.
+/// How long other daemons get to confirm an order. They must check in to fetch it, run a round to adopt it, and check in
+/// again before this daemon sees the confirmation.
 const SPREAD_LIMIT: Duration = Duration::from_secs(5);
 /// For how long a pause that another order has overwritten is given again. The `holdfast` command waits 10 s for the
 /// answer.
@@ -48,13 +52,16 @@ impl Spread {
             daemons.unreached.extend(published.unguarded_members().map(|node| format!("the host of {node}")));
         }
 
-        let can_relay = published.answers.values().flatten().any(|it| !it.daemons.is_empty());
-        let is_final = !can_relay || (relayed && daemons.unreached.is_empty());
+        // Confirmations arrive in the list of daemons in a node's answer. If no answer lists any, waiting is useless.
+        let can_be_confirmed = published.answers.values().flatten().any(|answer| !answer.daemons.is_empty());
+        let is_confirmed_by_all = relayed && daemons.unreached.is_empty();
+        let is_final = is_confirmed_by_all || !can_be_confirmed;
         Spread { relayed, daemons, is_final }
     }
 
     /// Adds to `answer` which daemons have confirmed the order, and which have not.
     fn added_to(self, mut answer: OrderAnswer) -> OrderAnswer {
+        // A silent daemon is excused from confirming if other daemons guard all of its nodes.
         let excuse = |name| format!("the daemon on {name} is silent, and no node depends on it");
         answer.notes.get_or_insert_default().extend(self.daemons.excused.iter().map(excuse));
 
@@ -84,7 +91,10 @@ async fn wait_for_spread(
     loop {
         let spread = {
             let published = api.shared.published.read();
-            is_in_force(&published.holds).then(|| Spread::from_status(&published, part))?
+            if !is_in_force(&published.holds) {
+                return None;
+            }
+            Spread::from_status(&published, part)
         };
         if spread.is_final || Instant::now() >= deadline {
             return Some(spread);
@@ -96,7 +106,9 @@ async fn wait_for_spread(
 /// Pauses or resumes repairs on all daemons.
 pub(super) async fn pause(api: &Api, order: PauseOrder) -> Result<OrderAnswer, Refusal> {
     let began = Instant::now();
+    // The pause of a single node is stored among the take-overs.
     let part = if order.node.is_some() { HoldsPart::TakeOvers } else { HoldsPart::Pause };
+    // A short pause may expire while it spreads. It then vanishes from the holds, but has not been overwritten.
     let has_expired = || order.on && order.lasts.is_some_and(|lasts| began.elapsed() >= lasts.unsigned_abs());
 
     let mut deadline = began + SPREAD_LIMIT;
@@ -104,6 +116,7 @@ pub(super) async fn pause(api: &Api, order: PauseOrder) -> Result<OrderAnswer, R
         let receipt = give_pause(api, order.clone()).await?;
         let is_in_force = |holds: &Holds| receipt.is_in_force(holds) || has_expired();
         if let Some(spread) = wait_for_spread(api, part, deadline, is_in_force).await {
+            // After a resume, another operator's pause may still be in force.
             let is_paused = order.on || receipt.is_paused_in(&api.shared.published.read().holds);
             let mut answer = OrderAnswer::default();
             answer.on = Some(is_paused);
@@ -138,6 +151,7 @@ pub(super) async fn acknowledge(api: &Api, id: String, by: String) -> Result<Ord
     let written = written.ok_or_else(|| unknown_fault(&id))?;
 
     let answer = answer_about(id, "acknowledged");
+    // The acceptance of a replaced cluster is not passed on to the other daemons, so there is nothing to wait for.
     if written.is_empty() {
         return Ok(answer);
     }
@@ -190,16 +204,17 @@ pub(super) async fn retry(api: &Api, id: String, by: String) -> Result<OrderAnsw
         }
     }
 
-    match obstacle {
-        Some(why) if handed_back.is_empty() => Err(conflict(format!("nothing is tried: {why}"))),
-        None if handed_back.is_empty() => Ok(answer),
-        // The order has ended a take-over, so it succeeds even if an obstacle prevents the next step.
-        obstacle => {
-            answer.notes =
-                Some(obstacle.iter().map(|why| format!("nothing is tried for now: {why}")).collect());
-            Ok(wait_for_take_overs(api, &handed_back, deadline).await?.added_to(answer))
-        }
+    // If the order has ended no take-over, a new attempt is its only effect. So an obstacle makes it fail.
+    if handed_back.is_empty() {
+        return match obstacle {
+            Some(why) => Err(conflict(format!("nothing is tried: {why}"))),
+            None => Ok(answer),
+        };
     }
+
+    // The order has ended a take-over, so it succeeds even if an obstacle prevents the next step.
+    answer.notes = Some(obstacle.iter().map(|why| format!("nothing is tried for now: {why}")).collect());
+    Ok(wait_for_take_overs(api, &handed_back, deadline).await?.added_to(answer))
 }
 
 /// Waits for the answer of the daemon that guards the node. Returns why that daemon does not try again.

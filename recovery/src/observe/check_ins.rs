@@ -5,11 +5,15 @@
 //! state. Neither a check-in nor an exit is evidence for a repair. They only make the daemon observe the cluster
 //! sooner.
 //!
-//! A check-in also carries the holds and this daemon's incidents. The nodes pass both on to the other daemons and to
-//! the monitor, even without a quorum.
+//! A check-in also carries this daemon's *holds* (operators' pauses and take-overs) and its incidents. The nodes pass both
+//! on to the other daemons and to the monitor, even without a quorum.
+//!
+//! The daemon's loop has two signals. `wake` starts a round at once. `suspicion` makes rounds follow every second for a
+//! while.
 
 use super::relay::Relay;
-use crate::status::Shared;
+use crate::status::{PublishedStatus, Shared};
+use api::check_in::CheckInAnswer;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -32,21 +36,18 @@ pub fn start(relay: &Relay, shared: &Arc<Shared>, wakes_on_trouble: bool) {
         let mut running = BTreeMap::<String, JoinHandle<()>>::new();
         loop {
             let nodes: Vec<String> = relay.nodes.borrow_and_update().keys().cloned().collect();
-            running.iter().filter(|(node, _)| !nodes.contains(node)).for_each(|(_, task)| task.abort());
+
+            // Stop the tasks of the nodes that have left, and forget their answers.
+            for (_, task) in running.iter().filter(|(node, _)| !nodes.contains(node)) {
+                task.abort();
+            }
             running.retain(|node, _| nodes.contains(node));
             shared.published.write().answers.retain(|node, _| nodes.contains(node));
 
             for node in nodes {
-                let begin = |node: &String| {
-                    let checking_in =
-                        check_in_at(node.clone(), relay.clone(), shared.clone(), wakes_on_trouble);
-                    let sending =
-                        super::conditions::send_statements_to(node.clone(), relay.clone(), shared.clone());
-                    tokio::spawn(async {
-                        tokio::join!(checking_in, sending);
-                    })
-                };
-                running.entry(node).or_insert_with_key(begin);
+                running
+                    .entry(node)
+                    .or_insert_with_key(|node| spawn_task(node, &relay, &shared, wakes_on_trouble));
             }
 
             if relay.nodes.changed().await.is_err() {
@@ -56,12 +57,20 @@ pub fn start(relay: &Relay, shared: &Arc<Shared>, wakes_on_trouble: bool) {
     });
 }
 
-/// Checks in at one node for ever, publishes each answer, and wakes the daemon's loop if an answer calls for that.
+/// Spawns the task that checks in at one node, and sends it the conditions of this host's programs.
+fn spawn_task(node: &str, relay: &Relay, shared: &Arc<Shared>, wakes_on_trouble: bool) -> JoinHandle<()> {
+    let checking_in = check_in_at(node.to_owned(), relay.clone(), shared.clone(), wakes_on_trouble);
+    let sending = super::conditions::send_statements_to(node.to_owned(), relay.clone(), shared.clone());
+    tokio::spawn(async {
+        tokio::join!(checking_in, sending);
+    })
+}
+
+/// Checks in at one node for ever, publishes each answer, and signals the daemon's loop if an answer calls for that.
 async fn check_in_at(node: String, relay: Relay, shared: Arc<Shared>, wakes_on_trouble: bool) {
     let mut ticks = tokio::time::interval(CHECK_IN_EVERY);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut previous_identity = None;
-    let mut previous_holds = None;
+    let mut previous: Option<CheckInAnswer> = None;
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
@@ -70,31 +79,47 @@ async fn check_in_at(node: String, relay: Relay, shared: Arc<Shared>, wakes_on_t
         let check_in = shared.published.read().next_check_in();
         let answer = relay.check_in(&node, &check_in).await;
 
-        // A restart, another cluster, a new term, reported trouble and silence are all reasons for suspicion.
         let mut published = shared.published.write();
-        let identity =
-            answer.as_ref().map(|answer| (answer.boot_nonce.clone(), answer.cluster_id.clone(), answer.term));
-        let has_identity_changed = identity != previous_identity;
-        previous_identity = identity;
-        let is_troubled = answer.as_ref().is_none_or(|answer| answer.trouble.is_some());
-        let is_suspicious = has_identity_changed || (is_troubled && !published.non_members.contains(&node));
-
-        // A hold or a change of maintenance that the daemon does not know yet wakes the loop at once, because the
-        // daemon must learn of it before the nodes stop answering. The same answer wakes the loop only once.
-        let holds = answer.as_ref().map(|answer| (answer.holds(), answer.maintenance));
-        let is_news = holds.as_ref().is_some_and(|(holds, maintenance)| {
-            !published.holds.includes(holds) || *maintenance != published.maintenance
-        });
-        let have_holds_changed = holds != previous_holds;
-        previous_holds = holds;
-
-        if have_holds_changed && is_news {
+        let is_member = !published.non_members.contains(&node);
+        if brings_new_order(answer.as_ref(), previous.as_ref(), &published) {
+            // The daemon must learn of the order at once, because the nodes may be about to be stopped.
             shared.wake.notify_one();
-        } else if wakes_on_trouble && is_suspicious {
+        } else if wakes_on_trouble && is_suspicious(answer.as_ref(), previous.as_ref(), is_member) {
             shared.suspicion.notify_one();
         }
+
+        previous.clone_from(&answer);
         published.note_check_in(&node, answer);
     }
+}
+
+/// Whether the answer has a hold or a change of maintenance that the daemon does not know yet. An answer that repeats the
+/// node's previous one does not count, so that the same order wakes the loop only once.
+fn brings_new_order(
+    answer: Option<&CheckInAnswer>,
+    previous: Option<&CheckInAnswer>,
+    published: &PublishedStatus,
+) -> bool {
+    let Some(answer) = answer else { return false };
+    let holds = answer.holds();
+
+    let is_unknown = !published.holds.includes(&holds) || answer.maintenance != published.maintenance;
+    let is_repeated = previous
+        .is_some_and(|previous| previous.holds() == holds && previous.maintenance == answer.maintenance);
+    is_unknown && !is_repeated
+}
+
+/// Whether a check-in suggests that something is wrong. `None` stands for a check-in that got no answer.
+fn is_suspicious(answer: Option<&CheckInAnswer>, previous: Option<&CheckInAnswer>, is_member: bool) -> bool {
+    // The node has restarted, is in another cluster or term, or has begun or ceased to answer.
+    let boot_cluster_and_term =
+        |answer: &CheckInAnswer| (answer.boot_nonce.clone(), answer.cluster_id.clone(), answer.term);
+    if answer.map(boot_cluster_and_term) != previous.map(boot_cluster_and_term) {
+        return true;
+    }
+
+    // Lasting silence and reported trouble matter only for a member.
+    is_member && answer.is_none_or(|answer| answer.trouble.is_some())
 }
 
 /// Reads an answer of bounded size.

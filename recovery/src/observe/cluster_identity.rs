@@ -15,7 +15,7 @@ use triage::Cause;
 /// How the cluster that answers relates to the *known* cluster, whose id is in the audit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Comparison {
-    /// The known cluster, or no node reports one.
+    /// Nothing changes: the known cluster answers, no node reports a cluster, or none can be adopted yet.
     Known,
     /// A cluster that the daemon records in its audit as the known one.
     Adopt { id: String, why: String },

@@ -1,5 +1,7 @@
-//! PURE. The incidents of one observation: what the hosts show is added to the findings, and the shared
-//! [`triage::diagnose`] does the rest.
+//! PURE. Turns one observation into incidents.
+//!
+//! The detectors' findings rest on the nodes' reports. For each *silent* node, which gave no report, this module adds what
+//! this host knows about the node's process. The diagnosis in [`triage::diagnose`] then groups the findings by cause.
 //!
 //! Only its host can prove that a process is dead: a refused connection is just a hint, and a node whose
 //! process is alive is never started.
@@ -84,7 +86,7 @@ pub fn detector(limits: Limits) -> Detector {
     Detector::new(Limits { confirmations: 1, ..limits }, WINDOW_SECONDS, VERIFY_PAUSE.as_secs_f64())
 }
 
-/// Tells the detectors of an orderly stop that a host shows, for the next observation.
+/// If the host shows that a node was stopped on purpose, passes the time to the detectors for their next round.
 pub(super) fn note_shutdown(detector: &mut Detector, process: &ProcessState) {
     if let ProcessState::Stopped { at_ms: Some(at_ms), .. } = process
         && let Ok(at) = jiff::Timestamp::from_millisecond(*at_ms as i64)
@@ -97,30 +99,33 @@ pub(super) fn note_shutdown(detector: &mut Detector, process: &ProcessState) {
 ///
 /// A daemon can judge neither the clients' path nor whether any daemon runs, so it drops those findings.
 pub fn split_off_notices(mut findings: Vec<Finding>) -> (Vec<Finding>, Vec<Finding>) {
-    use Cause::*;
     // Drop findings that are only informational. Keep a refused token, because it may explain a serious incident.
     findings.retain(|found| found.severity > Severity::Info || found.is_refusal());
-    findings.retain(|found| !matches!(found.cause, ClientPath | RecoveryDown));
+    findings.retain(|found| !matches!(found.cause, Cause::ClientPath | Cause::RecoveryDown));
     for finding in &mut findings {
         finding.nodes.sort();
         finding.nodes.dedup();
     }
-    findings.into_iter().partition(|finding| {
-        finding.condition.is_none()
-            && finding.kind != FaultKind::WorkerHeld
-            && !matches!(
-                finding.cause,
-                UnplaceableTasks
-                    | CapacityLost
-                    | KeepsCrashing
-                    | StartedEmpty
-                    | Unguarded
-                    | TokenExpiring
-                    | AuthenticationOff
-                    | AccessDiffers
-                    | SettingsDiffer
-            )
-    })
+    findings.into_iter().partition(|finding| !is_notice(finding))
+}
+
+/// Whether the finding gets no plan: it is a program's condition, is about a held worker, or has one of these causes.
+fn is_notice(finding: &Finding) -> bool {
+    use Cause::*;
+    finding.condition.is_some()
+        || finding.kind == FaultKind::WorkerHeld
+        || matches!(
+            finding.cause,
+            UnplaceableTasks
+                | CapacityLost
+                | KeepsCrashing
+                | StartedEmpty
+                | Unguarded
+                | TokenExpiring
+                | AuthenticationOff
+                | AccessDiffers
+                | SettingsDiffer
+        )
 }
 
 /// The findings of an observation, corrected by what the host shows of each silent node, and the host's proofs.
@@ -174,43 +179,56 @@ pub fn incidents_of(observation: &Observation, history: &IncidentHistory) -> Vec
     let (mut findings, mut proofs) = findings_of(observation, history);
     // `AuthenticationOff` gets no plan, but it can explain another finding. It therefore takes part in the diagnosis,
     // and is removed from the result.
-    let is_open_node = |finding: &Finding| finding.cause == Cause::AuthenticationOff;
-    findings.extend(observation.notices.iter().filter(|notice| is_open_node(notice)).cloned());
+    let is_authentication_off = |finding: &Finding| finding.cause == Cause::AuthenticationOff;
+    findings.extend(observation.notices.iter().filter(|notice| is_authentication_off(notice)).cloned());
 
-    let incidents = diagnose_on_host(&observation.cluster, findings, &host_facts(observation))
-        .into_iter()
-        .filter(|incident| !is_open_node(&incident.finding))
-        .map(|incident| {
-            let proof = proofs
-                .remove(&fault_key(incident.finding.kind, &incident.finding.nodes))
-                .unwrap_or(Proof::Finding);
-            let Finding { kind, cause, nodes, mut evidence, .. } = incident.finding;
-            let mut distinct_lines = BTreeSet::new();
-            evidence.retain(|line| distinct_lines.insert(line.clone()));
-            evidence.extend(incident.symptoms.iter().map(|symptom| format!("as a result: {symptom}")));
-            evidence.truncate(MAX_EVIDENCE);
+    let mut incidents: Vec<Incident> = Vec::new();
+    for diagnosed in diagnose_on_host(&observation.cluster, findings, &host_facts(observation)) {
+        if is_authentication_off(&diagnosed.finding) {
+            continue;
+        }
+        let Finding { kind, cause, nodes, mut evidence, .. } = diagnosed.finding;
 
-            let mut instruction = incident.instruction;
-            // If a network incident names several nodes, and the only node that it spares is on this host, then this
-            // host may be the one that is cut off.
-            let mut spared = observation.nodes.iter().filter(|(id, _)| !nodes.contains(id));
-            if let (Some((spared_node, view)), None) = (spared.next(), spared.next())
-                && cause.place() == Place::Network
-                && view.startable
-                && nodes.len() > 1
-            {
-                instruction.push_str(&format!(
-                    " If they are fine, check the host of {spared_node}, which reports this."
-                ));
-            }
-            Incident { kind, cause, nodes, evidence, instruction, proof }
-        });
+        // The diagnosis lists the most serious incident first, so a later one with the same key is dropped.
+        let key = fault_key(kind, &nodes);
+        if incidents.iter().any(|earlier| earlier.key() == key) {
+            continue;
+        }
+        let proof = proofs.remove(&key).unwrap_or(Proof::Finding);
 
-    let mut keys = BTreeSet::new();
-    incidents.filter(|incident| keys.insert(incident.key())).collect()
+        let mut distinct_lines = BTreeSet::new();
+        evidence.retain(|line| distinct_lines.insert(line.clone()));
+        evidence.extend(diagnosed.symptoms.iter().map(|symptom| format!("as a result: {symptom}")));
+        evidence.truncate(MAX_EVIDENCE);
+
+        let mut instruction = diagnosed.instruction;
+        if let Some(own_node) = own_node_that_may_be_cut_off(cause, &nodes, observation) {
+            instruction
+                .push_str(&format!(" If they are fine, check the host of {own_node}, which reports this."));
+        }
+        incidents.push(Incident { kind, cause, nodes, evidence, instruction, proof });
+    }
+    incidents
 }
 
-/// Why a node is silent, as far as its host can tell.
+/// The node on this host, if a network incident names several `nodes` and this is the only one that it does not name.
+/// Then it may be this host that is cut off, and not all the others.
+fn own_node_that_may_be_cut_off<'a>(
+    cause: Cause,
+    nodes: &[String],
+    observation: &'a Observation,
+) -> Option<&'a String> {
+    if cause.place() != Place::Network || nodes.len() < 2 {
+        return None;
+    }
+    let unnamed: Vec<_> = observation.nodes.iter().filter(|(id, _)| !nodes.contains(id)).collect();
+    match unnamed[..] {
+        [(id, view)] if view.startable => Some(id),
+        _ => None,
+    }
+}
+
+/// Why a node is silent, as far as its host can tell. `None` if the node gave a report, or the host can't explain it.
 fn explain_silence(id: &str, view: &NodeView, observation: &Observation) -> Option<(Finding, Proof)> {
     let failure = view.report.as_ref().err()?;
     let crash_finding = observation
@@ -269,14 +287,21 @@ fn explain_silence(id: &str, view: &NodeView, observation: &Observation) -> Opti
 /// Unanswered requests from the daemon are not enough, because they may be lost on their way. Either they must reach
 /// the process directly, or the requests that all its followers forward to it must fail too.
 fn hung_api(id: &str, observation: &Observation) -> Option<&'static str> {
-    observation.cluster.node(id).filter(|node| node.is_heard && node.answers_nothing())?;
+    let node = observation.cluster.node(id)?;
+    if !node.is_heard || !node.answers_nothing() {
+        return None;
+    }
     if observation.host_of(id).route == Route::Direct {
         return Some("its peers hear it, but it answers no request from its own host");
     }
+
+    // A follower passes the daemon's probe on to its leader. If that fails, the probe ends in the phase `Forward`.
     let reporting = observation.cluster.reporting();
-    let mut followers =
-        reporting.filter(|(_, report)| report.status.current_leader.as_deref() == Some(id)).peekable();
-    (followers.peek().is_some() && followers.all(|(node, _)| node.probe_phase() == Some(Phase::Forward)))
+    let followers: Vec<_> =
+        reporting.filter(|(_, report)| report.status.current_leader.as_deref() == Some(id)).collect();
+    let all_fail_to_forward =
+        followers.iter().all(|(follower, _)| follower.probe_phase() == Some(Phase::Forward));
+    (!followers.is_empty() && all_fail_to_forward)
         .then_some("its followers hear it, but the requests that they forward to it fail too")
 }
 

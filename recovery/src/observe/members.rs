@@ -1,4 +1,7 @@
-//! IO. The daemon's list of nodes: the members, found from its config and kept in `recovery_dir`.
+//! IO. The nodes that the daemon asks for reports, and their addresses.
+//!
+//! The *roster* is the list of those nodes. It begins with the addresses in the config, which are called *seeds*, and
+//! gains the other members that the nodes report. It is saved in `recovery_dir`, so that it survives a restart.
 
 use crate::config::{Config, is_this_host};
 use crate::paths::{self, Writer};
@@ -10,18 +13,17 @@ use tokio::sync::watch;
 use triage::evidence::roster::{self, Change, Roster, Target};
 use triage::{ClusterView, NodeReport, ScrapeFailure};
 
-/// The most bytes that are read of the saved list.
+/// The most bytes that are read of the saved roster.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// Where each node is asked now, by its id.
+/// The current address of each node in the roster, by node id. Other tasks follow the roster through this channel.
 pub type Directory = watch::Receiver<BTreeMap<String, Target>>;
 
 /// The nodes that the daemon asks for reports.
 #[derive(Debug)]
 pub struct Members {
-    /// The current list of nodes and their addresses.
     roster: Roster,
-    /// The list as it was last read from `file` or written to it.
+    /// The roster as it was last read from `file` or written to it.
     saved: Roster,
     file: PathBuf,
     /// The addresses in the config, by node id.
@@ -55,32 +57,51 @@ impl Members {
         self.roster.targets()
     }
 
-    /// Follows the members that have moved; see [`Roster::apply_moves_and_filter_answers`].
-    pub(super) fn settle(&mut self, answers: &mut Vec<NodeReport>) {
+    /// Updates the address of each member that has answered at a new one. It also removes from `answers` those that come
+    /// from no address of the roster.
+    pub(super) fn follow_moves(&mut self, answers: &mut Vec<NodeReport>) {
         let changes = self.roster.apply_moves_and_filter_answers(answers);
         self.publish(&changes);
     }
 
-    /// Each node's report or failure, by node id. If another node answers at a voter's address, that voter gets the
-    /// failure `Stranger`. Where entries share an id, a report wins over a failure.
+    /// Each node's report or failure, by node id.
+    ///
+    /// Several addresses may claim one id. Each loop below overwrites the entries of the loops before it, so a report
+    /// wins over a failure.
     pub(super) fn answers(&self, view: &ClusterView) -> BTreeMap<String, Result<Report, ScrapeFailure>> {
-        let displaced = self.roster.by_node().into_iter().filter_map(|(id, target)| {
-            let who = view.node_at(&target.address)?.name().to_owned();
-            view.quorum.unwatched.contains(&id).then_some((id, Err(ScrapeFailure::Stranger { who })))
-        });
-        let silent =
-            view.nodes.iter().filter_map(|node| Some((node.node_id.clone()?, Err(node.failure.clone()?))));
-        let reported = view
-            .nodes
-            .iter()
-            .rev()
-            .filter_map(|node| Some((node.node_id.clone()?, Ok(node.report.clone()?))));
-        // In the map, a later entry replaces an earlier one with the same id.
-        displaced.chain(silent).chain(reported).collect()
+        let mut answers = BTreeMap::new();
+
+        // A voter is `unwatched` if no address leads to it. Name the other node that is at its address instead.
+        for (id, target) in self.roster.by_node() {
+            if let Some(stranger) = view.node_at(&target.address)
+                && view.quorum.unwatched.contains(&id)
+            {
+                answers.insert(id, Err(ScrapeFailure::Stranger { who: stranger.name().to_owned() }));
+            }
+        }
+
+        for node in view.nodes.iter() {
+            if let Some(id) = &node.node_id
+                && let Some(failure) = &node.failure
+            {
+                answers.insert(id.clone(), Err(failure.clone()));
+            }
+        }
+
+        // Go backwards, so that the first of two reports with the same id is the one that stays.
+        for node in view.nodes.iter().rev() {
+            if let Some(id) = &node.node_id
+                && let Some(report) = &node.report
+            {
+                answers.insert(id.clone(), Ok(report.clone()));
+            }
+        }
+        answers
     }
 
-    /// Updates the list from a round. Returns true if the list has a member that the round did not ask.
+    /// Updates the roster from a round. Returns true if the roster has a member that the round did not ask.
     pub fn update_from_round(&mut self, view: &ClusterView, cluster_id: &str) -> bool {
+        // The daemon's config gives each seed's node id, so no address has to be recognised as another name of a seed.
         let changes = self.roster.update_members(view, cluster_id, |_| false);
         self.publish(&changes);
         self.roster.has_member_outside(view)
@@ -92,7 +113,7 @@ impl Members {
         self.directory.send_replace(self.roster.by_node());
     }
 
-    /// Writes the list if it has changed. A failed write raises the condition `CannotSave`, and a success clears it.
+    /// Writes the roster if it has changed. A failed write raises the condition `CannotSave`, and a success clears it.
     pub fn save(&mut self) {
         let written =
             if self.saved == self.roster { Ok(()) } else { paths::replace_json(&self.file, &self.roster) };
@@ -124,7 +145,7 @@ impl Members {
     }
 }
 
-/// Reads the saved list of members.
+/// Reads the saved roster.
 ///
 /// The daemon sends its token to the addresses in this file. If it has a token, it therefore ignores the file unless
 /// everyone who can write the file is the daemon's own user, or can write the token file too.

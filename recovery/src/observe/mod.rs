@@ -103,35 +103,40 @@ impl Observer {
     }
 
     /// Observes the cluster once: every node's report, the process of each node that gave no report, and the findings.
-    /// `own_facts` holds this daemon's own facts. `known_silent` says that some node is already known not to answer, which
-    /// shortens the wait for answers.
-    pub async fn look(&mut self, clock: &Clock, own_facts: HeardDaemon, known_silent: bool) -> Observation {
+    ///
+    /// `this_daemon` is what this daemon says about itself, for the detectors. `known_silent` says that some node is
+    /// already known not to answer, which shortens the wait for answers.
+    pub async fn look(&mut self, clock: &Clock, this_daemon: HeardDaemon, known_silent: bool) -> Observation {
         self.scraper.set_timeout(if known_silent { MIN_ANSWER } else { self.answer_limit });
         self.scraper.watch(self.members.targets());
         let ask_monitor = async { self.monitor.as_ref()?.ask().await };
         let (mut reports, monitor_answer) = tokio::join!(self.scraper.round(), ask_monitor);
-        self.members.settle(&mut reports);
+        self.members.follow_moves(&mut reports);
 
         let input = Input {
             at: clock.now(),
             reports,
             secure: self.secure,
             own_statements: self.conditions.statements(),
-            daemons: vec![own_facts],
+            daemons: vec![this_daemon],
             ..Input::default()
         };
         let (mut view, findings) = self.detector.detect(&input);
         let (findings, notices) = incidents::split_off_notices(findings);
 
+        // Each report has its node's time, which shows how far this daemon's clock is from the nodes' clocks.
         let times = input.reports.iter().filter_map(|answer| Some(answer.outcome.as_ref().ok()?.now));
         let skews = times.map(|time| time.duration_since(clock.now())).collect();
         let clock_skew = self.clock_skew.update(skews, input.reports.len());
 
+        // Add what this host knows about each node's process.
         let mut nodes = BTreeMap::new();
         let mut hosts = BTreeMap::new();
         for (id, answer) in self.members.answers(&view) {
             let (node, host) = self.inspect(&id, answer, view.node(&id)).await;
-            hosts.extend(host.map(|host| (id.clone(), host)));
+            if let Some(host) = host {
+                hosts.insert(id.clone(), host);
+            }
             let last_words = self.last_words(&id, &node).await;
             if !self.actuators.has_engine(&id) {
                 self.conditions.inspect(&id, &node.process, last_words.as_ref(), &self.actuators).await;
@@ -140,9 +145,12 @@ impl Observer {
             nodes.insert(id, node);
         }
 
+        // Use the monitor's verdict only if it is fresh and about this cluster. `released::verdict` fills in the fields
+        // that a monitor of an earlier release leaves out.
         let monitor = monitor_answer
             .and_then(|answer| answer.verdict_on(&view.cluster_ids, &self.scraper.nodes()).ok())
             .map(|verdict| released::verdict(verdict, &view.statements(), view.at));
+
         let at_ms = clock.now_ms();
         let observation = Observation {
             at_ms,
@@ -155,62 +163,98 @@ impl Observer {
             cluster: view.into(),
             monitor,
         };
+
+        // If rounds are being recorded for a later replay, add this one.
         triage::evidence::recording::record(|| recorded_look::RecordedLook::new(input, &observation));
         observation
     }
 
-    /// Adds to a node's answer what this host, or the node's container engine, knows about its process. `in_view` is
-    /// the same node in this round's cluster view.
+    /// Adds to a node's answer what this host, or the node's engine, knows about its process. `in_view` is the same node
+    /// in this round's cluster view.
+    ///
+    /// The `HostView` says whether the daemon's requests reach a process that exists but does not answer.
     async fn inspect(
         &mut self,
         id: &str,
         answer: Result<Report, ScrapeFailure>,
         in_view: Option<&triage::NodeView>,
     ) -> (NodeView, Option<HostView>) {
-        // A pid from a container engine may belong to an unrelated process here, so it is not looked up in `/proc`.
-        let is_local = !self.actuators.has_engine(id);
-        let announced_stop_at = in_view.and_then(|node| node.stopped_at);
-
-        let process = match (&answer, in_view) {
-            (Ok(report), _) => {
+        let process = match &answer {
+            Ok(report) => {
                 self.actuators.inspect_new_process(id, report.status.pid).await;
                 ProcessState::NotAsked
             }
-            // The node has moved to another host, so the files on this host say nothing about its process.
-            (_, Some(node)) if is_local && self.members.has_moved_away(id, &node.address).await => {
-                announced_stop_at.map_or(ProcessState::NoActuator, crate::act::process::announced_stop)
-            }
-            (Err(failure), _) => match self.actuators.probe(id, announced_stop_at).await {
-                ProcessState::Running { pid: Some(pid) }
-                    if is_local
-                        && matches!(failure, ScrapeFailure::TimedOut { .. })
-                        && is_starved(pid).await =>
-                {
-                    ProcessState::Starved { pid }
-                }
-                process => process,
-            },
+            Err(failure) => self.process_of_silent_node(id, failure, in_view).await,
         };
         incidents::note_shutdown(&mut self.detector, &process);
 
-        // If the process exists and does not answer, find out whether the daemon's requests reach it at all.
+        // A refused connection shows that nothing listens, so there is no route to examine.
         let is_refused = matches!(answer, Err(ScrapeFailure::Refused));
-        let host = match (&process, in_view) {
-            _ if is_refused => None,
-            (ProcessState::Running { pid: Some(pid) } | ProcessState::Paused { pid }, Some(node))
-                if is_local =>
-            {
-                Some(self.hosts.inspect(id, *pid, &node.address).await)
-            }
-            (ProcessState::Running { .. }, Some(node))
-                if node.is_heard && self.actuators.is_silent_inside(id).await =>
-            {
-                Some(HostView { route: Route::Direct, watchdog: None })
-            }
+        let host = match in_view {
+            Some(node) if !is_refused => self.examine_route(id, &process, node).await,
             _ => None,
         };
 
         (NodeView { report: answer.map(Box::new), process, startable: self.actuators.can_start(id) }, host)
+    }
+
+    /// Whether the node's pid can be looked up in this host's `/proc`. A pid that an engine reports may belong to an
+    /// unrelated process here.
+    fn has_local_pid(&self, id: &str) -> bool {
+        !self.actuators.has_engine(id)
+    }
+
+    /// Finds out the state of the process of a node that gave no report.
+    async fn process_of_silent_node(
+        &self,
+        id: &str,
+        failure: &ScrapeFailure,
+        in_view: Option<&triage::NodeView>,
+    ) -> ProcessState {
+        let announced_stop_at = in_view.and_then(|node| node.stopped_at);
+
+        // If the node has moved to another host, the files on this host say nothing about its process. The daemon then
+        // knows only whether the node announced that it would stop.
+        if let Some(node) = in_view
+            && self.has_local_pid(id)
+            && self.members.has_moved_away(id, &node.address).await
+        {
+            return announced_stop_at.map_or(ProcessState::NoActuator, crate::act::process::announced_stop);
+        }
+
+        let process = self.actuators.probe(id, announced_stop_at).await;
+        // A running process may be late with its answer because it gets no CPU.
+        if let ProcessState::Running { pid: Some(pid) } = process
+            && self.has_local_pid(id)
+            && matches!(failure, ScrapeFailure::TimedOut { .. })
+            && is_starved(pid).await
+        {
+            return ProcessState::Starved { pid };
+        }
+        process
+    }
+
+    /// Finds out whether the daemon's requests reach a process that exists but does not answer. Returns `None` for any
+    /// other process, and if this host can't tell.
+    async fn examine_route(
+        &mut self,
+        id: &str,
+        process: &ProcessState,
+        node: &triage::NodeView,
+    ) -> Option<HostView> {
+        match process {
+            ProcessState::Running { pid: Some(pid) } | ProcessState::Paused { pid }
+                if self.has_local_pid(id) =>
+            {
+                Some(self.hosts.inspect(id, *pid, &node.address).await)
+            }
+            // The peers hear the node, but a health check inside its container gets no answer either. So the network
+            // does not explain the silence.
+            ProcessState::Running { .. } if node.is_heard && self.actuators.is_silent_inside(id).await => {
+                Some(HostView { route: Route::Direct, watchdog: None })
+            }
+            _ => None,
+        }
     }
 
     /// What this host knows about how a silent node's process ended. For a node that answers, it returns `None` and

@@ -38,26 +38,20 @@ pub fn name(by: &str) -> String {
 }
 
 impl Share {
-    /// Rounds the end up to a second, and rewords whatever in the reason would read as a name or an end.
+    /// Creates a share that [`Scope::read`] can parse back from its text. The end is rounded up to a whole second,
+    /// because the text has no fractions.
     pub fn new(by: &str, why: &str, until: Option<Timestamp>) -> Share {
-        let mut why = one_line(why, MAX_REASON_CHARS).replace(SEPARATOR.trim_end(), ", and by");
-        if why.starts_with(NAME_PREFIX.trim_end()) {
-            why = program::capital(&why);
-        }
-        if why.is_empty() {
-            why.push('-');
-        } else if split_end(&format!(" {why}")).is_some() {
-            why.push('.');
-        }
-        let up = TimestampRound::new().smallest(Unit::Second).mode(RoundMode::Ceil);
-        Share { by: Some(name(by)), why, until: until.and_then(|until| until.round(up).ok()) }
+        let round_up = TimestampRound::new().smallest(Unit::Second).mode(RoundMode::Ceil);
+        let until = until.and_then(|until| until.round(round_up).ok());
+        Share { by: Some(name(by)), why: unambiguous_reason(why), until }
     }
 
     pub fn is_over(&self, now: Timestamp) -> bool {
         self.until.is_some_and(|until| until <= now)
     }
 
-    /// Whether both may stem from one order. A share that is relayed alone has no name.
+    /// Whether the two shares may come from the same order. Their names decide. If one has no name, which happens when
+    /// it is the only share of a pause, their reasons decide.
     pub fn is_like(&self, other: &Share) -> bool {
         match (&self.by, &other.by) {
             (Some(by), Some(other_by)) => by == other_by,
@@ -65,9 +59,13 @@ impl Share {
         }
     }
 
-    /// Whether it ends no earlier than `other`.
+    /// Whether this share ends no earlier than `other`. A share without an end lasts for ever.
     pub fn outlasts(&self, other: &Share) -> bool {
-        self.until.is_none_or(|until| other.is_over(until))
+        match (self.until, other.until) {
+            (None, _) => true,
+            (Some(_), None) => false,
+            (Some(end), Some(other_end)) => end >= other_end,
+        }
     }
 
     /// The reason, with the end if it has one.
@@ -77,12 +75,35 @@ impl Share {
     }
 }
 
-/// The words that follow "paused" or "the pause".
+/// Writes the words that follow "paused" or "the pause" in a message, such as ` by ann: new disk`.
 impl std::fmt::Display for Share {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.by.iter().try_for_each(|by| write!(f, " by {by}"))?;
+        if let Some(by) = &self.by {
+            write!(f, " by {by}")?;
+        }
         write!(f, ": {}", self.reason())
     }
+}
+
+/// Rewords an operator's reason, so that [`Scope::read`] takes no part of it for another share, a name or an end.
+fn unambiguous_reason(why: &str) -> String {
+    // "; and by" would begin another share.
+    let mut why = one_line(why, MAX_REASON_CHARS).replace(SEPARATOR.trim_end(), ", and by");
+
+    // "ordered by" at the start would introduce a name, but "Ordered by" does not.
+    if why.starts_with(NAME_PREFIX.trim_end()) {
+        why = program::capital(&why);
+    }
+
+    if why.is_empty() {
+        // The text would end in the space of "NAME: ". A node trims that space, and the name would then not be found.
+        why.push('-');
+    } else if split_end(&format!(" {why}")).is_some() {
+        // The reason ends in "(until TIME)", which a full stop keeps from being read as the share's end. The test above
+        // includes the space that precedes the reason in "NAME: REASON".
+        why.push('.');
+    }
+    why
 }
 
 /// Splits a trailing ` (until ...)` off the text, and returns the rest with that time.
@@ -142,12 +163,15 @@ impl Scope {
         shares.iter().enumerate().map(part).collect::<Vec<_>>().join(SEPARATOR)
     }
 
-    /// Shortens the reasons until a node relays the whole text. None if that is not enough; one share always fits.
+    /// Shortens the reasons as little as possible, so that a node relays the whole text. Returns `None` if even the
+    /// shortest reasons are too long. A single share always fits.
     pub fn shorten_to_fit(self, shares: &[Share]) -> Option<Vec<Share>> {
         let shortened_to = |chars| {
             Vec::from_iter(shares.iter().map(|one| Share { why: one_line(&one.why, chars), ..one.clone() }))
         };
-        let mut candidates = (MIN_REASON_CHARS..=MAX_REASON_CHARS + 1).rev().map(shortened_to);
+        // Begin with the longest possible reason, which includes the full stop that `unambiguous_reason` may add.
+        let longest_chars = MAX_REASON_CHARS + 1;
+        let mut candidates = (MIN_REASON_CHARS..=longest_chars).rev().map(shortened_to);
         candidates.find(|candidate| self.write(candidate).chars().count() <= self.max_chars())
     }
 }
