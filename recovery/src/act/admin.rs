@@ -19,9 +19,9 @@ use tokio_util::sync::CancellationToken;
 use triage::ClusterView;
 use triage::evidence::released;
 
-/// How long a node may take: it answers after 300 s at the latest.
+/// How long the daemon waits for an answer. A node answers after 300 s at the latest.
 const ANSWER_LIMIT: Duration = Duration::from_secs(310);
-/// How long a call may take that moves no data.
+/// How long the daemon waits for the answer to a call that moves no data.
 const QUICK_LIMIT: Duration = Duration::from_secs(10);
 /// How many characters of an answer the audit log keeps.
 const ANSWER_CHARS: usize = 400;
@@ -35,7 +35,8 @@ pub struct AdminCalls {
     secure: bool,
 }
 
-/// What is sent with every call, so that a node can refuse a call that comes too late or is meant for another cluster.
+/// On what authority a step is carried out. The calls carry the epoch and the cluster's id, so that a node can refuse a
+/// call that comes too late or is meant for another cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Authority {
     /// Epoch of the lease `recovery`.

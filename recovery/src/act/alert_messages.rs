@@ -2,6 +2,8 @@
 //!
 //! An alert's *account* is the description of its incident for people: what happened, the impact and the next step. The
 //! *shipped rules* are the Prometheus rules in `alerts/`, whose labels and annotations these alerts imitate.
+//!
+//! An alert is *missed* if its incident ended before the alert could be delivered. The receiver still gets it afterwards.
 
 use super::alertmanager::{AlertState, LabelledAlert, Notification};
 use super::outbox::{Alert, AlertChanges, HALTED_KIND};
@@ -17,14 +19,14 @@ use triage::verdict::Verdict;
 use triage::verdict::{dashboard, runbook};
 use triage::{Cause, FaultKind};
 
-/// After this time without word from the daemon, Alertmanager takes an alert for over.
+/// Alertmanager resolves an alert that the daemon has not sent again for this long.
 const EXPIRY: SignedDuration = SignedDuration::from_mins(5);
 const FIRING: AlertState = AlertState::Firing { expires_in: EXPIRY };
 /// The name of the daemon's alert in Alertmanager.
 const ALERT_NAME: &str = "HoldfastNeedsOperator";
-/// Characters of the evidence in an alert that has no account.
+/// How many characters of evidence are shown for an alert that has no account.
 const EVIDENCE_CHARS: usize = 200;
-/// What is said of an incident that ended before its alert was delivered.
+/// What a missed alert says about its incident.
 const BELATED: &str = "It is over; its alert could not be delivered at the time";
 
 /// Where the links of alerts lead, and the name of the cluster that they are about.
@@ -41,12 +43,12 @@ pub struct Links {
 /// How an incident has ended.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ending {
-    /// The last that the audit says of it.
+    /// What the audit log last says about the incident.
     pub detail: String,
-    /// What holds now, if more is known than that the incident is no longer seen.
+    /// The situation after the incident. `None` if the daemon knows only that it no longer sees the incident.
     pub resolution: Option<String>,
     pub is_repaired: bool,
-    /// Its alert has ended because an operator has taken it over, and the incident may well last.
+    /// Whether the alert has ended because an operator has taken the incident over. The incident itself may continue.
     pub is_taken_over: bool,
 }
 
@@ -68,24 +70,28 @@ pub struct Context<'a> {
 }
 
 impl Links {
+    /// The incident's page in the monitor, or the list of incidents if the alert has no incident.
     fn incident_url(&self, alert: &Alert) -> Option<String> {
-        let page = alert.incident.as_ref().map(|id| format!("/{}", program::percent_encode(id)));
-        let page = page.unwrap_or_default();
-        Some(format!("{}/incidents{page}", self.cluster_view.as_ref()?.trim_end_matches('/')))
+        let monitor = self.cluster_view.as_ref()?.trim_end_matches('/');
+        Some(match &alert.incident {
+            Some(id) => format!("{monitor}/incidents/{}", program::percent_encode(id)),
+            None => format!("{monitor}/incidents"),
+        })
     }
 
-    /// The links of a message. A chat program opens only absolute URLs.
+    /// The links of a message. The runbook is left out unless its address is configured, because a chat program opens
+    /// only absolute URLs.
     fn details(&self, alert: &Alert) -> impl Iterator<Item = String> {
         let runbook = self.runbooks.as_ref().map(|_| self.runbook(&alert.kind, alert.cause()));
         self.incident_url(alert).into_iter().chain(runbook)
     }
 
-    /// The section on an alert of this kind and cause.
+    /// The link to the runbooks' section for an alert of this kind and cause.
     pub(super) fn runbook(&self, kind: &str, cause: Option<Cause>) -> String {
         let page = self.runbooks.as_deref().unwrap_or("docs/runbooks.md");
         match FaultKind::parse(kind) {
             Some(kind) => runbook::link(page, runbook::section(kind, cause, None)),
-            // An alert about the daemon itself has a section of its own name.
+            // An alert about the daemon itself has a section named after its kind, such as `holdfastrecoveryhalted`.
             None => runbook::link(page, &format!("holdfast{}", kind.replace('_', ""))),
         }
     }
@@ -107,8 +113,8 @@ impl Alert {
         }
     }
 
-    /// The message while it is open. An alert about the daemon itself has no account, nor has one that an earlier
-    /// release has saved.
+    /// The message about an open incident. Two sorts of alerts have no account to build it from: an alert about the
+    /// daemon itself, and an alert that an earlier release has saved.
     fn message(&self, links: &Links) -> Message {
         let message = match &self.account {
             Some(account) => Message::of(account, self.severity),
@@ -123,7 +129,7 @@ impl Alert {
         message.in_cluster(links.cluster_name.as_deref())
     }
 
-    /// The message about its end. `remark` is a further line about the incident.
+    /// The message about the incident's end. `remark` is a further line about the incident.
     fn last_message(&self, ending: &Ending, remark: Option<String>, links: &Links) -> Message {
         let message = if ending.is_taken_over {
             Message::new(State::TakenOver, "an operator is handling this incident")
@@ -157,13 +163,14 @@ impl Alert {
         annotations.into_iter().filter_map(|(name, text)| Some((name, text?))).collect()
     }
 
-    /// One alert for each node, as the shipped rules have it, so that Alertmanager sees that both are about the same.
-    /// Daemons that see the same fault give it the same labels.
+    /// Converts the alert into Alertmanager's form, with one alert for each node. The shipped rules do the same, so
+    /// Alertmanager can match their alerts with these. Daemons that see the same fault give it the same labels.
     fn labelled(&self, state: AlertState, context: &Context<'_>) -> Vec<LabelledAlert> {
         let labels = self.shared_labels(context);
 
-        // Alertmanager skips `group_wait` for an alert that began long ago, and the monitor's needs that time.
-        // An alert that was saved under a clock that ran ahead may seem to begin in the future.
+        // Count the age from when the incident began to need an operator, which may be long after it began. Alertmanager
+        // skips `group_wait` for an old alert, and that wait gives the monitor's alert on the incident time to arrive.
+        // The subtraction saturates, because an alert that was saved while the clock ran ahead begins in the future.
         let age_ms = context.now_ms.saturating_sub(self.asks_since_ms.unwrap_or(self.since_ms));
         let age = SignedDuration::from_millis(i64::try_from(age_ms).unwrap_or_default());
 
@@ -181,7 +188,7 @@ impl Alert {
         self.nodes.iter().map(of_node).collect()
     }
 
-    /// The labels that the alerts for all its nodes have.
+    /// The labels that do not depend on the node.
     fn shared_labels(&self, context: &Context<'_>) -> BTreeMap<String, String> {
         let mut labels = context.labels.clone();
         labels.insert("alertname".into(), ALERT_NAME.into());
@@ -192,8 +199,8 @@ impl Alert {
 
     /// The labels that tell this incident from others.
     ///
-    /// A pager wakes nobody for a key that is already open. So the severity is among them: a warning that turns
-    /// critical fires under a new key, and its old one is resolved.
+    /// The severity is one of them, because a pager wakes nobody for a group that is already open. A warning that turns
+    /// critical thus fires as a new group, and its old group is resolved.
     fn group_labels(&self, context: &Context<'_>) -> BTreeMap<String, String> {
         let mut labels = self.shared_labels(context);
         if !self.nodes.is_empty() {
@@ -202,8 +209,8 @@ impl Alert {
         labels
     }
 
-    /// The alert for an incident that ended before it could be delivered.
-    fn belated(&self) -> Alert {
+    /// A copy of a missed alert that says that the incident is over, and asks for no action.
+    fn as_missed(&self) -> Alert {
         let mut alert = Alert { why: BELATED.to_owned(), ..self.clone() };
         if let Some(account) = &mut alert.account {
             account.impact = with_full_stop(BELATED);
@@ -231,7 +238,7 @@ impl AlertChanges {
         how_it_ended: impl Fn(&Alert) -> Ending,
     ) -> String {
         let firing = |alert: &Alert| alert.message(links).row(Label::Details, links.details(alert));
-        let over = |alert: &Alert, remark| {
+        let ended = |alert: &Alert, remark| {
             alert
                 .last_message(&how_it_ended(alert), remark, links)
                 .row(Label::Now, verdict.map(|verdict| verdict.service.headline.clone()))
@@ -243,11 +250,11 @@ impl AlertChanges {
             if alert.cause == Some(triage::Cause::Unreachable) {
                 remark.push_str(". The sender's own host may have been the one that was cut off");
             }
-            over(alert, Some(remark))
+            ended(alert, Some(remark))
         };
 
         let mut messages = Vec::from_iter(self.began.iter().map(firing));
-        messages.extend(self.ended.iter().map(|alert| over(alert, None)));
+        messages.extend(self.ended.iter().map(|alert| ended(alert, None)));
         messages.extend(self.missed.iter().map(missed));
 
         let texts = messages.iter().map(|message| message.lines(chat_text).join("\n"));
@@ -296,45 +303,47 @@ impl AlertChanges {
             text: text.clone(),
         };
 
-        // A pager ignores the end of an incident that it never heard of, so a missed one fires first.
-        let missed = Vec::from_iter(self.missed.iter().map(Alert::belated));
+        // A pager ignores the end of an incident that it never heard of. So a missed alert fires, and is then resolved.
+        let missed = Vec::from_iter(self.missed.iter().map(Alert::as_missed));
         let mut notifications =
             Vec::from_iter(self.began.iter().chain(&missed).map(|alert| notification(alert, FIRING)));
 
-        // A group that an open alert has must not be ended by another.
-        let open =
+        // An alert that has ended may have the same group labels as an open one. Resolving it would close the open
+        // alert at the pager too, so it is skipped.
+        let open_groups =
             Vec::from_iter(self.began.iter().chain(still_open).map(|alert| alert.group_labels(context)));
         for alert in self.ended.iter().chain(&self.outdated).chain(&missed) {
-            if !open.contains(&alert.group_labels(context)) {
+            if !open_groups.contains(&alert.group_labels(context)) {
                 notifications.push(notification(alert, AlertState::Resolved));
             }
         }
         notifications
     }
 
-    /// The alerts for Alertmanager. What is still open has to be sent again before it expires.
+    /// The alerts for Alertmanager's API. They include `still_open`, because an alert expires unless it is sent again.
     pub fn alertmanager(&self, still_open: &[Alert], context: &Context<'_>) -> Vec<LabelledAlert> {
-        // An alert that arrives resolved notifies nobody, so a missed one fires until it expires.
-        let missed = Vec::from_iter(self.missed.iter().map(Alert::belated));
-        let open = self.began.iter().chain(still_open).chain(&missed);
-        let over = self.ended.iter().chain(&self.outdated);
+        // An alert that arrives resolved notifies nobody. So a missed alert is sent as firing, and left to expire.
+        let missed = Vec::from_iter(self.missed.iter().map(Alert::as_missed));
+        let firing = self.began.iter().chain(still_open).chain(&missed);
+        let resolved = self.ended.iter().chain(&self.outdated);
 
-        let mut alerts = Vec::from_iter(open.flat_map(|alert| alert.labelled(FIRING, context)));
-        alerts.extend(over.flat_map(|alert| alert.labelled(AlertState::Resolved, context)));
+        let mut alerts = Vec::from_iter(firing.flat_map(|alert| alert.labelled(FIRING, context)));
+        alerts.extend(resolved.flat_map(|alert| alert.labelled(AlertState::Resolved, context)));
 
-        // Labels that an open alert has must not be ended by another.
+        // Alertmanager identifies an alert by its labels, so keep only the first alert with each set of labels. The
+        // firing alerts come first, so a resolved alert never ends one that fires.
         let mut seen = BTreeSet::new();
         alerts.retain(|alert| seen.insert(alert.labels.clone()));
         alerts
     }
 }
 
-/// Text for one line of a notification, in which it mentions nobody and links nowhere.
+/// Makes text safe for a notification: one line, without markup that could mention a user or form a link.
 fn notification_text(text: &str) -> String {
     without_markup(&api::name::one_line(text, usize::MAX))
 }
 
-/// As [`notification_text`], with the three entities that chat programs expect from a webhook.
+/// Like [`notification_text`], but also escapes `&`, `<` and `>`, as chat programs expect from a webhook.
 pub(super) fn chat_text(text: &str) -> String {
     notification_text(&text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"))
 }

@@ -4,7 +4,7 @@
 //! Alertmanager compares an alert's times with its own clock. It refuses an alert that ends before it starts. It
 //! accepts an alert that has already expired, but then notifies nobody.
 //!
-//! Invariant: no time that is sent to Alertmanager comes from this host's clock.
+//! Invariant: no time that is sent to Alertmanager's API comes from this host's clock.
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};

@@ -6,6 +6,12 @@
 //! Daemons that share a webhook decide which of them sends each alert (see [`super::sender`]). A daemon *stands in*
 //! when it sends an alert for another daemon that can't reach the webhook.
 //!
+//! `published` is this daemon's [`PublishedStatus`]. Each round puts the open alerts there. A webhook's task writes two
+//! of its fields, which the daemon's check-ins pass on to the other daemons:
+//!
+//! - `webhook` names the webhook while this daemon can deliver to it. `None` lets another daemon stand in.
+//! - `alerted` lists the open alerts that the webhook has accepted, so that no other daemon repeats them.
+//!
 //! The outbox is kept in a file, so a restarted daemon neither repeats nor forgets an alert. The address of a webhook
 //! is often a secret, so only its host is shown and logged.
 
@@ -16,7 +22,7 @@ use crate::config::{LoadedConfig, WebhookFormat};
 use crate::error::RecoveryError;
 use crate::observe::Clock;
 use crate::safeguards::receiver::Endpoint;
-use crate::status::Shared;
+use crate::status::{PublishedStatus, Shared};
 use client::http::Access;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -26,7 +32,7 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use triage::Cause;
 
-/// How often a receiver's task checks for news.
+/// How often a receiver's task checks whether a message is due.
 const TICK: Duration = Duration::from_secs(1);
 /// How long a receiver may take to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
@@ -34,7 +40,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 /// The limit at which the doubling stops.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
-/// Within this time after a receiver is back, every daemon has tried it again.
+/// When a receiver works again after an outage, every daemon has retried it within this time.
 const RETRIED_WITHIN: Duration = Duration::from_secs(75);
 /// After failing for this long, a daemon lets another daemon stand in. It then pauses at least this long between tries,
 /// to learn whether the other daemon succeeded.
@@ -75,7 +81,7 @@ struct Receiver {
     /// The file in which the outbox is saved.
     file: PathBuf,
     outbox: Outbox,
-    /// The outbox as the file has it.
+    /// The content of `file`, kept so that an unchanged outbox is not written again.
     saved: Vec<u8>,
     /// The daemons that share this webhook.
     senders: Senders,
@@ -101,11 +107,11 @@ pub fn start(
     let config = &loaded.config.alerts;
     let folder = loaded.config.recovery_dir.join("alerts");
     let setup = |why: String| RecoveryError::Setup { what: "alerts", why };
-    let load = |token_file| {
+    let load_access = |token_file| {
         let access = Access::load(token_file, None, config.ca_path.as_deref());
         access.and_then(Access::with_system_authorities).map_err(|e| setup(e.to_string()))
     };
-    let access = load(config.token_file.as_deref())?;
+    let webhook_access = load_access(config.token_file.as_deref())?;
 
     let mut receivers = Vec::new();
     if let Some(url) = config.webhook().map_err(setup)? {
@@ -113,11 +119,12 @@ pub fn start(
             WebhookFormat::Holdfast => AlertChannel::Webhook,
             WebhookFormat::Alertmanager => AlertChannel::Pager { labels: config.labels.clone() },
         };
-        receivers.push(Receiver::new(channel, config.links(), url, access, &folder).map_err(setup)?);
+        receivers.push(Receiver::new(channel, config.links(), url, webhook_access, &folder).map_err(setup)?);
     }
     for url in config.alertmanagers().map_err(setup)? {
         let channel = AlertChannel::Alertmanager { labels: config.labels.clone() };
-        let receiver = Receiver::new(channel, config.links(), url, load(None)?, &folder);
+        // The token is for the webhook only.
+        let receiver = Receiver::new(channel, config.links(), url, load_access(None)?, &folder);
         receivers.push(receiver.map_err(setup)?);
     }
     if !receivers.is_empty() {
@@ -134,6 +141,8 @@ pub fn start(
             receiver.endpoint.clone(),
             receiver.file.with_extension("drill"),
         );
+
+        // One task keeps the check of this receiver current, and saves its last delivery. The other sends the alerts.
         let watching = receiver.endpoint.clone().watch(receiver.file.with_extension("last"), shared.clone());
         tokio::spawn(end.clone().run_until_cancelled_owned(watching));
         tokio::spawn(receiver.run(shared.clone(), clock, end.clone()));
@@ -185,44 +194,72 @@ impl Receiver {
         end.run_until_cancelled(work).await;
     }
 
-    /// Updates the outbox and what the other daemons are told, and returns the message that is due. Returns `None`
-    /// before the first round, when the daemon does not know what is open.
+    /// Updates the outbox and what the other daemons are told, and returns the changes that are due to be sent. Returns
+    /// `None` before the first round, when the daemon does not know what is open.
     fn collect_due_changes(&mut self, shared: &Shared, now_ms: u64) -> Option<AlertChanges> {
         let mut published = shared.published.write();
         let open = published.alerts.clone()?;
+        let own_deliveries_work = self.failing.is_none() && !self.endpoint.was_broken_within(RETRIED_WITHIN);
 
-        // Matches an alert which only says that this very receiver can't be reached.
-        let is_about_itself = |alert: &Alert| {
-            alert.cause == Some(Cause::Condition)
-                && !alert.evidence.is_empty()
-                && alert.evidence.iter().all(|fact| fact.contains(&self.name))
-        };
-        // Such an alert is sent only by a daemon whose own deliveries have been working, since it is then about another
-        // daemon's failures.
-        let reaches_receiver = self.failing.is_none() && !self.endpoint.was_broken_within(RETRIED_WITHIN);
-
-        // Alertmanager merges the alerts of several daemons, so they need not take turns.
-        if !self.channel.is_webhook() {
-            let turn = |alert: &Alert| {
-                if !reaches_receiver && is_about_itself(alert) { Turn::Others } else { Turn::Own }
-            };
-            return Some(self.outbox.update(&open, Audience::Mirror, turn, now_ms));
+        if self.channel.is_webhook() {
+            self.publish_webhook_state(&mut published);
+            self.update_senders(&published);
+            Some(self.update_webhook_outbox(&open, own_deliveries_work, now_ms))
+        } else {
+            Some(self.update_alertmanager_outbox(&open, own_deliveries_work, now_ms))
         }
+    }
 
+    /// Tells the other daemons whether this one can reach the webhook, and which alerts it has sent there.
+    fn publish_webhook_state(&self, published: &mut PublishedStatus) {
+        // While deliveries fail, `note_failure` decides when another daemon may stand in.
         if self.failing.is_none() {
-            published.webhook = (!self.endpoint.was_broken_within(2 * TICK)).then(|| self.name.clone());
+            let is_broken_now = self.endpoint.was_broken_within(2 * TICK);
+            published.webhook = if is_broken_now { None } else { Some(self.name.clone()) };
         }
         published.alerted = self.outbox.accepted_alerts();
+    }
+
+    /// Gives `senders` the latest state of this daemon and of the others.
+    fn update_senders(&mut self, published: &PublishedStatus) {
         self.senders.update_others(&self.name, &published.other_states);
         self.senders.own_state = published.state();
         self.senders.is_halted = published.halted.is_some();
         self.senders.own_id.clone_from(&published.check_in.id);
+    }
 
-        // A webhook gets an alert about itself only after every daemon has had time to retry. Until then, the alert may
-        // be left over from an outage of the webhook that has ended.
+    /// Updates the outbox of an Alertmanager, and returns the changes that are due. Alertmanager merges the alerts of
+    /// several daemons, so the daemons need not take turns.
+    fn update_alertmanager_outbox(
+        &mut self,
+        open: &[Alert],
+        own_deliveries_work: bool,
+        now_ms: u64,
+    ) -> AlertChanges {
         let turn = |alert: &Alert| {
-            let has_lasted = Duration::from_millis(now_ms.saturating_sub(alert.since_ms)) >= RETRIED_WITHIN;
-            if is_about_itself(alert) && !(reaches_receiver && has_lasted) {
+            if !own_deliveries_work && is_about_receiver(alert, &self.name) {
+                Turn::Others
+            } else {
+                Turn::Own
+            }
+        };
+        self.outbox.update(open, Audience::Mirror, turn, now_ms)
+    }
+
+    /// Updates the outbox of a webhook, and returns the changes that are due. The daemons take turns.
+    fn update_webhook_outbox(
+        &mut self,
+        open: &[Alert],
+        own_deliveries_work: bool,
+        now_ms: u64,
+    ) -> AlertChanges {
+        let turn = |alert: &Alert| {
+            // A webhook gets an alert about itself only after every daemon has had time to retry. Until then, the alert
+            // may be left over from an outage of the webhook that has ended.
+            let all_have_retried =
+                Duration::from_millis(now_ms.saturating_sub(alert.since_ms)) >= RETRIED_WITHIN;
+            let may_report_webhook = own_deliveries_work && all_have_retried;
+            if is_about_receiver(alert, &self.name) && !may_report_webhook {
                 Turn::Others
             } else {
                 self.senders.turn(alert)
@@ -230,17 +267,18 @@ impl Receiver {
         };
         let audience =
             if matches!(self.channel, AlertChannel::Webhook) { Audience::People } else { Audience::Pager };
-        Some(self.outbox.update(&open, audience, turn, now_ms))
+        self.outbox.update(open, audience, turn, now_ms)
     }
 
-    /// Sends the message that is due, unless the pause after a failure still lasts.
+    /// Sends the changes that are due, unless the pause after a failure still lasts.
     async fn send_if_due(&mut self, shared: &Shared, clock: Clock) {
-        let Some(news) = self.collect_due_changes(shared, clock.now_ms()) else { return };
+        let Some(changes) = self.collect_due_changes(shared, clock.now_ms()) else { return };
         let accepted = self.outbox.accepted_alerts();
         let is_alertmanager = !self.channel.is_webhook();
         let is_repeat_due =
             is_alertmanager && !accepted.is_empty() && self.last_sent.is_none_or(|at| at.elapsed() >= REPEAT);
-        if news.is_empty() && !is_repeat_due {
+        if changes.is_empty() && !is_repeat_due {
+            // The alert that failed may need no delivery any more, for example because another daemon has sent it.
             if self.failing.is_some() && !self.outbox.has_undelivered() {
                 self.clear_failure(shared);
                 self.save();
@@ -251,7 +289,7 @@ impl Receiver {
             return;
         }
 
-        let sent = self.send(&news, accepted, shared, clock).await;
+        let sent = self.send(&changes, accepted, shared, clock).await;
         shared.metrics.alerted(if is_alertmanager { "alertmanager" } else { "webhook" }, sent.is_ok());
         match sent {
             Ok(()) => {
@@ -264,11 +302,11 @@ impl Receiver {
         self.save();
     }
 
-    /// Sends the news in the receiver's format. `still_open` is what the receiver believes to be open.
+    /// Sends the changes in the receiver's format. `accepted` are the alerts that the receiver believes to be open.
     async fn send(
         &self,
-        news: &AlertChanges,
-        mut still_open: Vec<Alert>,
+        changes: &AlertChanges,
+        accepted: Vec<Alert>,
         shared: &Shared,
         clock: Clock,
     ) -> Result<(), String> {
@@ -280,20 +318,22 @@ impl Receiver {
             links: &self.links,
             now_ms: clock.now_ms(),
         };
-        still_open.retain(|alert| !news.ended.contains(alert) && !news.outdated.contains(alert));
+
+        let mut still_open = accepted;
+        still_open.retain(|alert| !changes.ended.contains(alert) && !changes.outdated.contains(alert));
 
         match &self.channel {
             AlertChannel::Webhook => {
-                self.endpoint.send(&news.webhook(verdict.as_ref(), &self.links, how_it_ended)).await
+                self.endpoint.send(&changes.webhook(verdict.as_ref(), &self.links, how_it_ended)).await
             }
             AlertChannel::Pager { labels } => {
-                for notification in news.notifications(&still_open, &context(labels), how_it_ended) {
+                for notification in changes.notifications(&still_open, &context(labels), how_it_ended) {
                     self.endpoint.notify(&notification, self.links.cluster_view.as_deref()).await?;
                 }
                 Ok(())
             }
             AlertChannel::Alertmanager { labels } => {
-                self.endpoint.send_alerts(&news.alertmanager(&still_open, &context(labels))).await
+                self.endpoint.send_alerts(&changes.alertmanager(&still_open, &context(labels))).await
             }
         }
     }
@@ -320,6 +360,7 @@ impl Receiver {
 
         let mut pause = (FIRST_PAUSE * 2u32.pow((count - 1).min(16))).min(MAX_PAUSE);
         if self.outbox.is_standing_in() {
+            // Another daemon has already failed to deliver this message. Hand it on at once, and retry rarely.
             published.webhook = None;
             pause = MAX_PAUSE + STAGGER * self.senders.rank();
         } else if self.channel.is_webhook() && since.elapsed() >= HAND_OVER {
@@ -327,13 +368,17 @@ impl Receiver {
             pause = pause.max(HAND_OVER);
         }
 
-        self.failing = Some(Failing { count: count % MAX_FAILURES, since, retry_at: Instant::now() + pause });
-        if count == MAX_FAILURES {
+        // To give a message up, treat it as delivered. The count then starts again for the next message.
+        let gives_up = count == MAX_FAILURES;
+        let count = if gives_up { 0 } else { count };
+        self.failing = Some(Failing { count, since, retry_at: Instant::now() + pause });
+        if gives_up {
             program::passing!(error, receiver = %self.name, "a message to operators is given up");
             self.outbox.delivered();
         }
     }
 
+    /// Writes the outbox to its file, if it has changed.
     fn save(&mut self) {
         let text = serde_json::to_vec(&self.outbox).unwrap_or_default();
         if text == self.saved {
@@ -346,4 +391,14 @@ impl Receiver {
             }
         }
     }
+}
+
+/// Whether the alert says only that the receiver with this name can't be reached.
+///
+/// A daemon sends such an alert to that receiver only if its own deliveries have been working. The alert is then about
+/// another daemon's failures, which the receiver would not hear of otherwise.
+fn is_about_receiver(alert: &Alert, receiver: &str) -> bool {
+    alert.cause == Some(Cause::Condition)
+        && !alert.evidence.is_empty()
+        && alert.evidence.iter().all(|fact| fact.contains(receiver))
 }

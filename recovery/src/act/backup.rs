@@ -51,22 +51,26 @@ impl Backups {
             .map_err(|e| RecoveryError::file("can't create", &self.folder, e))?;
 
         let out = next_path(&self.folder, &step.node, Timestamp::now());
-        let saved = match self.run_program(sources, &out).await.transpose() {
-            Some(saved) => saved,
-            None => {
+        let saved = match self.run_program(sources, &out).await {
+            Ok(Some(summary)) => Ok(summary),
+            Err(why) => Err(why),
+            // The program is missing or too old.
+            Ok(None) => {
                 let client = Client::with_access(sources.to_vec(), self.access.clone());
                 download::save(&client.map_err(|e| failed(e.to_string()))?, &out).await
             }
         };
 
-        let volume =
-            rustix::fs::statvfs(&self.folder).map_or(0, |it| it.f_blocks.saturating_mul(it.f_frsize));
-        prune(&self.folder, MAX_BACKUPS, budget_bytes(volume));
+        // Prune after a failed backup too.
+        let volume_bytes = rustix::fs::statvfs(&self.folder)
+            .map_or(0, |volume| volume.f_blocks.saturating_mul(volume.f_frsize));
+        prune(&self.folder, MAX_BACKUPS, budget_bytes(volume_bytes));
         saved.map_err(failed)
     }
 
     /// Runs `coordinator backup` and returns its summary; none if the program is missing or too old.
     async fn run_program(&self, sources: &[String], out: &Path) -> Result<Option<String>, String> {
+        // `HOLDFAST_PROFILE=none` makes the program ignore the addresses and tokens that this user's logins have saved.
         let mut command = tokio::process::Command::new(&self.program);
         command
             .env("HOLDFAST_PROFILE", "none")
@@ -135,30 +139,40 @@ fn budget_bytes(volume_bytes: u64) -> u64 {
     if volume_bytes == 0 { MAX_BYTES } else { MAX_BYTES.min(volume_bytes / 2) }
 }
 
-/// Removes the oldest backups beyond the bounds, never the newest, nor the newest with a history.
+/// Removes the oldest backups, until at most `max_count` remain and they take at most `max_bytes`. Two backups always
+/// stay: the newest one, and the newest one that has a history.
 fn prune(folder: &Path, max_count: usize, max_bytes: u64) {
     // Delete all `.part` files. Backups are taken one at a time, so any such file is left from an interrupted backup.
-    Series { folder, time_in: |name| time_in(name.strip_suffix(".part")?) }.keep_newest(0);
+    let unfinished = Series { folder, time_in: |name| time_in(name.strip_suffix(".part")?) };
+    unfinished.keep_newest(0);
 
-    let mut found: Vec<PathBuf> =
-        finished_backups(folder).oldest_first().into_iter().map(|(_, path)| path).collect();
-    // The newest backup with a history stays: it may hold the only copy of tasks that a repair has since lost.
-    if let Some(at) =
-        found.iter().rposition(|path| download::has_history(path)).filter(|at| at + 1 < found.len())
-    {
-        found.remove(at);
-    }
-
-    let mut bytes = 0;
-    for (newer_count, path) in found.iter().rev().enumerate() {
-        bytes += std::fs::metadata(path).map_or(0, |found| found.len());
-        if newer_count > 0
-            && (newer_count >= max_count || bytes > max_bytes)
-            && let Err(e) = std::fs::remove_file(path)
-        {
+    let mut total_bytes = 0;
+    for (newer_count, path) in backups_subject_to_limits(folder).iter().rev().enumerate() {
+        total_bytes += std::fs::metadata(path).map_or(0, |file| file.len());
+        let is_newest = newer_count == 0;
+        let is_within_limits = newer_count < max_count && total_bytes <= max_bytes;
+        if is_newest || is_within_limits {
+            continue;
+        }
+        if let Err(e) = std::fs::remove_file(path) {
             program::passing!(warn, path = %path.display(), error = %e, "can't remove an old backup");
         }
     }
+}
+
+/// The backups to which the limits apply, oldest first.
+///
+/// The newest backup with a history is exempt, because it may hold the only copy of tasks that a repair has since lost.
+/// If it is also the newest of all, it stays in the list, since `prune` keeps the newest backup anyway.
+fn backups_subject_to_limits(folder: &Path) -> Vec<PathBuf> {
+    let mut backups: Vec<PathBuf> =
+        finished_backups(folder).oldest_first().into_iter().map(|(_, path)| path).collect();
+    if let Some(index) = backups.iter().rposition(|path| download::has_history(path))
+        && index + 1 < backups.len()
+    {
+        backups.remove(index);
+    }
+    backups
 }
 
 #[cfg(test)]

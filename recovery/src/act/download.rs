@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use xxhash_rust::xxh3::Xxh3;
 
-/// How long a node may send nothing: it puts the archive together first.
+/// How long a node may send nothing. This is long, because the node builds the archive before it sends the first byte.
 const SILENCE: Duration = Duration::from_secs(600);
 /// The archive's first file.
 const MANIFEST: &str = "manifest.json";

@@ -1,4 +1,7 @@
 //! The command, user and environment variables with which a node's process is started, and the last line of its log.
+//!
+//! A *writer* of a path is a user or group other than root that can change it. A writer is *trusted* if it can also
+//! change the daemon's own program or config, since it then controls the daemon anyway. Any other writer is *foreign*.
 
 use super::identity::Identity;
 use crate::config::ProcessSpec;
@@ -15,8 +18,8 @@ use std::process::{Command, Stdio};
 
 /// Bytes of the log's end that are read for the last line.
 const LOG_END_BYTES: u64 = 2_048;
-/// Variables of the daemon that a node gets too. The rest stays out: a `HOLDFAST_PORT` of the
-/// daemon's own environment would override the node's config.
+/// The daemon's variables that a node gets too. It gets no others: a `HOLDFAST_PORT` in the daemon's environment, for
+/// example, would override the node's config.
 const PASSED_ON: &[&str] = &[
     "PATH",
     "HOME",
@@ -48,27 +51,34 @@ impl Launch {
                 "how to start it is not known: start it once while this daemon runs, or name its `config`";
             return Err(why.into());
         }
-        let identity = identity(spec)?;
-        let env = variables(spec, identity.as_ref().is_some_and(|identity| identity.uid != 0));
+        let identity = identity_to_assume(spec)?;
+        let env = variables(spec, identity.as_ref());
         let launch = Launch { words: spec.command.clone(), cwd: spec.cwd.clone(), env, identity };
         launch.check_paths(&spec.trusted)?;
         Ok(launch)
     }
 
-    /// Refuses to run anything as root from files that an ordinary user can change.
+    /// Refuses to run anything as root from files that a foreign writer can change.
     pub fn check_paths(&self, trusted: &Writers) -> Result<(), String> {
-        if !geteuid().is_root() || self.identity.as_ref().is_some_and(|identity| identity.uid != 0) {
+        let runs_as_root =
+            geteuid().is_root() && self.identity.as_ref().is_none_or(|identity| identity.uid == 0);
+        if !runs_as_root {
             return Ok(());
         }
+
+        // Any argument may name a file, such as a script or a config.
         let arguments = self.words[1..].iter().map(|word| word.strip_prefix("--config=").unwrap_or(word));
-        let mut files = self.program_paths().into_iter().chain(arguments.map(|word| self.resolve(word)));
-        files.try_for_each(|file| match foreign_writer(&file, trusted) {
-            Some(writer) if file.is_file() => Err(format!(
-                "it would run as root, and {writer} can change {}: run the node as an ordinary user, or leave that path to root",
-                file.display()
-            )),
-            _ => Ok(()),
-        })
+        for file in self.program_paths().into_iter().chain(arguments.map(|word| self.resolve(word))) {
+            if let Some(writer) = foreign_writer(&file, trusted)
+                && file.is_file()
+            {
+                return Err(format!(
+                    "it would run as root, and {writer} can change {}: run the node as an ordinary user, or leave that path to root",
+                    file.display()
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// The path that a word of the command means.
@@ -117,30 +127,42 @@ impl Launch {
     }
 }
 
-/// A user or group that can change the path and is not `trusted`. Trusted writers can change the daemon itself anyway.
+/// A user or group that can change the path and is not `trusted`, if there is one.
 pub fn foreign_writer(path: &Path, trusted: &Writers) -> Option<Writer> {
     paths::writers(path).into_iter().find(|writer| !trusted.contains(writer))
 }
 
 /// The process's environment variables. A launch that was learned from a running process gets that process's variables.
 /// Any other launch gets the daemon's `PASSED_ON` variables and those from the config.
-fn variables(spec: &ProcessSpec, of_another_user: bool) -> BTreeMap<String, String> {
+fn variables(spec: &ProcessSpec, identity: Option<&Identity>) -> BTreeMap<String, String> {
     let mut env: BTreeMap<String, String> = BTreeMap::new();
     if !spec.copies_launch_from_process() {
-        let suits_user = |name: &&&str| !(of_another_user && matches!(**name, "HOME" | "USER"));
-        let passed_on = PASSED_ON.iter().filter(suits_user);
-        env.extend(passed_on.filter_map(|name| Some(((*name).to_owned(), std::env::var(name).ok()?))));
+        // Only a daemon that is root assumes an identity, so any uid but 0 is another user's.
+        let runs_as_other_user = identity.is_some_and(|identity| identity.uid != 0);
+        for &name in PASSED_ON {
+            if runs_as_other_user && matches!(name, "HOME" | "USER") {
+                continue;
+            }
+            if let Ok(value) = std::env::var(name) {
+                env.insert(name.to_owned(), value);
+            }
+        }
     }
 
     env.extend(spec.env.clone());
     env
 }
 
-/// The identity that the node had or, if it was never seen running, that of its data's owner. `None` means that the
-/// process inherits this daemon's identity. Only root can start a process as another user.
-fn identity(spec: &ProcessSpec) -> Result<Option<Identity>, String> {
+/// The identity to which the new process must switch. `None` means that the process inherits this daemon's identity.
+///
+/// A node runs with the identity that it had or, if it was never seen running, as the owner of its data. Only root can
+/// start a process as another user.
+fn identity_to_assume(spec: &ProcessSpec) -> Result<Option<Identity>, String> {
     let daemon_uid = geteuid().as_raw();
-    let identity = spec.identity.clone().map_or_else(|| owner_of_data(spec, daemon_uid), Ok)?;
+    let identity = match &spec.identity {
+        Some(recorded) => recorded.clone(),
+        None => owner_of_data(spec, daemon_uid)?,
+    };
     let uid = identity.uid;
 
     if daemon_uid == 0 {
@@ -157,16 +179,20 @@ fn identity(spec: &ProcessSpec) -> Result<Option<Identity>, String> {
 }
 
 /// The user that the node's data belongs to.
+///
+/// That is normally the owner of the data directory. But a volume that is shared through a group has another owner, and
+/// only the files in it belong to the node's user. So the owner of `identity.json` is used in two cases.
 fn owner_of_data(spec: &ProcessSpec, daemon_uid: u32) -> Result<Identity, String> {
     let folder = &spec.data_dir;
     let folder_metadata =
         std::fs::metadata(folder).map_err(|e| format!("can't look at {}: {e}", folder.display()))?;
-    // Use the owner of `identity.json` if the folder belongs to root, or if the file belongs to this non-root daemon. A
-    // volume that is shared through a group has another owner, and only the files in it belong to the node's user.
-    let file = std::fs::symlink_metadata(folder.join("identity.json")).ok();
-    let owner = file
-        .filter(|file| folder_metadata.uid() == 0 || (daemon_uid != 0 && file.uid() == daemon_uid))
-        .unwrap_or(folder_metadata);
+    let owner = match std::fs::symlink_metadata(folder.join("identity.json")) {
+        // The folder belongs to root.
+        Ok(file) if folder_metadata.uid() == 0 => file,
+        // The daemon is an ordinary user, and the file belongs to that user.
+        Ok(file) if daemon_uid != 0 && file.uid() == daemon_uid => file,
+        _ => folder_metadata,
+    };
 
     let would_run_as_root = daemon_uid == 0 && owner.uid() == 0;
     match foreign_writer(folder, &spec.trusted) {
@@ -178,7 +204,7 @@ fn owner_of_data(spec: &ProcessSpec, daemon_uid: u32) -> Result<Identity, String
     }
 }
 
-/// Adds the last line of its log to the exit of a process that gave up by itself.
+/// Adds the last line of the log to `exit`, if the process has failed by itself and was not killed from outside.
 pub fn quote_log(exit: &mut Exit, log_file: &Path, secrets: &Secrets) {
     if exit.is_own_failure()
         && let Some(line) = last_line(log_file)

@@ -4,9 +4,12 @@
 //! they are kept in a file that only this daemon's user can read, and are never shown or logged. Variables and
 //! arguments that apply to a single start, such as `NOTIFY_SOCKET`, are left out.
 //!
+//! A record also has the process's [`Place`], which says what manages the process: a systemd unit, something else such
+//! as a container engine, or nothing. The daemon tells them apart by the process's control group.
+//!
 //! Invariant: the daemon never bypasses whatever manages a node's process. A process of a systemd unit is started
-//! through its unit. A process in a container can't be started from outside, and a record from before its move into the
-//! container is forgotten.
+//! through its unit. A process in a container can't be started from outside. When a node moves into a container, the
+//! daemon forgets its earlier record.
 //!
 //! Invariant: a recorded command and its variables run only with the identity that they were recorded with. Whoever can
 //! write a record gains no privilege through it.
@@ -19,6 +22,7 @@ use procfs::process::Process;
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fs::{File, Metadata};
 use std::io::{BufReader, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -58,6 +62,13 @@ const SINGLE_START_VARIABLES: [&str; 28] = [
 pub(super) const FORCE_SYNC: &str = "--force-sync";
 /// The largest record that is read.
 const MAX_BYTES: u64 = 8 * 1024 * 1024;
+/// How the names of containers' control groups begin.
+const CONTAINER_GROUPS: [&str; 7] =
+    ["docker", "libpod", "crio", "cri-containerd", "kubepods", "lxc", "machine.slice"];
+/// The bit of a file's mode that lets every user write the file.
+const OTHERS_MAY_WRITE: u32 = 0o002;
+/// The bit of a folder's mode that lets every user enter the folder.
+const OTHERS_MAY_ENTER: u32 = 0o001;
 
 /// How a process was started.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,7 +78,7 @@ pub struct LaunchRecord {
     pub env: BTreeMap<String, String>,
     /// What manages the process.
     pub place: Place,
-    /// User and group alone, which is all that earlier releases read and write.
+    /// The uid and gid. Earlier releases read and write these in place of `identity`.
     pub owner: Option<(u32, u32)>,
     #[serde(default)]
     pub identity: Option<Identity>,
@@ -76,7 +87,7 @@ pub struct LaunchRecord {
 }
 
 impl LaunchRecord {
-    /// What is known of a process that can't be started from here, for this reason.
+    /// The record of a process that this daemon can't start. It holds only the reason.
     pub fn elsewhere(why: String) -> LaunchRecord {
         LaunchRecord { place: Place::Elsewhere(why), ..LaunchRecord::default() }
     }
@@ -104,23 +115,26 @@ pub enum Place {
     Elsewhere(String),
 }
 
-/// Reads the record of the process `pid`, if it holds the lock of `data_dir`. `can_start` says whether a unit can start it again.
+/// Reads the record of the process `pid`, if it holds the lock of `data_dir`. `can_start` says whether starting a given
+/// unit would start this process again.
 pub fn inspect_lock_holder(
     pid: i32,
     data_dir: &Path,
     can_start: impl Fn(&str) -> bool,
 ) -> Result<LaunchRecord, String> {
     let lock = data_dir.join("LOCK");
-    let held = std::fs::metadata(&lock).map_err(|e| format!("{}: {e}", lock.display()))?;
-    if !has_open(pid, &held) {
+    let lock_metadata = std::fs::metadata(&lock).map_err(|e| format!("{}: {e}", lock.display()))?;
+    if !has_open(pid, &lock_metadata) {
         return Err(format!("pid {pid} does not hold {}", lock.display()));
     }
+
     let place = match place(&cgroup(&pid.to_string()), &cgroup("self"), &cgroup("1")) {
+        // A process can be in a unit that does not manage it, such as one that was started in a shell under `ssh.service`.
         Place::Unit(unit) if !can_start(&unit) => Place::Nobody,
         Place::Elsewhere(why) => return Err(why),
         place => place,
     };
-    let (record, _) = read_process(pid)?;
+    let (record, _all_variables) = read_process(pid)?;
     Ok(LaunchRecord { place, file_system: file_system(data_dir).ok(), ..record })
 }
 
@@ -130,60 +144,87 @@ pub fn read_process(pid: i32) -> Result<(LaunchRecord, BTreeMap<String, String>)
     let failed = |e: procfs::ProcError| format!("its process (pid {pid}) can't be looked at: {e}");
     let process = Process::new(pid).map_err(failed)?;
     let identity = Identity::of_process(&process)?;
-    let inode = |path: &str| std::fs::metadata(path).map(|root| (root.dev(), root.ino())).ok();
-    let is_confined = inode(&format!("/proc/{pid}/root/")) != inode("/");
-    if is_confined && identity.uid == 0 {
+    // The daemon would repeat the command under its own root directory, where root's process would not be confined.
+    if has_other_root_directory(pid) && identity.uid == 0 {
         return Err(format!("its process (pid {pid}) runs as root under another root directory"));
     }
 
     let cwd = process.cwd().map_err(failed)?;
     let command = command(process.cmdline().map_err(failed)?, &cwd, process.exe().ok())?;
-    let all = process.environ().map_err(failed)?.into_iter();
-    let all: BTreeMap<String, String> =
-        all.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?))).collect();
-    let mut env = all.clone();
+
+    let mut all_variables = BTreeMap::new();
+    for (name, value) in process.environ().map_err(failed)? {
+        if let (Ok(name), Ok(value)) = (name.into_string(), value.into_string()) {
+            all_variables.insert(name, value);
+        }
+    }
+    let mut env: BTreeMap<String, String> = all_variables.clone();
     env.retain(|name, _| !SINGLE_START_VARIABLES.contains(&name.as_str()));
 
     let owner = Some((identity.uid, identity.gid));
-    let identity = Some(identity);
-    Ok((LaunchRecord { command, cwd, env, owner, identity, ..LaunchRecord::default() }, all))
+    let record =
+        LaunchRecord { command, cwd, env, owner, identity: Some(identity), ..LaunchRecord::default() };
+    Ok((record, all_variables))
 }
 
-/// The command line for the next start.
-///
-/// The path that the program was called by is preferred to the running file, because it stays valid after an
-/// upgrade. A caller can put anything in the first argument, so that path counts only if it names the program.
+/// Whether the process has another root directory than this daemon, as it does after `chroot`.
+fn has_other_root_directory(pid: i32) -> bool {
+    let inode = |path: &str| std::fs::metadata(path).map(|root| (root.dev(), root.ino())).ok();
+    inode(&format!("/proc/{pid}/root/")) != inode("/")
+}
+
+/// The command line for the next start. `arguments` is the running process's command line, and `exe` is the file that
+/// the kernel says it runs.
 fn command(arguments: Vec<String>, cwd: &Path, exe: Option<PathBuf>) -> Result<Vec<String>, String> {
     let mut arguments = arguments.into_iter();
-    let exe = exe.map(|exe| PathBuf::from(exe.to_string_lossy().trim_end_matches(" (deleted)")));
-    let names_the_program = |called: &PathBuf| {
-        let names = [called.clone(), normal(called)];
-        exe.as_ref()
-            .is_some_and(|exe| !exe.is_file() || names.iter().any(|path| path.file_name() == exe.file_name()))
-    };
-    let called = arguments
-        .next()
-        .filter(|name| name.contains('/'))
-        .map(|name| cwd.join(name))
-        .filter(names_the_program);
-    let program = called.into_iter().chain(exe.clone()).find(|path| path.is_file());
-    let program = program.ok_or("its program is not there any more")?;
+    let program = program_path(arguments.next(), cwd, exe).ok_or("its program is not there any more")?;
     let arguments = arguments.filter(|argument| argument != FORCE_SYNC);
     Ok(std::iter::once(program.display().to_string()).chain(arguments).collect())
 }
 
-/// PURE. The path that systemd gave a process, from `/proc/PID/cgroup`.
+/// The program for the next start, or `None` if it is gone.
+///
+/// The path by which the program was called is preferred to `exe`. It may be a link, which stays valid after an upgrade.
+fn program_path(first_argument: Option<String>, cwd: &Path, exe: Option<PathBuf>) -> Option<PathBuf> {
+    // The kernel adds this suffix when the running file has been removed or replaced.
+    let exe = PathBuf::from(exe?.to_string_lossy().trim_end_matches(" (deleted)"));
+
+    // A name without a slash was looked up in `PATH`, and is not a path.
+    if let Some(name) = first_argument
+        && name.contains('/')
+    {
+        let called = cwd.join(name);
+        if may_be_same_program(&called, &exe) && called.is_file() {
+            return Some(called);
+        }
+    }
+    exe.is_file().then_some(exe)
+}
+
+/// Whether the path `called` can be taken to mean the program `exe`.
+///
+/// Whoever starts a process can put anything in its first argument. So `called`, or the file that it links to, must have
+/// the file name of `exe`. If `exe` is gone, as after an upgrade, any name is accepted.
+fn may_be_same_program(called: &Path, exe: &Path) -> bool {
+    let link_target = normal(called);
+    !exe.is_file() || called.file_name() == exe.file_name() || link_target.file_name() == exe.file_name()
+}
+
+/// PURE. The control group into which systemd has put a process. `cgroup` is the content of `/proc/PID/cgroup`.
 fn systemd_path(cgroup: &str) -> &str {
+    // Each line is `id:controllers:path`. systemd's line has no controllers in cgroup v2, and `name=systemd` in v1.
     let paths = cgroup.lines().filter_map(|line| {
         let (_, rest) = line.split_once(':')?;
         let (controllers, path) = rest.split_once(':')?;
         matches!(controllers, "" | "name=systemd").then_some(path)
     });
+    // A host may have both lines. The longer path is the more specific one.
     paths.max_by_key(|path| path.len()).unwrap_or_default()
 }
 
 /// Whether this daemon runs under the system's service manager and may start processes in separate units.
 pub fn is_a_system_service() -> bool {
+    // The daemon's group is passed as empty, because `place` reports no unit for a process in the daemon's own group.
     rustix::process::geteuid().is_root()
         && Path::new("/run/systemd/system").is_dir()
         && matches!(place(&cgroup("self"), "", &cgroup("1")), Place::Unit(_))
@@ -213,18 +254,15 @@ fn place(cgroup: &str, daemon_cgroup: &str, init_cgroup: &str) -> Place {
     }
 
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
-    let is_container = |part: &&&str| {
-        ["docker", "libpod", "crio", "cri-containerd", "kubepods", "lxc", "machine.slice"]
-            .iter()
-            .any(|name| part.starts_with(name))
-    };
-    if parts.iter().any(|part| is_container(&part)) {
+    let is_container = |part: &str| CONTAINER_GROUPS.iter().any(|name| part.starts_with(name));
+    if parts.iter().copied().any(is_container) {
         return Place::Elsewhere("it runs in a container, which this version can't start".into());
     }
 
+    // The innermost service counts. `user@UID.service` is a user's own service manager.
     let is_under_user_manager = parts.iter().any(|part| part.starts_with("user@"));
     match parts.iter().rev().find(|part| part.ends_with(".service")) {
-        // An application of a login session.
+        // The process belongs to a login session, and is not one of that manager's services.
         Some(unit) if unit.starts_with("user@") => Place::Nobody,
         Some(unit) if is_under_user_manager => Place::Elsewhere(format!(
             "a user's own service manager runs it as {unit}; let the system's run it, or name an `actuator`"
@@ -248,8 +286,9 @@ pub fn save(recovery_dir: &Path, node: &str, record: &LaunchRecord) -> std::io::
 
 /// Reads the record that an earlier daemon saved. The error says why the record is not trusted.
 ///
-/// A user who can write the record must get from it only what that user could do anyway: a process with the user's own
-/// identity, or the start of a unit that `runs_as` that user.
+/// Whoever can write the record chooses what the daemon starts. So the record is refused if a user or group that is not
+/// `trusted` could have written it, and would gain a privilege through it. `runs_as` says whether a unit runs its
+/// processes as a given user.
 pub fn load(
     recovery_dir: &Path,
     node: &str,
@@ -258,45 +297,74 @@ pub fn load(
 ) -> Result<Option<LaunchRecord>, String> {
     let path = file(recovery_dir, node);
     let Ok(opened) = paths::open(&path, OFlags::RDONLY) else { return Ok(None) };
-    let Ok(mut record) = serde_json::from_reader::<_, LaunchRecord>(BufReader::new(&opened).take(MAX_BYTES))
-    else {
-        return Ok(None);
-    };
+    let Some(record) = parse(&opened) else { return Ok(None) };
+
+    let metadata = opened.metadata().map_err(|e| format!("{}: {e}", path.display()))?;
+    for writer in possible_writers(&path, &metadata) {
+        let is_trusted = trusted.contains(&writer) || writer == Writer::User(0);
+        if !is_trusted && !grants_nothing(&record, &writer, &runs_as) {
+            return Err(format!(
+                "{writer} can change {}, which would grant more than that user has: start the node by hand once, and give `recovery_dir` to the daemon's user",
+                path.display()
+            ));
+        }
+    }
+    Ok(Some(record))
+}
+
+/// Parses a saved record, in this release's format or an earlier one.
+fn parse(opened: &File) -> Option<LaunchRecord> {
+    let mut record: LaunchRecord = serde_json::from_reader(BufReader::new(opened).take(MAX_BYTES)).ok()?;
     // Earlier releases saved only the user and group.
     let owner_identity = record.owner.map(|(uid, gid)| Identity::of_user(uid, gid));
     record.identity = record.identity.or(owner_identity);
+    Some(record)
+}
 
-    // Find the untrusted users and groups that could have written the record.
+/// The users and groups that could have written the record at `path`. `metadata` is that of the opened file.
+fn possible_writers(path: &Path, metadata: &Metadata) -> Writers {
     let daemon_uid = rustix::process::geteuid();
-    let mut foreign = match opened.metadata().map_err(|e| format!("{}: {e}", path.display()))? {
-        _ if daemon_uid.is_root() => paths::writers(&path),
-        // Without root, only the file's owner and mode matter: a user who can write the folder still can't make a file
-        // that belongs to the daemon's user.
-        found if found.uid() != daemon_uid.as_raw() => Writers::from([Writer::User(found.uid())]),
-        found => (found.mode() & 0o002 != 0).then_some(Writer::Anyone).into_iter().collect(),
-    };
-    foreign.retain(|writer| !trusted.contains(writer) && *writer != Writer::User(0));
+    if daemon_uid.is_root() {
+        return paths::writers(path);
+    }
 
-    // The record is believed only if none of them would gain a privilege through it.
-    let is_open_to = |folder: &Path, user: &Identity| {
-        folder.metadata().is_ok_and(|f| f.mode() & 0o001 != 0 || f.uid() == user.uid || f.gid() == user.gid)
-    };
-    let grants_nothing = |writer: &Writer| match (&record.place, &record.identity) {
+    // If the daemon is not root, only the file's owner and mode matter. A user who can write the folder still can't
+    // make a file that belongs to the daemon's user.
+    if metadata.uid() != daemon_uid.as_raw() {
+        Writers::from([Writer::User(metadata.uid())])
+    } else if metadata.mode() & OTHERS_MAY_WRITE != 0 {
+        Writers::from([Writer::Anyone])
+    } else {
+        Writers::new()
+    }
+}
+
+/// Whether the record starts only what `writer` could run anyway: a process with the writer's own identity, or a unit
+/// that runs as the writer.
+fn grants_nothing(
+    record: &LaunchRecord,
+    writer: &Writer,
+    runs_as: &impl Fn(&str, &Identity) -> bool,
+) -> bool {
+    match (&record.place, &record.identity) {
+        // The daemon starts nothing from such a record.
         (Place::Elsewhere(_), _) => true,
         (_, None) => false,
         (Place::Unit(unit), Some(user)) => user.is(writer) && user.is_ordinary() && runs_as(unit, user),
         (Place::Nobody, Some(user)) => {
-            let can_enter = normal(&record.cwd).ancestors().skip(1).all(|folder| is_open_to(folder, user));
-            user.is(writer) && user.is_ordinary() && can_enter
+            // The process must not begin in a working directory that the user could not reach.
+            let can_reach_cwd = can_reach(user, &record.cwd);
+            user.is(writer) && user.is_ordinary() && can_reach_cwd
         }
-    };
-    match foreign.iter().find(|writer| !grants_nothing(writer)) {
-        None => Ok(Some(record)),
-        Some(writer) => Err(format!(
-            "{writer} can change {}, which would grant more than that user has: start the node by hand once, and give `recovery_dir` to the daemon's user",
-            path.display()
-        )),
     }
+}
+
+/// Whether each folder above `path` is open to everyone, or belongs to the user or to the user's group.
+fn can_reach(user: &Identity, path: &Path) -> bool {
+    let is_open = |folder: Metadata| {
+        folder.mode() & OTHERS_MAY_ENTER != 0 || folder.uid() == user.uid || folder.gid() == user.gid
+    };
+    normal(path).ancestors().skip(1).all(|folder| folder.metadata().is_ok_and(is_open))
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ struct Grant {
     until_ms: u64,
 }
 
-/// PURE. The grant, and what became of the last requests. Times are milliseconds of one steady clock.
+/// PURE. The results of this daemon's requests for the lease. Times are milliseconds of one steady clock.
 #[derive(Debug, Default)]
 pub struct Requests {
     grant: Option<Grant>,
@@ -112,7 +112,7 @@ impl LeaseKeeper {
         });
     }
 
-    /// A function with which another task gives the lease back, until it is wanted again.
+    /// Returns a function that another task can call to release the lease. A later `want(true, ..)` takes it again.
     pub fn releaser(&self) -> impl Fn() + use<> {
         let wanted = self.wanted.clone();
         move || _ = wanted.send_replace(false)

@@ -289,7 +289,7 @@ impl Actuators {
         }
     }
 
-    /// Why a stopped node of this host has failed to start since its stop.
+    /// If a node of this host was stopped on purpose and a later start has failed, the reason for that failure.
     pub async fn start_refusal(&self, node: &str) -> Option<api::condition::Condition> {
         let actuator = self.process_actuator(node).filter(|actuator| actuator.was_on_this_host())?;
         tokio::task::spawn_blocking(move || actuator.start_refusal()).await.ok()?

@@ -4,7 +4,8 @@
 //! the incident turns critical or changes its kind, or if its cause becomes known. It is sent once more when the
 //! incident ends. Undelivered alerts stay here, so a receiver that was down still gets them.
 //!
-//! In this module, `told` is the version of an alert that the receiver has accepted.
+//! The outbox has one *item* for each incident. An item holds two versions of the alert: the `latest` one, and the one
+//! that the receiver has `accepted`. Comparing the two shows whether the alert must be sent again.
 
 use super::sender::Turn;
 use serde::{Deserialize, Serialize};
@@ -30,13 +31,13 @@ const MAX_KEPT: usize = 500;
 /// An open incident, as receivers hear of it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
-    /// The id of a plan for it, if it has one.
+    /// The id of a plan for the incident, if it has one.
     pub id: String,
     /// The incident's id.
     pub incident: Option<String>,
     /// The kind of fault, as the API names it.
     pub kind: String,
-    /// None if it is about the daemon itself.
+    /// `None` if the alert is about the daemon itself.
     pub cause: Option<Cause>,
     /// Whether it is known why the cause has come about.
     #[serde(default)]
@@ -48,11 +49,11 @@ pub struct Alert {
     pub why: String,
     pub evidence: Vec<String>,
     pub severity: Severity,
-    /// First sight, Unix milliseconds.
+    /// When the incident was first seen, in Unix milliseconds.
     pub since_ms: u64,
-    /// Since when it needs an operator; none while it does not.
+    /// Since when the incident has needed an operator; `None` while it does not.
     pub asks_since_ms: Option<u64>,
-    /// What people are told. None if it is about the daemon itself, or was saved by an earlier release.
+    /// The description for people. `None` if the alert is about the daemon itself, or was saved by an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account: Option<Account>,
 }
@@ -81,21 +82,30 @@ impl Alert {
         Some(Subject { cause: self.cause?, nodes: &self.nodes })
     }
 
-    /// Whether this alert says more about the cause than `told` did. A change to a vaguer cause does not count.
-    fn explains(&self, told: &Alert) -> bool {
-        let is_narrower = self.cause.zip(told.cause).is_some_and(|(new, old)| {
+    /// Whether this alert says more about the cause than `earlier` did. A change to a vaguer cause does not count.
+    fn explains_more_than(&self, earlier: &Alert) -> bool {
+        let is_narrower = self.cause.zip(earlier.cause).is_some_and(|(new, old)| {
             !new.is(Property::Vague) && (old.is(Property::Vague) || new.explains(old))
         });
-        is_narrower || (self.is_explained && !told.is_explained)
+        is_narrower || (self.is_explained && !earlier.is_explained)
     }
 
-    /// How closely `open` matches this alert, as (same id, likeness); `None` if it is another incident. Comparing ids
-    /// is not enough, because a restarted daemon may have made a new id.
-    fn match_quality(&self, open: &Alert) -> Option<(bool, Option<Likeness>)> {
-        let has_id = self.id == open.id || (self.incident.is_some() && self.incident == open.incident);
-        let likeness = self.subject().zip(open.subject()).and_then(|(told, open)| told.likeness(open));
-        (has_id || likeness >= Some(Likeness::Renamed)).then_some((has_id, likeness))
+    /// How closely `open` matches this alert; `None` if it is about another incident. Comparing ids is not enough,
+    /// because a restarted daemon may have made a new id.
+    fn match_quality(&self, open: &Alert) -> Option<MatchQuality> {
+        let has_same_id = self.id == open.id || (self.incident.is_some() && self.incident == open.incident);
+        let likeness = self.subject().zip(open.subject()).and_then(|(known, open)| known.likeness(open));
+        let is_same_incident = has_same_id || likeness >= Some(Likeness::Renamed);
+        is_same_incident.then_some(MatchQuality { has_same_id, likeness })
     }
+}
+
+/// How closely two alerts match. The fields are compared in order, and the greater value is the closer match.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct MatchQuality {
+    has_same_id: bool,
+    /// How alike the causes and the nodes are.
+    likeness: Option<Likeness>,
 }
 
 /// What a receiver does with alerts.
@@ -109,7 +119,7 @@ pub enum Audience {
     Mirror,
 }
 
-/// One message.
+/// The content of one message to the receiver.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct AlertChanges {
     /// Incidents that need an operator.
@@ -131,11 +141,12 @@ impl AlertChanges {
 /// One incident in the outbox.
 #[derive(Debug, Serialize, Deserialize)]
 struct Item {
-    /// The incident as it last asked for an operator.
+    /// The alert as it last was while the incident needed an operator.
     latest: Alert,
-    /// What the receiver has accepted.
-    told: Option<Alert>,
-    /// Whether it is sent in place of a daemon that can't deliver it.
+    /// The version of the alert that the receiver has accepted.
+    #[serde(rename = "told")]
+    accepted: Option<Alert>,
+    /// Whether this daemon sends the alert in place of a daemon that can't deliver it.
     is_stand_in: bool,
     /// How many times the alert was sent again because more was known of its cause.
     #[serde(default)]
@@ -143,19 +154,19 @@ struct Item {
     /// Since when the incident has been missing from the open ones.
     #[serde(skip)]
     ended_since_ms: Option<u64>,
-    /// Since when `latest` has differed from `told` in a way that the receiver must hear of.
+    /// Since when `latest` has differed from `accepted` in a way that the receiver must hear of.
     #[serde(skip)]
     changed_since_ms: Option<u64>,
-    /// Whether it is in the message that is being sent.
+    /// Whether the item is in the message that is being sent.
     #[serde(skip)]
     is_in_flight: bool,
 }
 
 impl Item {
-    fn new(latest: Alert, told: Option<Alert>) -> Item {
+    fn new(latest: Alert, accepted: Option<Alert>) -> Item {
         Item {
             latest,
-            told,
+            accepted,
             is_stand_in: false,
             explanations: 0,
             ended_since_ms: None,
@@ -171,16 +182,33 @@ impl Item {
             self.latest = Alert { id: self.latest.id.clone(), ..open.clone() };
             self.is_stand_in = turn == Turn::StandIn;
         }
-        let is_news = |told: &Alert| {
-            let has_other_labels = (told.severity, &told.nodes) != (open.severity, &open.nodes);
-            told.kind != open.kind
-                || open.severity > told.severity
-                || (open.explains(told) && self.explanations < MAX_EXPLANATIONS)
-                || (audience == Audience::Mirror && has_other_labels)
-        };
-        let has_changed = should_alert && self.told.as_ref().is_some_and(is_news);
-        self.changed_since_ms = has_changed.then(|| self.changed_since_ms.unwrap_or(now_ms));
+
+        if should_alert && self.is_outdated_by(open, audience) {
+            self.changed_since_ms.get_or_insert(now_ms);
+        } else {
+            self.changed_since_ms = None;
+        }
         self.ended_since_ms = None;
+    }
+
+    /// Whether `open` differs so much from the accepted alert that the receiver must get the alert again.
+    fn is_outdated_by(&self, open: &Alert, audience: Audience) -> bool {
+        let Some(accepted) = &self.accepted else { return false };
+        // Alertmanager identifies an alert by its labels, so it must also hear of a lower severity or of other nodes.
+        let has_other_labels = accepted.severity != open.severity || accepted.nodes != open.nodes;
+        accepted.kind != open.kind
+            || open.severity > accepted.severity
+            || (open.explains_more_than(accepted) && self.explanations < MAX_EXPLANATIONS)
+            || (audience == Audience::Mirror && has_other_labels)
+    }
+
+    /// Whether the item belongs in the next message. An end or a change must first last for [`HOLD_MS`]. A new alert has
+    /// already waited that long before it got its item.
+    fn is_due(&self, now_ms: u64) -> bool {
+        if self.ended_since_ms.is_some() {
+            return has_lasted(self.ended_since_ms, now_ms);
+        }
+        self.accepted.is_none() || has_lasted(self.changed_since_ms, now_ms)
     }
 }
 
@@ -194,12 +222,15 @@ impl Outbox {
     /// Reads a saved outbox, in this release's format or an earlier one. An unreadable outbox counts as empty, so the
     /// open alerts are sent again.
     pub fn read(saved: &[u8]) -> Outbox {
-        serde_json::from_slice(saved).unwrap_or_else(|_| {
-            let told: BTreeMap<String, serde_json::Map<String, Value>> =
-                serde_json::from_slice(saved).unwrap_or_default();
-            let told = told.into_values().filter_map(of_earlier_release);
-            Outbox { items: told.map(|alert| Item::new(alert.clone(), Some(alert))).collect() }
-        })
+        serde_json::from_slice(saved).unwrap_or_else(|_| Outbox::read_earlier_format(saved))
+    }
+
+    /// Reads the format of earlier releases, which is a map whose values are the accepted alerts.
+    fn read_earlier_format(saved: &[u8]) -> Outbox {
+        let saved_alerts: BTreeMap<String, serde_json::Map<String, Value>> =
+            serde_json::from_slice(saved).unwrap_or_default();
+        let accepted = saved_alerts.into_values().filter_map(of_earlier_release);
+        Outbox { items: accepted.map(|alert| Item::new(alert.clone(), Some(alert))).collect() }
     }
 
     /// Updates the outbox from the open incidents, and returns the message that is due. `turn` says which daemon sends an alert.
@@ -211,77 +242,92 @@ impl Outbox {
         now_ms: u64,
     ) -> AlertChanges {
         // For each open incident, find the index of the item that is about it, if there is one.
-        let partners = pair(&self.items, open, |item, open| item.latest.match_quality(open));
+        let item_indexes = pair(&self.items, open, |item, open| item.latest.match_quality(open));
 
-        for (at, mut item) in std::mem::take(&mut self.items).into_iter().enumerate() {
-            let is_responsible = match partners.iter().position(|partner| *partner == Some(at)) {
-                Some(index) => {
-                    let turn = turn(&open[index]);
-                    item.update(&open[index], turn, audience, now_ms);
-                    turn != Turn::Others || open[index].asks_since_ms.is_none()
+        for (index, item) in std::mem::take(&mut self.items).into_iter().enumerate() {
+            match item_indexes.iter().position(|item_index| *item_index == Some(index)) {
+                Some(open_index) => {
+                    let alert = &open[open_index];
+                    self.keep_open_item(item, alert, turn(alert), audience, now_ms);
                 }
-                None => {
-                    item.ended_since_ms.get_or_insert(now_ms);
-                    !item.is_stand_in
-                }
-            };
-
-            // Keep an item that this daemon is responsible for. Also keep an item that the receiver has accepted,
-            // because the receiver must hear of its end.
-            if is_responsible || item.told.is_some() {
-                self.items.push(item);
+                None => self.keep_ended_item(item, now_ms),
             }
         }
-
-        // Add the incidents that have no item yet, once they have needed an operator for long enough.
-        for (alert, _) in open.iter().zip(partners).filter(|(_, partner)| partner.is_none()) {
-            let turn = turn(alert);
-            if has_lasted(alert.asks_since_ms, now_ms) && turn != Turn::Others {
-                self.items
-                    .push(Item { is_stand_in: turn == Turn::StandIn, ..Item::new(alert.clone(), None) });
+        for (alert, item_index) in open.iter().zip(item_indexes) {
+            if item_index.is_none() {
+                self.add_if_due(alert, turn(alert), now_ms);
             }
         }
-
-        while self.items.len() > MAX_KEPT
-            && let Some(at) = self.items.iter().position(|item| item.ended_since_ms.is_some())
-        {
-            self.items.remove(at);
-        }
+        self.drop_excess_items();
 
         let max_alerts = if audience == Audience::Pager { 1 } else { MAX_ALERTS };
         self.next_message(max_alerts, now_ms)
     }
 
+    /// Updates an item whose incident is open, and puts it back unless another daemon is to send its alert. An item that
+    /// the receiver has accepted always stays, because the receiver must hear of its end.
+    fn keep_open_item(&mut self, mut item: Item, open: &Alert, turn: Turn, audience: Audience, now_ms: u64) {
+        item.update(open, turn, audience, now_ms);
+        let other_daemon_sends = turn == Turn::Others && open.asks_since_ms.is_some();
+        if item.accepted.is_some() || !other_daemon_sends {
+            self.items.push(item);
+        }
+    }
+
+    /// Marks an item as ended, and puts it back so that the receiver hears of the end. The exception is an alert that
+    /// this daemon has failed to deliver as a stand-in: the daemon whose turn it was reports it as missed.
+    fn keep_ended_item(&mut self, mut item: Item, now_ms: u64) {
+        item.ended_since_ms.get_or_insert(now_ms);
+        if item.accepted.is_some() || !item.is_stand_in {
+            self.items.push(item);
+        }
+    }
+
+    /// Adds an item for a new incident, if it has needed an operator for long enough and this daemon is to send it.
+    fn add_if_due(&mut self, alert: &Alert, turn: Turn, now_ms: u64) {
+        if has_lasted(alert.asks_since_ms, now_ms) && turn != Turn::Others {
+            self.items.push(Item { is_stand_in: turn == Turn::StandIn, ..Item::new(alert.clone(), None) });
+        }
+    }
+
+    /// Drops the oldest items whose incidents have ended, while there are more than [`MAX_KEPT`] items.
+    fn drop_excess_items(&mut self) {
+        while self.items.len() > MAX_KEPT
+            && let Some(index) = self.items.iter().position(|item| item.ended_since_ms.is_some())
+        {
+            self.items.remove(index);
+        }
+    }
+
     /// Builds a message from the items that are due, and marks them as in flight.
     fn next_message(&mut self, max_alerts: usize, now_ms: u64) -> AlertChanges {
-        let mut news = AlertChanges::default();
         self.items.iter_mut().for_each(|item| item.is_in_flight = false);
-        let is_due = |item: &&mut Item| match item.ended_since_ms {
-            Some(_) => has_lasted(item.ended_since_ms, now_ms),
-            None => item.told.is_none() || has_lasted(item.changed_since_ms, now_ms),
-        };
-        for item in self.items.iter_mut().filter(is_due).take(max_alerts) {
+
+        let mut changes = AlertChanges::default();
+        for item in self.items.iter_mut().filter(|item| item.is_due(now_ms)).take(max_alerts) {
             item.is_in_flight = true;
-            match (item.ended_since_ms, item.told.clone()) {
-                (Some(_), Some(told)) => news.ended.push(told),
-                (Some(_), None) => news.missed.push(item.latest.clone()),
-                (None, told) => {
-                    news.began.push(item.latest.clone());
-                    news.outdated.extend(told);
+            match (item.ended_since_ms, item.accepted.clone()) {
+                (Some(_), Some(accepted)) => changes.ended.push(accepted),
+                (Some(_), None) => changes.missed.push(item.latest.clone()),
+                (None, accepted) => {
+                    changes.began.push(item.latest.clone());
+                    changes.outdated.extend(accepted);
                 }
             }
         }
-        news
+        changes
     }
 
     /// Notes that the receiver has accepted the last message.
     pub fn delivered(&mut self) {
-        self.items.retain(|item| !item.is_in_flight || item.ended_since_ms.is_none());
+        let has_delivered_end = |item: &Item| item.is_in_flight && item.ended_since_ms.is_some();
+        self.items.retain(|item| !has_delivered_end(item));
+
         for item in self.items.iter_mut().filter(|item| item.is_in_flight) {
-            if item.told.as_ref().is_some_and(|told| item.latest.explains(told)) {
+            if item.accepted.as_ref().is_some_and(|accepted| item.latest.explains_more_than(accepted)) {
                 item.explanations = item.explanations.saturating_add(1);
             }
-            item.told = Some(item.latest.clone());
+            item.accepted = Some(item.latest.clone());
             item.changed_since_ms = None;
             item.is_in_flight = false;
         }
@@ -289,18 +335,18 @@ impl Outbox {
 
     /// What the receiver believes to be open.
     pub fn accepted_alerts(&self) -> Vec<Alert> {
-        self.items.iter().filter_map(|item| item.told.clone()).collect()
+        self.items.iter().filter_map(|item| item.accepted.clone()).collect()
     }
 
     /// Whether the receiver has yet to hear of an incident.
     pub fn has_undelivered(&self) -> bool {
-        self.items.iter().any(|item| item.told.is_none())
+        self.items.iter().any(|item| item.accepted.is_none())
     }
 
     /// Whether the last message has only what another daemon failed to deliver.
     pub fn is_standing_in(&self) -> bool {
         let mut sent = self.items.iter().filter(|item| item.is_in_flight).peekable();
-        sent.peek().is_some() && sent.all(|item| item.is_stand_in && item.told.is_none())
+        sent.peek().is_some() && sent.all(|item| item.is_stand_in && item.accepted.is_none())
     }
 }
 

@@ -82,7 +82,7 @@ const MAX_HOLDS_BYTES: u64 = 256 * 1024;
 pub struct StartOutcome {
     /// The pid of the new process; none if the launcher does not report it.
     pub pid: Option<u32>,
-    /// How long it took to lock its data directory, or an engine to take the order.
+    /// How long the process took to lock its data directory. For an engine, how long the engine took to answer.
     pub took_ms: u64,
 }
 
@@ -95,7 +95,7 @@ impl std::fmt::Display for StartOutcome {
     }
 }
 
-/// How a process ended that this daemon had started.
+/// How a child process of this daemon has ended.
 #[derive(Debug, Clone)]
 struct ChildEnd {
     pid: i32,
@@ -129,7 +129,7 @@ pub struct ProcessActuator {
     systemd: Systemd,
     /// When systemd was told to stop the node's unit, as last seen while the process was alive.
     stopping_since: Mutex<Option<Timestamp>>,
-    /// The slot of the most recent child process.
+    /// The slot of the most recent child process. The outer lock is for replacing the slot at each start.
     last_child_end: Mutex<ChildEndSlot>,
     /// What the daemon has collected to explain the end of the node's process.
     inquiry: Arc<Mutex<last_words::Inquiry>>,
@@ -174,17 +174,27 @@ impl ProcessActuator {
         &self.spec
     }
 
-    /// Whether the node is on another host. While the node's name does not resolve, the node counts as local if it was
-    /// local at the last check, or if it is known to have run here.
+    /// Checks whether the node is on another host, and remembers the result for `was_on_this_host`.
     pub fn is_on_other_host(&self) -> bool {
-        let spec = &self.spec;
-        let may_be_here = || spec.config.is_some() || spec.data_dir.exists();
-        let has_run_here = |_| self.was_on_this_host() || spec.file_system.is_some();
-        let is_here = !spec.may_be_on_other_host
-            || (may_be_here()
-                && is_this_host_within(&spec.address, LOOKUP_LIMIT).unwrap_or_else(has_run_here));
+        let is_here = self.is_on_this_host();
         self.was_on_this_host.store(is_here, Ordering::Relaxed);
         !is_here
+    }
+
+    fn is_on_this_host(&self) -> bool {
+        let spec = &self.spec;
+        if !spec.may_be_on_other_host {
+            return true;
+        }
+        if spec.config.is_none() && !spec.data_dir.exists() {
+            return false;
+        }
+        match is_this_host_within(&spec.address, LOOKUP_LIMIT) {
+            Ok(is_here) => is_here,
+            // The node's name does not resolve. The node counts as local if it was local at the last check, or if it has
+            // run here. `file_system` shows that, because it is read from a running process.
+            Err(_) => self.was_on_this_host() || spec.file_system.is_some(),
+        }
     }
 
     /// Whether the node was on this host when that was last checked.
@@ -198,22 +208,27 @@ impl ProcessActuator {
         serde_json::from_slice(&paths::read(&file, MAX_HOLDS_BYTES).ok()?).ok()
     }
 
-    /// Returns "is empty" or "was deleted" if the node's data directory has lost its data. That requires that the path
-    /// is still on the file system that held the data, which rules out a disk that is merely not mounted.
+    /// Returns "is empty" or "was deleted" if the node's data directory has lost its data.
     fn lost_data(&self) -> Option<&'static str> {
         let folder = self.spec.data_dir.as_path();
-        let (existing_folder, what) = match std::fs::read_dir(folder) {
+        match std::fs::read_dir(folder) {
             Ok(mut entries) => {
                 // A new file system has `lost+found` in its root, and still counts as empty.
-                let is_content = |name: std::ffi::OsString| name != "lost+found";
-                let is_empty = !entries.any(|entry| entry.is_ok_and(|entry| is_content(entry.file_name())));
-                is_empty.then_some((folder, "is empty"))?
+                let has_content =
+                    entries.any(|entry| entry.is_ok_and(|entry| entry.file_name() != "lost+found"));
+                (!has_content && self.is_on_data_file_system(folder)).then_some("is empty")
             }
-            Err(e) if e.kind() == ErrorKind::NotFound => (folder.parent()?, "was deleted"),
-            Err(_) => return None,
-        };
-        let known = self.spec.file_system?;
-        file_system(existing_folder).is_ok_and(|found| found == known).then_some(what)
+            Err(e) if e.kind() == ErrorKind::NotFound => {
+                self.is_on_data_file_system(folder.parent()?).then_some("was deleted")
+            }
+            Err(_) => None,
+        }
+    }
+
+    /// Whether the path is on the file system that held the node's data. That rules out a disk that is merely not mounted.
+    fn is_on_data_file_system(&self, path: &Path) -> bool {
+        let Some(known) = self.spec.file_system else { return false };
+        file_system(path).is_ok_and(|found| found == known)
     }
 
     /// When the node last started. Each start writes the `LOCK` file.
@@ -297,40 +312,52 @@ impl ProcessActuator {
 
     /// Like `probe`, but also recognizes a stop on purpose that left no mark, from the node's goodbye or from systemd.
     pub fn probe_with_goodbye(&self, goodbye: Option<Timestamp>) -> ProcessState {
-        let state = self.probe();
         use ProcessState::{Dead, Emptied, Paused, Running, Unclear};
-        let is_alive = matches!(state, Running { .. } | Paused { .. });
-        if !is_alive && !matches!(state, Dead { .. } | Emptied { .. } | Unclear { .. }) {
-            return state;
-        }
+        let state = self.probe();
+        let is_alive = match state {
+            Running { .. } | Paused { .. } => true,
+            Dead { .. } | Emptied { .. } | Unclear { .. } => false,
+            // The stop is already known, or the node is on another host.
+            _ => return state,
+        };
 
-        // Ignore a goodbye from before the last start, because it came from an earlier process. Each start writes the
-        // lock file, so the file's modification time dates the start.
+        // A goodbye from before the last start came from an earlier process. A goodbye from before the last boot does
+        // not count either, because a node that was stopped for a reboot should run again.
         let started_at = self.started_at();
-        let since_start = |at: &Timestamp| started_at.is_none_or(|started_at| started_at <= *at);
-        // Ignore a goodbye from before the last boot: a node that was stopped for a reboot should run again.
         let booted_at = procfs::boot_time_secs().ok().and_then(|at| Timestamp::from_second(at as i64).ok());
-        let since_boot = |at: &Timestamp| booted_at.is_none_or(|booted_at| booted_at <= *at);
-        if !is_alive && let Some(at) = goodbye.filter(since_boot).filter(since_start) {
+        if !is_alive
+            && let Some(at) = goodbye
+            && is_since(at, booted_at)
+            && is_since(at, started_at)
+        {
             return announced_stop(at);
         }
 
         let Some(unit) = self.spec.unit.as_deref() else { return state };
+        let Some(at) = self.track_stop_request(unit, is_alive, started_at) else { return state };
+        let proof = vec![format!("systemd: {unit} was told to stop at {at}")];
+        ProcessState::Stopped { at_ms: Some(unix_ms(at)), proof }
+    }
+
+    /// When systemd was told to stop the node's unit, if that was after the node's last start.
+    ///
+    /// The answer is remembered while the process lives. A stuck node neither writes its mark nor exits, so systemd may
+    /// kill it, and that must not look like a crash afterwards.
+    fn track_stop_request(
+        &self,
+        unit: &str,
+        is_alive: bool,
+        started_at: Option<Timestamp>,
+    ) -> Option<Timestamp> {
         let was_marked = self.spec.data_dir.join(stop_mark::FILE).exists();
-        let stopped_at = self.systemd.stopped_at(unit, was_marked).filter(since_start);
+        let reported = self.systemd.stopped_at(unit, was_marked).filter(|at| is_since(*at, started_at));
+
         let mut stopping_since = self.stopping_since.lock();
         if is_alive {
-            // Remember the stop request while the process lives. A stuck node neither writes its mark nor exits, so
-            // systemd may kill it, and that must not look like a crash.
-            *stopping_since = stopped_at;
+            *stopping_since = reported;
         }
-        match stopped_at.or(stopping_since.filter(since_start)) {
-            Some(at) => {
-                let proof = vec![format!("systemd: {unit} was told to stop at {at}")];
-                ProcessState::Stopped { at_ms: Some(unix_ms(at)), proof }
-            }
-            None => state,
-        }
+        let remembered = stopping_since.filter(|at| is_since(*at, started_at));
+        reported.or(remembered)
     }
 
     /// Starts the process. Its state is checked again under a lock that only one starter holds.
@@ -360,15 +387,24 @@ impl ProcessActuator {
         Ok(started)
     }
 
-    /// Ends a stuck process and starts it again. The process is left running unless the checks that `proof` names show
-    /// that it can start again.
+    /// Ends a stuck process and starts it again. The process is left running unless checks show that the node can start
+    /// again. `required_proof` selects those checks.
     pub fn restart(
         &self,
-        proof: StartProof,
+        required_proof: StartProof,
         called_off: &CancellationToken,
     ) -> Result<StartOutcome, RecoveryError> {
         let guard = self.take_start_lock()?;
-        let failed = |why| self.restart_failed(why);
+        let pid = self.pid_to_restart()?;
+        self.check_before_kill(pid, required_proof, called_off)?;
+        self.kill_stuck_process(pid)?;
+        let started = self.start_after_kill(pid)?;
+        drop(guard);
+        Ok(started)
+    }
+
+    /// The pid of the node's process. Fails if that process is not this daemon's to restart.
+    fn pid_to_restart(&self) -> Result<i32, RecoveryError> {
         if let ProcessState::Stopped { .. } = self.probe_with_goodbye(None) {
             return Err(self.not_started("it is being stopped on purpose".into()));
         }
@@ -379,40 +415,60 @@ impl ProcessActuator {
             let folder = self.spec.data_dir.display();
             return Err(self.would_not_start(format!("no process that this daemon can see holds {folder}")));
         };
+        Ok(pid)
+    }
 
+    /// Checks that the node would start again, and that the restart is still wanted.
+    fn check_before_kill(
+        &self,
+        pid: i32,
+        required_proof: StartProof,
+        called_off: &CancellationToken,
+    ) -> Result<(), RecoveryError> {
         let node = &self.spec.node;
         let was_paused = processes::pid_is_paused(pid);
         let can_launch = match self.starting_unit() {
             Some(unit) => self.systemd.unloadable(unit).map_or(Ok(()), Err),
+            // The new process will need its log file.
             None => self.open_log().map(drop).map_err(|e| e.to_string()),
         };
-        let checked = can_launch.and_then(|()| start_check::check(&self.spec, pid, proof));
+        let checked = can_launch.and_then(|()| start_check::check(&self.spec, pid, required_proof));
 
-        // The checks take time, in which the process may have resumed or an operator may have stepped in.
+        // The checks take time, in which the process may have resumed or an operator may have stepped in. The restart is
+        // then called off, whatever the checks have found.
         let has_resumed = was_paused && !processes::pid_is_paused(pid);
         if has_resumed || called_off.is_cancelled() {
             let why = if has_resumed { "it is no longer paused" } else { "an operator stepped in" };
             return Err(RecoveryError::CalledOff { step: format!("restart {node}"), why: why.into() });
         }
         checked.map_err(|why| self.would_not_start(why))?;
+        Ok(())
+    }
 
+    /// Saves a report on the process's threads, and kills the process.
+    fn kill_stuck_process(&self, pid: i32) -> Result<(), RecoveryError> {
+        let node = &self.spec.node;
+        let failed = |why| self.restart_failed(why);
         let report = stop::save_threads(pid, node, &self.recovery_dir.join("threads")).map_err(failed)?;
         program::passing!(warn, %node, pid, threads = %report.display(), "killing the stuck process");
+
         let still_holds_lock = || matches!(self.test_lock(), Lock::Held(Some(holder)) if holder == pid);
         stop::kill(pid, still_holds_lock).map_err(failed)?;
+        Ok(())
+    }
 
-        let started = match (&self.spec.unit, self.test_lock()) {
-            // Its unit, or another daemon, was faster.
-            (_, Lock::Held(_)) => self.wait_for_lock(Instant::now(), |holder| holder != pid, || None)?,
-            (Some(unit), _) if self.spec.by_unit => {
-                // Restart the unit rather than start it, because its other processes may keep it active.
-                self.systemd.restart(unit).map_err(failed)?;
-                self.wait_for_lock(Instant::now(), |holder| holder != pid, self.unit_end_check(unit))?
-            }
-            _ => self.spawn_and_wait()?,
-        };
-        drop(guard);
-        Ok(started)
+    /// Starts the node after its process was killed, and waits until a new process holds the lock.
+    fn start_after_kill(&self, killed_pid: i32) -> Result<StartOutcome, RecoveryError> {
+        let is_new = |holder: i32| holder != killed_pid;
+        if let Lock::Held(_) = self.test_lock() {
+            // The node's unit, or another daemon, has already started it.
+            return self.wait_for_lock(Instant::now(), is_new, || None);
+        }
+        let Some(unit) = self.starting_unit() else { return self.spawn_and_wait() };
+
+        // Restart the unit rather than start it, because its other processes may keep it active.
+        self.systemd.restart(unit).map_err(|why| self.restart_failed(why))?;
+        self.wait_for_lock(Instant::now(), is_new, self.unit_end_check(unit))
     }
 
     /// The node's unit, if this daemon starts the node through it.
@@ -470,20 +526,20 @@ impl ProcessActuator {
         command.args(&launch.words[1..]).stdout(log).stderr(errors).process_group(0);
 
         // Each child gets its own slot: the previous child's exit may still be on its way.
-        let end = Arc::new(Mutex::new(None));
-        *self.last_child_end.lock() = end.clone();
+        let slot = Arc::new(Mutex::new(None));
+        *self.last_child_end.lock() = slot.clone();
         let began = Instant::now();
         let child = command.spawn().map_err(|e| self.start_failed(format!("can't be run: {e}")))?;
         let pid = child.id();
 
-        let slot = end.clone();
+        let waiter_slot = slot.clone();
         let log_file = self.spec.log_file.clone();
         let secrets = launch.secrets();
         let waiter =
             std::thread::Builder::new().name(format!("wait-{}", self.spec.node)).stack_size(256 * 1024);
         let waiting = waiter.spawn(move || {
             let ended = ChildEnd::wait_for(child, &log_file, &secrets);
-            *slot.lock() = Some(ended);
+            *waiter_slot.lock() = Some(ended);
         });
         waiting.map_err(|e| {
             self.start_failed(format!("runs as pid {pid}, but this daemon can't wait for it: {e}"))
@@ -491,7 +547,7 @@ impl ProcessActuator {
 
         // Accept any new holder of the lock, because the command may be a script that starts the node as its child.
         let is_new = |holder: i32| u32::try_from(holder) == Ok(pid) || Some(holder) != last_holder;
-        self.wait_for_lock(began, is_new, || end.lock().as_ref().map(|end| end.error.clone()))
+        self.wait_for_lock(began, is_new, || slot.lock().as_ref().map(|end| end.error.clone()))
     }
 
     /// Waits until a new process holds the lock and has written its pid into the file. `why_ended` returns the reason once
@@ -555,11 +611,11 @@ impl ProcessActuator {
         let secrets = launch.secrets();
         let unit = self.systemd.run(&process).map_err(|why| self.start_failed(secrets.hide(&why)))?;
         let unit_ended = self.unit_end_check(&unit);
-        let end = || {
+        let why_ended = || {
             let ending = secrets.hide(&unit_ended()?);
             Some(launch::after_last_line(&ending, &self.spec.log_file, &secrets))
         };
-        self.wait_for_lock(began, |holder| Some(holder) != last_holder, end)
+        self.wait_for_lock(began, |holder| Some(holder) != last_holder, why_ended)
     }
 
     /// Tests the lock that a live coordinator holds.
@@ -638,6 +694,7 @@ impl ProcessActuator {
                 paths::folder(folder)?;
             }
             if open()?.metadata()?.len() > MAX_LOG_BYTES {
+                // `into_file` rotates a full file. Its handle is dropped, because `open` must check the path.
                 RotatingFile::new(path, FileLimits::new(MAX_LOG_BYTES, MAX_OLD_LOGS)).into_file()?;
             }
             open()
@@ -672,6 +729,11 @@ fn state_of_lock_holder(pid: Option<i32>, mark: Option<StopMark>) -> ProcessStat
 pub fn announced_stop(at: Timestamp) -> ProcessState {
     let proof = vec!["it told its peers that it was stopping".to_owned()];
     ProcessState::Stopped { at_ms: Some(unix_ms(at)), proof }
+}
+
+/// Whether `at` is no earlier than `moment`. True if the moment is unknown.
+fn is_since(at: Timestamp, moment: Option<Timestamp>) -> bool {
+    moment.is_none_or(|moment| moment <= at)
 }
 
 fn unix_ms(at: Timestamp) -> u64 {

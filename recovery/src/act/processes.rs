@@ -43,7 +43,7 @@ pub fn find(spec: &ProcessSpec) -> Result<Option<NodeProcess>, String> {
             continue;
         }
         let Ok(command) = process.cmdline() else { continue };
-        // A check of the node's config is no node, and must not hold up its start.
+        // `--check-config` only reads the node's config. Such a process is not the node, and must not delay its start.
         if command.is_empty() || command.iter().any(|word| word == "--check-config") {
             continue;
         }
@@ -94,7 +94,7 @@ fn evidence_of_belonging(
     config: Option<&Path>,
     data_dirs_by_config: &mut BTreeMap<PathBuf, Option<PathBuf>>,
 ) -> Option<String> {
-    // Until more is known, a node's program has its usual name.
+    // While the node's command is unknown, assume that its program has the usual name.
     let program = spec.command.first().map_or("coordinator", String::as_str);
     let same_program = file_name(&command[0]) == file_name(program);
     let same_arguments = !spec.command.is_empty() && command[1..] == spec.command[1..];
@@ -102,8 +102,8 @@ fn evidence_of_belonging(
 
     if let Some(folder) = folder_in_environment(process, configured.is_some()) {
         let is_same = normal(&folder) == data_dir;
-        // Another directory rules the process out. The node's directory is proof only for the node's program, because a
-        // script may merely inherit the variable. Any other program goes on to the checks below.
+        // If the variable names another directory, the process is not the node's. If it names the node's directory, that
+        // is proof only for the node's program. Any other program may merely have inherited it, and is checked further.
         if same_program || !is_same {
             return is_same.then(|| "its environment names the node's data directory".into());
         }

@@ -3,6 +3,9 @@
 //! A daemon that has already sent the alert goes first. Next comes a daemon on the host of an affected node, because it
 //! knows most. The lowest id breaks a tie. A daemon that can't reach the webhook keeps its turn, but the next daemon
 //! sends too, because its own path to the webhook may work.
+//!
+//! Each daemon tells the others its [`DaemonState`]. That lists the incidents that the daemon has *confirmed*, and those
+//! that it only *suspects*. Daemons compare incidents by their [`Subject`], which is the cause and the affected nodes.
 
 use super::outbox::Alert;
 use api::witness::{DaemonState, HeldIncident};
@@ -17,17 +20,19 @@ use triage::ledger::identity::Subject;
 pub enum Turn {
     Own,
     /// It is the turn of other daemons that can't reach the webhook, so this one sends in their place.
+    /// The daemons that go first can't reach the webhook, so this one sends in their place.
     StandIn,
+    /// This daemon leaves the alert to another one.
     Others,
 }
 
-/// Suppresses the alerts about other hosts if there is an alert about this host. `guards` are the nodes that this daemon
-/// can start.
+/// Suppresses the alerts about other hosts if there is an alert about this host. `own_nodes` are the nodes that this
+/// daemon can start. To suppress an alert is to mark it as not needing an operator.
 ///
 /// This is for times when no node answers. The daemons then can't hear each other, and can only guess at the state of
 /// other hosts, so each daemon reports its own host.
-pub fn keep_to_own_host(alerts: &mut [Alert], guards: &[String]) {
-    let is_own = |alert: &Alert| alert.nodes.iter().any(|node| guards.contains(node));
+pub fn keep_to_own_host(alerts: &mut [Alert], own_nodes: &[String]) {
+    let is_own = |alert: &Alert| alert.nodes.iter().any(|node| own_nodes.contains(node));
     if alerts.iter().any(is_own) {
         let elsewhere = alerts.iter_mut().filter(|alert| !alert.nodes.is_empty() && !is_own(alert));
         elsewhere.for_each(|alert| alert.asks_since_ms = None);
@@ -44,14 +49,15 @@ pub fn leave_halt_to_disk(alerts: &mut [Alert], is_on_own_disk: impl Fn(&str) ->
             && alert.asks_since_ms.is_some()
             && alert.nodes.iter().any(|node| is_on_own_disk(node.as_str()))
     };
-    let is_halted = alerts.iter().any(|alert| alert.cause.is_none());
-    if is_halted && alerts.iter().any(names_own_disk) {
-        let about_daemon = alerts.iter_mut().filter(|alert| alert.cause.is_none());
-        about_daemon.for_each(|alert| alert.asks_since_ms = None);
+    // The alert about the halt is the only one without a cause.
+    let is_about_halt = |alert: &Alert| alert.cause.is_none();
+    if alerts.iter().any(is_about_halt) && alerts.iter().any(names_own_disk) {
+        let about_halt = alerts.iter_mut().filter(|alert| is_about_halt(alert));
+        about_halt.for_each(|alert| alert.asks_since_ms = None);
     }
 }
 
-/// A daemon's claim to send an alert. The fields are compared in order, and the greater claim wins.
+/// A daemon's priority as the sender of an alert. The fields are compared in order, and the greater value goes first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Priority<'a> {
     has_sent: bool,
@@ -107,15 +113,17 @@ impl Senders {
         let mut turn = Turn::Own;
         for (id, other) in &self.others {
             let theirs = Priority::of(id, other, subject);
-            let needs_operator = incidents_about(other, subject).any(|(held, _)| held.needs_operator);
+            // A daemon that is preferred to this one will alert when that is needed, once it has confirmed the incident.
             let knows_better = theirs.is_preferred && !own.is_preferred && has_confirmed(other, subject);
-            let would_send = theirs.has_sent || needs_operator || knows_better;
+            let handles_incident = theirs.has_sent || wants_operator(other, subject) || knows_better;
+            let goes_first = theirs > own || self.is_halted;
 
-            // Yield to a daemon that goes first, if it has sent the alert or can reach the webhook. Otherwise stand in for it.
-            if would_send && (theirs > own || self.is_halted) {
-                if theirs.has_sent || other.webhook.is_some() {
+            if handles_incident && goes_first {
+                let can_reach_webhook = other.webhook.is_some();
+                if theirs.has_sent || can_reach_webhook {
                     return Turn::Others;
                 }
+                // Keep looking, because another daemon that goes first may be able to deliver.
                 turn = Turn::StandIn;
             }
         }
@@ -123,27 +131,37 @@ impl Senders {
     }
 }
 
-/// The daemon's confirmed and suspected incidents that are about `subject`.
+/// The daemon's confirmed and suspected incidents that are about `subject`, each with its own subject.
 fn incidents_about<'a>(
     state: &'a DaemonState,
     subject: Subject<'a>,
 ) -> impl Iterator<Item = (&'a HeldIncident, Subject<'a>)> {
     let all = state.incidents.iter().chain(&state.suspected);
-    let named = all.filter_map(|held| Some((held, Subject::parse(&held.cause, &held.nodes)?)));
-    named.filter(move |(_, named)| named.is_about(subject))
+    let with_subjects = all.filter_map(|incident| Some((incident, subject_of(incident)?)));
+    with_subjects.filter(move |(_, its_subject)| its_subject.is_about(subject))
+}
+
+/// `None` if this release does not know the incident's cause.
+fn subject_of(incident: &HeldIncident) -> Option<Subject<'_>> {
+    Subject::parse(&incident.cause, &incident.nodes)
+}
+
+/// Whether the daemon says that an incident about `subject` needs an operator.
+fn wants_operator(state: &DaemonState, subject: Subject<'_>) -> bool {
+    incidents_about(state, subject).any(|(incident, _)| incident.needs_operator)
 }
 
 /// Whether the daemon has sent an alert of the same kind about `subject`.
 fn has_sent(state: &DaemonState, subject: Subject<'_>) -> bool {
     incidents_about(state, subject)
-        .any(|(held, named)| held.alerted && named.cause.kind() == subject.cause.kind())
+        .any(|(incident, its_subject)| incident.alerted && its_subject.cause.kind() == subject.cause.kind())
 }
 
-/// Whether the daemon has confirmed this incident, or its cause.
+/// Whether the daemon has confirmed an incident about `subject`, or one that explains it and shares a node with it.
 fn has_confirmed(state: &DaemonState, subject: Subject<'_>) -> bool {
-    let mut confirmed = state.incidents.iter().filter_map(|held| Subject::parse(&held.cause, &held.nodes));
-    confirmed.any(|held| {
-        held.is_about(subject) || (held.cause.explains(subject.cause) && overlap(held.nodes, subject.nodes))
+    state.incidents.iter().filter_map(subject_of).any(|confirmed| {
+        confirmed.is_about(subject)
+            || (confirmed.cause.explains(subject.cause) && overlap(confirmed.nodes, subject.nodes))
     })
 }
 

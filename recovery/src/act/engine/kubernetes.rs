@@ -213,7 +213,8 @@ impl PodDescription {
 
     /// Translates the pod's state into a report. `name` is the pod's name.
     fn to_report(&self, name: &str) -> EngineReport {
-        // The timestamp is the end of the grace period. Only the pod's own machine can confirm that it is gone.
+        // The pod is being deleted, and `due` is the end of its grace period. Kubernetes removes the pod only when the
+        // pod's machine confirms that it has ended, so a pod on a dead machine stays.
         if let Some(due) = self.metadata.deletion_timestamp {
             let why = if Timestamp::now().duration_since(due) < OVERDUE {
                 format!("kubernetes: {name} is being deleted; its StatefulSet makes another one")

@@ -35,7 +35,7 @@ pub fn kubernetes_account() -> std::path::PathBuf {
     kubernetes::ACCOUNT.into()
 }
 
-/// Who runs one node's process.
+/// The external program that runs one node's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Engine {
     /// Docker, or Podman with Docker's API.

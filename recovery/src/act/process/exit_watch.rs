@@ -71,12 +71,14 @@ impl ExitWatch {
         self.oom_kills_after = None;
     }
 
-    /// How the process has ended. `seen_by_parent` is needed because older kernels tell only the parent.
+    /// How the process has ended. `seen_by_parent` is the exit that its parent has reported, if any. Older kernels give
+    /// the status of a reaped process to nobody else.
     pub(super) fn exit(&mut self, seen_by_parent: Option<Exit>) -> Exit {
         let status = self.wait_status().map(ExitStatus::from_raw);
         let mut exit = seen_by_parent.or(status.map(exit_of)).unwrap_or_default();
 
-        // The counter does not say whom the kernel killed, so an end by anything but SIGKILL rules this process out.
+        // The OOM counter does not say which process was killed. The kernel uses SIGKILL for that, so a process that is
+        // known to have ended in another way was not the victim.
         self.oom_kills_after = self.oom_kills_after.or_else(|| oom_kills(&self.oom_counter));
         let counts = self.oom_kills_before.zip(self.oom_kills_after);
         let may_be_killed =

@@ -6,7 +6,7 @@
 use super::background::Background;
 use super::exit_watch::ExitWatch;
 use super::program_trial::ProgramTrial;
-use super::{Lock, ProcessActuator, disk_probe};
+use super::{ChildEndSlot, Lock, ProcessActuator, disk_probe};
 use crate::act::launch::Launch;
 use crate::act::launch_record;
 use crate::act::service::UnitExit;
@@ -43,23 +43,35 @@ impl Inquiry {
     }
 }
 
+/// The exit of a process, as its parent has seen it. The parent is systemd or this daemon.
+struct ExitSeenByParent {
+    pid: i32,
+    exit: Exit,
+}
+
 impl ProcessActuator {
     /// Watches the process that has just answered, so that its end can be explained.
     pub fn watch(&self, reported_pid: u32, boot_nonce: &str) {
         let mut inquiry = self.inquiry.lock();
-        // A node that restarts itself keeps its pid, but not its nonce.
-        let known = inquiry.watched.take().filter(|(nonce, _)| nonce == boot_nonce);
+        // The node is up, so forget what was found out while it was down. Only the watch is kept, if it is on this same
+        // start of the node. The nonce shows that, because a node that restarts itself keeps its pid.
+        let current_watch = inquiry.watched.take().filter(|(nonce, _)| nonce == boot_nonce);
         *inquiry = Inquiry::default();
-        if let Some((nonce, mut watch)) = known {
+        if let Some((nonce, mut watch)) = current_watch {
             watch.note_alive();
             inquiry.watched = Some((nonce, watch));
             return;
         }
 
-        // A child that has ended before this process answered is no longer the node's last process.
-        self.last_child_end.lock().lock().take();
+        // This is a new process. Forget the exit of an earlier child, which must not be taken for this process's exit.
+        *self.child_end_slot().lock() = None;
         let node_pid = i32::try_from(reported_pid).ok().filter(|pid| self.is_process_of_node(*pid));
         inquiry.watched = node_pid.and_then(ExitWatch::open).map(|watch| (boot_nonce.to_owned(), watch));
+    }
+
+    /// The slot that gets the exit of this daemon's most recent child process.
+    fn child_end_slot(&self) -> ChildEndSlot {
+        self.last_child_end.lock().clone()
     }
 
     /// Whether `pid` is the node's process on this host. A node in a container reports a pid that means another process here.
@@ -99,7 +111,7 @@ impl ProcessActuator {
         words
     }
 
-    /// Why a node that was stopped on purpose has failed to start since.
+    /// If the node was stopped on purpose and a later start has failed, the reason for that failure.
     pub fn start_refusal(&self) -> Option<Condition> {
         let mark = StopMark::read(&self.spec.data_dir).ok()??;
         if mark.refusal.is_some() {
@@ -114,26 +126,29 @@ impl ProcessActuator {
         Some(Reason::StartRefused.about("").describe(&message, &remedy))
     }
 
-    /// How the node's latest process has ended. The unit's account is preferred to the child's, and the watch adds details.
+    /// How the node's latest process has ended. systemd's report is preferred to this daemon's own, and the watch adds
+    /// details.
     fn last_exit(&self, inquiry: &mut Inquiry) -> Exit {
-        let unit_exit = self.unit_exit(inquiry).map(|unit| (unit.pid, unit.exit));
-        let child_exit = self.last_child_end.lock().lock().clone().map(|child| (child.pid, child.exit));
+        let of_unit = self.unit_exit(inquiry).map(|unit| ExitSeenByParent { pid: unit.pid, exit: unit.exit });
+        let child_end = self.child_end_slot().lock().clone();
+        let of_child = child_end.map(|child| ExitSeenByParent { pid: child.pid, exit: child.exit });
+        let unit_pid = of_unit.as_ref().map(|seen| seen.pid);
+        let seen_by_parent = of_unit.or(of_child);
 
-        // Use the watch only if it is on the node's latest process. It is on an earlier process if another process has
-        // taken the lock since, or if the unit has started another process.
-        let is_latest = |watch: &&mut ExitWatch| {
-            let was_last_holder = matches!(self.test_lock(), Lock::Free(Some(pid)) if pid == watch.pid);
-            was_last_holder && unit_exit.as_ref().is_none_or(|(pid, _)| *pid == watch.pid)
-        };
-        let watch = inquiry.watched.as_mut().map(|(_, watch)| watch).filter(is_latest);
-        let seen_by_parent = unit_exit.or(child_exit);
-        match watch {
-            Some(watch) => {
-                let seen_by_parent = seen_by_parent.filter(|(pid, _)| *pid == watch.pid);
-                watch.exit(seen_by_parent.map(|(_, exit)| exit))
-            }
-            None => seen_by_parent.map(|(_, exit)| exit).unwrap_or_default(),
+        if let Some((_, watch)) = &mut inquiry.watched
+            && self.was_latest_process(watch.pid, unit_pid)
+        {
+            let of_watched_process = seen_by_parent.filter(|seen| seen.pid == watch.pid);
+            return watch.exit(of_watched_process.map(|seen| seen.exit));
         }
+        seen_by_parent.map(|seen| seen.exit).unwrap_or_default()
+    }
+
+    /// Whether `pid` was the node's latest process. It was not if another process has taken the lock since, or if the
+    /// unit has started another process. `unit_pid` is the unit's last process, if that has failed.
+    fn was_latest_process(&self, pid: i32, unit_pid: Option<i32>) -> bool {
+        let was_last_holder = matches!(self.test_lock(), Lock::Free(Some(holder)) if holder == pid);
+        was_last_holder && unit_pid.is_none_or(|unit_pid| unit_pid == pid)
     }
 
     /// Asks systemd how the unit's last process failed, and caches the answer in `inquiry`.

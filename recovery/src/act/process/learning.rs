@@ -28,7 +28,7 @@ impl ProcessActuator {
             }
             Ok(record) => Some(record),
             // Ignore the error if the config says how to start the node, or if the process has ended in the meantime.
-            // Any other error means that something else runs the node.
+            // Otherwise the daemon can't repeat the start, so it records the node as run by something else.
             Err(_) if !spec.inspects_process || pid.is_some_and(|pid| !processes::pid_is_alive(pid)) => None,
             Err(why) => Some(LaunchRecord::elsewhere(why)),
         }

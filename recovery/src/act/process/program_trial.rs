@@ -5,7 +5,7 @@
 //! environment variables.
 //!
 //! Invariant: an upgrade that is under way is neither disturbed nor reported. A running program can't be overwritten, and
-//! a half-copied one can't run, so a file is tried only once it has stopped changing.
+//! a half-copied one can't run. So a file is tried only once it has *settled*: it has not changed for some time.
 
 use super::background::Background;
 use crate::act::launch::Launch;
@@ -17,6 +17,7 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
+use std::process::Output;
 use std::time::{Duration, Instant};
 
 /// How long a new file must stay as it is before it is tried.
@@ -48,12 +49,19 @@ impl FileVersion {
     }
 }
 
+/// A version of the program's file, and since when the daemon has seen it.
+#[derive(Debug, Clone, Copy)]
+struct SeenFile {
+    /// `None` if the file is missing.
+    version: Option<FileVersion>,
+    since: Instant,
+}
+
 /// The trials of one node's program while the node is down.
 #[derive(Debug, Default)]
 pub(super) struct ProgramTrial {
-    /// The version of the file (`None` if it is missing), and when the daemon first saw that version.
-    sighting: Option<(Option<FileVersion>, Instant)>,
-    /// The error of that version, if it has one.
+    seen: Option<SeenFile>,
+    /// The result of trying the version in `seen`: its error, or `None` if the trial found no fault.
     outcome: Background<Option<String>>,
 }
 
@@ -67,35 +75,43 @@ impl ProgramTrial {
         let candidates = launch.program_paths();
         let path = candidates.iter().find(|path| path.exists()).or(candidates.first())?.clone();
         let version = FileVersion::of(&path);
-        if self.sighting.is_some_and(|(seen, _)| seen != version) {
-            *self = ProgramTrial::default();
-        }
-        let (_, seen_since) = *self.sighting.get_or_insert((version, Instant::now()));
+        let seen_since = self.note_version(version);
 
-        // Wait until the file has stayed the same for a while, so that an upgrade can finish.
+        // Wait until the file has settled, so that an upgrade can finish.
         let changed_since_start_at = version
             .map(|version| version.changed_at)
             .filter(|at| last_start.is_some_and(|last_start| *at > last_start));
-        let settle = if version.is_none() {
+        let settle_time = if version.is_none() {
             SETTLE_MISSING
         } else if changed_since_start_at.is_some() {
             SETTLE_CHANGED
         } else {
             SETTLE_UNCHANGED
         };
-        let is_known_to_work = self.outcome.latest() == Some(&None);
-        if seen_since.elapsed() < settle || is_known_to_work {
+        let has_passed_trial = self.outcome.latest().is_some_and(Option::is_none);
+        if seen_since.elapsed() < settle_time || has_passed_trial {
             return None;
         }
 
+        // The trial runs in the background, so its result usually arrives at a later call.
         let shown = path.to_string_lossy().into_owned();
-        let error =
-            self.outcome.refresh(RETRY, Duration::ZERO, move || try_program(&launch, path, ANSWER_LIMIT));
-        Some(BrokenProgram::new(&shown, changed_since_start_at, error?.as_ref()?))
+        let trial = move || try_program(&launch, path, ANSWER_LIMIT);
+        let last_result = self.outcome.refresh(RETRY, Duration::ZERO, trial)?;
+        last_result.as_ref().map(|error| BrokenProgram::new(&shown, changed_since_start_at, error))
+    }
+
+    /// Notes the file's present version, and returns since when the daemon has seen that version. The trials of any
+    /// other version are forgotten.
+    fn note_version(&mut self, version: Option<FileVersion>) -> Instant {
+        if self.seen.is_some_and(|seen| seen.version != version) {
+            *self = ProgramTrial::default();
+        }
+        self.seen.get_or_insert(SeenFile { version, since: Instant::now() }).since
     }
 }
 
-/// Why the program does not print its version. None if it does, or if the trial fails for a reason of the daemon's own.
+/// Runs a trial, and returns why the program does not print its version. Returns `None` if it does, or if the failure is
+/// not the program's fault.
 fn try_program(launch: &Launch, path: PathBuf, limit: Duration) -> Option<String> {
     // Check the header first, because an empty file would pass the trial: the C library hands a file that the kernel
     // refuses to a shell, and an empty file is a valid script.
@@ -105,34 +121,35 @@ fn try_program(launch: &Launch, path: PathBuf, limit: Duration) -> Option<String
 
     let mut command = launch.command(&path);
     command.arg("--version").process_group(0);
-    let has_folder = launch.cwd.as_ref().is_none_or(|cwd| cwd.is_dir());
+    let cwd_exists = launch.cwd.as_ref().is_none_or(|cwd| cwd.is_dir());
 
     // Try again after a timeout, because a busy host may keep a working program from answering once.
     let mut outcome = output_within(&mut command, limit);
     if matches!(outcome, Ok(None)) {
         outcome = output_within(&mut command, limit);
     }
-    let output = match outcome {
-        Ok(Some(output)) => output,
+    match outcome {
+        Ok(Some(output)) => exit_fault(&output, &path),
         Ok(None) => {
-            return Some(format!(
-                "it hangs, and does not even print its version within {} seconds",
-                limit.as_secs()
-            ));
+            Some(format!("it hangs, and does not even print its version within {} seconds", limit.as_secs()))
         }
-        Err(error) => {
-            return match Errno::from_io_error(&error)? {
-                Errno::ACCESS => Some("it is not executable for the node's user".into()),
-                Errno::NOENT if has_folder => {
-                    Some("the loader or interpreter that it needs is not installed".into())
-                }
-                Errno::NOEXEC | Errno::LIBBAD | Errno::IO => {
-                    Some(format!("the system can't load it: {error}"))
-                }
-                _ => None,
-            };
-        }
-    };
+        Err(error) => spawn_fault(&error, cwd_exists),
+    }
+}
+
+/// Why the system could not run the program. `None` if the error says nothing about the program.
+fn spawn_fault(error: &std::io::Error, cwd_exists: bool) -> Option<String> {
+    match Errno::from_io_error(error)? {
+        Errno::ACCESS => Some("it is not executable for the node's user".into()),
+        // The program's file exists, so what was not found is either the working directory or the loader.
+        Errno::NOENT if cwd_exists => Some("the loader or interpreter that it needs is not installed".into()),
+        Errno::NOEXEC | Errno::LIBBAD | Errno::IO => Some(format!("the system can't load it: {error}")),
+        _ => None,
+    }
+}
+
+/// Why the program at `path` has exited with a failure, in its own words if it printed any. `None` if it succeeded.
+fn exit_fault(output: &Output, path: &Path) -> Option<String> {
     if output.status.success() {
         return None;
     }
@@ -229,7 +246,8 @@ mod tests {
         let failure = |trial: &mut ProgramTrial| trial.failure(launch_of(&path), Some(Timestamp::UNIX_EPOCH));
         assert_eq!(failure(&mut trial), None);
 
-        trial.sighting = Some((FileVersion::of(&path), Instant::now() - SETTLE_CHANGED));
+        trial.seen =
+            Some(SeenFile { version: FileVersion::of(&path), since: Instant::now() - SETTLE_CHANGED });
         trial.outcome.refresh(RETRY, Duration::MAX, || Some("the file is empty".into()));
         assert!(failure(&mut trial).unwrap().changed_at.is_some());
 
