@@ -19,7 +19,6 @@ use triage::ledger::identity::Subject;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Turn {
     Own,
-    /// It is the turn of other daemons that can't reach the webhook, so this one sends in their place.
     /// The daemons that go first can't reach the webhook, so this one sends in their place.
     StandIn,
     /// This daemon leaves the alert to another one.
