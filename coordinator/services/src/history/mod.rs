@@ -4,6 +4,9 @@
 //! or that missed part of the log, has a gap. A *round* is one pass that counts the missing tasks and adds them: from the
 //! database of an earlier release, from peers, and from a database that the node has *set aside* (moved into quarantine).
 //!
+//! A task is *absent* if it is neither in memory nor in the database. It is *waived* once its absence is accepted, for
+//! example by an operator. The store's *coverage* records the waived tasks, and the sources that are still to be read.
+//!
 //! Invariants:
 //! - Only missing rows are added, and no row is changed. So any step may be repeated, and two incomplete sources can
 //!   together complete the history.
@@ -39,7 +42,7 @@ use tokio_util::sync::CancellationToken;
 /// How often the node checks whether a round is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long an operator's call waits for a running round.
-const TURN_LIMIT: Duration = Duration::from_secs(15);
+const ROUND_WAIT_LIMIT: Duration = Duration::from_secs(15);
 
 /// Why history was not copied or changed.
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +56,15 @@ pub enum HistoryError {
     /// The request does not apply; nothing was done.
     #[error("{0}")]
     Refused(String),
+}
+
+/// The values whose change starts a round at once.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Trigger {
+    /// When the database's last integrity check ended.
+    db_checked_at: Option<jiff::Timestamp>,
+    /// The store's *generation*, a number that changes whenever a gap may have arisen, as in a rebuild.
+    generation: u64,
 }
 
 /// Runs the rounds, and carries out an operator's commands about the history.
@@ -76,15 +88,15 @@ impl HistoryKeeper {
         let scratch = self.scratch_folder();
         let _ = tokio::task::spawn_blocking(move || leftovers::delete(&scratch)).await;
 
-        let mut handled_occasion = None;
+        let mut handled_trigger = None;
         let mut next_round_at = Instant::now();
         while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
-            let checked_at = self.integrity.last(Part::Db).map(|last| last.checked_at);
-            // The occasion changes with each check of the database, and with the store's *generation*, a number that
-            // changes whenever a gap may have arisen.
-            let occasion = Some((self.store.generation(), checked_at));
-            let is_new = occasion != handled_occasion;
-            if !is_new && Instant::now() < next_round_at {
+            let trigger = Trigger {
+                db_checked_at: self.integrity.last(Part::Db).map(|last| last.checked_at),
+                generation: self.store.generation(),
+            };
+            let is_triggered = handled_trigger != Some(trigger);
+            if !is_triggered && Instant::now() < next_round_at {
                 continue;
             }
             let health = self.store.health_in_memory();
@@ -96,13 +108,13 @@ impl HistoryKeeper {
             let stop = stop.clone();
             let round = tokio::task::spawn_blocking(move || {
                 let mut memory = keeper.memory.lock();
-                if is_new {
+                if is_triggered {
                     memory.force_comparison();
                 }
                 Round::new(&keeper, &mut memory, stop).run()
             });
             let Ok(pause) = round.await else { return };
-            handled_occasion = occasion;
+            handled_trigger = Some(trigger);
             next_round_at = Instant::now() + pause;
         }
     }
@@ -115,13 +127,14 @@ impl HistoryKeeper {
         let absent_before = census::absent(&self.node, &self.store, |_| Ok(()))?;
         let read = self.store.import_folder(&folder, is_ours, &mut |_, rows| {
             operation.set_detail(format!("read {rows} rows of {}", folder.display()));
-            if operation.token().is_cancelled() { Err(StoreError::Interrupted) } else { self.check_room(0) }
+            if operation.token().is_cancelled() { Err(StoreError::Interrupted) } else { self.check_reserve() }
         })?;
 
         let absent_after = census::absent(&self.node, &self.store, |_| Ok(()))?;
-        let completed = absent_before.without(&absent_after).count();
-        // `completed` omits imported tasks that retention had deleted earlier, so report the larger number.
-        let added = completed.max(read.added_results);
+        let recovered = absent_before.without(&absent_after).count();
+        // The import may also have added tasks that retention had deleted. The census does not count those as absent, but
+        // the store counts their results. So report the larger number.
+        let added = recovered.max(read.added_results);
         let mut done = format!("added {added} finished tasks from {}", folder.display());
         if read.unreadable_rows > 0 {
             done += &format!("; about {} of its rows are damaged", read.unreadable_rows);
@@ -129,23 +142,24 @@ impl HistoryKeeper {
         tracing::info!(done, "imported history");
 
         // Run a round now, so that the answer shows the history's status after the import.
-        if let Some(mut memory) = self.memory.try_lock_for(TURN_LIMIT) {
+        if let Some(mut memory) = self.memory.try_lock_for(ROUND_WAIT_LIMIT) {
             memory.force_comparison();
             Round::new(self, &mut memory, operation.token().clone()).run();
         }
         Ok(HistoryChanged { done, history: self.store.history() })
     }
 
-    /// Stops expecting the tasks that are missing now. Blocks the calling thread.
+    /// Waives the tasks that are missing now, so that the history counts as complete. Blocks the calling thread.
     pub fn accept_loss(&self) -> Result<HistoryChanged, HistoryError> {
-        let round_lock = self.memory.try_lock_for(TURN_LIMIT);
+        let round_lock = self.memory.try_lock_for(ROUND_WAIT_LIMIT);
         let generation = self.store.generation();
         let history = self.store.history();
         if history.is_whole() {
             return Ok(HistoryChanged { done: "nothing is missing".into(), history });
         }
 
-        // A loss can be accepted only after the node has tried every source that it can read.
+        // A loss can be accepted only after the node has tried every source that it can read. So no round may be running,
+        // the last round must have asked for an operator, and no migration may be unfinished.
         let is_round_running = round_lock.is_none();
         let needs_operator = matches!(history.state, HistoryState::Blocked | HistoryState::Lost);
         if is_round_running || !needs_operator || self.store.coverage().migration.is_some() {
@@ -180,7 +194,8 @@ impl HistoryKeeper {
         let name = Path::new(from).file_name();
         let found = roots.iter().filter_map(|root| Some(root.join(name?))).find(|folder| folder.is_dir());
         found.ok_or_else(|| {
-            let names: Vec<String> = self.last_copies().iter().map(|entry| name_of(entry)).collect();
+            let names: Vec<String> =
+                self.quarantined_databases().iter().map(|entry| name_of(entry)).collect();
             let known = if names.is_empty() {
                 String::new()
             } else {
@@ -201,15 +216,12 @@ impl HistoryKeeper {
 
         let manifest = std::fs::read(folder.join("manifest.json")).unwrap_or_default();
         let Ok(backup) = serde_json::from_slice::<Manifest>(&manifest) else {
-            return Ok(self.last_copies().iter().any(|entry| entry.file_name() == folder.file_name()));
+            // The folder is no backup. Its origin is known only if it is a database that this node has set aside.
+            let set_aside = self.quarantined_databases();
+            return Ok(set_aside.iter().any(|entry| entry.file_name() == folder.file_name()));
         };
 
-        let origin = self.node.founding().and_then(|founding| founding.restored_from);
-        // A restored cluster also accepts a backup of the cluster that it was restored from, unless that backup is
-        // newer than the restored one. Up to that index, the two clusters have the same log.
-        let is_of_origin = origin.as_ref() == Some(&backup.cluster_id)
-            && backup.index <= self.store.coverage().restored_index;
-        if !is_of_origin && self.node.cluster_id().as_ref() != Some(&backup.cluster_id) {
+        if !self.shares_log_with(&backup) {
             return refuse(format!("it is a backup of another cluster, {}", backup.cluster_id));
         }
 
@@ -224,9 +236,25 @@ impl HistoryKeeper {
         Ok(true)
     }
 
+    /// Whether the backup was made from this cluster's log.
+    ///
+    /// A restore creates a new cluster, which has the same log as the old cluster up to the restored index. So a backup of
+    /// the old cluster counts too, unless it goes beyond that index.
+    fn shares_log_with(&self, backup: &Manifest) -> bool {
+        let old_cluster_id = self.node.founding().and_then(|founding| founding.restored_from);
+        let precedes_restore = old_cluster_id.as_ref() == Some(&backup.cluster_id)
+            && backup.index <= self.store.coverage().restored_index;
+        precedes_restore || self.node.cluster_id().as_ref() == Some(&backup.cluster_id)
+    }
+
     /// The quarantined databases that may hold what this node lacks.
-    fn last_copies(&self) -> Vec<PathBuf> {
+    fn quarantined_databases(&self) -> Vec<PathBuf> {
         quarantines(&self.live.config()).iter().flat_map(|root| quarantine::last_copies(root)).collect()
+    }
+
+    /// Fails if the disk has less free space than the node needs to accept tasks.
+    fn check_reserve(&self) -> Result<(), StoreError> {
+        self.check_room(0)
     }
 
     /// Fails unless the database can grow by `bytes` and leave the node the space that it needs to accept tasks.

@@ -4,10 +4,12 @@
 //! Terms:
 //! - A task is *absent* if it is neither in memory nor in the database.
 //! - An absent task is *waived* if its absence is known and accepted, and *missing* if it ought to be there.
-//! - A history is *whole* if no task is missing, and *wanted* while tasks may be missing.
+//! - A history is *complete* (`is_whole`) if no task is missing. Its status is `Filling` while the node copies rows, and
+//!   `Blocked` or `Lost` when it needs an operator.
 //! - A database is *set aside* when the node moves it into quarantine. Its rows may still be readable.
-//! - The store's *coverage* records which tasks are waived or deleted, and which sources are still to be read. Its
-//!   `gap_after` is the log index after which rows may be lacking.
+//! - The store's *coverage* records which tasks are waived or deleted, and which sources are still to be read. It also
+//!   records a *gap*: `gap_after` is the log index after which rows of any table may be lacking.
+//! - The store's *generation* is a number that changes whenever a new gap may have arisen, as in a rebuild.
 
 mod older_copies;
 
@@ -18,17 +20,21 @@ use api::history::{HistoryState, HistoryStatus};
 use coordinator_node::operations::Operation;
 use coordinator_store::{Bookmark, Coverage, Ranges, Store, StoreError};
 use program::condition::Reason;
+use std::cmp::Reverse;
+use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 /// How long a copy may stand still before it counts as blocked.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The pause while the history is incomplete. After failures it doubles, up to [`PATIENCE`].
+/// The pause after an interrupted round. It doubles with each failed round in a row, up to [`PATIENCE`].
 const SHORT_PAUSE: Duration = Duration::from_millis(500);
+/// The pause between rounds while the history is incomplete.
+const INCOMPLETE_PAUSE: Duration = Duration::from_secs(1);
 /// The pause between rounds while peers may still supply waived tasks, or have yet to be upgraded.
 const WATCHING_PAUSE: Duration = Duration::from_secs(5);
 /// The pause between rounds while there is nothing to wait for.
-const SETTLED_PAUSE: Duration = Duration::from_secs(3600);
+const IDLE_PAUSE: Duration = Duration::from_secs(3600);
 /// After this many failed rounds in a row, a round skips a database file that it can't read.
 const MAX_READS: u32 = 4;
 
@@ -46,16 +52,17 @@ struct Inputs {
     peers: Vec<Peer>,
     /// Whether this node had caught up with a leader.
     is_caught_up: bool,
-    /// The task number up to which retention had deleted; 0 if the history was complete.
+    /// The task number up to which this node's retention had deleted. It is read only while the history is incomplete,
+    /// and is 0 otherwise. Retention may pass the missing tasks, which then stop counting as missing.
     pruned_through: u64,
 }
 
 /// What one round leaves for the next.
 #[derive(Default)]
 pub(super) struct RoundMemory {
-    /// The inputs of the last round that finished its work. While the inputs stay the same, later rounds don't compare
-    /// the history with the peers again.
-    settled_with: Option<Inputs>,
+    /// The inputs of the last comparison with the peers that left nothing to retry. While the inputs stay the same, later
+    /// rounds don't compare again.
+    compared_with: Option<Inputs>,
     /// When the incomplete history stopped gaining rows.
     stalled_since: Option<Instant>,
     /// Rounds in a row in which something failed.
@@ -65,7 +72,7 @@ pub(super) struct RoundMemory {
 impl RoundMemory {
     /// Makes the next round compare and count, even if no peer has changed.
     pub(super) fn force_comparison(&mut self) {
-        self.settled_with = None;
+        self.compared_with = None;
     }
 }
 
@@ -73,27 +80,32 @@ impl RoundMemory {
 #[derive(Default)]
 struct PeerResults {
     /// A peer with a complete history was copied to its end.
-    has_whole_copy: bool,
+    has_copied_complete_peer: bool,
     /// The highest task number that a peer's retention has deleted. Only peers that keep at least as much history as
     /// this node count.
     pruned_through: u64,
     /// The tasks that any peer has waived.
     waived: Ranges,
     /// One reason for each peer that may have more rows, but could not supply them.
-    obstacles: Vec<String>,
+    unavailable: Vec<String>,
     /// Whether a transfer from any peer failed.
     has_failed: bool,
 }
 
 impl PeerResults {
-    /// Records which tasks a peer has deleted or given up. Its deletions count only if it retains at least as many
-    /// days and rows as this node.
-    fn note(&mut self, peer: &Summary, (days, rows): (u64, u64)) {
+    /// Records which tasks a peer has deleted or waived. `days` and `rows` are this node's retention limits. The peer's
+    /// deletions count only if its limits are at least as high, because this node would then delete those tasks too.
+    fn add_summary(&mut self, peer: &Summary, (days, rows): (u64, u64)) {
         let (peer_days, peer_rows) = peer.retention;
         if peer_days >= days && peer_rows >= rows {
             self.pruned_through = self.pruned_through.max(peer.pruned_through);
         }
         self.waived = self.waived.union(&peer.waived);
+    }
+
+    /// Whether the peers have no more rows to give: one of them had a complete history, or each has sent all that it has.
+    fn has_all_rows(&self) -> bool {
+        self.has_copied_complete_peer || self.unavailable.is_empty()
     }
 }
 
@@ -103,7 +115,7 @@ pub(super) struct Round<'a> {
     store: &'a Store,
     memory: &'a mut RoundMemory,
     stop: CancellationToken,
-    /// The store's generation at the start of the round. If it changes, the round's work is void.
+    /// The store's generation at the start of the round. If it changes, the round is interrupted and records nothing more.
     generation: u64,
     /// Shows the round's progress to operators. It begins when the first rows are copied.
     operation: Option<Operation>,
@@ -125,7 +137,7 @@ impl<'a> Round<'a> {
     /// Blocks the calling thread. Returns the pause before the next round.
     pub(super) fn run(mut self) -> Duration {
         let failing = Reason::CannotTidy.about("history");
-        let error = match self.migrate().and_then(|()| self.complete()) {
+        let error = match self.migrate().and_then(|()| self.complete_history()) {
             Ok(pause) => {
                 failing.clear();
                 return pause;
@@ -167,60 +179,80 @@ impl<'a> Round<'a> {
     }
 
     /// Adds the missing rows, and records the history's status. Returns the pause before the next round.
-    fn complete(&mut self) -> Result<Duration, StoreError> {
+    fn complete_history(&mut self) -> Result<Duration, StoreError> {
         let node = &self.keeper.node;
         let store = self.store;
+        // Tasks can be counted only against a state machine that is valid and has caught up with the database. Until then,
+        // try again at the keeper's next poll.
         if node.check_own_state().is_err() || !census::can_count(node, store) {
-            if store.history_may_be_incomplete() {
-                let text = format!(
-                    "waiting for the node to catch up with the log; it is at index {}",
-                    node.applied_index()
-                );
-                store.update_history(
-                    self.generation,
-                    HistoryStatus::new(HistoryState::Filling, text),
-                    |_| (),
-                )?;
-            }
+            self.report_catching_up()?;
             return Ok(Duration::ZERO);
         }
 
-        let is_caught_up = node.view().leader.is_some() && wait(&self.stop, node.read_barrier())?.is_ok();
-        // Missing tasks stop counting once retention has passed them, so its progress calls for a new comparison.
-        let pruned_through =
-            if store.history_may_be_incomplete() { store.coverage().pruned_through } else { 0 };
-        let peers = wait(&self.stop, self.ask_peers())?;
-        let inputs = Inputs { peers, is_caught_up, pruned_through };
-
-        if self.memory.settled_with.as_ref() != Some(&inputs) {
-            self.memory.force_comparison();
-            let results = self.gather(&inputs.peers)?;
-            self.conclude(&results, is_caught_up)?;
-            if results.has_failed
-                && (store.history_may_be_incomplete() || store.coverage().gap_after.is_some())
-            {
+        let inputs = self.read_inputs()?;
+        if self.memory.compared_with.as_ref() != Some(&inputs) {
+            // If this comparison fails, the next round must repeat it, whatever its inputs are.
+            self.memory.compared_with = None;
+            let results = self.copy_from_all_sources(&inputs.peers)?;
+            self.record_results(&results, inputs.is_caught_up)?;
+            if results.has_failed && self.may_lack_rows() {
                 return Ok(self.back_off());
             }
+
             self.memory.failures = 0;
-            let is_waiting = store.history().state == HistoryState::Filling;
-            self.memory.settled_with = (!is_waiting).then(|| inputs.clone());
+            // A history that is still `Filling` is compared again in every round, until it is complete or needs an operator.
+            if store.history().state != HistoryState::Filling {
+                self.memory.compared_with = Some(inputs.clone());
+            }
         }
 
         if store.history_may_be_incomplete() {
-            return Ok(2 * SHORT_PAUSE);
+            return Ok(INCOMPLETE_PAUSE);
         }
-        if is_caught_up {
+        if inputs.is_caught_up {
             self.release_older_copies(&inputs.peers)?;
         }
+        Ok(self.pause_while_complete(inputs.is_caught_up))
+    }
 
-        let Coverage { waived, gap_after, .. } = store.coverage();
-        let is_settled =
-            is_caught_up && waived.is_empty() && gap_after.is_none() && store.original().is_none();
-        Ok(if is_settled { SETTLED_PAUSE } else { WATCHING_PAUSE })
+    /// Whether tasks may be missing, or a gap is recorded.
+    fn may_lack_rows(&self) -> bool {
+        self.store.history_may_be_incomplete() || self.store.coverage().gap_after.is_some()
+    }
+
+    /// The pause after a round that has left the history complete.
+    fn pause_while_complete(&self, is_caught_up: bool) -> Duration {
+        let Coverage { waived, gap_after, .. } = self.store.coverage();
+        let has_nothing_to_wait_for =
+            is_caught_up && waived.is_empty() && gap_after.is_none() && self.store.original().is_none();
+        if has_nothing_to_wait_for { IDLE_PAUSE } else { WATCHING_PAUSE }
+    }
+
+    /// If the history is incomplete, shows in its status that the copy waits for this node to apply the log.
+    fn report_catching_up(&self) -> Result<(), StoreError> {
+        if !self.store.history_may_be_incomplete() {
+            return Ok(());
+        }
+        let text = format!(
+            "waiting for the node to catch up with the log; it is at index {}",
+            self.keeper.node.applied_index()
+        );
+        self.store.update_history(self.generation, HistoryStatus::new(HistoryState::Filling, text), |_| ())
+    }
+
+    /// Catches up with the leader if there is one, and asks the peers what they offer.
+    fn read_inputs(&self) -> Result<Inputs, StoreError> {
+        let node = &self.keeper.node;
+        let store = self.store;
+        let is_caught_up = node.view().leader.is_some() && wait(&self.stop, node.read_barrier())?.is_ok();
+        let pruned_through =
+            if store.history_may_be_incomplete() { store.coverage().pruned_through } else { 0 };
+        let peers = wait(&self.stop, self.ask_peers())?;
+        Ok(Inputs { peers, is_caught_up, pruned_through })
     }
 
     /// Asks the other members what they offer, and returns the best source first. A complete history ranks highest,
-    /// then a peer that can send packed rows, and then a peer that is not the leader.
+    /// then a peer that can send rows by task number, and then a peer that is not the leader.
     async fn ask_peers(&self) -> Vec<Peer> {
         let node = &self.keeper.node;
         let mut members = node.member_standings();
@@ -241,32 +273,57 @@ impl<'a> Round<'a> {
 
         let leader = node.view().leader;
         peers.sort_by_key(|peer| {
-            (
-                !peer.offer.is_whole(),
-                !matches!(peer.offer, Offer::Rows(_)),
-                leader.as_ref() == Some(&peer.node_id),
-            )
+            let is_complete = peer.offer.is_whole();
+            let sends_rows = matches!(peer.offer, Offer::Rows(_));
+            let is_follower = leader.as_ref() != Some(&peer.node_id);
+            Reverse((is_complete, sends_rows, is_follower))
         });
         peers
     }
 
-    /// Adds rows from every source that may have some, and leaves the count in `absent`.
-    fn gather(&mut self, peers: &[Peer]) -> Result<PeerResults, StoreError> {
+    /// Adds rows from every source that may have some, and keeps `self.absent` up to date.
+    fn copy_from_all_sources(&mut self, peers: &[Peer]) -> Result<PeerResults, StoreError> {
         let store = self.store;
         self.recount_absent()?;
-        // If the history counted as complete but tasks are missing, mark it as incomplete and start a new round.
+        // If the history counted as complete but tasks are missing, mark it as incomplete. That changes the generation, so
+        // this round ends as interrupted, and the next one copies the tasks.
         if !store.history_may_be_incomplete() && !store.coverage().missing(&self.absent).is_empty() {
             store.doubt_history()?;
             return Err(StoreError::Interrupted);
         }
         if store.history_may_be_incomplete() && !self.absent.is_empty() {
-            self.keeper.check_room(0)?;
+            self.keeper.check_reserve()?;
         }
 
+        let results = self.copy_from_peers(peers)?;
+
+        // The databases that were set aside come last, because a damaged file is the least trusted source. Each is taken
+        // off the list once it has been read, is not needed, or is gone.
+        for path in store.coverage().set_aside {
+            if let Some(file) = store.set_aside_file(&path)
+                && !self.has_everything(&results)
+            {
+                self.copy_from_set_aside(&file)?;
+                self.recount_absent()?;
+            }
+            self.update_coverage(|coverage| coverage.set_aside.retain(|other| *other != path))?;
+        }
+        Ok(results)
+    }
+
+    /// Whether no other source is needed: a peer's complete history was copied, and no task is absent.
+    fn has_everything(&self, results: &PeerResults) -> bool {
+        results.has_copied_complete_peer && self.absent.is_empty()
+    }
+
+    /// Copies from one peer after the other. A peer's failure is noted in the results, whereas a failure of this node's
+    /// database ends the round.
+    fn copy_from_peers(&mut self, peers: &[Peer]) -> Result<PeerResults, StoreError> {
         let mut results = PeerResults::default();
         for peer in peers {
-            // Skip the remaining peers once a gap is filled. A history that had no gap is compared with every peer.
-            if results.has_whole_copy && self.absent.is_empty() && store.history_may_be_incomplete() {
+            // A round that fills an incomplete history stops as soon as it has everything. A round that only checks a
+            // complete history compares it with every peer.
+            if self.has_everything(&results) && self.store.history_may_be_incomplete() {
                 break;
             }
             match self.copy_from_peer(peer, &mut results) {
@@ -274,38 +331,33 @@ impl<'a> Round<'a> {
                 Err(HistoryError::Store(error)) => return Err(error),
                 Err(why) => {
                     results.has_failed = true;
-                    results.obstacles.push(format!("{}: {why}", peer.node_id));
+                    results.unavailable.push(format!("{}: {why}", peer.node_id));
                     self.recount_absent()?;
                 }
             }
         }
-
-        // The databases that were set aside come last, because a damaged file is the least trusted source.
-        for path in store.coverage().set_aside {
-            if let Some(file) = store.set_aside_file(&path)
-                && !(results.has_whole_copy && self.absent.is_empty())
-            {
-                let read = store.copy_from(&file, Bookmark::default(), &mut |mark, rows| {
-                    let text = format!(
-                        "read {rows} of {} rows of the database that was set aside",
-                        mark.total.max(rows)
-                    );
-                    self.report_progress(HistoryState::Filling, text)
-                });
-                match read {
-                    Err(error) if self.should_skip_file(&error) => {
-                        program::passing!(warn, %error, "can't read the database that was set aside");
-                    }
-                    read => tracing::info!(
-                        unreadable = read?.unreadable_rows,
-                        "read the database that was set aside"
-                    ),
-                }
-                self.recount_absent()?;
-            }
-            self.update_coverage(|coverage| coverage.set_aside.retain(|other| *other != path))?;
-        }
         Ok(results)
+    }
+
+    /// Copies the readable rows of a database that was set aside.
+    fn copy_from_set_aside(&mut self, file: &Path) -> Result<(), StoreError> {
+        let store = self.store;
+        let read = store.copy_from(file, Bookmark::default(), &mut |bookmark, rows| {
+            let text = format!(
+                "read {rows} of {} rows of the database that was set aside",
+                bookmark.total.max(rows)
+            );
+            self.report_progress(HistoryState::Filling, text)
+        });
+        match read {
+            Err(error) if self.should_skip_file(&error) => {
+                program::passing!(warn, %error, "can't read the database that was set aside");
+            }
+            read => {
+                tracing::info!(unreadable = read?.unreadable_rows, "read the database that was set aside")
+            }
+        }
+        Ok(())
     }
 
     /// Copies what one peer has and this node lacks, and records the outcome in `results`.
@@ -336,42 +388,40 @@ impl<'a> Round<'a> {
         };
 
         let mut fetch = Fetch { store, http, address: &peer.address, stop: &stop, progress: &mut progress };
-        match (&peer.offer, coverage.gap_after) {
-            (Offer::Nothing(why), _) => results.obstacles.push(format!("{}: {why}", peer.node_id)),
-            (Offer::Rows(summary), gap_after) => {
+        match &peer.offer {
+            Offer::Nothing(why) => {
+                results.unavailable.push(format!("{}: {why}", peer.node_id));
+                return Ok(());
+            }
+            Offer::Rows(summary) => {
                 let last_seq = keeper.node.machine().last_seq();
-                // Normally, skip the numbers that retention has passed. After a gap, compare all numbers, because a
-                // task that ran for long may still be retained although the tasks around it are deleted.
-                let deleted = if gap_after.is_some() { 0 } else { coverage.pruned_through };
-                fetch.copy_tasks(deleted + 1, last_seq)?;
-                if gap_after.is_some() || absent_count > 0 {
-                    fetch.copy_other_tables()?;
-                }
+                copy_by_task_number(&mut fetch, &coverage, last_seq, absent_count)?;
                 // Ask for the summary again, because the peer's retention may have deleted more during the copy.
-                let later = wait(&stop, fetch.summary())?.map_err(HistoryError::Peer)?;
-                results.note(&later, keeper.integrity.retention());
+                let summary_after_copy = wait(&stop, fetch.summary())?.map_err(HistoryError::Peer)?;
+                results.add_summary(&summary_after_copy, keeper.integrity.retention());
                 if summary.has_more_to_read {
-                    results.obstacles.push(format!("{}: it is still copying its own history", peer.node_id));
+                    results
+                        .unavailable
+                        .push(format!("{}: it is still copying its own history", peer.node_id));
                 }
             }
-            (Offer::Parquet { is_whole }, Some(after)) if absent_count > 0 => {
-                let failed = |why| {
-                    HistoryError::Peer(format!("{why} (its release can't send a large history; upgrade it)"))
-                };
-                fetch.copy_parquet(after, &keeper.scratch_folder()).map_err(|error| match error {
-                    HistoryError::Peer(why) => failed(why),
-                    other => other,
-                })?;
-                // That release does not report what its retention has deleted. So if the peer calls its history
-                // complete, a node that never had a complete history waives every task that is still absent.
+            Offer::Parquet { is_whole } => {
+                // Such a peer can't compare histories. So it is asked only for the rows of a gap that has cost tasks.
+                let Some(gap_after) = coverage.gap_after else { return Ok(()) };
+                if absent_count == 0 {
+                    return Ok(());
+                }
+                fetch.copy_parquet(gap_after, &keeper.scratch_folder()).map_err(advise_upgrade)?;
+                // The peer does not report what its retention has deleted. If it calls its history complete, the tasks
+                // that are still absent are taken as deleted, and waived. A node whose history was once complete does
+                // not assume that, because it knows which tasks it ought to have.
                 if *is_whole && !coverage.was_whole {
                     results.waived = Ranges::between(1, u64::MAX);
                 }
             }
-            (Offer::Parquet { .. }, _) => return Ok(()),
         }
 
-        results.has_whole_copy |= peer.offer.is_whole();
+        results.has_copied_complete_peer |= peer.offer.is_whole();
         if rows > 0 {
             tracing::info!(peer = peer.node_id, rows, "copied history that this node lacked");
             self.recount_absent()?;
@@ -381,29 +431,19 @@ impl<'a> Round<'a> {
 
     fn recount_absent(&mut self) -> Result<(), StoreError> {
         self.absent = census::absent(&self.keeper.node, self.store, |seq| {
-            self.operation
-                .iter()
-                .for_each(|operation| operation.set_detail(format!("counted the tasks up to number {seq}")));
+            if let Some(operation) = &self.operation {
+                operation.set_detail(format!("counted the tasks up to number {seq}"));
+            }
             self.check_interrupted()
         })?;
         Ok(())
     }
 
-    /// Records what is still missing, and why.
-    fn conclude(&mut self, results: &PeerResults, is_caught_up: bool) -> Result<(), StoreError> {
-        let store = self.store;
-        let coverage = store.coverage();
-        let mut missing = coverage.missing(&self.absent).without(&Ranges::between(1, results.pruned_through));
-        // Adopt the peers' waivers only if every peer has supplied all that it has. Otherwise a task that one peer
-        // has waived may still come from another peer.
-        if results.obstacles.is_empty() {
-            missing = missing.without(&results.waived);
-        }
-
-        // The count does not cover every table. So even if no task is missing, the history stays incomplete while
-        // a gap is recorded and the transfer broke off: a peer failed, or this node has not caught up with a leader.
-        let has_ended = results.has_whole_copy || results.obstacles.is_empty();
-        let broke_off = !has_ended && coverage.gap_after.is_some() && (results.has_failed || !is_caught_up);
+    /// Waives the absent tasks that are not expected to return. Then records that the history is complete, or what is
+    /// missing and why.
+    fn record_results(&mut self, results: &PeerResults, is_caught_up: bool) -> Result<(), StoreError> {
+        let coverage = self.store.coverage();
+        let missing = self.missing_tasks(&coverage, results);
 
         let waived = self.absent.without(&missing);
         let newly_waived = waived.without(&coverage.waived);
@@ -412,25 +452,47 @@ impl<'a> Round<'a> {
         }
         self.update_coverage(|coverage| {
             coverage.waived = waived;
+            // This field excuses the tasks that a backup or an earlier release lacked, until a count finds their
+            // numbers. They are in `waived` from here on.
             coverage.inherited_through = 0;
         })?;
 
-        if missing.is_empty() && !(broke_off && store.history_may_be_incomplete()) {
-            let was_wanted = store.history_may_be_incomplete();
-            store.update_history(self.generation, HistoryStatus::default(), |coverage| {
-                coverage.was_whole = true;
-                if has_ended {
-                    coverage.gap_after = None;
-                }
-            })?;
-            self.memory.stalled_since = None;
-            if was_wanted {
-                self.keeper.integrity.forget_unfinished(Part::Db);
-                tracing::info!("the history that is no longer in memory is complete again");
-            }
-            return Ok(());
+        // The count finds only missing tasks, but a gap may also have cost rows of other tables, such as events. So an
+        // incomplete history stays incomplete if the copy of its gap broke off. That is the case if the peers may have
+        // more rows, and either a transfer failed or this node has not caught up with a leader.
+        let has_unfilled_gap = coverage.gap_after.is_some() && !results.has_all_rows();
+        let broke_off = has_unfilled_gap && (results.has_failed || !is_caught_up);
+        if !missing.is_empty() || (broke_off && self.store.history_may_be_incomplete()) {
+            return self.report_missing(&missing, results, is_caught_up);
         }
-        self.report_missing(&missing, results, is_caught_up)
+        self.mark_complete(results)
+    }
+
+    /// The absent tasks that neither this node's coverage nor a peer accounts for.
+    fn missing_tasks(&self, coverage: &Coverage, results: &PeerResults) -> Ranges {
+        let deleted_by_peers = Ranges::between(1, results.pruned_through);
+        let missing = coverage.missing(&self.absent).without(&deleted_by_peers);
+        // Adopt the peers' waivers only if every peer has supplied all that it has. Otherwise a task that one peer
+        // has waived may still come from another peer.
+        if results.unavailable.is_empty() { missing.without(&results.waived) } else { missing }
+    }
+
+    /// Records that the history is complete. A gap stays recorded while a peer may have more of its rows.
+    fn mark_complete(&mut self, results: &PeerResults) -> Result<(), StoreError> {
+        let was_incomplete = self.store.history_may_be_incomplete();
+        self.store.update_history(self.generation, HistoryStatus::default(), |coverage| {
+            coverage.was_whole = true;
+            if results.has_all_rows() {
+                coverage.gap_after = None;
+            }
+        })?;
+        self.memory.stalled_since = None;
+
+        if was_incomplete {
+            self.keeper.integrity.forget_unfinished(Part::Db);
+            tracing::info!("the history that is no longer in memory is complete again");
+        }
+        Ok(())
     }
 
     /// Reports the missing tasks: as a stall if a peer may still supply them, and otherwise as lost.
@@ -447,11 +509,11 @@ impl<'a> Round<'a> {
         };
         let give_up = format!("To go on without these tasks: `{}`.", node.repair_command_line("accept-loss"));
 
-        if !results.obstacles.is_empty() || !is_caught_up {
-            let why = if results.obstacles.is_empty() {
+        if !results.unavailable.is_empty() || !is_caught_up {
+            let why = if results.unavailable.is_empty() {
                 "there is no leader".into()
             } else {
-                results.obstacles.join("; ")
+                results.unavailable.join("; ")
             };
             let instruction =
                 format!("Start or repair the other nodes; the copy then continues by itself. {give_up}");
@@ -465,7 +527,7 @@ impl<'a> Round<'a> {
             node.repair_command_line("import-history")
         );
         let kept: Vec<String> =
-            self.keeper.last_copies().iter().take(3).map(|entry| name_of(entry)).collect();
+            self.keeper.quarantined_databases().iter().take(3).map(|entry| name_of(entry)).collect();
         if !kept.is_empty() {
             instruction +=
                 &format!(" That command also reads a database that is kept there: {}.", kept.join(", "));
@@ -507,12 +569,16 @@ impl<'a> Round<'a> {
 
     /// Shows the progress of a copy, and fails if the copy must stop.
     fn report_progress(&mut self, state: HistoryState, text: String) -> Result<(), StoreError> {
-        self.check_interrupted().and_then(|()| self.keeper.check_room(0))?;
+        self.check_interrupted()?;
+        self.keeper.check_reserve()?;
+
         let kind = if state == HistoryState::Migrating { "migration" } else { "history" };
         let book = self.keeper.node.operation_book();
-        self.operation.get_or_insert_with(|| book.begin_cancellable(kind, "")).set_detail(&text);
-        // Reset the stall timer only if the last round succeeded. A transfer that fails at the same row in every
-        // round reports steps, but makes no progress.
+        let operation = self.operation.get_or_insert_with(|| book.begin_cancellable(kind, ""));
+        operation.set_detail(&text);
+
+        // Reset the stall timer only if the last round succeeded. A transfer may fail at the same row in every round. It
+        // then calls this function each time, although it gets no further.
         if self.memory.failures == 0 {
             self.memory.stalled_since = None;
         }
@@ -537,6 +603,36 @@ impl<'a> Round<'a> {
     }
 }
 
+/// Copies the rows that this node lacks from a peer that can compare by task number. `last_seq` is the number of the
+/// newest task, and `absent_count` says how many tasks are absent.
+fn copy_by_task_number(
+    fetch: &mut Fetch<'_>,
+    coverage: &Coverage,
+    last_seq: u64,
+    absent_count: u64,
+) -> Result<(), HistoryError> {
+    // Normally, skip the numbers that retention has passed. After a gap, compare all numbers, because a task that ran
+    // for long may still be retained although the tasks around it are deleted.
+    let has_gap = coverage.gap_after.is_some();
+    let first_seq = if has_gap { 1 } else { coverage.pruned_through + 1 };
+    fetch.copy_tasks(first_seq, last_seq)?;
+
+    if has_gap || absent_count > 0 {
+        fetch.copy_other_tables()?;
+    }
+    Ok(())
+}
+
+/// Adds advice to the failure of a peer that runs an earlier release.
+fn advise_upgrade(error: HistoryError) -> HistoryError {
+    match error {
+        HistoryError::Peer(why) => {
+            HistoryError::Peer(format!("{why} (its release can't send a large history; upgrade it)"))
+        }
+        other => other,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -553,7 +649,7 @@ mod tests {
                 waived: Ranges::default(),
             };
             let mut results = PeerResults::default();
-            results.note(&peer, (30, 100));
+            results.add_summary(&peer, (30, 100));
             assert_eq!(results.pruned_through, excused, "{retention:?}");
         }
     }

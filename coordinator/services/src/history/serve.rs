@@ -20,11 +20,11 @@ pub const HISTORY_PATH: &str = "/raft/history/{table}";
 pub const SUMMARY_PATH: &str = "/raft/history_summary";
 /// Digests of a [`KeyRange`] of tasks.
 pub const DIGESTS_PATH: &str = "/raft/history_digests";
-/// The first packed rows of a [`KeyRange`]; an empty body if there are none.
+/// The first page of the rows in a [`KeyRange`], in the store's binary format; an empty body if there are none.
 pub const ROWS_PATH: &str = "/raft/history_rows/{table}";
 /// The header with the last log index or key whose rows an answer holds.
 pub(super) const UPTO_HEADER: &str = "holdfast-upto";
-/// The header that is `true` if more slices follow.
+/// The header that is `true` if more rows follow those in a Parquet answer.
 pub(super) const MORE_HEADER: &str = "holdfast-more";
 /// The header with the version of the columns.
 pub(super) const SCHEMA_HEADER: &str = "holdfast-schema";
@@ -40,7 +40,8 @@ const INDEX_LIMIT: Duration = Duration::from_secs(5);
 pub struct Summary {
     /// Whether the history is complete.
     pub(super) is_whole: bool,
-    /// Whether the node has yet to read an older database of its own, or to count the tasks that it has inherited.
+    /// Whether the node has yet to read an older database of its own, or to count the tasks that it got from a backup or
+    /// an earlier release.
     pub(super) has_more_to_read: bool,
     pub(super) missing_tasks: Option<u64>,
     /// The task number up to which retention has deleted.

@@ -5,14 +5,17 @@
 use super::{PATIENCE, Peer, Round};
 use crate::history::{census, fetch::Offer};
 use api::history::HistoryState;
-use coordinator_store::{StoreError, quarantine};
+use coordinator_store::{Bookmark, StoreError, quarantine};
+use std::path::Path;
 use std::time::Duration;
 
 /// How long a node without peers keeps the original.
-const SOLE_ORIGINAL: Duration = Duration::from_secs(86_400);
-/// A migration starts only if the disk has room for the original's size divided by this number. For comparison,
-/// build logs shrink to a sixth of their size.
+const KEEP_ORIGINAL_WITHOUT_PEERS: Duration = Duration::from_secs(86_400);
+/// The new database is expected to be this many times smaller than the original. A migration starts only if the disk has
+/// that much room. For comparison, build logs shrink to a sixth of their size.
 const EXPECTED_SHRINKAGE: u64 = 4;
+/// The value of `gap_after` which says that any row may be lacking: the gap begins after log index 0.
+const GAP_ANYWHERE: Option<u64> = Some(0);
 
 impl Round<'_> {
     /// Copies the database of an earlier release, which needs neither Raft nor a peer.
@@ -22,32 +25,9 @@ impl Round<'_> {
         let Some(mut bookmark) = store.coverage().migration else { return Ok(()) };
 
         if let Some(original) = store.original() {
-            let bytes =
-                if bookmark.done == 0 { original.metadata().map_or(0, |found| found.len()) } else { 0 };
-            self.keeper.check_room(bytes / EXPECTED_SHRINKAGE)?;
-            let copied = store.copy_from(&original, bookmark, &mut |bookmark, rows| {
-                self.report_progress(
-                    HistoryState::Migrating,
-                    format!("copied {} of {} rows", rows.min(bookmark.total), bookmark.total),
-                )?;
-                self.update_coverage(|coverage| coverage.migration = Some(bookmark))
-            });
-            match copied {
-                Ok(end) => bookmark = end,
-                // Give up on the rest of the file. Peers may have the rows that can't be read here.
-                Err(error) if self.should_skip_file(&error) => {
-                    program::passing!(error, %error, "can't read the rest of the earlier release's database");
-                    bookmark.unreadable_rows += 1;
-                }
-                Err(error) => return Err(error),
-            }
-            tracing::info!(
-                rows = bookmark.done,
-                unreadable = bookmark.unreadable_rows,
-                "the migration has ended"
-            );
+            bookmark = self.copy_original(&original, bookmark)?;
         } else {
-            // The original is gone, so the rest of it counts as unreadable.
+            // The original is gone. Count one unreadable row, which marks the copy as incomplete.
             bookmark.unreadable_rows += 1;
         }
 
@@ -55,30 +35,75 @@ impl Round<'_> {
             store.quarantine_original()?;
         }
         self.operation = None;
+        self.record_end_of_migration(bookmark)
+    }
 
-        // Waive absent tasks only if the original was complete and readable, because then retention must have deleted
-        // them. Otherwise they may be lost, and the node has to look for them.
-        // A gap after index 0 means that any row may be lacking.
-        let was_whole = bookmark.unreadable_rows == 0 && store.coverage().gap_after != Some(0);
-        let deleted = census::deleted_by_retention(store, if was_whole { bookmark.last_seq } else { 0 })?;
+    /// Copies the original's rows from `start` on, and returns the bookmark at which the copy has ended.
+    fn copy_original(&mut self, original: &Path, start: Bookmark) -> Result<Bookmark, StoreError> {
+        let store = self.store;
+        // Only a new migration needs room for all rows. One that resumes has already used a part of that room.
+        let is_new = start.done == 0;
+        let original_bytes = if is_new { original.metadata().map_or(0, |found| found.len()) } else { 0 };
+        self.keeper.check_room(original_bytes / EXPECTED_SHRINKAGE)?;
+
+        let copied = store.copy_from(original, start, &mut |bookmark, rows| {
+            self.report_progress(
+                HistoryState::Migrating,
+                format!("copied {} of {} rows", rows.min(bookmark.total), bookmark.total),
+            )?;
+            self.update_coverage(|coverage| coverage.migration = Some(bookmark))
+        });
+        let end = match copied {
+            Ok(end) => end,
+            // Give up on the rest of the file; peers may have its rows. Count one unreadable row, which marks the copy as
+            // incomplete.
+            Err(error) if self.should_skip_file(&error) => {
+                program::passing!(error, %error, "can't read the rest of the earlier release's database");
+                Bookmark { unreadable_rows: start.unreadable_rows + 1, ..start }
+            }
+            Err(error) => return Err(error),
+        };
+        tracing::info!(rows = end.done, unreadable = end.unreadable_rows, "the migration has ended");
+        Ok(end)
+    }
+
+    /// Records that the migration is over, and what the tasks that the original lacked count as.
+    ///
+    /// If the original was complete and readable, retention must have deleted those tasks, so they are waived. Otherwise
+    /// they may be lost, so the node records a gap and looks for them.
+    fn record_end_of_migration(&self, end: Bookmark) -> Result<(), StoreError> {
+        let store = self.store;
+        let was_complete = end.unreadable_rows == 0 && store.coverage().gap_after != GAP_ANYWHERE;
+        // Tasks are numbered from 1, so a limit of 0 waives none.
+        let waive_through = if was_complete { end.last_seq } else { 0 };
+        let deleted = census::deleted_by_retention(store, waive_through)?;
+
+        let had_no_tasks = end.last_seq == 0;
         self.update_coverage(|coverage| {
             coverage.migration = None;
             coverage.waived = coverage.waived.union(&deleted);
-            if !was_whole {
-                coverage.gap_after = Some(0);
-            } else if bookmark.last_seq == 0 && coverage.gap_after.is_none() {
-                // The earlier release's retention had deleted every task, so the next count waives all absent tasks.
+            if !was_complete {
+                coverage.gap_after = GAP_ANYWHERE;
+            } else if had_no_tasks && coverage.gap_after.is_none() {
+                // The earlier release's retention had deleted every task, so the original does not show their numbers.
+                // Let the next count waive every task that is absent.
                 coverage.inherited_through = u64::MAX;
             }
         })
     }
 
-    /// Marks the quarantined databases that are not needed, so that they can be pruned, and deletes the original when
-    /// that is safe. The history must be complete.
+    /// Discards the older copies that are not needed. The history must be complete.
     pub(super) fn release_older_copies(&self, peers: &[Peer]) -> Result<(), StoreError> {
-        let quarantined = self.keeper.last_copies();
-        // This check must follow the listing. A rebuild changes the generation before it sets a database aside, so
-        // the list then holds no database that a new rebuild still needs.
+        self.release_quarantined_databases()?;
+        self.delete_original_if_safe(peers)
+    }
+
+    /// Marks the quarantined databases that are not needed as superseded, and prunes the quarantine.
+    fn release_quarantined_databases(&self) -> Result<(), StoreError> {
+        let quarantined = self.keeper.quarantined_databases();
+        // A rebuild may have begun during this round, and still needs the database that it has set aside. A rebuild
+        // interrupts the round before it moves that database. So if the round is not interrupted after the listing, that
+        // database is not in the list.
         self.check_interrupted()?;
 
         let coverage = self.store.coverage();
@@ -87,22 +112,32 @@ impl Round<'_> {
                 program::passing!(warn, %error, entry = %entry.display(), "can't mark a quarantined database as superseded");
             }
         }
+
         let mut roots: Vec<_> = quarantined.iter().filter_map(|entry| entry.parent()).collect();
         roots.dedup();
         roots.into_iter().for_each(quarantine::prune_and_log);
+        Ok(())
+    }
 
-        // Delete the original once every peer is upgraded and has a complete history. A node without peers waits for
-        // `SOLE_ORIGINAL` instead. In both cases, the new database must first pass a full read.
+    /// Deletes the original once every peer is upgraded and has a complete history. A node without peers waits for
+    /// [`KEEP_ORIGINAL_WITHOUT_PEERS`] instead. In both cases, the new database must first pass a full read.
+    fn delete_original_if_safe(&self, peers: &[Peer]) -> Result<(), StoreError> {
         let Some(original) = self.store.original() else { return Ok(()) };
         let age = self.store.migration_age().unwrap_or_default();
-        let are_upgraded =
-            peers.iter().all(|peer| matches!(peer.offer, Offer::Rows(_)) && peer.offer.is_whole());
-        if are_upgraded && (!peers.is_empty() || age >= SOLE_ORIGINAL) {
-            self.store.reopen(PATIENCE)?;
-            self.store.verify(|_| self.check_interrupted())?;
-            self.check_interrupted().and_then(|()| self.store.delete_original())?;
-            tracing::info!(path = %original.display(), "every member is upgraded; deleted the database of the earlier release");
+        let is_safe = if peers.is_empty() {
+            age >= KEEP_ORIGINAL_WITHOUT_PEERS
+        } else {
+            peers.iter().all(|peer| matches!(peer.offer, Offer::Rows(_)) && peer.offer.is_whole())
+        };
+        if !is_safe {
+            return Ok(());
         }
+
+        self.store.reopen(PATIENCE)?;
+        self.store.verify(|_| self.check_interrupted())?;
+        self.check_interrupted()?;
+        self.store.delete_original()?;
+        tracing::info!(path = %original.display(), "every member is upgraded; deleted the database of the earlier release");
         Ok(())
     }
 }
