@@ -2,6 +2,8 @@
 //!
 //! The file is closed and opened first, since DuckDB checks a block when it reads it from the
 //! disk, and what it has in memory would hide the damage.
+//!
+//! Tasks are compared by their *fingerprints*, which hold one hash of the task's submission (`spec`) and one of its result.
 
 use super::{DutyCycle, Outcome};
 use crate::history::census;
@@ -19,9 +21,23 @@ const COPY_WAIT: Duration = Duration::from_secs(5);
 const TASKS_AT_ONCE: usize = 1024;
 /// How long the store's writer may take to reopen the file, or to reach a log index.
 const WRITER_LIMIT: Duration = Duration::from_secs(60);
+/// How often the check tries to confirm that a task differs, if the task keeps changing.
+const RECHECK_ATTEMPTS: u32 = 3;
+/// The number of checked rows in the outcome of a check that ended early.
+const NO_ROWS: u64 = 0;
 
 /// Reports the progress after each step, and pauses. Fails if the check must stop.
 type Step<'a> = &'a mut dyn FnMut(String) -> Result<(), StoreError>;
+
+/// Some tasks, as the state machine had them at one log index.
+struct TasksInMemory {
+    /// The number of the last of these tasks.
+    last_seq: u64,
+    /// The state machine's applied index.
+    index: u64,
+    /// The fingerprints that the database must have, by task number.
+    fingerprints: BTreeMap<u64, TaskFingerprint>,
+}
 
 /// Checks the database at this pace. Damage does not count if the database was rebuilt during the check.
 pub(super) fn check(
@@ -31,6 +47,48 @@ pub(super) fn check(
     stop: &CancellationToken,
     progress: &dyn Fn(String),
 ) -> Outcome {
+    wait_for_copy(store, stop);
+
+    // A rebuild changes the store's generation.
+    let generation = store.generation();
+    let was_rebuilt = || generation != store.generation();
+
+    let health = store.health();
+    if health.damaged {
+        return Outcome::Damaged(NO_ROWS, health.detail);
+    }
+    // Reopening the file writes a DuckDB checkpoint, so the check needs a disk and a database that take writes.
+    if let Some(obstacle) = node.disk_obstacle() {
+        return Outcome::CouldNotRun(NO_ROWS, obstacle.detail);
+    }
+    if !health.healthy {
+        return Outcome::CouldNotRun(NO_ROWS, health.detail);
+    }
+
+    let mut began = Instant::now();
+    let examined = examine(node, store, &mut |text| {
+        progress(text);
+        let may_continue = pace.pause(began.elapsed(), stop) && !was_rebuilt();
+        began = Instant::now();
+        if may_continue { Ok(()) } else { Err(StoreError::Interrupted) }
+    });
+    // Clear the store's request for a check, which this check's own reads may have set.
+    store.take_check_request();
+
+    let outcome = examined.unwrap_or_else(|error| outcome_of_error(&error));
+    if stop.is_cancelled() {
+        return Outcome::Stopped;
+    }
+    match outcome {
+        Outcome::Damaged(checked, _) if was_rebuilt() => {
+            Outcome::CouldNotRun(checked, "the database was rebuilt meanwhile".into())
+        }
+        outcome => outcome,
+    }
+}
+
+/// Gives a running transfer or migration of the history up to [`COPY_WAIT`] to end.
+fn wait_for_copy(store: &Store, stop: &CancellationToken) {
     let is_copying = || matches!(store.history().state, HistoryState::Filling | HistoryState::Migrating);
     let deadline = Instant::now() + COPY_WAIT;
     while is_copying() && Instant::now() < deadline {
@@ -39,44 +97,13 @@ pub(super) fn check(
             break;
         }
     }
-
-    let generation = store.generation();
-    let health = store.health();
-    if health.damaged {
-        return Outcome::Damaged(0, health.detail);
-    }
-    // Reopening the file writes a checkpoint, so the check needs a disk and a database that take writes.
-    if let Some(obstacle) = node.disk_obstacle() {
-        return Outcome::CouldNotRun(0, obstacle.detail);
-    }
-    if !health.healthy {
-        return Outcome::CouldNotRun(0, health.detail);
-    }
-
-    let mut began = Instant::now();
-    let outcome = examine(node, store, &mut |text| {
-        progress(text);
-        let may_continue = pace.pause(began.elapsed(), stop) && generation == store.generation();
-        began = Instant::now();
-        if may_continue { Ok(()) } else { Err(StoreError::Interrupted) }
-    });
-    // Clear the store's request for a check, which this check's own reads may have set.
-    store.take_check_request();
-
-    match outcome.unwrap_or_else(|error| outcome_of_error(&error)) {
-        _ if stop.is_cancelled() => Outcome::Stopped,
-        Outcome::Damaged(checked, _) if generation != store.generation() => {
-            Outcome::CouldNotRun(checked, "the database was rebuilt meanwhile".into())
-        }
-        outcome => outcome,
-    }
 }
 
 fn outcome_of_error(error: &StoreError) -> Outcome {
     if error.is_damage() {
-        Outcome::Damaged(0, error.to_string())
+        Outcome::Damaged(NO_ROWS, error.to_string())
     } else {
-        Outcome::CouldNotRun(0, error.to_string())
+        Outcome::CouldNotRun(NO_ROWS, error.to_string())
     }
 }
 
@@ -109,36 +136,40 @@ fn examine(node: &Node, store: &Store, step: Step) -> Result<Outcome, StoreError
     Ok(Outcome::Sound(checked))
 }
 
-/// How the database differs from memory, if it does.
+/// Describes the first task that the database holds differently from memory, if there is one.
 fn compare(node: &Node, store: &Store, step: Step) -> Result<Option<String>, StoreError> {
-    let mut after = 0;
-    while let Some((last, index, in_memory)) = read_tasks(node, after, TASKS_AT_ONCE) {
-        store.wait_for(index, WRITER_LIMIT)?;
-        let stored = store.prints(in_memory.keys().copied())?;
+    let mut compared_through = 0;
+    while let Some(tasks) = read_tasks(node, compared_through, TASKS_AT_ONCE) {
+        store.wait_for(tasks.index, WRITER_LIMIT)?;
+        let stored = store.prints(tasks.fingerprints.keys().copied())?;
         let pruned_through = store.coverage().pruned_through;
-        for (seq, row) in differing(&in_memory, &stored) {
-            // Retention may delete a task that is still in memory. A `spec` of 0 stands for a deleted submission.
-            let is_pruned = seq <= pruned_through && row.is_none_or(|row| row.spec == 0);
-            if !is_pruned && let Some(why) = recheck(node, store, seq)? {
+        for (seq, row) in differing(&tasks.fingerprints, &stored) {
+            // Retention may delete a task from the database while it is still in memory. The database then has no row of
+            // it, or only its result. In that case the hash of the submission is left at 0.
+            let lacks_submission = row.is_none_or(|row| row.spec == 0);
+            if seq <= pruned_through && lacks_submission {
+                continue;
+            }
+            if let Some(why) = recheck(node, store, seq)? {
                 return Ok(Some(why));
             }
         }
-        after = last;
-        step(format!("compared the tasks up to number {last} with memory"))?;
+        compared_through = tasks.last_seq;
+        step(format!("compared the tasks up to number {compared_through} with memory"))?;
     }
     Ok(None)
 }
 
-/// Reads the next tasks in memory. Returns the last one's number, the applied index, and the fingerprints
-/// that the database must have.
-fn read_tasks(node: &Node, after: u64, count: usize) -> Option<(u64, u64, BTreeMap<u64, TaskFingerprint>)> {
-    let ((tasks, last), index) = {
-        let machine = node.machine();
-        (machine.tasks_after(after, count), machine.applied_index())
-    };
+/// Reads up to `count` tasks in memory whose numbers are above `after`. `None` if there are none.
+fn read_tasks(node: &Node, after: u64, count: usize) -> Option<TasksInMemory> {
+    let machine = node.machine();
+    let (tasks, last_seq) = machine.tasks_after(after, count);
+    let index = machine.applied_index();
+    drop(machine);
+
     let mut effects = Vec::new();
     tasks.effects(&mut effects);
-    Some((last?, index, prints_of(&effects)))
+    Some(TasksInMemory { last_seq: last_seq?, index, fingerprints: prints_of(&effects) })
 }
 
 /// PURE. The tasks in memory that the database lacks or holds differently.
@@ -156,30 +187,41 @@ fn differing<'a>(
     })
 }
 
-/// Compares one task again, with both sides at one index: the task may have changed while it was compared.
+/// Compares one task again, because it may have differed only by changing during the first comparison.
+///
+/// The task is read in memory, in the database, and in memory again. A difference counts only if both readings of memory
+/// are equal. Returns `None` if no difference is confirmed.
 fn recheck(node: &Node, store: &Store, seq: u64) -> Result<Option<String>, StoreError> {
-    for _ in 0..3 {
-        let Some((_, index, in_memory)) = read_tasks(node, seq - 1, 1).filter(|(last, ..)| *last == seq)
-        else {
-            break;
-        };
-        store.wait_for(index, WRITER_LIMIT)?;
+    let read_task = || read_tasks(node, seq - 1, 1);
+    for _ in 0..RECHECK_ATTEMPTS {
+        // If the task has left memory, the read returns a later task or none.
+        let Some(before) = read_task().filter(|read| read.last_seq == seq) else { break };
+        store.wait_for(before.index, WRITER_LIMIT)?;
         let stored = store.prints([seq])?;
-        // Try again if the database is ahead of the state machine, or if the task has changed meanwhile.
-        if !census::can_count(node, store)
-            || read_tasks(node, seq - 1, 1).is_none_or(|(.., again)| again != in_memory)
-        {
+
+        let is_database_ahead_of_memory = !census::can_count(node, store);
+        if is_database_ahead_of_memory {
             continue;
         }
-        return Ok(differing(&in_memory, &stored).next().map(|(seq, row)| match row {
-            None => format!("task number {seq} is in memory, but not in the database"),
-            Some(row) if row.spec != in_memory[&seq].spec => {
-                format!("the database has different data for the submission of task number {seq}")
-            }
-            Some(_) => format!("the database has a different result for task number {seq}"),
-        }));
+        let has_changed = read_task().is_none_or(|after| after.fingerprints != before.fingerprints);
+        if has_changed {
+            continue;
+        }
+
+        let difference = differing(&before.fingerprints, &stored).next();
+        return Ok(difference.map(|(seq, row)| describe_difference(seq, &before.fingerprints[&seq], row)));
     }
     Ok(None)
+}
+
+fn describe_difference(seq: u64, in_memory: &TaskFingerprint, stored: Option<&TaskFingerprint>) -> String {
+    match stored {
+        None => format!("task number {seq} is in memory, but not in the database"),
+        Some(stored) if stored.spec != in_memory.spec => {
+            format!("the database has different data for the submission of task number {seq}")
+        }
+        Some(_) => format!("the database has a different result for task number {seq}"),
+    }
 }
 
 #[cfg(test)]
@@ -194,10 +236,10 @@ mod tests {
             StoreError::Absent { why: "the file is not open".into() },
             StoreError::Open { path: "db".into(), why: "Out of Memory Error".into() },
         ] {
-            assert!(matches!(unreadable(&obstacle), Outcome::CouldNotRun(..)), "{obstacle}");
+            assert!(matches!(outcome_of_error(&obstacle), Outcome::CouldNotRun(..)), "{obstacle}");
         }
         assert!(matches!(
-            unreadable(&StoreError::BadText { why: "its checksum".into() }),
+            outcome_of_error(&StoreError::BadText { why: "its checksum".into() }),
             Outcome::Damaged(..)
         ));
     }

@@ -1,5 +1,8 @@
 //! The log check: every record's checksum on disk, the snapshot's hash, and the hash chain over the entries.
 //!
+//! The *chain* is a running hash, to which each entry is added in turn. The state machine computes it while it applies the
+//! log, and keeps its value at some recent indexes, the *checkpoints*. Hashing the stored entries must give the same values.
+//!
 //! The check can find three kinds of problem:
 //! - A bad record means that the log is damaged. The node stops voting if it may ([`Node::log_checked`]).
 //! - A bad snapshot file leaves the log intact. The node replaces the snapshot by itself.
@@ -24,6 +27,9 @@ const MAX_READS: u32 = 10;
 const REREAD_PAUSE: Duration = Duration::from_millis(100);
 /// Entries read at once.
 const ENTRIES_AT_ONCE: usize = 256;
+/// Stands in for a bad record's offset when the disk returns an I/O error. Two such errors in a row then count as damage,
+/// like two reads that fail at the same record.
+const IO_ERROR_OFFSET: usize = usize::MAX;
 
 /// The result of reading a log file.
 #[derive(Debug, PartialEq, Eq)]
@@ -36,6 +42,7 @@ enum Content {
     Unread(String),
 }
 
+/// Checks the log's files in `folder`, then the newest snapshot, and then the chain.
 pub(super) fn check(folder: &Path, node: &Node, pace: DutyCycle, stop: &CancellationToken) -> Outcome {
     let mut checked = 0;
     // The reason for each file that could not be read.
@@ -62,23 +69,13 @@ pub(super) fn check(folder: &Path, node: &Node, pace: DutyCycle, stop: &Cancella
         }
     }
     if unread.is_empty() {
+        // Every file was read, so tell the node that its log has no damage.
         node.log_checked(None);
     }
 
-    // A bad snapshot file is no damage of the log, so the node is told about it separately.
     let began = Instant::now();
-    if let Some(name) = node.snapshots().newest()
-        && let Err(error) = node.snapshots().check(&name)
-        // Ignore the error if a newer snapshot has replaced this snapshot meanwhile.
-        && node.snapshots().newest().as_ref() == Some(&name)
-    {
-        match &error {
-            SnapshotError::Io { source, .. } if may_be_sound(source) => unread.push(error.to_string()),
-            _ => {
-                node.snapshots().note_damaged(&name);
-                return Outcome::Damaged(checked, format!("{error}; the node takes a new one by itself"));
-            }
-        }
+    if let Err(why) = check_snapshot(node, &mut unread) {
+        return Outcome::Damaged(checked, why);
     }
     if !pace.pause(began.elapsed(), stop) {
         return Outcome::Stopped;
@@ -88,7 +85,7 @@ pub(super) fn check(folder: &Path, node: &Node, pace: DutyCycle, stop: &Cancella
         Ok(Some(entries)) if unread.is_empty() => Outcome::Sound(checked + entries),
         Ok(Some(entries)) => Outcome::CouldNotRun(checked + entries, unread.join("; ")),
         Ok(None) => Outcome::Stopped,
-        // The files that hold the entries could not be read either.
+        // If a file could not be read, that may also be why the chain failed. So the failure proves no damage.
         Err(why) if !unread.is_empty() => {
             Outcome::CouldNotRun(checked, format!("{}; {why}", unread.join("; ")))
         }
@@ -97,6 +94,28 @@ pub(super) fn check(folder: &Path, node: &Node, pace: DutyCycle, stop: &Cancella
             checked,
             format!("{why}; to replace the log: {}", node.repair_command_line("force-sync")),
         ),
+    }
+}
+
+/// Checks the newest snapshot's hash, and fails if the file is damaged. The node is then told to replace the file. If the
+/// file can't be opened, the reason is added to `unread`.
+fn check_snapshot(node: &Node, unread: &mut Vec<String>) -> Result<(), String> {
+    let Some(name) = node.snapshots().newest() else { return Ok(()) };
+    let Err(error) = node.snapshots().check(&name) else { return Ok(()) };
+    let was_replaced_meanwhile = node.snapshots().newest().as_ref() != Some(&name);
+    if was_replaced_meanwhile {
+        return Ok(());
+    }
+
+    match &error {
+        SnapshotError::Io { source, .. } if may_be_sound(source) => {
+            unread.push(error.to_string());
+            Ok(())
+        }
+        _ => {
+            node.snapshots().note_damaged(&name);
+            Err(format!("{error}; the node takes a new one by itself"))
+        }
     }
 }
 
@@ -112,16 +131,18 @@ fn may_be_sound(error: &std::io::Error) -> bool {
 fn read(file: &Path, write_duration: impl Fn() -> Duration, stop: &CancellationToken) -> Content {
     let mut last_bad_offset = None;
     for _ in 0..MAX_READS {
-        // A write that began before the last pause would have lasted longer than that pause.
+        // The previous read was at least `REREAD_PAUSE` ago. If the current write has run for less time than that, it
+        // began after that read. So the write that was running then has ended.
         let earlier_write_ended = write_duration() < REREAD_PAUSE;
         let bypass_page_cache = last_bad_offset.is_some();
+        // The outer error means that the file could not be read, and the inner error that a record is invalid.
         let (bad_offset, why) = match log_end::count_records(file, bypass_page_cache) {
             Ok(Ok(records)) => return Content::Sound(records),
             Ok(Err((offset, why))) => (offset, format!("the record at byte {offset} is invalid: {why}")),
             // The log has purged the file meanwhile, so none of its records are needed.
             Err(error) if error.kind() == ErrorKind::NotFound => return Content::Sound(0),
             Err(error) if may_be_sound(&error) => return Content::Unread(error.to_string()),
-            Err(error) => (usize::MAX, format!("the disk can't read it back: {error}")),
+            Err(error) => (IO_ERROR_OFFSET, format!("the disk can't read it back: {error}")),
         };
 
         if earlier_write_ended && last_bad_offset == Some(bad_offset) {
@@ -137,46 +158,47 @@ fn read(file: &Path, write_duration: impl Fn() -> Duration, stop: &CancellationT
 }
 
 /// Recomputes the log's hash chain, and compares it with the state machine's checkpoints. Returns the number of
-/// entries that were hashed, or `None` if `stop` was cancelled.
+/// entries that were hashed, or `None` if `stop` was cancelled. If the log does not have the next entry, the comparison
+/// ends there without an error.
 fn follow_chain(node: &Node, pace: DutyCycle, stop: &CancellationToken) -> Result<Option<u64>, LogReadError> {
-    let first = node.view().first_index;
-    let points: Vec<_> = {
+    // The chain can continue from a checkpoint only if the log still has the entry after it.
+    let first_index = node.view().first_index;
+    let checkpoints: Vec<_> = {
         let machine = node.machine();
-        machine.checkpoints().filter(|point| point.index + 1 >= first).copied().collect()
+        machine.checkpoints().filter(|checkpoint| checkpoint.index + 1 >= first_index).copied().collect()
     };
-    let (Some(begin), Some(end)) = (points.first(), points.last()) else { return Ok(Some(0)) };
+    let (Some(oldest), Some(newest)) = (checkpoints.first(), checkpoints.last()) else { return Ok(Some(0)) };
 
-    let mut index = begin.index;
-    let mut hash = begin.log_chain;
+    let mut hashed_through = oldest.index;
+    let mut hash = oldest.log_chain;
     let mut entries = 0;
-    while index < end.index {
+    while hashed_through < newest.index {
         let began = Instant::now();
-        let page = match node.log_entries(index + 1, ENTRIES_AT_ONCE) {
+        let next_index = hashed_through + 1;
+        let page = match node.log_entries(next_index, ENTRIES_AT_ONCE) {
             Ok(page) => page,
             // The error is no sign of damage if the entries were compacted meanwhile, or if Raft has ended.
-            Err(_) if node.view().first_index > index + 1 || node.view().role == Role::Failed => {
-                return Ok(Some(entries));
-            }
+            Err(_) if node.view().first_index > next_index || node.view().role == Role::Failed => break,
             Err(LogReadError::Damaged(why)) => {
                 return Err(LogReadError::Damaged(format!(
-                    "entries from {} on can't be read: {why}",
-                    index + 1
+                    "entries from {next_index} on can't be read: {why}"
                 )));
             }
             Err(unavailable) => return Err(unavailable),
         };
-        // Stop if the log does not have the next entry.
-        if page.first().is_none_or(|(at, ..)| *at != index + 1) {
-            return Ok(Some(entries));
+        let has_next_entry = page.first().is_some_and(|(index, ..)| *index == next_index);
+        if !has_next_entry {
+            break;
         }
 
-        for (at, term, _, data) in page {
-            hash = chain(hash, at, term, &data);
-            index = at;
+        for (index, term, _, data) in page {
+            hash = chain(hash, index, term, &data);
+            hashed_through = index;
             entries += 1;
-            if points.iter().any(|point| point.index == at && point.log_chain != hash) {
+            if checkpoints.iter().any(|checkpoint| checkpoint.index == index && checkpoint.log_chain != hash)
+            {
                 return Err(LogReadError::Damaged(format!(
-                    "the entries up to index {at} are not those that were applied: their log chain does not match"
+                    "the entries up to index {index} are not those that were applied: their log chain does not match"
                 )));
             }
         }

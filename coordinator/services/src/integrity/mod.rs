@@ -9,6 +9,8 @@
 //! `verify` runs the checks at full speed. The *scrub* runs them periodically, slowly and at low priority. A part is
 //! also checked when the node has a *doubt* about it, which means that ordinary work has met a sign of damage.
 //!
+//! A check's *pace* is the share of a core that it may use. A *brisk* pace is raised, so that the check ends soon.
+//!
 //! Invariant: nothing is repaired here. Damage is reported (health, metrics, log) until a later check finds the part
 //! intact. The repair is decided elsewhere, on fresh evidence. The node itself reacts in two cases: it replaces a
 //! damaged snapshot file from the state in memory ([`crate::self_repair`]), and if its log is damaged, it stops voting
@@ -48,6 +50,12 @@ const TASKS_AT_ONCE: usize = 256;
 const SUM_ATTEMPTS: u32 = 3;
 /// A check names at most this many damaged records.
 const NAMED_RECORDS: usize = 20;
+/// After a start the first scrub comes within this time.
+const FIRST_SCRUB: Duration = Duration::from_secs(300);
+/// How often each background thread checks what is due.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest time between two checks of the log, or of the database, that a doubt triggers.
+const DOUBT_PAUSE: Duration = Duration::from_secs(60);
 
 /// A part that is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,7 +104,7 @@ struct Checker {
     created_at: Instant,
     /// When the service was created, by the wall clock (Unix milliseconds).
     created_at_ms: i64,
-    /// None until the clocks have been read.
+    /// Notices when the clocks jump ahead. `None` until the clocks have been read.
     jump_watch: Mutex<Option<JumpWatch>>,
     /// The last result of each part, indexed by [`Part`].
     last: Mutex<[Option<CheckResult>; 3]>,
@@ -122,21 +130,18 @@ impl Integrity {
         log_folder: PathBuf,
         config: Live,
     ) -> Integrity {
-        let (jump_watch, last, checking, scrubbing) = Default::default();
-        let created_at = Instant::now();
-        let created_at_ms = jiff::Timestamp::now().as_millisecond();
         let inner = Checker {
             node,
             store,
             telemetry,
             log_folder,
             config,
-            created_at,
-            created_at_ms,
-            jump_watch,
-            last,
-            checking,
-            scrubbing,
+            created_at: Instant::now(),
+            created_at_ms: jiff::Timestamp::now().as_millisecond(),
+            jump_watch: Mutex::default(),
+            last: Mutex::default(),
+            checking: Default::default(),
+            scrubbing: Mutex::default(),
         };
         Integrity { inner: Arc::new(inner) }
     }
@@ -169,22 +174,12 @@ impl Integrity {
             Part::Db => database::check(&inner.node, &inner.store, pace, stop, progress),
         };
 
-        let (outcome, checked, detail) = match outcome {
-            Outcome::Sound(checked) => (CheckOutcome::Sound, checked, String::new()),
+        match outcome {
+            Outcome::Sound(checked) => {
+                Some(self.record_result(part, CheckOutcome::Sound, checked, String::new(), began))
+            }
             Outcome::Damaged(checked, why) => {
-                let detail = match part {
-                    Part::Log => why,
-                    Part::Machine => {
-                        format!(
-                            "{why}; to replace the state: {}",
-                            inner.node.repair_command_line("force-sync")
-                        )
-                    }
-                    Part::Db => format!(
-                        "{why}; to rebuild it while the node serves: {}",
-                        inner.node.repair_command_line("rebuild-db")
-                    ),
-                };
+                let detail = self.with_repair_advice(part, why);
                 program::diagnosed!(
                     "HoldfastIntegrityDamaged",
                     error,
@@ -192,7 +187,7 @@ impl Integrity {
                     detail,
                     "an integrity check found damage"
                 );
-                (CheckOutcome::Damaged, checked, detail)
+                Some(self.record_result(part, CheckOutcome::Damaged, checked, detail, began))
             }
             Outcome::CouldNotRun(checked, why) => {
                 program::diagnosed!(
@@ -206,11 +201,47 @@ impl Integrity {
                 if let Some(damage) = self.result(part).filter(|last| !last.check.sound) {
                     return Some(damage);
                 }
-                (CheckOutcome::CouldNotRun, checked, format!("skipped: {why}"))
+                Some(self.record_result(
+                    part,
+                    CheckOutcome::CouldNotRun,
+                    checked,
+                    format!("skipped: {why}"),
+                    began,
+                ))
             }
-            Outcome::Stopped => return None,
-        };
+            Outcome::Stopped => None,
+        }
+    }
 
+    /// Adds the command that repairs `part` to the description of its damage.
+    fn with_repair_advice(&self, part: Part, why: String) -> String {
+        let node = &self.inner.node;
+        match part {
+            // The log's check adds its own advice, which depends on the kind of damage.
+            Part::Log => why,
+            Part::Machine => {
+                format!("{why}; to replace the state: {}", node.repair_command_line("force-sync"))
+            }
+            Part::Db => {
+                format!(
+                    "{why}; to rebuild it while the node serves: {}",
+                    node.repair_command_line("rebuild-db")
+                )
+            }
+        }
+    }
+
+    /// Keeps the result of a check as the part's last result, and returns it. The metrics and the node learn only of a
+    /// check that could run.
+    fn record_result(
+        &self,
+        part: Part,
+        outcome: CheckOutcome,
+        checked: u64,
+        detail: String,
+        began: Instant,
+    ) -> CheckResult {
+        let inner = &*self.inner;
         let sound = outcome != CheckOutcome::Damaged;
         let checked_at = jiff::Timestamp::now();
         if outcome != CheckOutcome::CouldNotRun {
@@ -227,7 +258,7 @@ impl Integrity {
         let took_ms = began.elapsed().as_millis() as u64;
         let check =
             IntegrityCheck { part: part.as_str().to_owned(), checked_at, sound, checked, took_ms, detail };
-        Some(inner.last.lock()[part as usize].insert(CheckResult::new(check, outcome)).clone())
+        inner.last.lock()[part as usize].insert(CheckResult::new(check, outcome)).clone()
     }
 
     /// Forgets the last result of a part if that check could not run. Call this when the cause has been removed.
@@ -340,52 +371,75 @@ impl Integrity {
         scrubbing.current_pass.clone()
     }
 
-    /// Starts the scrub, which checks every part once per `interval` with at most `share` of a core. A pass over a large
-    /// history takes hours, so other threads check the parts that the node has doubts about, and delete old history.
+    /// Starts the background threads. The scrub checks every part once per `interval` with at most `share` of a core.
+    ///
+    /// A pass over a large history takes hours, so the other periodic jobs have their own threads.
     pub fn spawn_scrub(&self, interval: Duration, share: f64, stop: CancellationToken) {
-        let mut next = Instant::now() + interval.min(FIRST_SCRUB);
-        self.repeat_on_thread("scrub", &stop, move |integrity, stop| {
-            if interval.is_zero() || Instant::now() < next || integrity.inner.node.cluster_id().is_none() {
+        let pace = DutyCycle::share(share);
+        self.spawn_scrub_thread(interval, pace, &stop);
+        self.spawn_doubts_thread(pace.brisk(), &stop);
+        self.spawn_deletion_thread(&stop);
+        self.repeat_on_thread("clock", &stop, |integrity, _| integrity.share_time_of_majority());
+        self.spawn_retention_thread(pace.brisk(), &stop);
+    }
+
+    /// Checks every part once per `interval`, once the node belongs to a cluster. An interval of zero turns the scrub off.
+    fn spawn_scrub_thread(&self, interval: Duration, pace: DutyCycle, stop: &CancellationToken) {
+        let mut next_pass_at = Instant::now() + interval.min(FIRST_SCRUB);
+        self.repeat_on_thread("scrub", stop, move |integrity, stop| {
+            if interval.is_zero()
+                || Instant::now() < next_pass_at
+                || integrity.inner.node.cluster_id().is_none()
+            {
                 return;
             }
-            next = Instant::now() + interval;
+            next_pass_at = Instant::now() + interval;
+
             let pass = integrity.begin_scrub_pass(stop);
-            for part in Part::ALL.into_iter().take_while(|_| !pass.is_cancelled()) {
-                integrity.check(part, DutyCycle::share(share), &pass, &drop);
+            for part in Part::ALL {
+                if pass.is_cancelled() {
+                    break;
+                }
+                integrity.check(part, pace, &pass, &drop);
             }
         });
+    }
 
-        let brisk = DutyCycle::share(share).brisk();
-        let mut log_checked_at: Option<Instant> = None;
-        self.repeat_on_thread("doubts", &stop, move |integrity, stop| {
-            if log_checked_at.is_none_or(|at| at.elapsed() >= DOUBT_PAUSE)
-                && integrity.inner.node.take_log_doubt()
-            {
-                integrity.check(Part::Log, brisk, stop, &drop);
+    /// Checks the log or the state machine when the node has a doubt about it.
+    fn spawn_doubts_thread(&self, pace: DutyCycle, stop: &CancellationToken) {
+        let mut log_checked_at = None;
+        self.repeat_on_thread("doubts", stop, move |integrity, stop| {
+            let node = &integrity.inner.node;
+            // Taking a doubt clears it, so it is taken only when the check may run.
+            if has_doubt_pause_passed(log_checked_at) && node.take_log_doubt() {
+                integrity.check(Part::Log, pace, stop, &drop);
                 log_checked_at = Some(Instant::now());
             }
-            if integrity.inner.node.take_state_check_request() {
-                integrity.check(Part::Machine, brisk, stop, &drop);
+            if node.take_state_check_request() {
+                integrity.check(Part::Machine, pace, stop, &drop);
             }
         });
+    }
 
-        let mut missed = 0;
-        self.repeat_on_thread("deletion", &stop, move |integrity, stop| {
-            integrity.watch_for_deletion(&mut missed, stop)
+    /// Notices when somebody deletes the database's file.
+    fn spawn_deletion_thread(&self, stop: &CancellationToken) {
+        let mut polls_without_file = 0;
+        self.repeat_on_thread("deletion", stop, move |integrity, stop| {
+            integrity.watch_for_deletion(&mut polls_without_file, stop)
         });
-        self.repeat_on_thread("clock", &stop, |integrity, _| integrity.share_time_of_majority());
+    }
 
-        let mut db_checked_at: Option<Instant> = None;
+    /// Deletes old history, and watches the clocks on which that depends. The same thread checks the database at `pace`
+    /// when the node has a doubt about it.
+    fn spawn_retention_thread(&self, pace: DutyCycle, stop: &CancellationToken) {
+        let mut db_checked_at = None;
         let mut pruned_at = Instant::now();
         let mut had_jumped = false;
-        self.repeat_on_thread("retention", &stop, move |integrity, stop| {
-            // Check the database if a read has met a sign of damage, unless the damage is already known.
-            if db_checked_at.is_none_or(|at| at.elapsed() >= DOUBT_PAUSE)
-                && integrity.inner.store.take_check_request()
-                && integrity.last(Part::Db).is_none_or(|last| last.sound)
-            {
+        self.repeat_on_thread("retention", stop, move |integrity, stop| {
+            if has_doubt_pause_passed(db_checked_at) && integrity.take_new_db_doubt() {
+                // Cancel the scrub, for which this check might otherwise wait for hours.
                 integrity.inner.scrubbing.lock().current_pass.cancel();
-                integrity.check(Part::Db, brisk, stop, &drop);
+                integrity.check(Part::Db, pace, stop, &drop);
                 db_checked_at = Some(Instant::now());
             }
 
@@ -402,6 +456,11 @@ impl Integrity {
                 pruned_at = Instant::now();
             }
         });
+    }
+
+    /// Clears the store's doubt about the database. Returns true if there was one, and no damage is known yet.
+    fn take_new_db_doubt(&self) -> bool {
+        self.inner.store.take_check_request() && self.last(Part::Db).is_none_or(|last| last.sound)
     }
 
     /// Calls `work` every second, on a thread of low priority.
@@ -428,12 +487,10 @@ impl Integrity {
     }
 }
 
-/// After a start the first scrub comes within this time.
-const FIRST_SCRUB: Duration = Duration::from_secs(300);
-/// How often the scrub's thread checks what is due.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The shortest time between two checks of the log, or of the database, that a doubt triggers.
-const DOUBT_PAUSE: Duration = Duration::from_secs(60);
+/// Whether a doubt may trigger another check of a part, given when a doubt last did so.
+fn has_doubt_pause_passed(checked_at: Option<Instant>) -> bool {
+    checked_at.is_none_or(|at| at.elapsed() >= DOUBT_PAUSE)
+}
 
 /// Sleeps for `time`. Returns true if `stop` was cancelled meanwhile.
 fn sleep(stop: &CancellationToken, time: Duration) -> bool {

@@ -25,10 +25,10 @@ pub(super) const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
 const PRUNE_LIMIT: Duration = Duration::from_secs(60);
 /// How far the believed time moves before it is saved again.
 const SAVE_STEP_MS: u64 = 600_000;
-/// History that was written up to this long before this service started may come from the current process.
+/// The process may have written history before it created this service, but not more than this long before.
 const START_MARGIN_MS: i64 = 60_000;
-/// The number of milestones per retention period. A task that was dated by a slow clock is kept only until the last
-/// milestone before it expires, so it may be deleted early by at most the time between two milestones.
+/// The number of milestones per retention period. A task that a slow clock has dated too early is protected only by the
+/// last milestone before it. So the task may be deleted too soon, by at most the time between two milestones.
 const MILESTONES: i64 = 100;
 /// The share of one core that pruning may use.
 const PRUNE_SHARE: f64 = 0.2;
@@ -140,7 +140,7 @@ impl Integrity {
         if let Some(by_ms) = jump_ms {
             return Present::Jumped { wall_ms: reading.wall_ms, by_ms };
         }
-        // Only a time that other voters confirm makes a milestone.
+        // A milestone needs a time that other voters confirm, so a single voter records none.
         if !reading.has_single_voter {
             self.note_milestone(reading.wall_ms);
         }
@@ -190,7 +190,8 @@ impl Integrity {
             return;
         }
 
-        // Skip the milestone while the node is catching up, because old entries would then count as new.
+        // A milestone claims that all entries after its index are new. While the node is catching up, old entries still
+        // follow its applied index, so it must record no milestone.
         let view = node.view();
         let applied_index = node.applied_index();
         let is_current = view.leader.is_some() && applied_index >= view.commit_index;

@@ -21,8 +21,10 @@ pub(super) fn time_of_majority(mut readings_ms: Vec<i64>, voters: usize) -> Opti
     readings_ms.get(voters / 2).copied()
 }
 
-/// The time by which tokens expire. This is `own_ms`, unless a majority of the `voters` clocks are all later or all
-/// earlier; then it is the nearest time that no majority contradicts. `None` if too few clocks could be read.
+/// The time by which access tokens expire. `None` if too few of the `voters` clocks could be read.
+///
+/// This is `own_ms`, unless a majority of the clocks are later than that, or a majority are earlier. Then it is the
+/// nearest time that no majority contradicts. For example, clocks of 10, 11 and 900 correct an own time of 900 to 11.
 ///
 /// A slow clock is corrected too, because it would admit expired tokens.
 pub(super) fn corrected_time(own_ms: i64, mut readings_ms: Vec<i64>, voters: usize) -> Option<i64> {
