@@ -4,6 +4,8 @@
 //! that grows with each new holder. The node keeps the highest epoch that it has seen in a synced file, so that it
 //! refuses an older epoch even after a restart or without a cluster. The lease's epoch in the node's state machine
 //! also counts as seen.
+//!
+//! The epoch in the file is the *remembered* epoch. The rules for refusing a call are in [`judge`].
 
 use api::ErrorCode;
 use api::admin::AdminCall;
@@ -33,7 +35,8 @@ impl Fence {
     /// Reads the fence of a data directory.
     pub fn open(data_dir: &Path) -> Fence {
         let path = data_dir.join("fence.json");
-        // A file that can't be read must not let an old order through.
+        // If the file can't be read, any epoch may have been in it. So assume one above every real epoch, which makes
+        // every call's epoch stale until `admit_current` finds that the cluster never issued it.
         let unreadable = HighestEpoch { cluster_id: None, epoch: EPOCH_BOUND };
         let highest = match std::fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes).unwrap_or(unreadable),
@@ -43,37 +46,26 @@ impl Fence {
         Fence { path, highest: Mutex::new(highest) }
     }
 
-    /// Admits or refuses a call by what `node` knows of the lease, catching up first if the epoch is newer.
-    /// `destructive` says that the call replaces data.
+    /// Admits or refuses a call by what `node` knows of the lease. A node that may be behind catches up with the leader
+    /// first. `destructive` says that the call replaces data.
     pub async fn admit_current(
         &self,
         node: &Node,
         call: &AdminCall,
         destructive: bool,
     ) -> Result<(), (ErrorCode, String)> {
-        let serves = matches!(node.view().role, Role::Leader | Role::Follower | Role::Learner);
-        let read_knowledge = || {
-            // `last_issued` bounds every genuine epoch. Only a serving node is current enough to rely on it.
-            let (lease_epoch, last_issued) = node.machine().lease_epoch(LEASE);
-            Knowledge {
-                cluster_id: node.cluster_id(),
-                lease_epoch,
-                last_epoch: serves.then_some(last_issued),
-            }
-        };
-        let mut known = read_knowledge();
+        let is_serving = matches!(node.view().role, Role::Leader | Role::Follower | Role::Learner);
+        let mut known = read_knowledge(node, is_serving);
 
-        // If the call's epoch or the remembered epoch is newer than any that this node has applied, catch up first.
-        // A remembered epoch that is still too new afterwards was never issued.
         let remembered = self.highest.lock().epoch;
-        let may_be_behind =
-            call.epoch.is_some_and(|epoch| known.last_epoch.is_some_and(|last| epoch.max(remembered) > last));
-        if may_be_behind {
+        if may_be_behind(call, remembered, &known) {
             match node.read_barrier().await {
-                Ok(_) => known = read_knowledge(),
+                Ok(_) => known = read_knowledge(node, is_serving),
+                // The node could not catch up, so it does not know which epoch was issued last.
                 Err(_) => known.last_epoch = None,
             }
-            if known.last_epoch.is_some_and(|last| remembered > last) {
+            // If the remembered epoch is still too high after catching up, the cluster never issued it.
+            if known.last_epoch.is_some_and(|last_issued| remembered > last_issued) {
                 self.forget(remembered);
             }
         }
@@ -104,7 +96,10 @@ impl Fence {
             || known.cluster_id.is_none()
             || highest.cluster_id == known.cluster_id;
         let remembered = if is_same_cluster { highest.epoch } else { 0 };
-        let Some(epoch) = judge(call, known, remembered, destructive)? else { return Ok(()) };
+        let Some(epoch) = judge(call, known, remembered, destructive)? else {
+            // The call is admitted, and has no epoch to remember.
+            return Ok(());
+        };
 
         if !is_same_cluster || epoch > highest.epoch {
             let next = HighestEpoch { cluster_id: known.cluster_id.clone(), epoch };
@@ -129,6 +124,23 @@ impl Fence {
         coordinator_store::failpoint!("fence_after_rename");
         Ok(())
     }
+}
+
+/// Reads what `node` knows about the lease.
+///
+/// Epochs come from the same counter as fencing tokens, so no real epoch is above the last number that the counter has
+/// issued. That number is left out unless the node is serving, because its state machine may otherwise be outdated.
+fn read_knowledge(node: &Node, is_serving: bool) -> Knowledge {
+    let (lease_epoch, last_issued) = node.machine().lease_epoch(LEASE);
+    Knowledge { cluster_id: node.cluster_id(), lease_epoch, last_epoch: is_serving.then_some(last_issued) }
+}
+
+/// Whether the call's epoch or the remembered epoch is above the last one that this node knows to be issued. Such an
+/// epoch is either wrong, or was issued by a log entry that this node has yet to apply.
+fn may_be_behind(call: &AdminCall, remembered: u64, known: &Knowledge) -> bool {
+    let Some(call_epoch) = call.epoch else { return false };
+    let Some(last_issued) = known.last_epoch else { return false };
+    call_epoch > last_issued || remembered > last_issued
 }
 
 #[cfg(test)]

@@ -3,6 +3,9 @@
 //! A *delivery* records that a lease has reached its worker. A *checkpoint* records the state's checksum at a log index.
 //! *Eviction* removes finished tasks from memory. To *log* a command is to propose it to the Raft log.
 //!
+//! The *tracker* is the leader's unreplicated record of when each worker last contacted it. *Log time* (`log_ms`) is the
+//! state machine's clock, which advances with the log's entries. `now_log_ms` adds the time since the last entry.
+//!
 //! Each job has its own loop, so a job that has much to do, or waits long for its log entry, does not delay the
 //! others. In particular, leases always expire on time.
 
@@ -34,6 +37,16 @@ const MAX_DELIVERIES: usize = 10_000;
 const MAX_EVICTED: u32 = 5_000;
 /// The most proposals of one kind in flight at once.
 const MAX_IN_FLIGHT: usize = 32;
+
+/// Everything in the state machine that can expire, read under one lock.
+struct Expirable {
+    /// Every live lease.
+    leases: Vec<LeaseView>,
+    /// The workers that are neither lost nor stopped, by worker id. Each has its *instance*, the id of its process.
+    instances: BTreeMap<String, Option<String>>,
+    /// The state machine's log time.
+    log_ms: u64,
+}
 
 /// Runs `step` at once, and then once per `period`.
 async fn every<F: Future<Output = ()>>(period: Duration, mut step: impl FnMut() -> F) {
@@ -88,52 +101,56 @@ impl Dispatch {
 
     /// Ends overdue leases, and declares silent workers lost.
     async fn expire(&self) {
-        // While writes are refused, nothing expires, and the workers' grace period starts again.
+        // While the cluster refuses writes, a worker's silence is not the worker's fault. So nothing expires, and the
+        // tracker measures silence from this moment.
         if self.node().no_durable_majority().is_some() {
             // A node that no longer leads has no tracker.
             let _ = self.with_tracker(|tracker, now_ms| tracker.listen_anew(now_ms));
             return;
         }
 
-        let (leases, mut instances, log_ms) = self.leases_and_workers();
-        let workers: Vec<String> = instances.keys().cloned().collect();
+        let Expirable { leases, instances, log_ms } = self.read_expirable();
+        let worker_ids: Vec<String> = instances.keys().cloned().collect();
         let now_log_ms = self.now_log_ms(log_ms);
         let timing = self.timing();
-        let overdue = self
+        let Overdue { leases: overdue_leases, workers: silent_workers } = self
             .with_tracker(|tracker, now_ms| {
                 tracker.set_timing(timing);
-                tracker.overdue(&leases, &workers, now_ms, now_log_ms)
+                tracker.overdue(&leases, &worker_ids, now_ms, now_log_ms)
             })
             .unwrap_or_default();
 
-        let Overdue { leases, workers } = overdue;
-        if !leases.is_empty() {
-            tracing::info!(leases = leases.len(), "leases have expired");
-            self.log(Command::Expire { leases }).await;
+        if !overdue_leases.is_empty() {
+            tracing::info!(leases = overdue_leases.len(), "leases have expired");
+            self.log(Command::Expire { leases: overdue_leases }).await;
         }
+        self.declare_lost(&silent_workers, instances).await;
+    }
 
-        for bundle in workers.chunks(MAX_IN_FLIGHT) {
-            let lost = bundle.iter().map(|worker_id| {
+    fn read_expirable(&self) -> Expirable {
+        let machine = self.node().machine();
+        let gone = [WorkerState::Lost, WorkerState::Stopped];
+        let is_active = |worker: &WorkerView| !gone.contains(&worker.state);
+        let instances = machine
+            .worker_views()
+            .into_iter()
+            .filter(is_active)
+            .map(|worker| (worker.spec.worker_id.clone(), worker.spec.instance.clone()))
+            .collect();
+        Expirable { leases: machine.all_leases(), instances, log_ms: machine.log_ms() }
+    }
+
+    /// Logs that these workers are lost. Each command names the worker's instance, so that it does nothing if a new
+    /// process has registered under the same worker id meanwhile.
+    async fn declare_lost(&self, worker_ids: &[String], mut instances: BTreeMap<String, Option<String>>) {
+        for chunk in worker_ids.chunks(MAX_IN_FLIGHT) {
+            let proposals = chunk.iter().map(|worker_id| {
                 program::passing!(warn, %worker_id, "the worker stopped responding and is declared lost");
                 let instance = instances.remove(worker_id).flatten();
                 self.log(Command::WorkerLost { worker_id: worker_id.clone(), instance })
             });
-            futures_util::future::join_all(lost).await;
+            futures_util::future::join_all(proposals).await;
         }
-    }
-
-    /// Returns every live lease, the `instance` of each worker that is neither lost nor stopped, and the log time.
-    fn leases_and_workers(&self) -> (Vec<LeaseView>, BTreeMap<String, Option<String>>, u64) {
-        let machine = self.node().machine();
-        let gone = [WorkerState::Lost, WorkerState::Stopped];
-        let is_active = |worker: &WorkerView| !gone.contains(&worker.state);
-        let workers = machine
-            .worker_views()
-            .into_iter()
-            .filter(is_active)
-            .map(|w| (w.spec.worker_id.clone(), w.spec.instance.clone()))
-            .collect();
-        (machine.all_leases(), workers, machine.log_ms())
     }
 
     /// Ends the runs whose clients are gone, or that have nothing left to do.
@@ -141,13 +158,16 @@ impl Dispatch {
         loop {
             let log_ms = self.node().machine().log_ms();
             let now_log_ms = self.now_log_ms(log_ms);
+            // A client's silence counts only for as long as this leader has been able to hear the client.
             let listening_ms = self.with_tracker(|tracker, now_ms| tracker.listening_ms(now_ms));
             let end_commands = self.node().machine().overdue_runs(now_log_ms, listening_ms.unwrap_or(0));
             if end_commands.is_empty() {
                 return;
             }
+
             let proposals = end_commands.into_iter().map(|command| self.log(command));
             let all_ended = futures_util::future::join_all(proposals).await.iter().all(Option::is_some);
+            // Wake the workers that still run tasks of these runs, so that they learn of the cancellation.
             self.run_cancelled();
             if !all_ended {
                 return;
@@ -176,7 +196,8 @@ impl Dispatch {
         }
     }
 
-    /// Proposes one of the leader's own commands. After a failure, the next round proposes it again.
+    /// Proposes one of the leader's own commands. Returns `None` if that fails. There is no retry here, because the
+    /// periodic job that made the command runs again.
     pub(super) async fn log(&self, command: Command) -> Option<AppliedCommand> {
         let name = command.name();
         match self.node().propose(command).await {

@@ -1,6 +1,9 @@
 //! Explains a divergence: a node that differs compares its records with a peer's, and saves the result before its
 //! state is replaced.
 //!
+//! A *record* is one item of the state machine: a task, a run, a worker, or the cluster's settings. The nodes exchange
+//! *samples*, which hold the hashes of some records or the content of one. The saved result calls the peer `reference`.
+//!
 //! Both nodes keep applying entries during the comparison. So a record is read on this node, then on the peer, then
 //! on this node again, each time at an index at least as high as before. The record counts as different only if
 //! this node's two readings are equal and the peer's reading differs from them.
@@ -30,6 +33,8 @@ const MAX_RECORDS: usize = 20;
 const TIME_LIMIT: Duration = Duration::from_secs(10);
 /// The least time between two comparisons.
 const PAUSE: Duration = Duration::from_secs(30);
+/// The `min_index` of a sample that is read at once, whatever the node has applied.
+const ANY_INDEX: u64 = 0;
 
 /// Compares this node's records with a peer's, one comparison at a time.
 pub struct Comparisons {
@@ -74,9 +79,8 @@ impl Comparisons {
     /// The id and address of the peer to compare with, the leader if possible.
     async fn choose_peer(&self, http: &PeerHttp) -> Result<(String, String), String> {
         if self.node.fork().is_some() {
-            return fork::reference(&self.node, http)
-                .await
-                .map(|(status, address)| (status.node_id, address));
+            let (status, address) = fork::find_peer(&self.node, http).await?;
+            return Ok((status.node_id, address));
         }
         let peers = self.node.peers().into_iter().filter(|peer| peer.reachable);
         let leader = self.node.view().leader;
@@ -88,10 +92,10 @@ impl Comparisons {
     async fn compare_and_save(&self) -> Result<(), String> {
         let node = &self.node;
         let http = PeerHttp::new(self.access.outbound().map_err(|error| error.to_string())?);
-        let (reference, address) = self.choose_peer(&http).await?;
+        let (peer_id, address) = self.choose_peer(&http).await?;
         let mut found = Divergence {
             node: node.node_id().into(),
-            reference,
+            reference: peer_id,
             compared_at: jiff::Timestamp::now(),
             agreed_at_index: None,
             differed_at_index: None,
@@ -101,7 +105,7 @@ impl Comparisons {
         };
 
         let comparison = Comparison { node, http, address };
-        let outcome = tokio::time::timeout(TIME_LIMIT, comparison.fill(&mut found))
+        let outcome = tokio::time::timeout(TIME_LIMIT, comparison.run(&mut found))
             .await
             .unwrap_or_else(|_| Err(format!("it took more than {} s", TIME_LIMIT.as_secs())));
         found.complete = outcome.is_ok();
@@ -114,16 +118,16 @@ impl Comparisons {
                 reference = found.reference,
                 "this node's state differs from a peer's"
             );
-            let path = self.path.clone();
-            let saved = tokio::task::spawn_blocking(move || {
-                program::durable::replace(&path, &serde_json::to_vec(&found)?)
-            })
-            .await;
-            saved
-                .unwrap_or_else(|error| Err(error.into()))
-                .map_err(|error| format!("can't write {FILE}: {error}"))?;
+            self.save(found).await.map_err(|error| format!("can't write {FILE}: {error}"))?;
         }
         outcome
+    }
+
+    /// Replaces the file with the last difference.
+    async fn save(&self, found: Divergence) -> std::io::Result<()> {
+        let path = self.path.clone();
+        let write = move || program::durable::replace(&path, &serde_json::to_vec(&found)?);
+        tokio::task::spawn_blocking(write).await?
     }
 }
 
@@ -140,7 +144,7 @@ impl Comparison<'_> {
     fn request(&self, scope: &Scope, min_index: u64) -> SampleRequest {
         SampleRequest {
             scope: scope.clone(),
-            min_index: if self.node.fork().is_some() { 0 } else { min_index },
+            min_index: if self.node.fork().is_some() { ANY_INDEX } else { min_index },
         }
     }
 
@@ -155,27 +159,18 @@ impl Comparison<'_> {
     }
 
     /// Runs the comparison, and adds each difference to `found` at once, so that a timeout leaves a partial result.
-    async fn fill(&self, found: &mut Divergence) -> Result<(), String> {
-        let theirs = self.http.get(&self.address, "/api/health/state_checksum").await?;
+    async fn run(&self, found: &mut Divergence) -> Result<(), String> {
+        let peer_checksums = self.http.get(&self.address, "/api/health/state_checksum").await?;
         (found.agreed_at_index, found.differed_at_index) =
-            parting_indexes(&self.node.machine().state_checksum(), &theirs);
+            last_agreement_and_next_difference(&self.node.machine().state_checksum(), &peer_checksums);
 
-        // Compare the tasks by *buckets* first, which are ranges of tasks that share one hash. Only the buckets that
-        // differ are then compared task by task.
-        let (own, other) =
-            tokio::try_join!(self.own_sample(&Scope::Buckets, 0), self.peer_sample(&Scope::Buckets, 0))?;
-        let buckets: Vec<u64> = differing_keys(&own, &other)
-            .into_iter()
-            .filter_map(|key| if let RecordKey::Task(after) = key { Some(after) } else { None })
-            .collect();
+        // Compare all records that are not tasks, but only those tasks whose bucket differs.
+        let buckets = self.differing_buckets().await?;
         let mut scopes = vec![Scope::Others];
         scopes.extend(buckets.chunks(BUCKETS_AT_ONCE).map(|chunk| Scope::Tasks(chunk.to_vec())));
+
         for scope in scopes {
-            let before = self.own_sample(&scope, 0).await?;
-            let other = self.peer_sample(&scope, before.index).await?;
-            let after = self.own_sample(&scope, other.index).await?;
-            // Leave out the records that changed on this node during the comparison.
-            let keys = &differing_keys(&before, &other) - &differing_keys(&before, &after);
+            let keys = self.differing_records(&scope).await?;
             found.count += keys.len() as u64;
             for key in keys.into_iter().take(MAX_RECORDS - found.records.len()) {
                 found.records.extend(self.compare_record(key).await?);
@@ -184,10 +179,39 @@ impl Comparison<'_> {
         Ok(())
     }
 
+    /// The keys of the buckets that differ on the peer. A *bucket* is a range of tasks that share one hash.
+    async fn differing_buckets(&self) -> Result<Vec<u64>, String> {
+        let (own, peer) = tokio::try_join!(
+            self.own_sample(&Scope::Buckets, ANY_INDEX),
+            self.peer_sample(&Scope::Buckets, ANY_INDEX)
+        )?;
+
+        let mut buckets = Vec::new();
+        for key in differing_keys(&own, &peer) {
+            // A sample of buckets uses `RecordKey::Task` for the key of a bucket.
+            if let RecordKey::Task(bucket) = key {
+                buckets.push(bucket);
+            }
+        }
+        Ok(buckets)
+    }
+
+    /// The records in `scope` that differ on the peer, without those that changed on this node while the peer was read.
+    async fn differing_records(&self, scope: &Scope) -> Result<BTreeSet<RecordKey>, String> {
+        let own_before = self.own_sample(scope, ANY_INDEX).await?;
+        let peer = self.peer_sample(scope, own_before.index).await?;
+        let own_after = self.own_sample(scope, peer.index).await?;
+
+        let changed_meanwhile = differing_keys(&own_before, &own_after);
+        let mut keys = differing_keys(&own_before, &peer);
+        keys.retain(|key| !changed_meanwhile.contains(key));
+        Ok(keys)
+    }
+
     /// Reads one record on both nodes, and lists the fields that differ. `None` if neither node has the record.
     async fn compare_record(&self, key: RecordKey) -> Result<Option<RecordDifference>, String> {
         let scope = Scope::Record(key);
-        let own_sample = self.own_sample(&scope, 0).await?;
+        let own_sample = self.own_sample(&scope, ANY_INDEX).await?;
         let (peer_name, peer_record) = self.peer_sample(&scope, own_sample.index).await?.record.unzip();
         let (own_name, own_record) = own_sample.record.unzip();
 
@@ -210,14 +234,33 @@ fn differing_keys(a: &Sample, b: &Sample) -> BTreeSet<RecordKey> {
     a.symmetric_difference(&b).map(|(key, _)| key.clone()).collect()
 }
 
-/// Among the indexes for which both nodes have a checksum: the last index at which they agree, and the next index,
-/// at which they differ.
-fn parting_indexes(own: &StateChecksum, other: &StateChecksum) -> (Option<u64>, Option<u64>) {
-    let [own, other] = [own, other].map(|sums| {
-        let checkpoints = sums.checkpoints.iter().map(|at| (at.index, &at.checksum));
-        BTreeMap::from_iter(checkpoints.chain([(sums.applied_index, &sums.checksum)]))
-    });
-    let shared = || own.keys().copied().filter(|index| other.contains_key(index));
-    let agreed = shared().rfind(|index| own[index] == other[index]);
-    (agreed, shared().find(|index| Some(*index) > agreed))
+/// Returns the last log index at which the nodes' checksums agree, and the first later index at which they differ. Only
+/// the indexes for which both nodes have a checksum are considered.
+fn last_agreement_and_next_difference(
+    own: &StateChecksum,
+    peer: &StateChecksum,
+) -> (Option<u64>, Option<u64>) {
+    let peer_checksums = checksums_by_index(peer);
+    let mut agreed_at = None;
+    let mut differed_at = None;
+    for (index, own_checksum) in checksums_by_index(own) {
+        let Some(&peer_checksum) = peer_checksums.get(&index) else { continue };
+        if own_checksum == peer_checksum {
+            agreed_at = Some(index);
+            differed_at = None;
+        } else if differed_at.is_none() {
+            differed_at = Some(index);
+        }
+    }
+    (agreed_at, differed_at)
+}
+
+/// A node's checksums at its checkpoints and at its applied index.
+fn checksums_by_index(state: &StateChecksum) -> BTreeMap<u64, &str> {
+    let mut checksums = BTreeMap::new();
+    for checkpoint in &state.checkpoints {
+        checksums.insert(checkpoint.index, checkpoint.checksum.as_str());
+    }
+    checksums.insert(state.applied_index, state.checksum.as_str());
+    checksums
 }

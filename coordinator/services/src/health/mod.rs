@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 const STUCK_MS: u64 = 10_000;
 /// A thread that has been in one piece of work for longer than this degrades the node's health.
 const SLOW_MS: u64 = 1_000;
-/// A node whose machine is further behind the commit index does not serve current reads in time.
+/// A node is not ready if its state machine is more than this many entries behind the commit index.
 const MAX_APPLY_LAG_ENTRIES: u64 = 1_000;
 /// The offset of a peer's clock above which the node warns.
 const CLOCK_WARN_MS: u64 = 250;
@@ -207,8 +207,8 @@ fn raft_liveness(vitals: &Vitals) -> Check {
     check
 }
 
-/// Judges a thread by how long its current work has taken. The check's detail is `ok_detail` if the thread is
-/// fine, and otherwise begins with `busy`.
+/// Judges a thread by how long its current work has taken. If the thread is fine, the check's detail is `ok_detail`.
+/// Otherwise the detail is the text `busy`, followed by the time.
 fn check_busy_time(name: &str, busy_ms: u64, ok_detail: String, busy: &str) -> Check {
     match busy_ms {
         ms if ms > STUCK_MS => check(name, HealthStatus::Failing, format!("{busy} for {ms} ms: stuck")),
@@ -311,7 +311,8 @@ fn integrity(vitals: &Vitals) -> Check {
         return check("integrity", HealthStatus::Ok, "no damage was found");
     }
 
-    // A serving node has a role detail if it still votes with a damaged log. That detail says what to do first.
+    // A node whose log is damaged may have to keep serving and voting. Its `role_detail` then tells the operator what to
+    // do, so that advice goes before the findings.
     let serves = matches!(vitals.view.role, Role::Leader | Role::Follower | Role::Candidate | Role::Learner);
     let damaged_log_advice = if serves { vitals.view.role_detail.clone() } else { None };
     let found: Vec<String> = damaged_log_advice.into_iter().chain(vitals.findings.iter().cloned()).collect();

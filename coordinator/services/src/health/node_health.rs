@@ -66,6 +66,7 @@ impl NodeHealth {
         // is intact and the node replaces the snapshot's file.
         part.healthy |= was_healthy_before_check && self.node.snapshots().damaged().is_some();
 
+        // A peer is *disputed* if its log holds other committed entries than this node's.
         let disputed = self.node.self_check().disputed_peers;
         if !disputed.is_empty() {
             part.details.insert("disputed_peers".to_owned(), disputed.into());

@@ -93,6 +93,7 @@ impl PieceCache {
     async fn open(&self, piece: PieceId, is_suspect: bool) -> Result<Option<(File, u64)>, CacheError> {
         self.in_folder(move |folder| {
             if is_suspect {
+                // Reading the content checks its hash, and drops the copy if the hash is wrong.
                 folder.content(piece)?;
             }
             folder.open(piece)

@@ -30,7 +30,7 @@ use std::time::{Duration, Instant, SystemTime};
 const EXPIRY: Duration = Duration::from_secs(24 * 3600);
 /// A piece that was used this recently belongs to a run in progress, whose client renews it every few seconds.
 const IN_USE_FOR: Duration = Duration::from_secs(60);
-/// How far a file's time may fall behind the last use of its piece.
+/// A use of a piece updates its file's modification time only if that time is older than this.
 const FILE_TIME_LAG: Duration = Duration::from_secs(600);
 /// Bounds the index, which takes about 200 bytes of memory for each piece.
 const MAX_FILES: usize = 200_000;

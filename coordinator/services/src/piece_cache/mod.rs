@@ -7,7 +7,8 @@
 //! Invariant: nothing is stored before its hash was checked. A file may still go bad, so whoever unpacks a piece checks
 //! it again. A wrong piece is dropped and fetched again, and says nothing about the log or the database.
 //!
-//! A *slot* is a permit to move one piece or one long list; the slots bound the cache's memory and open files.
+//! A *slot* is a permit to transfer one piece, or one long list of piece ids from a client. The slots bound the cache's
+//! memory and open files.
 //!
 //! Invariant: a request from a peer takes no slot. A request that holds a slot may wait for a peer, so two nodes could
 //! otherwise wait for each other. The peers' own slots bound how much they ask of this node.
