@@ -3,9 +3,16 @@
 //! Attempt counts, back-offs, pauses, acknowledgements and unfinished plans are never stored
 //! on their own; they follow from the records. A daemon therefore knows the same after a crash as before it.
 //!
-//! A *fault* is one kind of failure on one set of nodes ([`fault_key`]). Its *budget* is the number of repair attempts
-//! that it may use. A *take-over* is an operator's order to leave an incident alone. The pause of a single node is
-//! stored as a take-over of the kind [`NODE_PAUSE`].
+//! Terms:
+//!
+//! - A *fault* is one kind of failure on one set of nodes ([`fault_key`]). Each time that a fault occurs, it gets a plan
+//!   with a new id. The fault is *open* from its `Seen` record until it ends ([`OpenIncident`]).
+//! - A fault's *budget* is the number of repair attempts that it may use ([`AttemptHistory`]). The budget is renewed when
+//!   the nodes have stayed healthy for a while, or when an operator asks for a retry.
+//! - A *take-over* is an operator's order to leave an incident alone. A fault that is taken over is *acknowledged*. The
+//!   pause of a single node is stored as a take-over of the kind [`NODE_PAUSE`].
+//! - The *brake* is the stored name for the pause of all nodes.
+//! - A *node's history* is its database of finished tasks. It has nothing to do with [`IncidentHistory`].
 
 use crate::audit::record::{Phase, Record};
 use crate::decide::step::{Action, Gate, Outcome, PastStep, Restart};
@@ -21,7 +28,7 @@ use triage::{Cause, FaultKind};
 
 /// The window in which starts of one node are counted.
 pub const START_WINDOW_MS: u64 = 10 * 60 * 1000;
-/// The maximum number of starts that are remembered per fault.
+/// The maximum length of [`AttemptHistory::starts_ms`].
 const MAX_STARTS: usize = 64;
 /// The maximum number of steps that are remembered per open fault.
 const MAX_TAKEN: usize = 32;
@@ -30,29 +37,29 @@ const MAX_OPEN: usize = 1_000;
 
 pub use api::holds::NODE_PAUSE;
 
-/// What was done about one failure of one set of nodes.
+/// The repair attempts for one fault. They outlast the plan, so a fault that keeps returning uses up its budget.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttemptHistory {
-    /// Failed attempts since the nodes were last healthy for the hold time.
+    /// Failed attempts since the budget was last renewed. The budget limits this number.
     pub failures: u32,
-    /// Failed attempts since the last verified repair: the back-off counts these.
+    /// Failed attempts since the last verified repair. The back-off grows with this number.
     pub unrepaired_failures: u32,
     /// When the last attempt failed.
     pub last_failed_ms: Option<u64>,
-    /// When starts and other steps were attempted, oldest first. `Action::Release` does not count.
+    /// When each step began, oldest first. Despite the name, every action counts except `Action::Release`.
     pub starts_ms: Vec<u64>,
     /// Whether the daemon has given up, because the budget is used up.
     pub gave_up: bool,
     /// Why the last attempt failed, until a repair succeeds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,
-    /// When the node was last restarted while it worked.
+    /// When the daemon last restarted the node although it still worked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub orderly_restart_ms: Option<u64>,
 }
 
 impl AttemptHistory {
-    /// What shows that starting the process does not help.
+    /// Why starting the process does not help. Returns `None` if no attempt shows that.
     pub fn start_error(&self) -> Option<String> {
         self.last_error
             .clone()
@@ -73,7 +80,7 @@ impl AttemptHistory {
 /// A fault that has not ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenIncident {
-    /// The id that the ledger has given its incident.
+    /// The id of the incident that the fault belongs to, which the monitor and the other daemons share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incident: Option<String>,
     pub kind: FaultKind,
@@ -81,24 +88,25 @@ pub struct OpenIncident {
     #[serde(default, skip_serializing_if = "super::record::is_left_out")]
     pub cause: Option<Cause>,
     pub nodes: Vec<String>,
-    /// First sight, Unix milliseconds.
+    /// When the `Seen` record was written, Unix milliseconds.
     pub seen_ms: u64,
     /// When a step's `Intent` record was written, as long as the step's outcome is not known.
     pub intent_ms: Option<u64>,
-    /// The steps that were announced for it, oldest first.
+    /// The steps that have an `Intent` record, oldest first.
     #[serde(default)]
     pub taken: Vec<PastStep>,
     /// Whether one of the nodes was stopped on purpose, and has not been seen since.
     #[serde(default)]
     pub was_stopped: bool,
-    /// The last denial that was recorded for it, so that the same one is not written twice.
-    pub said: Option<String>,
+    /// The [`denial_text`] of the last recorded denial, so that the same denial is not written twice.
+    #[serde(rename = "said")]
+    pub last_denial: Option<String>,
     /// Why and since when the fault needs an operator; `None` if it needs none.
     #[serde(default)]
     pub asks: Option<OperatorRequest>,
     /// Whether an operator has taken the fault over.
     pub acknowledged: bool,
-    /// Why its node was not restarted: the start check failed.
+    /// Why the last step did not restart the node, if a check found that the node would not start again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,
     /// When an operator last asked for another attempt, Unix milliseconds.
@@ -117,7 +125,7 @@ pub struct OperatorRequest {
     pub explanation: Explanation,
 }
 
-/// An [`OperatorRequest`] as any release has written it.
+/// An [`OperatorRequest`] as any release has written it. Releases up to 0.2.0 stored no `explanation`, only its text.
 #[derive(Deserialize)]
 struct StoredRequest {
     since_ms: u64,
@@ -134,19 +142,22 @@ impl From<StoredRequest> for OperatorRequest {
 }
 
 impl OpenIncident {
-    /// Whether its last step was verified, and only the node's history is still incomplete.
+    /// Whether the last step has repaired the node, but the node's history is still incomplete.
     pub fn awaits_history(&self) -> bool {
-        let last = self.taken.last().filter(|last| last.outcome == Some(Outcome::Done));
-        last.is_some_and(|last| !last.step.action.ends_with_its_answer())
+        let Some(last) = self.taken.last() else { return false };
+        // A step that needs verification normally succeeds with `Repaired`, which closes the fault. Such a step gets
+        // `Done` only if it was verified while history was still missing.
+        let needs_verification = !last.step.action.ends_with_its_answer();
+        needs_verification && last.outcome == Some(Outcome::Done)
     }
 
-    /// Names the same fault from round to round.
+    /// The fault's key, which stays the same from round to round.
     pub fn key(&self) -> String {
         fault_key(self.kind, &self.nodes)
     }
 }
 
-/// Names a failure of a set of nodes.
+/// The key of a fault, such as `process_crash/n1,n2`.
 pub fn fault_key(kind: FaultKind, nodes: &[String]) -> String {
     format!("{}/{}", kind.as_str(), nodes.join(","))
 }
@@ -157,24 +168,23 @@ pub fn parse_key(key: &str) -> Option<(FaultKind, Vec<String>)> {
     Some((FaultKind::parse(kind)?, nodes.split(',').filter(|n| !n.is_empty()).map(str::to_owned).collect()))
 }
 
-/// Whether a take-over applies to a failure of these nodes.
-///
-/// A take-over of the same kind applies if it includes all of the nodes. A failure without nodes needs a take-over
-/// without nodes. A crash, a deadlock and a partition of exactly the same nodes also match each other, because daemons on
-/// different hosts may diagnose one silent node differently.
+/// Whether a take-over applies to the fault of this kind on these nodes.
 pub fn covers(take_over: &TakeOver, kind: FaultKind, nodes: &[String]) -> bool {
-    use FaultKind::{Deadlock, NetworkPartition, ProcessCrash};
-    let is_silence = |kind| matches!(kind, ProcessCrash | Deadlock | NetworkPartition);
-    match FaultKind::parse(&take_over.kind) {
-        Some(covered_kind) if covered_kind == kind && !nodes.is_empty() => {
-            nodes.iter().all(|node| take_over.nodes.contains(node))
-        }
-        Some(covered_kind) => {
-            take_over.nodes == nodes
-                && (covered_kind == kind || (is_silence(covered_kind) && is_silence(kind)))
-        }
-        None => false,
+    let Some(taken_over_kind) = FaultKind::parse(&take_over.kind) else { return false };
+
+    if taken_over_kind != kind {
+        // Daemons on different hosts may diagnose one silent node differently, so these kinds match each other.
+        return is_silence(taken_over_kind) && is_silence(kind) && take_over.nodes == nodes;
     }
+    if nodes.is_empty() {
+        return take_over.nodes.is_empty();
+    }
+    nodes.iter().all(|node| take_over.nodes.contains(node))
+}
+
+/// Whether this kind of fault shows as a node that does not answer.
+fn is_silence(kind: FaultKind) -> bool {
+    matches!(kind, FaultKind::ProcessCrash | FaultKind::Deadlock | FaultKind::NetworkPartition)
 }
 
 /// The pauses of single nodes among these take-overs, by node.
@@ -192,7 +202,8 @@ pub struct IncidentHistory {
     /// The version of the last pause or resume.
     #[serde(default)]
     pub pause_version: u64,
-    /// Who began the pause, if it was ordered at this daemon and no other has changed it.
+    /// The operator who began the pause. It is known only if the operator gave the order to this daemon, and is cleared
+    /// when a change of the pause arrives from another daemon.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused_by: Option<String>,
     /// Incidents that operators took over and nodes that they paused, at any daemon.
@@ -218,7 +229,7 @@ pub struct IncidentHistory {
     pub moved_leadership_ms: Option<u64>,
     /// The repair attempts for each fault, by [`fault_key`].
     pub faults: BTreeMap<String, AttemptHistory>,
-    /// Open faults by id.
+    /// The open faults, by the id of their plan.
     pub open: BTreeMap<String, OpenIncident>,
 }
 
@@ -239,17 +250,21 @@ impl IncidentHistory {
         paused_nodes(&self.take_overs)
     }
 
-    fn note_take_over(&mut self, take_over: &TakeOver) {
+    /// Stores the new state of a take-over, unless a newer one is known. If the operator has withdrawn the take-over, its
+    /// faults are no longer acknowledged.
+    fn apply_take_over(&mut self, take_over: &TakeOver) {
         let mut holds = self.holds();
         holds.merge(&Holds { take_overs: vec![take_over.clone()], ..Holds::default() });
         self.take_overs = holds.take_overs;
+
         if take_over.state == TakeOverState::Withdrawn {
-            let covered = self.open.values_mut().filter(|open| covers(take_over, open.kind, &open.nodes));
-            covered.for_each(|open| open.acknowledged = false);
+            for open in self.open.values_mut().filter(|open| covers(take_over, open.kind, &open.nodes)) {
+                open.acknowledged = false;
+            }
         }
     }
 
-    /// The id of the incident that an open fault belongs to.
+    /// The id of the incident that the open fault with this plan id belongs to.
     pub fn incident_of(&self, id: &str) -> Option<&String> {
         self.open.get(id)?.incident.as_ref()
     }
@@ -286,7 +301,9 @@ impl IncidentHistory {
     pub fn apply(&mut self, record: &Record) {
         self.generation = self.generation.max(record.generation);
         self.maintenance = record.maintenance.unwrap_or(self.maintenance);
-        record.take_over.iter().for_each(|take_over| self.note_take_over(take_over));
+        if let Some(take_over) = &record.take_over {
+            self.apply_take_over(take_over);
+        }
 
         match record.phase {
             Phase::State => {
@@ -294,32 +311,14 @@ impl IncidentHistory {
                     *self = (**state).clone();
                 }
             }
-            Phase::Brake => {
-                self.pause_version = record.pause_version.unwrap_or(record.at_ms());
-                // A second order during a pause does not change who began it. A record without an author clears the name.
-                if self.brake.is_none() || record.by.is_none() {
-                    self.paused_by.clone_from(&record.by);
-                }
-                self.brake = (record.on == Some(true)).then(|| record.detail.clone());
-            }
+            Phase::Brake => self.apply_pause(record),
             Phase::Acknowledged => {
                 if let Some(open) = self.open.get_mut(&record.id) {
                     open.acknowledged = true;
                 }
             }
             Phase::Config => {}
-            Phase::Cluster => {
-                if self.cluster_id != record.cluster_id
-                    && let Some(replaced) = &self.cluster_id
-                {
-                    self.predecessors.add(replaced);
-                }
-                if let Some(origin) = &record.restored_from {
-                    self.predecessors.add(origin);
-                }
-                self.cluster_id.clone_from(&record.cluster_id);
-                self.non_members.clone_from(&record.nodes);
-            }
+            Phase::Cluster => self.apply_cluster(record),
             _ => self.apply_fault(record),
         }
 
@@ -329,12 +328,41 @@ impl IncidentHistory {
             open.incident.clone_from(&record.incident);
         }
 
-        // Reset a pause version that is too high. Earlier releases accepted pause versions that no resume could exceed.
+        // Earlier releases accepted a pause version so high that no resume could exceed it. Lower such a version, so that
+        // the pause can be lifted.
         if matches!(record.phase, Phase::Brake | Phase::State)
             && self.pause_version > max_version(record.at_ms())
         {
             self.pause_version = record.at_ms();
         }
+    }
+
+    /// Pauses or resumes repairs for all nodes.
+    fn apply_pause(&mut self, record: &Record) {
+        self.pause_version = record.pause_version.unwrap_or(record.at_ms());
+
+        // A second order during a pause does not change who began the pause. But a record without an operator, such as a
+        // change from another daemon, clears the name.
+        if self.brake.is_none() || record.by.is_none() {
+            self.paused_by.clone_from(&record.by);
+        }
+
+        let is_paused = record.on == Some(true);
+        self.brake = is_paused.then(|| record.detail.clone());
+    }
+
+    /// Notes which cluster the daemon looks after, and which clusters came before it.
+    fn apply_cluster(&mut self, record: &Record) {
+        if self.cluster_id != record.cluster_id
+            && let Some(replaced) = &self.cluster_id
+        {
+            self.predecessors.add(replaced);
+        }
+        if let Some(origin) = &record.restored_from {
+            self.predecessors.add(origin);
+        }
+        self.cluster_id.clone_from(&record.cluster_id);
+        self.non_members.clone_from(&record.nodes);
     }
 
     fn apply_fault(&mut self, record: &Record) {
@@ -361,7 +389,7 @@ impl IncidentHistory {
             intent_ms: None,
             taken: Vec::new(),
             was_stopped: false,
-            said: None,
+            last_denial: None,
             asks: None,
             acknowledged: false,
             refusal: None,
@@ -383,12 +411,16 @@ impl IncidentHistory {
                 open.acknowledged = false;
             }
 
-            open.said = Some(said(record.phase, &record.detail));
-            let since_ms = open.asks.take().map_or(at_ms, |asks| asks.since_ms);
-            if record.phase == Phase::NeedsPerson {
+            open.last_denial = Some(denial_text(record.phase, &record.detail));
+            open.asks = if record.phase == Phase::NeedsPerson {
+                // If an operator was needed already, only the reason changes, and the time stays.
+                let since_ms = open.asks.as_ref().map_or(at_ms, |asks| asks.since_ms);
+                // The conversion from `StoredRequest` supplies the explanation if an earlier release wrote the record.
                 let explanation = record.explanation.clone();
-                open.asks = Some(StoredRequest { since_ms, why: record.detail.clone(), explanation }.into());
-            }
+                Some(StoredRequest { since_ms, why: record.detail.clone(), explanation }.into())
+            } else {
+                None
+            };
             open.was_stopped |= record.gate == Some(Gate::Stopped);
         }
 
@@ -404,19 +436,23 @@ impl IncidentHistory {
             return;
         }
 
+        // Keep the time of the last orderly restart, because the limit on such restarts is separate from the budget.
         if let Some(fault) = self.faults.get_mut(key) {
             *fault =
                 AttemptHistory { orderly_restart_ms: fault.orderly_restart_ms, ..AttemptHistory::default() };
         }
 
+        // Only the record of an operator's retry names a person. A retry also hands the fault back to the daemon.
+        let is_operators_retry = record.by.is_some();
+
         // Forget the steps that were taken, so that they may be tried again.
         for open in self.open.values_mut().filter(|open| open.key() == key) {
             // Keep the containment steps, because they must still be undone.
             open.taken.retain(|past| past.step.action.is_containment());
-            open.said = None;
+            open.last_denial = None;
             open.asks = None;
             open.refusal = None;
-            if record.by.is_some() {
+            if is_operators_retry {
                 open.acknowledged = false;
                 open.retried_ms = Some(at_ms);
             }
@@ -427,9 +463,11 @@ impl IncidentHistory {
         if let Some(open) = self.open.get_mut(&record.id) {
             open.intent_ms = Some(at_ms);
             open.asks = None;
-            open.said = None;
+            open.last_denial = None;
             open.refusal = None;
-            open.taken.extend(record.step.clone().map(|step| PastStep { step, at_ms, outcome: None }));
+            if let Some(step) = &record.step {
+                open.taken.push(PastStep { step: step.clone(), at_ms, outcome: None });
+            }
             let surplus = open.taken.len().saturating_sub(MAX_TAKEN);
             open.taken.drain(..surplus);
         }
@@ -455,12 +493,15 @@ impl IncidentHistory {
             && record.outcome != Some(Outcome::DryRun)
         {
             open.intent_ms = None;
-            open.refusal = (record.gate == Some(Gate::Evidence)).then(|| record.detail.clone());
+            // An outcome has this gate if a check found that the node would not start again.
+            let was_restart_refused = record.gate == Some(Gate::Evidence);
+            open.refusal = was_restart_refused.then(|| record.detail.clone());
             if let Some(last) = open.taken.last_mut() {
                 last.outcome = record.outcome;
             }
         }
 
+        // A verified repair ends the back-off. It leaves `failures` alone, because the fault may soon return.
         let has_worked = record.outcome == Some(Outcome::Repaired)
             || self.open.get(&record.id).is_some_and(OpenIncident::awaits_history);
         if has_worked && let Some(fault) = self.faults.get_mut(&key) {
@@ -489,7 +530,7 @@ impl IncidentHistory {
     }
 }
 
-/// A record's phase and detail as one string, for comparison with [`OpenIncident::said`].
-pub fn said(phase: Phase, detail: &str) -> String {
+/// A denial's phase and detail as one string, for comparison with [`OpenIncident::last_denial`].
+pub fn denial_text(phase: Phase, detail: &str) -> String {
     format!("{phase:?}: {detail}")
 }

@@ -4,8 +4,8 @@
 //! not be written is not taken.
 //!
 //! A crash can leave a torn (partly written) last line. The daemon saves that line to a separate file and truncates the
-//! log. Any other unreadable line is damage. It may have recorded attempts or pauses, so the daemon starts with repairs
-//! paused and says why. The same damage pauses repairs only once.
+//! log. Any other unreadable line is *damage*. The damaged line may have recorded attempts or pauses, so the daemon starts
+//! with repairs paused and says why. The same damage pauses repairs only once.
 //!
 //! The file's size is bounded. A full file is kept under a name with its time. The new file begins with everything
 //! that the daemon remembers, so deleting old files loses no state.
@@ -56,59 +56,67 @@ impl Audit {
     /// Opens the audit in `dir` for appending, repairs a torn end, and reads the existing records.
     pub fn open(dir: &Path, now: Timestamp) -> Result<Audit, RecoveryError> {
         paths::folder(dir).map_err(|e| RecoveryError::file("can't create", dir, e))?;
-        let path = path(dir);
-        let past = read(&path)?;
+        let path = log_path(dir);
+        let stored = read(&path)?;
 
-        if let Some(torn) = &past.torn {
-            save_torn_end(dir, torn, past.good_bytes, now)?;
+        if let Some(torn) = &stored.torn {
+            save_torn_end(dir, torn, stored.bytes_before_torn_end, now)?;
         }
         let file = paths::open(&path, APPEND).map_err(|e| RecoveryError::file("can't open", &path, e))?;
-        if past.torn.is_some() {
-            file.set_len(past.good_bytes).map_err(|e| RecoveryError::file("can't cut", &path, e))?;
+        if stored.torn.is_some() {
+            file.set_len(stored.bytes_before_torn_end)
+                .map_err(|e| RecoveryError::file("can't cut", &path, e))?;
         }
         file.sync_all().map_err(|e| RecoveryError::file("can't sync", &path, e))?;
         sync_dir(dir)?;
 
-        // Damage that an earlier record reports has paused repairs before, and must not do so again.
-        let damage = past.damaged.map(|(line, hash)| (line, Some(format!("{hash:016x}"))));
-        let damage = damage.filter(|(_, hash)| past.records.iter().all(|record| record.damage != *hash));
-        let mut audit = Audit::replay(dir, past, Some(file));
+        let new_damage = stored.unreported_damage();
+        let mut audit = Audit::replay(dir, stored, Some(file));
         audit.history.rewind_to(u64::try_from(now.as_millisecond()).unwrap_or(0));
         audit.reserve_space();
 
-        if let Some((line, damage)) = damage {
-            let why = format!(
-                "audit line {line} can't be read, so attempts and brakes before it are not known; look, then `holdfast repair resume`"
-            );
-            // Pause repairs. If they are paused already, only record the damage.
-            let record = match audit.history.brake {
-                None => holds::pause(&audit.history, now, true, why, None),
-                Some(_) => Record::new(now, DAEMON, Phase::Config, audit.history.generation, why),
-            };
-            audit.write(Record { damage, ..record })?;
+        if let Some(damage) = new_damage {
+            audit.report_damage(damage, now)?;
         }
         Ok(audit)
     }
 
+    /// Writes a record that reports the damage. The record also pauses repairs, unless they are paused already.
+    fn report_damage(&mut self, damage: Damage, now: Timestamp) -> Result<(), RecoveryError> {
+        let line = damage.last_line;
+        let why = format!(
+            "audit line {line} can't be read, so attempts and brakes before it are not known; look, then `holdfast repair resume`"
+        );
+        let is_paused = self.history.brake.is_some();
+        let record = if is_paused {
+            Record::new(now, DAEMON, Phase::Config, self.history.generation, why)
+        } else {
+            holds::pause(&self.history, now, true, why, None)
+        };
+        self.write(Record { damage: Some(damage.hash_text()), ..record })
+    }
+
     /// Reads the audit in `dir` without writing to it. New records stay in memory.
     pub fn open_read_only(dir: &Path) -> Result<Audit, RecoveryError> {
-        Ok(Audit::replay(dir, read(&path(dir))?, None))
+        Ok(Audit::replay(dir, read(&log_path(dir))?, None))
     }
 
     /// Builds the audit's state by applying the file's records in order.
-    fn replay(dir: &Path, past: AuditFile, file: Option<File>) -> Audit {
+    fn replay(dir: &Path, stored: AuditFile, file: Option<File>) -> Audit {
         let mut history = IncidentHistory::default();
-        for record in &past.records {
+        for record in &stored.records {
             history.apply(record);
         }
-        let surplus = past.records.len().saturating_sub(MAX_TAIL);
-        let tail = past.records.into_iter().skip(surplus).collect();
-        Audit { dir: dir.to_owned(), file, bytes: past.good_bytes, max_bytes: MAX_FILE_BYTES, tail, history }
+
+        let bytes = stored.bytes_before_torn_end;
+        let surplus = stored.records.len().saturating_sub(MAX_TAIL);
+        let tail = stored.records.into_iter().skip(surplus).collect();
+        Audit { dir: dir.to_owned(), file, bytes, max_bytes: MAX_FILE_BYTES, tail, history }
     }
 
     /// Appends a record and syncs it.
     pub fn write(&mut self, record: Record) -> Result<(), RecoveryError> {
-        let path = path(&self.dir);
+        let path = log_path(&self.dir);
         if self.is_displaced() {
             program::passing!(warn, path = %path.display(), "the audit log was moved or cut; beginning a new one");
             paths::folder(&self.dir).map_err(|e| RecoveryError::file("can't create", &self.dir, e))?;
@@ -116,9 +124,7 @@ impl Audit {
         }
 
         if let Some(file) = &mut self.file {
-            let mut line = serde_json::to_vec(&record)
-                .map_err(|e| RecoveryError::Setup { what: "audit record", why: e.to_string() })?;
-            line.push(b'\n');
+            let line = line_of(&record)?;
             let before = self.bytes;
             if let Err(e) = file.write_all(&line).and_then(|()| file.sync_data()) {
                 // A partly written line is cut off, or the next record would be appended to it.
@@ -143,8 +149,8 @@ impl Audit {
         Ok(())
     }
 
-    /// Allocates space for the next records, so that the daemon still works once the disk is full. Where that
-    /// fails, a full disk fails the write itself.
+    /// Allocates space for the next records, so that the daemon still works once the disk is full. An error is ignored:
+    /// without the reserve, a later write reports the full disk.
     fn reserve_space(&self) {
         if let Some(file) = &self.file {
             let _ = rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, self.bytes, RESERVE_BYTES);
@@ -154,9 +160,9 @@ impl Audit {
     /// Whether something else, such as logrotate, has moved, deleted or truncated the file. A restart would then forget
     /// pauses and attempts.
     fn is_displaced(&self) -> bool {
-        let Some(Ok(open)) = self.file.as_ref().map(File::metadata) else { return false };
-        match std::fs::metadata(path(&self.dir)) {
-            Ok(named) => named.ino() != open.ino() || open.len() < self.bytes,
+        let Some(Ok(open_file)) = self.file.as_ref().map(File::metadata) else { return false };
+        match std::fs::metadata(log_path(&self.dir)) {
+            Ok(file_at_path) => file_at_path.ino() != open_file.ino() || open_file.len() < self.bytes,
             Err(error) => error.kind() == ErrorKind::NotFound,
         }
     }
@@ -171,57 +177,102 @@ impl Audit {
         self.tail.iter()
     }
 
-    /// Begins a new file whose first record holds everything that the daemon remembers. The old file gets its archive name
-    /// as a hard link before it is replaced, so that `audit.jsonl` is complete whenever a crash happens.
+    /// Begins a new file whose first record holds everything that the daemon remembers.
     fn rotate(&mut self, now: Timestamp) -> Result<(), RecoveryError> {
+        let failed = |doing: &'static str, path: &Path, source: std::io::Error| RecoveryError::File {
+            doing,
+            path: path.to_owned(),
+            source,
+        };
+
+        // Write the new file under a temporary name.
         let mut record = Record::new(now, DAEMON, Phase::State, self.history.generation, "carried over");
         record.state = Some(Box::new(self.history.clone()));
-        let mut line = serde_json::to_vec(&record)
-            .map_err(|e| RecoveryError::Setup { what: "audit record", why: e.to_string() })?;
-        line.push(b'\n');
-
+        let line = line_of(&record)?;
         let fresh = self.dir.join("audit.jsonl.new");
-        let failed = |doing, path: &Path| {
-            let path = path.to_owned();
-            move |e| RecoveryError::File { doing, path, source: e }
-        };
-        let mut file = paths::open(&fresh, REPLACE).map_err(failed("can't create", &fresh))?;
-        file.write_all(&line).and_then(|()| file.sync_all()).map_err(failed("can't write", &fresh))?;
+        let mut file = paths::open(&fresh, REPLACE).map_err(|e| failed("can't create", &fresh, e))?;
+        file.write_all(&line).and_then(|()| file.sync_all()).map_err(|e| failed("can't write", &fresh, e))?;
 
+        // Keep the old file under a name with its time. This is a hard link and no rename, so that a complete
+        // `audit.jsonl` exists whenever a crash happens.
+        let current = log_path(&self.dir);
         let time_in = |name: &str| paths::number_of(name.strip_prefix("audit-")?.strip_suffix(".jsonl")?, 20);
         let old_files = paths::Series { folder: &self.dir, time_in };
         let old = self.dir.join(format!("audit-{:020}.jsonl", old_files.next_time(now.as_microsecond())));
-        match std::fs::hard_link(path(&self.dir), &old) {
+        match std::fs::hard_link(&current, &old) {
             Ok(()) => {}
+            // Go on without the link if its name is taken, or if another program has moved or deleted the old file.
             Err(e) if matches!(e.kind(), ErrorKind::AlreadyExists | ErrorKind::NotFound) => {}
-            Err(e) => return Err(failed("can't keep", &old)(e)),
+            Err(e) => return Err(failed("can't keep", &old, e)),
         }
 
-        let current = path(&self.dir);
-        std::fs::rename(&fresh, &current).map_err(failed("can't replace", &current))?;
+        // Put the new file in its place.
+        std::fs::rename(&fresh, &current).map_err(|e| failed("can't replace", &current, e))?;
         sync_dir(&self.dir)?;
-        self.file = Some(paths::open(&current, APPEND).map_err(failed("can't open", &current))?);
+        self.file = Some(paths::open(&current, APPEND).map_err(|e| failed("can't open", &current, e))?);
         self.bytes = line.len() as u64;
         old_files.keep_newest(MAX_OLD_FILES);
         Ok(())
     }
 }
 
-fn path(dir: &Path) -> PathBuf {
+fn log_path(dir: &Path) -> PathBuf {
     dir.join("audit.jsonl")
+}
+
+/// The record as a line of the file, with its newline.
+fn line_of(record: &Record) -> Result<Vec<u8>, RecoveryError> {
+    let mut line = serde_json::to_vec(record)
+        .map_err(|e| RecoveryError::Setup { what: "audit record", why: e.to_string() })?;
+    line.push(b'\n');
+    Ok(line)
 }
 
 /// What was read from the audit file.
 struct AuditFile {
     records: Vec<Record>,
     /// The length of the file without its torn end.
-    good_bytes: u64,
+    bytes_before_torn_end: u64,
     /// The last line, if it is incomplete or unreadable.
     torn: Option<Vec<u8>>,
-    /// The number of the last unreadable line, and a hash of all unreadable lines.
-    damaged: Option<(usize, u64)>,
+    damage: Option<Damage>,
 }
 
+impl AuditFile {
+    /// The file's damage, unless a record reports the same damage. Such a record shows that an earlier start has dealt
+    /// with the damage, and an operator may have resumed repairs since.
+    fn unreported_damage(&self) -> Option<Damage> {
+        let damage = self.damage?;
+        let hash = damage.hash_text();
+        let is_reported = self.records.iter().any(|record| record.damage.as_ref() == Some(&hash));
+        if is_reported { None } else { Some(damage) }
+    }
+}
+
+/// The unreadable lines of a file, other than its torn end.
+#[derive(Clone, Copy)]
+struct Damage {
+    /// The number of the last unreadable line, counted from 1.
+    last_line: usize,
+    /// A hash of the contents and the positions of all unreadable lines. It tells new damage from known damage.
+    hash: u64,
+}
+
+impl Damage {
+    /// Adds the unreadable `line`, which has this `index` in the file, to the damage that was found before it.
+    fn add_line(earlier: Option<Damage>, index: usize, line: &[u8]) -> Damage {
+        // The seed brings the earlier lines and this line's position into the hash.
+        let seed = earlier.map_or(0, |earlier| earlier.hash) ^ index as u64;
+        Damage { last_line: index + 1, hash: xxhash_rust::xxh3::xxh3_64_with_seed(line, seed) }
+    }
+
+    /// The hash as a record stores it.
+    fn hash_text(&self) -> String {
+        format!("{:016x}", self.hash)
+    }
+}
+
+/// Reads the audit file. A missing file counts as empty.
 fn read(path: &Path) -> Result<AuditFile, RecoveryError> {
     let bytes = match paths::read(path, u64::MAX) {
         Ok(bytes) => bytes,
@@ -229,33 +280,31 @@ fn read(path: &Path) -> Result<AuditFile, RecoveryError> {
         Err(e) => return Err(RecoveryError::file("can't read", path, e)),
     };
 
-    let mut past = AuditFile { records: Vec::new(), good_bytes: 0, torn: None, damaged: None };
-    for (i, line) in bytes.split_inclusive(|b| *b == b'\n').enumerate() {
+    let mut stored = AuditFile { records: Vec::new(), bytes_before_torn_end: 0, torn: None, damage: None };
+    for (index, line) in bytes.split_inclusive(|b| *b == b'\n').enumerate() {
         let has_newline = line.last() == Some(&b'\n');
-        let is_last = past.good_bytes as usize + line.len() == bytes.len();
+        let is_last = stored.bytes_before_torn_end as usize + line.len() == bytes.len();
         match serde_json::from_slice::<Record>(line) {
-            Ok(record) if has_newline => past.records.push(record),
+            Ok(record) if has_newline => stored.records.push(record),
             _ if is_last => {
-                past.torn = Some(line.to_vec());
+                stored.torn = Some(line.to_vec());
                 break;
             }
-            _ => {
-                let seed = past.damaged.map_or(0, |(_, hash)| hash) ^ i as u64;
-                past.damaged = Some((i + 1, xxhash_rust::xxh3::xxh3_64_with_seed(line, seed)));
-            }
+            _ => stored.damage = Some(Damage::add_line(stored.damage, index, line)),
         }
-        past.good_bytes += line.len() as u64;
+        stored.bytes_before_torn_end += line.len() as u64;
     }
-    Ok(past)
+    Ok(stored)
 }
 
+/// The time in a file name of the form `audit.torn-TIME-at-OFFSET`. Returns `None` for any other name.
 fn time_of_torn_end(name: &str) -> Option<i64> {
     let (time, offset) = name.strip_prefix("audit.torn-")?.split_once("-at-")?;
     offset.parse::<u64>().ok()?;
     time.parse().ok()
 }
 
-/// Saves the torn end to a separate file before it is truncated.
+/// Saves the torn end to a separate file before the log is truncated.
 fn save_torn_end(dir: &Path, torn: &[u8], offset: u64, now: Timestamp) -> Result<(), RecoveryError> {
     let torn_ends = paths::Series { folder: dir, time_in: time_of_torn_end };
     let path = dir.join(format!("audit.torn-{}-at-{offset}", torn_ends.next_time(now.as_microsecond())));
@@ -299,7 +348,7 @@ mod tests {
         audit.write(crash(1, Phase::Seen)).unwrap();
         audit.write(crash(2, Phase::Intent)).unwrap();
         drop(audit);
-        let file = path(dir.path());
+        let file = log_path(dir.path());
         let whole = std::fs::read(&file).unwrap();
         for cut in [1, 10, 40] {
             std::fs::write(&file, &whole[..whole.len() - cut]).unwrap();
@@ -335,7 +384,7 @@ mod tests {
         let mut audit = Audit::open(dir.path(), at(1)).unwrap();
         audit.max_bytes = 4_000;
         for ms in 1..60 {
-            let file = path(dir.path()).metadata().unwrap();
+            let file = log_path(dir.path()).metadata().unwrap();
             assert_eq!(file.len(), audit.bytes);
             assert!(file.blocks() * 512 >= file.len() + RESERVE_BYTES, "before record {ms}");
             audit.write(crash(ms, Phase::Seen)).unwrap();
@@ -349,7 +398,7 @@ mod tests {
         audit.write(crash(1, Phase::Seen)).unwrap();
         audit.write(crash(2, Phase::Intent)).unwrap();
         drop(audit);
-        let file = path(dir.path());
+        let file = log_path(dir.path());
         let mut bytes = std::fs::read(&file).unwrap();
         bytes[3] ^= 0xff;
         std::fs::write(&file, bytes).unwrap();
@@ -380,7 +429,7 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let mut audit = Audit::open(dir.path(), at(1)).unwrap();
             audit.write(holds::pause(audit.history(), at(1), true, "swap".into(), None)).unwrap();
-            displace(&path(dir.path())).unwrap();
+            displace(&log_path(dir.path())).unwrap();
             audit.write(crash(2, Phase::Seen)).unwrap();
             assert_eq!(Audit::open_read_only(dir.path()).unwrap().history(), audit.history());
         }
@@ -434,7 +483,7 @@ mod tests {
         drop(audit);
         let audit = Audit::open(dir.path(), at(200)).unwrap();
         assert_eq!(audit.history(), &before);
-        assert!(std::fs::metadata(path(dir.path())).unwrap().len() < 6_000);
+        assert!(std::fs::metadata(log_path(dir.path())).unwrap().len() < 6_000);
         let old = std::fs::read_dir(dir.path()).unwrap().count() - 1;
         assert!((1..=MAX_OLD_FILES).contains(&old), "{old}");
     }

@@ -47,7 +47,7 @@ pub enum Phase {
 pub struct Record {
     /// When, on the daemon's clock.
     pub at: Timestamp,
-    /// The fault's id, the same from first sight to end; `daemon` if it is about none.
+    /// The id of the fault's plan, which stays the same until the fault ends. It is [`DAEMON`] if no fault is concerned.
     pub id: String,
     /// The id of its incident, which the monitor and the other daemons share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -64,7 +64,7 @@ pub struct Record {
     /// The number of the round whose observation the record is based on.
     pub generation: u64,
     pub detail: String,
-    /// The parts of `detail`, if an operator is needed. Releases up to 0.2.0 wrote none.
+    /// The content of `detail` as separate fields, if an operator is needed. Releases up to 0.2.0 wrote none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub explanation: Option<Explanation>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -1,7 +1,8 @@
 //! PURE. What the gates need to know of the cluster around an incident.
 //!
 //! A *fault* is one kind of failure on one set of nodes. A plan's *patient* is the node under repair. An *exclusive*
-//! repair must not run beside another exclusive one, anywhere in the cluster.
+//! repair must not run beside another exclusive one, anywhere in the cluster. A node is *disputed* if its data may differ
+//! from the majority's. A step's [`Certainty`] says how much the daemon must know of the cluster before it takes the step.
 
 use super::disputed_nodes::DisputedNodes;
 use super::plan::Plan;
@@ -29,6 +30,7 @@ impl Tracker {
         self.disputed.update(observation);
         self.moves.update(observation);
 
+        // A state that still applies keeps its earlier start.
         let start_of_state = |applies: bool, earlier_start_ms: Option<u64>| {
             applies.then(|| earlier_start_ms.unwrap_or(observation.at_ms))
         };
@@ -37,9 +39,9 @@ impl Tracker {
 
         for (node, _) in observation.cluster.reporting() {
             if node.persists() {
-                self.fragile.remove(node.name());
+                self.unhealthy_storage.remove(node.name());
             } else {
-                self.fragile.insert(node.name().to_owned());
+                self.unhealthy_storage.insert(node.name().to_owned());
             }
         }
     }
@@ -67,59 +69,54 @@ impl Tracker {
     }
 
     /// Why the plan's step could permanently lose a voter or data. `first_ms` is when the fault was first seen.
-    ///
-    /// Two steps have such a risk: a restart without a quorum (`NoHarmYet`), and a step against a second cluster
-    /// (`HomeLeads`), which could hit the wrong one.
     pub(super) fn hazard(&self, round: &Round<'_>, plan: &Plan, first_ms: u64) -> Option<String> {
-        let cluster = &round.observation.cluster;
         let step = plan.step()?;
-        let node = &step.node;
         match Preconditions::of(step).certainty {
-            Certainty::NoHarmYet if self.fragile.contains(node) => Some(format!(
-                "{node} was not restarted, because its log or disk was not healthy when it last answered, and it would not vote again"
-            )),
-            Certainty::NoHarmYet => {
-                // Only restarts during this fault count. An operator's retry excuses the restarts before it.
-                let open = round.history.open.get(&plan.id);
-                let since_ms =
-                    open.map_or(first_ms, |open| open.retried_ms.unwrap_or(open.seen_ms.min(first_ms)));
-                let other = self.node_harmed_by_restart(round, since_ms)?;
-                Some(format!("{node} was not restarted, because {other} did not recover from its restart"))
-            }
-            Certainty::HomeLeads => {
-                let leaders_cluster_id = cluster.acting_leader().map(|(_, leader)| &leader.status.cluster_id);
-                (leaders_cluster_id != Some(&round.history.cluster_id)).then(|| {
-                    "the cluster that this daemon remembers does not have the majority: nothing is touched".into()
-                })
-            }
+            Certainty::NoHarmYet => self.hazard_of_restart_without_quorum(round, plan, &step.node, first_ms),
+            Certainty::HomeLeads => hazard_of_step_against_second_cluster(round),
             Certainty::Host | Certainty::Contact | Certainty::NoDispute | Certainty::Agreement => None,
         }
     }
 
-    /// Finds a node that a restart after `since_ms` has left worse off. Either the node came back in the role `Failed`,
-    /// whoever restarted it, or this daemon killed the node and it did not come back.
-    fn node_harmed_by_restart<'a>(&self, round: &Round<'a>, since_ms: u64) -> Option<&'a String> {
-        let observation = round.observation;
+    /// Why `node` might not come back from a restart while the cluster has no quorum. Either its own storage was unhealthy,
+    /// or a restart during this fault has gone wrong already, and the same cause may affect this node.
+    fn hazard_of_restart_without_quorum(
+        &self,
+        round: &Round<'_>,
+        plan: &Plan,
+        node: &str,
+        first_ms: u64,
+    ) -> Option<String> {
+        if self.unhealthy_storage.contains(node) {
+            return Some(format!(
+                "{node} was not restarted, because its log or disk was not healthy when it last answered, and it would not vote again"
+            ));
+        }
+
+        let since_ms = restarts_count_since_ms(round, plan, first_ms);
+        let other = node_started_as_failed(round.observation, since_ms)
+            .or_else(|| self.node_killed_and_still_down(round, since_ms))?;
+        Some(format!("{node} was not restarted, because {other} did not recover from its restart"))
+    }
+
+    /// Finds a node that this daemon has killed for a restart since `since_ms`, and that has not come back.
+    fn node_killed_and_still_down<'a>(&self, round: &Round<'a>, since_ms: u64) -> Option<&'a String> {
         let history = round.history;
-
-        let since_seconds = observation.at_ms.saturating_sub(since_ms) as f64 / 1000.0;
-        let failed = observation.reports().find(|(_, report)| {
-            report.status.role == Role::Failed && report.status.uptime_seconds <= since_seconds
-        });
-
-        // A killed node has not come back if a start of it failed, or if it refuses connections after its restart.
-        let is_down = |node: &&String| {
-            let is_refused = |view: &NodeView| matches!(view.report, Err(ScrapeFailure::Refused));
-            let starts =
-                history.attempts_for(&fault_key(FaultKind::ProcessCrash, std::slice::from_ref(node)));
-            let is_restarting = self.under_way.get(*node).is_some_and(Repair::is_exclusive);
-            starts.unrepaired_failures > 0
-                || (!is_restarting && observation.nodes.get(*node).is_some_and(is_refused))
-        };
         let steps = history.open.values().flat_map(|open| &open.taken);
-        let killed =
+        let restarts =
             steps.filter(|past| past.step.action == Action::RestartProcess && past.at_ms >= since_ms);
-        failed.map(|(node, _)| node).or_else(|| killed.map(|past| &past.step.node).find(is_down))
+        restarts.map(|past| &past.step.node).find(|node| self.is_down_after_restart(round, node))
+    }
+
+    /// Whether an attempt to start the node has failed, or the node refuses connections although its restart is over.
+    fn is_down_after_restart(&self, round: &Round<'_>, node: &str) -> bool {
+        let crash_key = fault_key(FaultKind::ProcessCrash, &[node.to_owned()]);
+        let has_start_failed = round.history.attempts_for(&crash_key).unrepaired_failures > 0;
+
+        let is_restarting = self.under_way.get(node).is_some_and(Repair::is_exclusive);
+        let refuses_connections = |view: &NodeView| matches!(view.report, Err(ScrapeFailure::Refused));
+        has_start_failed
+            || (!is_restarting && round.observation.nodes.get(node).is_some_and(refuses_connections))
     }
 
     /// Collects the circumstances of a plan, and lets the policy judge it.
@@ -173,10 +170,10 @@ impl Tracker {
         self.disputed.contains(node)
     }
 
-    /// The healthy voters, except those that are damaged, under an exclusive repair, or in another cluster.
+    /// The healthy voters, except those that are damaged, disputed, under an exclusive repair, or in another cluster.
     ///
-    /// A node whose data is disputed is left out too, unless it is the node under repair (`patient`): a mere
-    /// suspicion must not make that node easier to take out of service.
+    /// The `patient` stays in the list even if it is disputed. The quorum gate needs fewer other voters to take down a
+    /// broken node than a working one. Leaving the patient out would make it count as broken on a mere suspicion.
     fn dependable_voters(&self, round: &Round<'_>, incidents: &[Incident], patient: &str) -> Vec<String> {
         use FaultKind::{Deadlock, LogCorruption, StateDivergence};
         let is_undependable = |node: &String| {
@@ -203,28 +200,61 @@ impl Tracker {
 
     /// Describes the repair that must end before this plan's step may begin.
     ///
-    /// Any repair of the same node blocks the step. A step that must run alone also waits for this daemon's other
-    /// exclusive repairs and, unless it is a restart without a quorum, for any other node that is replacing its data.
+    /// Any repair of the same node blocks the step. An exclusive step also waits for the other exclusive repairs.
     fn busy_with(&self, plan: &Plan, observation: &Observation) -> Option<String> {
-        // Without a quorum no restart can be verified, so a restart counts as over as soon as its node answers.
-        let is_restart_without_quorum = plan.step()?.restart == Some(Restart::WithoutQuorum);
-        let is_over = |repair: &Repair| {
-            is_restart_without_quorum
-                && repair.step.action == Action::RestartProcess
-                && repair.is_back(observation)
-        };
-        let alone = Preconditions::of(plan.step()?).alone;
-        let in_the_way = |(node, repair): &(&String, &Repair)| {
-            *node == plan.patient() || (alone && repair.is_exclusive() && !is_over(repair))
-        };
-        let local_repair = self.under_way.iter().find(in_the_way).map(|(_, repair)| repair.step.to_string());
+        let step = plan.step()?;
+        let is_exclusive = Preconditions::of(step).alone;
 
-        if alone && !is_restart_without_quorum {
-            local_repair.or_else(|| replacing_data(observation, plan.patient()))
-        } else {
-            local_repair
+        for (node, repair) in &self.under_way {
+            if node == plan.patient() || (is_exclusive && blocks_exclusive_step(repair, step, observation)) {
+                return Some(repair.step.to_string());
+            }
         }
+
+        // The reports may show a repair that this daemon did not begin. A restart without a quorum does not wait for that.
+        if is_exclusive && step.restart != Some(Restart::WithoutQuorum) {
+            return replacing_data(observation, plan.patient());
+        }
+        None
     }
+}
+
+/// Why a step against an accidental second cluster could hit the wrong one: the leader does not belong to the cluster that
+/// this daemon remembers.
+fn hazard_of_step_against_second_cluster(round: &Round<'_>) -> Option<String> {
+    let leader = round.observation.cluster.acting_leader();
+    let leaders_cluster_id = leader.map(|(_, leader)| &leader.status.cluster_id);
+    if leaders_cluster_id == Some(&round.history.cluster_id) {
+        return None;
+    }
+    Some("the cluster that this daemon remembers does not have the majority: nothing is touched".into())
+}
+
+/// The time from which a restart that went wrong forbids further restarts. That is the beginning of the plan's fault. If
+/// an operator has asked for a retry, it is the time of that order, which excuses the restarts before it.
+fn restarts_count_since_ms(round: &Round<'_>, plan: &Plan, first_ms: u64) -> u64 {
+    let Some(open) = round.history.open.get(&plan.id) else { return first_ms };
+    let fault_began_ms = open.seen_ms.min(first_ms);
+    open.retried_ms.unwrap_or(fault_began_ms)
+}
+
+/// Finds a node that has started since `since_ms` and is in the role `Failed`, no matter who restarted it.
+fn node_started_as_failed(observation: &Observation, since_ms: u64) -> Option<&String> {
+    let elapsed_seconds = observation.at_ms.saturating_sub(since_ms) as f64 / 1000.0;
+    let (node, _) = observation.reports().find(|(_, report)| {
+        report.status.role == Role::Failed && report.status.uptime_seconds <= elapsed_seconds
+    })?;
+    Some(node)
+}
+
+/// Whether this daemon's `repair` of another node keeps the exclusive `step` from beginning.
+fn blocks_exclusive_step(repair: &Repair, step: &Step, observation: &Observation) -> bool {
+    // Without a quorum, no restart can be verified, so the next restart would wait in vain. For that next restart, an
+    // earlier one counts as over as soon as its node answers.
+    let counts_as_over = step.restart == Some(Restart::WithoutQuorum)
+        && repair.step.action == Action::RestartProcess
+        && repair.is_back(observation);
+    repair.is_exclusive() && !counts_as_over
 }
 
 /// Another node that is replacing its data, on the order of an operator or of a daemon that held the lease before.
@@ -259,23 +289,31 @@ fn ambiguity(
         return Some("no majority that answers".to_owned());
     }
 
-    // A split brain, a partition or a clock offset blocks only a step that replaces data. A difference in data that
-    // names no culprit blocks a restart too.
+    // A split brain, a partition or a clock offset blocks only a step that replaces data. A difference in data blocks a
+    // restart too, if its incident names no node: it is then unknown which nodes are wrong.
     let blocks_step = |incident: &&Incident| match incident.kind {
         FaultKind::SplitBrain | FaultKind::NetworkPartition | FaultKind::ClockOffset => replaces_data,
         FaultKind::StateDivergence | FaultKind::LogCorruption => incident.nodes.is_empty(),
         _ => false,
     };
-    let without_culprit = |kind| format!("{kind} and no majority that agrees");
-    match incidents.iter().filter(|incident| incident.key() != plan.incident.key()).find(blocks_step) {
-        Some(other) if other.nodes.is_empty() => Some(without_culprit(other.kind)),
-        Some(other) => Some(format!("{} on {}", other.cause.title(), other.nodes.join(", "))),
-        // Check the raw findings too: a real clock offset gets no incident of its own if a slow link seems to explain it.
-        None if replaces_data
-            && observation.findings.iter().any(|finding| finding.kind == FaultKind::ClockOffset) =>
-        {
-            Some(FaultKind::ClockOffset.to_string())
+    let mut others = incidents.iter().filter(|incident| incident.key() != plan.incident.key());
+    if let Some(other) = others.find(blocks_step) {
+        if other.nodes.is_empty() {
+            return Some(describe_without_nodes(other.kind));
         }
-        None => disputed.undecided().map(without_culprit),
+        return Some(format!("{} on {}", other.cause.title(), other.nodes.join(", ")));
     }
+
+    // Check the raw findings too: a real clock offset gets no incident of its own if a slow link seems to explain it.
+    if replaces_data && observation.findings.iter().any(|finding| finding.kind == FaultKind::ClockOffset) {
+        return Some(FaultKind::ClockOffset.to_string());
+    }
+
+    // An earlier observation may have shown a difference in data that this one does not show.
+    disputed.unattributed_difference().map(describe_without_nodes)
+}
+
+/// Describes a fault of which it is unknown which nodes are wrong.
+fn describe_without_nodes(kind: FaultKind) -> String {
+    format!("{kind} and no majority that agrees")
 }

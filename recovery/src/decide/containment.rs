@@ -14,7 +14,7 @@ use api::service::{Containment, MAX_CONTAINMENT_MS, MAX_TIMER_FACTOR};
 use triage::Cause;
 use triage::evidence::cluster_view::Hearing;
 
-/// A follower that is fewer entries behind gains nothing from a snapshot.
+/// A follower gains from a snapshot only if it is at least this many entries behind.
 const SNAPSHOT_LAG_ENTRIES: u64 = 1_000;
 /// A stretched election timeout leaves time for this many votes in a row. It is also the smallest timer factor.
 const TIMER_MARGIN: u32 = 4;
@@ -90,7 +90,7 @@ pub(super) fn partition(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     Remedy::contain(steps)
 }
 
-/// The step that replaces an unreachable voter with a spare, once.
+/// The step that replaces an unreachable voter of the incident with a spare, unless that step was taken already.
 pub(super) fn replacement(incident: &Incident, input: &PlanInput<'_>) -> Option<Step> {
     incident.nodes.iter().find_map(|node| replacement_of(node, input))
 }

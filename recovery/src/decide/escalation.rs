@@ -1,4 +1,6 @@
 //! PURE. Decides whether a plan that a gate has denied needs an operator, and what to tell that operator.
+//!
+//! In this file, `first_ms` is when the plan's fault was first seen, and `age_ms` is how long ago that was.
 
 use super::plan::Plan;
 use super::step::{Action, Gate, Lease};
@@ -11,24 +13,53 @@ use triage::Cause;
 const LEADERLESS_MS: u64 = 30_000;
 /// How long an incident may stay contained before an operator is alerted. The cluster has less redundancy meanwhile.
 const CONTAINED_MS: u64 = 60_000;
-/// An incident is not contained if clients have not been served for this long.
+/// An outage that lasts this long needs an operator, even if its cause is contained or an election is possible.
 const OUTAGE_MS: u64 = 10_000;
 
 /// How long a plan may wait for another daemon's lease before an operator is alerted. That daemon may be stuck.
 const LEASE_TAKEN_MS: u64 = 600_000;
 
+/// A gate's denial of a plan, and what it means for an operator.
+pub(super) struct Denial {
+    pub(super) gate: Gate,
+    /// The reason, with advice.
+    pub(super) why: Explanation,
+    pub(super) needs_operator: bool,
+    /// Whether the node must be left running, because it might not start again.
+    pub(super) must_not_restart: bool,
+}
+
 impl Tracker {
+    /// Works out what it means for an operator that `gate` denies the plan. `why` is the gate's own reason.
+    pub(super) fn assess_denial(
+        &self,
+        round: &Round<'_>,
+        plan: &Plan,
+        gate: Gate,
+        why: Explanation,
+        first_ms: u64,
+    ) -> Denial {
+        let mut denial = match self.warning_against_restart(round, plan, gate, first_ms) {
+            Some(warning) => Denial { gate, why: warning, needs_operator: true, must_not_restart: true },
+            None => self.ordinary_denial(round, plan, gate, why, round.now_ms().saturating_sub(first_ms)),
+        };
+        denial.why.watchdog = watchdog(round, plan, gate, first_ms);
+        denial
+    }
+
     /// Why the node of a denied plan must not be killed, and what to do instead.
-    pub(super) fn must_not_restart(
+    fn warning_against_restart(
         &self,
         round: &Round<'_>,
         plan: &Plan,
         gate: Gate,
         first_ms: u64,
     ) -> Option<Explanation> {
-        let why = match (gate, plan.step()) {
-            // No step is left. The audit says whether the checks before an earlier restart refused it.
+        let reason = match (gate, plan.step()) {
+            // The plan has no step left. Its last step may have been a restart that was refused, because the node would
+            // not start again. If so, the audit has the reason.
             (Gate::Policy, None) => round.history.open.get(&plan.id)?.refusal.clone()?,
+            // The next step is a restart. The gate may have denied it because it could lose a voter or data.
             (Gate::Evidence, Some(step)) if step.action == Action::RestartProcess => {
                 self.hazard(round, plan, first_ms)?
             }
@@ -41,20 +72,21 @@ impl Tracker {
         } else {
             "Fix that before you restart it"
         };
-        Some(Explanation::new(why).advise(advice))
+        Some(Explanation::new(reason).advise(advice))
     }
 
-    /// Returns the reason for a denial with advice added, and whether the denial needs an operator.
+    /// Decides whether a denial needs an operator, and adds advice to the gate's reason.
     ///
-    /// By default, a denial needs an operator unless it ends by itself. The arms are the exceptions, and the first match decides.
-    pub(super) fn escalation(
+    /// As a rule, a denial needs an operator unless it ends by itself. That rule is the last arm of the `match` below. The
+    /// arms before it are the exceptions.
+    fn ordinary_denial(
         &self,
         round: &Round<'_>,
         plan: &Plan,
         gate: Gate,
         mut why: Explanation,
         age_ms: u64,
-    ) -> (Explanation, bool) {
+    ) -> Denial {
         let has_lasted = |since: Option<u64>, ms| {
             since.is_some_and(|since| round.observation.at_ms.saturating_sub(since) >= ms)
         };
@@ -62,7 +94,10 @@ impl Tracker {
         let last_error = round.history.attempts_for(&incident.key()).last_error;
 
         let needs_operator = match gate {
+            // The cause is gone, and only its containment is left to undo.
             _ if incident.proof == Proof::Over => false,
+            // Repairs wait for the end of maintenance, but only a working leader can end it. These two arms continue the
+            // gate's reason, "the cluster is in maintenance mode".
             Gate::Maintenance
                 if has_lasted(self.leaderless_since_ms.or(self.outage_since_ms), LEADERLESS_MS) =>
             {
@@ -83,6 +118,7 @@ impl Tracker {
                 why.last_error = last_error;
                 gate == Gate::Budget || incident.cause == Cause::CrashLoop
             }
+            // The node still hangs after a failed attempt, and the policy has no further step for it.
             Gate::Policy if last_error.is_some() && incident.cause == Cause::Hung => {
                 why.last_error = last_error;
                 true
@@ -102,13 +138,13 @@ impl Tracker {
             }
             _ => !ends_by_itself(gate, round.lease),
         };
-        (why, needs_operator)
+        Denial { gate, why, needs_operator, must_not_restart: false }
     }
 }
 
 /// Says when systemd's watchdog will kill a hung node that the daemon leaves running. A hung process can't ask systemd
 /// for more time.
-pub(super) fn watchdog(round: &Round<'_>, plan: &Plan, gate: Gate, first_ms: u64) -> Option<Watchdog> {
+fn watchdog(round: &Round<'_>, plan: &Plan, gate: Gate, first_ms: u64) -> Option<Watchdog> {
     if plan.incident.cause != Cause::Hung || matches!(gate, Gate::Confirmation | Gate::Busy) {
         return None;
     }

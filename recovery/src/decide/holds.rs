@@ -1,6 +1,10 @@
 //! PURE. Turns holds into audit records. A *hold* is an operator's order that stops repairs: a pause, or the take-over of
 //! one incident. An operator gives the order to one daemon, and the nodes relay it to the other daemons.
 //!
+//! Every change of a hold has a version, and the highest version wins. A take-over is `Held` while the operator works on
+//! the incident. It is `Withdrawn` once the operator *hands the incident back* to the daemons, and `Over` once the
+//! incident has ended.
+//!
 //! Invariant: a take-over ends with its incident, whichever daemons are running by then.
 
 use super::records::{cause_record, fresh_budget};
@@ -31,54 +35,88 @@ pub(super) fn daemon_record(
     Record::new(at, DAEMON, phase, history.generation, detail)
 }
 
-/// The records that bring the daemon up to date with what the nodes relay.
+/// The records that bring the daemon up to date with the holds that the nodes relay.
 pub fn adopt(history: &IncidentHistory, relayed: &Holds, at: Timestamp) -> Vec<Record> {
     let own = history.holds();
+    let now_ms = u64::try_from(at.as_millisecond()).unwrap_or(0);
     let mut newest = own.clone();
-    let now_ms = daemon_record(history, at, Phase::Config, "").at_ms();
+    // `liftable` discards versions that are so high that no later order could outrank them.
     newest.merge(&relayed.clone().liftable(now_ms));
 
-    let pause = (newest.pause != own.pause).then(|| {
+    let mut records = Vec::new();
+    if newest.pause != own.pause {
         let detail = newest.pause.why.clone().unwrap_or_else(|| "resumed at another daemon".into());
         let on = Some(newest.pause.why.is_some());
         let pause_version = Some(newest.pause.version);
-        Record { on, pause_version, ..daemon_record(history, at, Phase::Brake, detail) }
-    });
-    let changed = newest.take_overs.into_iter().filter(|take_over| !own.take_overs.contains(take_over));
-    pause.into_iter().chain(changed.map(|take_over| take_over_record(history, at, take_over))).collect()
+        records.push(Record { on, pause_version, ..daemon_record(history, at, Phase::Brake, detail) });
+    }
+    for take_over in newest.take_overs {
+        if !own.take_overs.contains(&take_over) {
+            records.push(take_over_record(history, at, take_over));
+        }
+    }
+    records
 }
 
 /// The record of a take-over's new state. Node pauses and requests for a retry are stored as take-overs too.
 pub(super) fn take_over_record(history: &IncidentHistory, at: Timestamp, take_over: TakeOver) -> Record {
-    let TakeOver { kind, nodes, by, state, .. } = &take_over;
-    let nodes = nodes.join(", ");
-    let is_retry = requested_kind(&take_over).is_some();
-    let is_node_pause = kind == NODE_PAUSE;
-    let detail = match state {
-        TakeOverState::Withdrawn if is_retry => {
-            format!("{by} asks the daemon of {nodes} for another attempt")
-        }
-        _ if is_retry && by.is_empty() => format!("the daemon of {nodes} is trying again"),
-        _ if is_retry => format!("the daemon of {nodes} does not try again: {by}"),
-        TakeOverState::Held if is_node_pause => format!("automatic repair of {nodes} is paused by {by}"),
-        TakeOverState::Withdrawn if is_node_pause => format!("{by} has resumed automatic repair of {nodes}"),
-        TakeOverState::Over if is_node_pause => format!("the pause of {nodes} has expired"),
-        TakeOverState::Held => format!("{by} has taken over: {kind} {nodes}"),
-        TakeOverState::Withdrawn => format!("{by} has handed back: {kind} {nodes}"),
-        TakeOverState::Over => format!("the take-over has ended with its incident: {kind} {nodes}"),
+    let detail = if requested_kind(&take_over).is_some() {
+        describe_retry_request(&take_over)
+    } else if take_over.kind == NODE_PAUSE {
+        describe_node_pause(&take_over)
+    } else {
+        describe_take_over(&take_over)
     };
     Record { take_over: Some(take_over), ..daemon_record(history, at, Phase::Config, detail) }
 }
 
-/// The current entry in `holds` for the same kind and nodes as `written`.
-pub(super) fn present_version<'a>(holds: &'a Holds, written: &TakeOver) -> Option<&'a TakeOver> {
-    holds.take_overs.iter().find(|entry| entry.kind == written.kind && entry.nodes == written.nodes)
+/// Describes a request for a retry, which gives the fields of a take-over other meanings (see [`super::retries`]).
+///
+/// An open request has the state `Withdrawn`, and `by` names the operator. In an answered request, `by` is the reason why
+/// the daemon does not try again, or is empty if the daemon does.
+fn describe_retry_request(request: &TakeOver) -> String {
+    let by = &request.by;
+    let nodes = request.nodes.join(", ");
+    if request.state == TakeOverState::Withdrawn {
+        format!("{by} asks the daemon of {nodes} for another attempt")
+    } else if by.is_empty() {
+        format!("the daemon of {nodes} is trying again")
+    } else {
+        format!("the daemon of {nodes} does not try again: {by}")
+    }
 }
 
-/// The order of another operator that has undone a take-over or a hand-back.
+fn describe_node_pause(pause: &TakeOver) -> String {
+    let by = &pause.by;
+    let nodes = pause.nodes.join(", ");
+    match pause.state {
+        TakeOverState::Held => format!("automatic repair of {nodes} is paused by {by}"),
+        TakeOverState::Withdrawn => format!("{by} has resumed automatic repair of {nodes}"),
+        TakeOverState::Over => format!("the pause of {nodes} has expired"),
+    }
+}
+
+fn describe_take_over(take_over: &TakeOver) -> String {
+    let TakeOver { kind, by, .. } = take_over;
+    let nodes = take_over.nodes.join(", ");
+    match take_over.state {
+        TakeOverState::Held => format!("{by} has taken over: {kind} {nodes}"),
+        TakeOverState::Withdrawn => format!("{by} has handed back: {kind} {nodes}"),
+        TakeOverState::Over => format!("the take-over has ended with its incident: {kind} {nodes}"),
+    }
+}
+
+/// The entry in `holds` that has the same kind and nodes as `take_over`, whatever its version.
+pub(super) fn present_version<'a>(holds: &'a Holds, take_over: &TakeOver) -> Option<&'a TakeOver> {
+    holds.take_overs.iter().find(|entry| entry.kind == take_over.kind && entry.nodes == take_over.nodes)
+}
+
+/// Given a take-over or a hand-back that this daemon has `written`, returns the entry in `holds` that contradicts it.
+/// Such an entry comes from another operator's order.
 pub fn overruled_by<'a>(holds: &'a Holds, written: &TakeOver) -> Option<&'a TakeOver> {
     let present = present_version(holds, written)?;
     let agrees = match present.state {
+        // The end of the incident contradicts no order.
         TakeOverState::Over => true,
         TakeOverState::Withdrawn => written.state == TakeOverState::Withdrawn,
         TakeOverState::Held => written.state == TakeOverState::Held && written.by == present.by,
@@ -97,14 +135,14 @@ pub(super) fn why_paused(history: &IncidentHistory, plan: &Plan) -> Option<Strin
     })
 }
 
-/// A pause or resume that outranks every earlier one.
+/// The record that pauses (`on`) or resumes the repairs of all nodes. Its version outranks every earlier one.
 pub fn pause(history: &IncidentHistory, at: Timestamp, on: bool, why: String, by: Option<String>) -> Record {
     let record = daemon_record(history, at, Phase::Brake, why);
     let pause_version = Some(history.pause_version.saturating_add(1).max(record.at_ms()));
     Record { on: Some(on), pause_version, by, ..record }
 }
 
-/// The next version of the take-over of an incident.
+/// The next version of the take-over of the fault that `record` is about. Returns `None` if it is about no fault.
 fn next_for_incident(history: &IncidentHistory, record: &Record, state: TakeOverState) -> Option<TakeOver> {
     Some(next_version(history, record, state, record.kind?.as_str(), record.nodes.clone()))
 }
@@ -143,8 +181,11 @@ pub fn take_over(
         id: id.to_owned(),
         ..daemon_record(history, at, Phase::Acknowledged, TAKEN_OVER)
     };
-    let opening =
-        (!history.open.contains_key(id)).then(|| Record { phase: Phase::Seen, cause, ..record.clone() });
+
+    let mut records = Vec::new();
+    if !history.open.contains_key(id) {
+        records.push(Record { phase: Phase::Seen, cause, ..record.clone() });
+    }
 
     // Taking over a replaced cluster accepts the new one. An operator must do that at each daemon, so the order
     // is not passed on to the others.
@@ -153,32 +194,40 @@ pub fn take_over(
     } else {
         next_for_incident(history, &record, TakeOverState::Held)
     };
-    opening.into_iter().chain([Record { take_over, ..record }]).collect()
+    records.push(Record { take_over, ..record });
+    records
 }
 
-/// The records of an operator who asks for another attempt, and so hands the incident back. None if it is not open.
+/// The records for an operator who asks for another attempt at the plan `id`. They hand the incident back, and reset its
+/// count of attempts. Returns `None` if the plan is not open.
 pub fn retry(history: &IncidentHistory, at: Timestamp, id: &str, by: &str) -> Option<Vec<Record>> {
     let open = history.open.get(id)?;
     let detail = "an operator asked for another attempt: the count starts again";
-    let fresh = fresh_budget(at, DAEMON, history.generation, open.kind, open.nodes.clone(), detail);
-    let fresh = Record { by: Some(by.to_owned()), ..fresh };
+    let mut reset = fresh_budget(at, DAEMON, history.generation, open.kind, open.nodes.clone(), detail);
+    reset.by = Some(by.to_owned());
 
-    let withdrawn = next_for_incident(history, &fresh, TakeOverState::Withdrawn)?;
-    let held = history.active_take_overs().filter(|held| covers(held, open.kind, &open.nodes));
-    let handed_back =
-        held.map(|held| TakeOver { kind: held.kind.clone(), nodes: held.nodes.clone(), ..withdrawn.clone() });
-    Some(handed_back.map(|take_over| take_over_record(history, at, take_over)).chain([fresh]).collect())
+    // A take-over that covers this fault may name another kind, or more nodes. Its hand-back must name the same ones
+    // to replace it. So the template supplies only the version, the state and the operator.
+    let template = next_for_incident(history, &reset, TakeOverState::Withdrawn)?;
+    let mut records = Vec::new();
+    for held in history.active_take_overs().filter(|held| covers(held, open.kind, &open.nodes)) {
+        let hand_back = TakeOver { kind: held.kind.clone(), nodes: held.nodes.clone(), ..template.clone() };
+        records.push(take_over_record(history, at, hand_back));
+    }
+    records.push(reset);
+    Some(records)
 }
 
 /// The take-over, at any daemon, that this incident falls under.
 pub(super) fn taken_over<'a>(history: &'a IncidentHistory, incident: &Incident) -> Option<&'a TakeOver> {
+    // A replaced cluster must be accepted at each daemon, so a relayed take-over does not count for it.
     if incident.cause == Cause::ClusterReplaced {
         return None;
     }
     history.active_take_overs().find(|held| covers(held, incident.kind, &incident.nodes))
 }
 
-/// The record that marks an incident of this daemon as taken over at another one.
+/// The record that marks the plan as taken over, if an operator gave that order to another daemon.
 pub(super) fn follow_take_over(round: &Round<'_>, plan: &Plan) -> Option<Record> {
     let is_marked = round.history.open.get(&plan.id).is_some_and(|open| open.acknowledged);
     if is_marked {
@@ -194,36 +243,56 @@ const WAS_SEEN: u64 = 0;
 
 impl Tracker {
     /// Ends the take-overs whose incident is over.
+    ///
+    /// If this daemon has seen the incident, the take-over ends as soon as the incident does. If it has not, the incident
+    /// may be one that only another daemon has found so far. The daemon then waits for `UNSEEN_GRACE_MS`.
     pub(super) fn end_take_overs(&mut self, round: &Round<'_>, decision: &mut Decision) {
-        let observation = round.observation;
         let history = round.history;
-        let before = std::mem::take(&mut self.unseen_since_ms);
+        let now_ms = round.observation.at_ms;
+        // The loop fills the map anew. A take-over that gets no entry begins its wait again in the next round.
+        let earlier_waits = std::mem::take(&mut self.unseen_since_ms);
 
         for held in history.active_take_overs() {
-            let mut tracked = self.faults.keys().filter_map(|key| parse_key(key));
-            let is_back = |node: &String| {
-                observation.report_of(node).is_some()
-                    || !observation.nodes.contains_key(node)
-                    || history.non_members.contains(node)
-            };
-            if tracked.any(|(kind, nodes)| covers(held, kind, &nodes)) {
+            if self.tracks_fault_covered_by(held) {
                 self.unseen_since_ms.insert(held.clone(), WAS_SEEN);
                 continue;
             }
 
             let was_open = history.open.values().any(|open| covers(held, open.kind, &open.nodes));
-            let since_ms =
-                if was_open { WAS_SEEN } else { before.get(held).copied().unwrap_or(observation.at_ms) };
-            // While a node is still down, or no node reports, keep the take-over and restart the wait. Otherwise end the
-            // take-over: at once if this daemon saw the incident, and after `UNSEEN_GRACE_MS` if it did not.
-            if !held.nodes.iter().all(is_back) || observation.reports().next().is_none() {
-                self.unseen_since_ms.extend((since_ms == WAS_SEEN).then(|| (held.clone(), WAS_SEEN)));
-            } else if since_ms == WAS_SEEN || observation.at_ms.saturating_sub(since_ms) >= UNSEEN_GRACE_MS {
+            let unseen_since_ms =
+                if was_open { WAS_SEEN } else { earlier_waits.get(held).copied().unwrap_or(now_ms) };
+            let was_seen = unseen_since_ms == WAS_SEEN;
+
+            if !are_nodes_back(round, held) {
+                // The incident may still last. Drop the wait, but remember whether the incident was seen.
+                if was_seen {
+                    self.unseen_since_ms.insert(held.clone(), WAS_SEEN);
+                }
+                continue;
+            }
+
+            if was_seen || now_ms.saturating_sub(unseen_since_ms) >= UNSEEN_GRACE_MS {
                 let over = TakeOver { version: held.version + 1, state: TakeOverState::Over, ..held.clone() };
                 decision.records.push(take_over_record(history, round.at, over));
             } else {
-                self.unseen_since_ms.insert(held.clone(), since_ms);
+                self.unseen_since_ms.insert(held.clone(), unseen_since_ms);
             }
         }
     }
+
+    fn tracks_fault_covered_by(&self, take_over: &TakeOver) -> bool {
+        let mut faults = self.faults.keys().filter_map(|key| parse_key(key));
+        faults.any(|(kind, nodes)| covers(take_over, kind, &nodes))
+    }
+}
+
+/// Whether the cluster answers, and each node of the take-over either reports or no longer belongs to the cluster.
+fn are_nodes_back(round: &Round<'_>, take_over: &TakeOver) -> bool {
+    let observation = round.observation;
+    let reports_or_has_left = |node: &String| {
+        observation.report_of(node).is_some()
+            || !observation.nodes.contains_key(node)
+            || round.history.non_members.contains(node)
+    };
+    take_over.nodes.iter().all(reports_or_has_left) && observation.reports().next().is_some()
 }

@@ -63,7 +63,8 @@ fn last_move_at_ms(round: &Round<'_>) -> Option<u64> {
     let view = &round.observation.cluster;
     let now_ms = round.observation.at_ms;
 
-    // This daemon's history holds the time of its move. A check-in holds the age of a move, and has an age of its own.
+    // This daemon knows the time of its own move. Another daemon's check-in says how old its move was then, so the age of
+    // the check-in itself must be added.
     let own_move_at_ms = round.history.moved_leadership_ms;
     let other_moves_at_ms = view.daemons().into_iter().filter_map(|(daemon, check_in_age_ms)| {
         let move_age_ms = view.state_of(daemon)?.moved_leadership_ms?;

@@ -3,11 +3,16 @@
 //! The [`Tracker`] keeps what spans rounds and dies with the process: how often a fault was seen
 //! in a row, and which repairs wait to be verified. What must survive a restart is in the [`IncidentHistory`].
 //!
-//! A *fault* is one kind of failure on one set of nodes. It is *confirmed* once enough rounds in a row have shown it. Its
-//! *budget* is the number of repair attempts that it may use.
+//! Terms:
 //!
-//! Invariant: the tracker begins and ends plans, never incidents. That is the job of the *ledger*, which runs after
-//! the tracker and groups the plans into incidents.
+//! - A *fault* is one kind of failure on one set of nodes. An [`Incident`] value describes a fault as one observation
+//!   shows it. Its [`Proof`] is what the node's host shows, such as that the process is dead.
+//! - A fault is *confirmed* once enough rounds in a row have shown it. Only then does the tracker record it in the audit.
+//! - A fault's *budget* is the number of repair attempts that it may use.
+//! - The *lease* is the cluster-wide lock that lets one daemon repair at a time.
+//! - The *ledger* runs after the tracker, and groups the plans into the incidents that operators see.
+//!
+//! Invariant: the tracker begins and ends plans. Only the ledger begins and ends the incidents that operators see.
 //!
 //! Invariant: a node has at most one repair under way, and the symptoms of that repair do not become new faults. The
 //! whole cluster has at most one repair that replaces data or restarts a node.
@@ -34,12 +39,15 @@ pub mod step;
 pub mod timing;
 pub mod verify;
 
-use crate::audit::incident_history::{IncidentHistory, OpenIncident, START_WINDOW_MS, parse_key, said};
+use crate::audit::incident_history::{
+    IncidentHistory, OpenIncident, START_WINDOW_MS, denial_text, parse_key,
+};
 use crate::audit::record::{DAEMON, Phase, Record};
 use crate::decide::disputed_nodes::DisputedNodes;
+use crate::decide::escalation::Denial;
 use crate::decide::plan::{Next, Plan, plan};
 use crate::decide::policy::{Policy, PolicyDecision};
-use crate::decide::records::{cause_record, denial, fresh_budget};
+use crate::decide::records::{cause_record, fresh_budget};
 use crate::decide::remedy::PlanInput;
 use crate::decide::repairs::Repair;
 use crate::decide::step::{Gate, Lease, Step};
@@ -57,7 +65,7 @@ use triage::{Cause, FaultKind};
 /// How long a node must be healthy before its count of attempts is reset. A longer cooldown in the rule takes precedence.
 const MIN_HEALTHY_HOLD_MS: u64 = 10_000;
 
-/// A live process that does not listen is starting or ending. For this long, that is not shown as a crash.
+/// A live process that does not listen may just be starting or ending. Its plan is hidden from operators for this long.
 const BINDING_MS: u64 = 5_000;
 
 /// What a round works with.
@@ -166,7 +174,7 @@ pub struct PlanView {
 }
 
 impl PlanView {
-    /// Replaces its explanation, and the text that is made of that.
+    /// Sets `explanation`, and `why` to its text.
     pub(crate) fn explain(&mut self, explanation: Explanation) {
         self.why = explanation.to_string();
         self.explanation = explanation;
@@ -227,10 +235,93 @@ pub(crate) struct TrackedPlan {
     proof_kind: Option<Discriminant<Proof>>,
 }
 
+impl TrackedPlan {
+    /// A fault that no round has counted yet.
+    fn new(id: String, first_ms: u64, last_ms: u64) -> Self {
+        TrackedPlan {
+            id,
+            first_ms,
+            last_ms,
+            counted_at_ms: None,
+            rounds: 0,
+            stopped: false,
+            pid: None,
+            proof_kind: None,
+        }
+    }
+
+    /// How long before this round the fault was first seen.
+    fn age_ms(&self, round: &Round<'_>) -> u64 {
+        round.now_ms().saturating_sub(self.first_ms)
+    }
+
+    /// Makes the fault unconfirmed again.
+    fn reset_count(&mut self) {
+        self.rounds = 0;
+        self.counted_at_ms = None;
+    }
+
+    /// Notes which process hangs. A new process inherits neither the age nor the confirmation of the last one's hang.
+    fn note_hung_process(&mut self, pid: i32, seen_ms: u64) {
+        if self.pid.is_some_and(|earlier| earlier != pid) {
+            self.first_ms = seen_ms;
+            // This makes `note_proof` reset the count.
+            self.proof_kind = None;
+        }
+        self.pid = Some(pid);
+    }
+
+    /// Notes the proof of the latest observation. If that proof shows a new situation, the fault's age or count restarts.
+    fn note_proof(&mut self, proof: &Proof, seen_ms: u64) {
+        // The age restarts when a stop on purpose begins or ends. For example, a node that crashes after an hour's stop
+        // has not been crashed for an hour.
+        let stopped = matches!(proof, Proof::Stopped { .. });
+        if self.stopped != stopped {
+            self.stopped = stopped;
+            self.first_ms = seen_ms;
+        }
+
+        // The count restarts when the kind of proof changes. For example, a process that was starting in one round and is
+        // dead in the next has been seen dead only once.
+        let proof_kind = Some(std::mem::discriminant(proof));
+        if self.proof_kind != proof_kind {
+            self.proof_kind = proof_kind;
+            self.reset_count();
+        }
+    }
+
+    /// Counts this round's observation towards the fault's confirmation, unless the last counted one is too recent.
+    fn count_round(&mut self, round: &Round<'_>, proof: &Proof) {
+        let seen_ms = round.observation.at_ms;
+        if seen_ms.saturating_sub(self.last_ms) > round.max_evidence_age_ms {
+            self.reset_count();
+        }
+        self.last_ms = seen_ms;
+
+        let uses_short_gap = *proof == Proof::Dead || has_taken_step(round, &self.id);
+        let gap_ms = if uses_short_gap { round.proven_gap_ms } else { round.round_gap_ms };
+        if self.counted_at_ms.is_none_or(|at| seen_ms.saturating_sub(at) >= gap_ms) {
+            self.counted_at_ms = Some(seen_ms);
+            self.rounds = self.rounds.saturating_add(1);
+        }
+    }
+}
+
+/// What a round has established about a fault, whatever the gates say about its plan.
+struct FaultStatus {
+    /// When the fault was first seen.
+    first_ms: u64,
+    /// How long ago that was.
+    age_ms: u64,
+    is_confirmed: bool,
+    /// Whether an operator has taken the fault over.
+    acknowledged: bool,
+}
+
 /// The daemon's memory between rounds: the faults that it sees, and the repairs under way.
 #[derive(Debug, Default)]
 pub struct Tracker {
-    /// The faults that have a plan, by the key of their incident.
+    /// The faults that have a plan, by [`Incident::key`].
     pub(crate) faults: BTreeMap<String, TrackedPlan>,
     /// The repairs that have begun and have no outcome yet, by the node under repair.
     pub(crate) under_way: BTreeMap<String, Repair>,
@@ -242,10 +333,11 @@ pub struct Tracker {
     leaderless_since_ms: Option<u64>,
     /// Since when clients have not been served. `None` while they are.
     outage_since_ms: Option<u64>,
-    /// Since when the incident of each take-over has not been seen; 0 if this daemon has seen it.
+    /// For each take-over, since when this daemon has waited in vain to see its incident. The value is `holds::WAS_SEEN`
+    /// if the daemon has seen the incident.
     unseen_since_ms: BTreeMap<TakeOver, u64>,
-    /// Nodes whose last report said that their log would not survive a restart.
-    fragile: BTreeSet<String>,
+    /// Nodes whose last report said that their log or disk is unhealthy. They might lose entries in a restart.
+    unhealthy_storage: BTreeSet<String>,
     /// The nodes whose data may differ from the majority's.
     disputed: DisputedNodes,
     /// Decides whether leadership may be moved again.
@@ -260,16 +352,8 @@ impl Tracker {
     pub fn restore(history: &IncidentHistory) -> Self {
         let mut tracker = Tracker { disputed: DisputedNodes::restore(history), ..Tracker::default() };
         for (id, open) in &history.open {
-            let tracked = TrackedPlan {
-                id: id.clone(),
-                first_ms: open.seen_ms,
-                last_ms: 0,
-                counted_at_ms: None,
-                rounds: 0,
-                stopped: false,
-                pid: None,
-                proof_kind: None,
-            };
+            // This process has never seen the fault, so it has no time of last sight.
+            let tracked = TrackedPlan::new(id.clone(), open.seen_ms, 0);
             tracker.faults.insert(open.key(), tracked);
             if open.intent_ms.is_some() {
                 tracker.unfinished.insert(id.clone(), open.clone());
@@ -278,19 +362,20 @@ impl Tracker {
         tracker
     }
 
-    /// Takes records that could not be written to the audit, and keeps those that report a taken step or an outcome. The
-    /// next round counts them and writes them first. It decides everything else again. Few records pile up, because no
-    /// step starts while the audit can't be written.
+    /// Takes the records that could not be written to the audit, and keeps those that report a taken step or an outcome.
+    ///
+    /// Those records report what has already happened, so the next round applies them and writes them first. The other
+    /// records are dropped, because the next round decides again. Few records pile up, because no step starts while the
+    /// audit can't be written.
     pub fn keep_outcomes(&mut self, unwritten: &[Record]) {
-        let ended = |record: &&Record| matches!(record.phase, Phase::Outcome | Phase::Taken);
-        self.unwritten.extend(unwritten.iter().filter(ended).cloned());
+        let has_happened = |record: &&Record| matches!(record.phase, Phase::Outcome | Phase::Taken);
+        self.unwritten.extend(unwritten.iter().filter(has_happened).cloned());
     }
 
     /// Resets the fault's count of rounds, so that it must be confirmed again before the next step.
     pub(crate) fn restart_confirmation(&mut self, id: &str) {
         if let Some(tracked) = self.faults.values_mut().find(|tracked| tracked.id == id) {
-            tracked.rounds = 0;
-            tracked.counted_at_ms = None;
+            tracked.reset_count();
         }
     }
 
@@ -333,6 +418,7 @@ impl Tracker {
 
         self.end_vanished_faults(round, &present_keys, &mut decision);
         self.end_take_overs(round, &mut decision);
+        self.update_healthy_since(round.observation);
         self.renew_budgets(round, &mut decision);
 
         if self.is_repairing() || !self.unfinished.is_empty() {
@@ -351,8 +437,10 @@ impl Tracker {
         }
 
         if let Comparison::Adopt { id, why } = comparison {
-            // Indexes of another cluster say nothing about this one.
+            // The disputes refer to log indexes, and those of another cluster say nothing about this one.
             self.disputed = DisputedNodes::default();
+
+            // A `Cluster` record replaces the list of non-members, so repeat that list if the cluster stays the same.
             let mut record = Record::new(round.at, DAEMON, Phase::Cluster, round.generation, why);
             if round.history.cluster_id.as_ref() == Some(&id) {
                 record.nodes.clone_from(&round.history.non_members);
@@ -363,21 +451,24 @@ impl Tracker {
         }
 
         let mut incidents = incidents_of(round.observation, round.history);
+        // A fault whose cause is gone keeps its plan until its containment is undone.
         incidents.extend(containment::lingering(round.observation, round.history, &incidents));
         incidents
     }
 
     /// Whether the incident is already being repaired, or is a symptom of a repair under way.
     fn is_covered_by_repair(&self, incident: &Incident) -> bool {
-        let busy = |node: &String| {
+        let key = incident.key();
+        let is_being_repaired = self.under_way.values().any(|repair| repair.key() == key)
+            || self.unfinished.values().any(|open| open.key() == key);
+        if is_being_repaired {
+            return true;
+        }
+
+        let is_under_repair = |node: &String| {
             self.under_way.contains_key(node)
                 || self.unfinished.values().any(|open| open.nodes.contains(node))
         };
-        let key = incident.key();
-        if self.under_way.values().any(|r| r.key() == key) || self.unfinished.values().any(|o| o.key() == key)
-        {
-            return true;
-        }
         match incident.kind {
             // These never count as symptoms of a repair.
             FaultKind::SplitBrain | FaultKind::StateDivergence | FaultKind::LogCorruption => false,
@@ -385,66 +476,27 @@ impl Tracker {
             FaultKind::TermDivergence | FaultKind::ServiceOutage => {
                 self.under_way.values().any(|repair| !repair.step.action.ends_with_its_answer())
             }
-            FaultKind::NetworkPartition => incident.nodes.iter().any(busy),
-            _ => !incident.nodes.is_empty() && incident.nodes.iter().all(busy),
+            FaultKind::NetworkPartition => incident.nodes.iter().any(is_under_repair),
+            _ => !incident.nodes.is_empty() && incident.nodes.iter().all(is_under_repair),
         }
     }
 
     /// Counts this observation towards the confirmation of the incident's fault.
     fn track(&mut self, round: &Round<'_>, incident: &Incident, new_plan_id: &mut dyn FnMut() -> String) {
         let seen_ms = round.observation.at_ms;
-        let tracked = self.faults.entry(incident.key()).or_insert_with(|| TrackedPlan {
-            id: new_plan_id(),
-            first_ms: seen_ms,
-            last_ms: seen_ms,
-            counted_at_ms: None,
-            rounds: 0,
-            stopped: false,
-            pid: None,
-            proof_kind: None,
-        });
+        let tracked = self
+            .faults
+            .entry(incident.key())
+            .or_insert_with(|| TrackedPlan::new(new_plan_id(), seen_ms, seen_ms));
 
-        // A new process does not inherit the time for which the last one hung.
-        if incident.cause == Cause::Hung
-            && let Some(view) = incident.nodes.first().and_then(|node| round.observation.nodes.get(node))
-            && let ProcessState::Paused { pid } | ProcessState::Running { pid: Some(pid) } = &view.process
-        {
-            if tracked.pid.is_some_and(|before| before != *pid) {
-                tracked.first_ms = seen_ms;
-                tracked.proof_kind = None;
-            }
-            tracked.pid = Some(*pid);
+        if let Some(pid) = hung_process(round.observation, incident) {
+            tracked.note_hung_process(pid, seen_ms);
         }
-
-        let stopped = matches!(incident.proof, Proof::Stopped { .. });
-        if tracked.stopped != stopped {
-            tracked.stopped = stopped;
-            // How long a node was stopped says nothing about the start or the crash that follows.
-            tracked.first_ms = seen_ms;
-        }
-
-        // The count restarts when the kind of proof changes: a process that was starting in one round and is
-        // dead in the next has been seen dead only once.
-        let proof = Some(std::mem::discriminant(&incident.proof));
-        let has_proof_changed = tracked.proof_kind != proof;
-        tracked.proof_kind = proof;
-        if has_proof_changed || seen_ms.saturating_sub(tracked.last_ms) > round.max_evidence_age_ms {
-            tracked.rounds = 0;
-            tracked.counted_at_ms = None;
-        }
-        tracked.last_ms = seen_ms;
-
-        // Use the shorter gap if the process is proven dead, or if the repair has already taken a step.
-        let has_taken_step = round.history.open.get(&tracked.id).is_some_and(|open| !open.taken.is_empty());
-        let uses_short_gap = incident.proof == Proof::Dead || has_taken_step;
-        let gap_ms = if uses_short_gap { round.proven_gap_ms } else { round.round_gap_ms };
-        if tracked.counted_at_ms.is_none_or(|at| seen_ms.saturating_sub(at) >= gap_ms) {
-            tracked.counted_at_ms = Some(seen_ms);
-            tracked.rounds = tracked.rounds.saturating_add(1);
-        }
+        tracked.note_proof(&incident.proof, seen_ms);
+        tracked.count_round(round, &incident.proof);
     }
 
-    /// Plans for one incident and asks the policy. Then it begins the step, or records why the step is denied.
+    /// Plans for one incident and asks the policy. Then it begins the step, or reports why the step is denied.
     fn decide(
         &mut self,
         round: &Round<'_>,
@@ -453,13 +505,11 @@ impl Tracker {
         decision: &mut Decision,
     ) {
         let Some(tracked) = self.faults.get(&incident.key()).cloned() else { return };
-        let rule = round.policy.rule(incident.kind);
-        let age_ms = round.now_ms().saturating_sub(tracked.first_ms);
-        let open = round.history.open.get(&tracked.id);
 
         let input = self.plan_input(round, incident, incidents, &tracked);
         let plan = plan(&tracked.id, incident, input, round.generation);
-        let verdict = match &plan.next {
+        let policy_decision = match &plan.next {
+            // The daemon leaves a node alone that was stopped on purpose. The gate only decides about an alert.
             Next::Operator(why) if matches!(incident.proof, Proof::Stopped { .. }) => PolicyDecision::Deny {
                 gate: gate_of_stop(round, incident, tracked.first_ms),
                 why: why.clone(),
@@ -467,78 +517,100 @@ impl Tracker {
             _ => self.ask_policy(round, &plan, &tracked, incidents),
         };
 
-        // A fault enters the audit when it is confirmed.
-        let confirmed = !matches!(plan.next, Next::Wait(_)) && tracked.rounds >= rule.confirmations_rounds;
-        if confirmed && !round.history.open.contains_key(&tracked.id) {
-            let detail =
-                format!("first seen {:.1} s ago, in {} rounds", age_ms as f64 / 1000.0, tracked.rounds);
-            decision.records.push(cause_record(round, &plan, Phase::Seen, detail));
-        }
-
-        // An operator may have taken the fault over at another daemon. Note that, once the fault is in the audit.
-        let is_on_record = confirmed || open.is_some();
-        let take_over_record = if is_on_record { holds::follow_take_over(round, &plan) } else { None };
-        let acknowledged = take_over_record.is_some() || open.is_some_and(|open| open.acknowledged);
-        decision.records.extend(take_over_record);
-
-        match (verdict, plan.step()) {
-            (PolicyDecision::Allow, Some(step)) => {
-                let mut intent = cause_record(round, &plan, Phase::Intent, step.to_string());
-                intent.step = Some(step.clone());
-                decision.records.push(cause_record(round, &plan, Phase::Planned, step.to_string()));
-                decision.records.push(intent);
-                let doing = Explanation::new(step.to_string());
-                decision.plans.push(plan_view(&plan, PlanState::Allowed, None, doing, age_ms));
-                self.begin(round, &plan, step, tracked.first_ms);
-                decision.start.push(plan);
-            }
-            (PolicyDecision::Allow, None) => {}
-            (PolicyDecision::Deny { gate, why }, _) => {
-                let warning = self.must_not_restart(round, &plan, gate, tracked.first_ms);
-                let must_not_restart = warning.is_some();
-                let (mut why, escalates) = match warning {
-                    Some(warning) => (warning, true),
-                    None => self.escalation(round, &plan, gate, why, age_ms),
-                };
-                why.watchdog = escalation::watchdog(round, &plan, gate, tracked.first_ms);
-                let record = denial(round, &plan, gate, &why, rule.escalate && escalates);
-
-                let is_contained = gate == Gate::Contained && self.outage_since_ms.is_none();
-                let standing = if is_contained { PlanState::Contained } else { PlanState::Denied };
-                let mut view = plan_view(&plan, standing, Some(gate), why, age_ms);
-                view.acknowledged = acknowledged;
-                view.taken_over_by = holds::taken_over(round.history, incident).map(|held| held.by.clone());
-                if must_not_restart {
-                    view.must_not_restart = true;
-                    view.blocker = Some(Blocker::MightNotStart);
-                    view.can_retry = true;
-                }
-                view.needs_operator = confirmed && record.phase == Phase::NeedsPerson;
-
-                // Hide the plan of a process that may still be starting, unless its fault is already in the audit.
-                let may_be_starting = matches!(incident.proof, Proof::Alive { .. }) && age_ms < BINDING_MS;
-                if !may_be_starting || open.is_some() {
-                    decision.plans.push(view);
-                }
-
-                // Do not record the denial while the fault is unconfirmed or the lease is awaited: the next round may lift it.
-                let awaits_lease = gate == Gate::Lease && round.lease == Lease::Asked;
-                if !confirmed || awaits_lease {
-                    decision.unsettled = true;
-                    let is_down = incident.proof == Proof::Dead || incident.cause == Cause::Hung;
-                    if is_down || awaits_lease || !input.taken.is_empty() {
-                        decision.pace = decision.pace.max(CheckUrgency::Confirming);
-                    }
-                    return;
-                }
-
-                // Record the denial only if it differs from the last one.
-                let last = round.history.open.get(&tracked.id).and_then(|open| open.said.as_deref());
-                if last != Some(said(record.phase, &record.detail).as_str()) {
-                    decision.records.push(record);
-                }
+        let status = record_fault(round, &plan, &tracked, decision);
+        match policy_decision {
+            PolicyDecision::Allow => self.start_next_step(round, plan, &status, decision),
+            PolicyDecision::Deny { gate, why } => {
+                let denial = self.assess_denial(round, &plan, gate, why, status.first_ms);
+                self.report_denial(round, &plan, denial, &status, decision);
             }
         }
+    }
+
+    /// Records the intent to take the plan's step, and adds the plan to those that start once the records are written.
+    fn start_next_step(
+        &mut self,
+        round: &Round<'_>,
+        plan: Plan,
+        status: &FaultStatus,
+        decision: &mut Decision,
+    ) {
+        let Some(step) = plan.step() else { return };
+
+        let mut intent = cause_record(round, &plan, Phase::Intent, step.to_string());
+        intent.step = Some(step.clone());
+        decision.records.push(cause_record(round, &plan, Phase::Planned, step.to_string()));
+        decision.records.push(intent);
+
+        let doing = Explanation::new(step.to_string());
+        decision.plans.push(plan_view(&plan, PlanState::Allowed, None, doing, status.age_ms));
+        self.begin(round, &plan, step, status.first_ms);
+        decision.start.push(plan);
+    }
+
+    /// Shows a denied plan to operators, and records the denial if it is new and likely to last.
+    fn report_denial(
+        &self,
+        round: &Round<'_>,
+        plan: &Plan,
+        denial: Denial,
+        status: &FaultStatus,
+        decision: &mut Decision,
+    ) {
+        let incident = &plan.incident;
+        let open = round.history.open.get(&plan.id);
+        let gate = denial.gate;
+        let alerts_operator = round.policy.rule(incident.kind).escalate && denial.needs_operator;
+        let record = records::denial(round, plan, gate, &denial.why, alerts_operator);
+
+        // Hide the plan of a process that may still be starting, unless its fault is already in the audit.
+        let may_be_starting = matches!(incident.proof, Proof::Alive { .. }) && status.age_ms < BINDING_MS;
+        if !may_be_starting || open.is_some() {
+            let mut view = self.denied_plan_view(round, plan, denial, status);
+            view.needs_operator = status.is_confirmed && alerts_operator;
+            decision.plans.push(view);
+        }
+
+        // Do not record the denial while the fault is unconfirmed or the lease is awaited: the next round may lift it.
+        let awaits_lease = gate == Gate::Lease && round.lease == Lease::Asked;
+        if !status.is_confirmed || awaits_lease {
+            decision.unsettled = true;
+            // Observe again soon if the node is down, if only the lease is missing, or if the repair has begun.
+            let is_down = incident.proof == Proof::Dead || incident.cause == Cause::Hung;
+            if is_down || awaits_lease || has_taken_step(round, &plan.id) {
+                decision.pace = decision.pace.max(CheckUrgency::Confirming);
+            }
+            return;
+        }
+
+        // Record the denial only if it differs from the last one.
+        let last_denial = open.and_then(|open| open.last_denial.as_deref());
+        if last_denial != Some(denial_text(record.phase, &record.detail).as_str()) {
+            decision.records.push(record);
+        }
+    }
+
+    /// A denied plan as operators see it. The caller fills in the need for an operator.
+    fn denied_plan_view(
+        &self,
+        round: &Round<'_>,
+        plan: &Plan,
+        denial: Denial,
+        status: &FaultStatus,
+    ) -> PlanView {
+        // A fault counts as contained only while clients are served.
+        let is_contained = denial.gate == Gate::Contained && self.outage_since_ms.is_none();
+        let state = if is_contained { PlanState::Contained } else { PlanState::Denied };
+
+        let mut view = plan_view(plan, state, Some(denial.gate), denial.why, status.age_ms);
+        view.acknowledged = status.acknowledged;
+        view.taken_over_by = holds::taken_over(round.history, &plan.incident).map(|held| held.by.clone());
+        if denial.must_not_restart {
+            view.must_not_restart = true;
+            view.blocker = Some(Blocker::MightNotStart);
+            view.can_retry = true;
+        }
+        view
     }
 
     /// Collects what the choice of the incident's next step depends on.
@@ -550,9 +622,12 @@ impl Tracker {
         tracked: &TrackedPlan,
     ) -> PlanInput<'a> {
         let open = round.history.open.get(&tracked.id);
-        let age_ms = round.now_ms().saturating_sub(tracked.first_ms);
+        let age_ms = tracked.age_ms(round);
+
+        // Count the steps for earlier occurrences of this fault, in the window that ends when this occurrence began.
         let attempts = round.history.attempts_for(&incident.key());
-        let steps_with_earlier = attempts.steps_since(tracked.first_ms.saturating_sub(START_WINDOW_MS));
+        let window_start_ms = tracked.first_ms.saturating_sub(START_WINDOW_MS);
+        let earlier_steps = attempts.steps_since(window_start_ms) - attempts.steps_since(tracked.first_ms);
 
         PlanInput {
             observation: round.observation,
@@ -564,21 +639,23 @@ impl Tracker {
             may_move_leadership: self.moves.allows(round),
             spares: if age_ms >= round.policy.dead_node_ms { &round.policy.spares } else { &[] },
             dead_node_ms: round.policy.dead_node_ms,
-            earlier_steps: (steps_with_earlier - attempts.steps_since(tracked.first_ms)) as u64,
+            earlier_steps: earlier_steps as u64,
         }
     }
 
-    /// Resets the count of attempts of each fault whose nodes have been healthy long enough.
-    fn renew_budgets(&mut self, round: &Round<'_>, decision: &mut Decision) {
-        for (node, view) in &round.observation.nodes {
+    fn update_healthy_since(&mut self, observation: &Observation) {
+        for (node, view) in &observation.nodes {
             if view.is_healthy() {
-                self.healthy_since_ms.entry(node.clone()).or_insert(round.observation.at_ms);
+                self.healthy_since_ms.entry(node.clone()).or_insert(observation.at_ms);
             } else {
                 self.healthy_since_ms.remove(node);
             }
         }
+    }
 
-        for (key, _) in round.history.faults.iter().filter(|(_, fault)| !fault.is_fresh()) {
+    /// Resets the count of attempts of each fault that has ended, and whose nodes have been healthy long enough.
+    fn renew_budgets(&self, round: &Round<'_>, decision: &mut Decision) {
+        for (key, _) in round.history.faults.iter().filter(|(_, attempts)| !attempts.is_fresh()) {
             if self.faults.contains_key(key) {
                 continue;
             }
@@ -595,6 +672,51 @@ impl Tracker {
                 decision.records.push(fresh_budget(round.at, DAEMON, round.generation, kind, nodes, detail));
             }
         }
+    }
+}
+
+/// Adds the records that open a newly confirmed fault in the audit, and that mark it as taken over. Returns the fault's
+/// status after those records.
+fn record_fault(
+    round: &Round<'_>,
+    plan: &Plan,
+    tracked: &TrackedPlan,
+    decision: &mut Decision,
+) -> FaultStatus {
+    let age_ms = tracked.age_ms(round);
+    let open = round.history.open.get(&tracked.id);
+
+    // A plan waits if its fault may still end by itself. Such a fault stays unconfirmed, however often it is seen.
+    let needed_rounds = round.policy.rule(plan.incident.kind).confirmations_rounds;
+    let is_confirmed = !matches!(plan.next, Next::Wait(_)) && tracked.rounds >= needed_rounds;
+    if is_confirmed && open.is_none() {
+        let detail = format!("first seen {:.1} s ago, in {} rounds", age_ms as f64 / 1000.0, tracked.rounds);
+        decision.records.push(cause_record(round, plan, Phase::Seen, detail));
+    }
+
+    // An operator may have taken the fault over at another daemon. Note that, once the fault is in the audit.
+    let is_in_audit = is_confirmed || open.is_some();
+    let take_over_record = if is_in_audit { holds::follow_take_over(round, plan) } else { None };
+    let acknowledged = take_over_record.is_some() || open.is_some_and(|open| open.acknowledged);
+    decision.records.extend(take_over_record);
+
+    FaultStatus { first_ms: tracked.first_ms, age_ms, is_confirmed, acknowledged }
+}
+
+/// Whether the audit has a step for this plan.
+fn has_taken_step(round: &Round<'_>, plan_id: &str) -> bool {
+    round.history.open.get(plan_id).is_some_and(|open| !open.taken.is_empty())
+}
+
+/// The id of the process that hangs, if the incident is a hang and the host shows the process.
+fn hung_process(observation: &Observation, incident: &Incident) -> Option<i32> {
+    if incident.cause != Cause::Hung {
+        return None;
+    }
+    let view = observation.nodes.get(incident.nodes.first()?)?;
+    match &view.process {
+        ProcessState::Paused { pid } | ProcessState::Running { pid: Some(pid) } => Some(*pid),
+        _ => None,
     }
 }
 
@@ -629,16 +751,22 @@ fn maintenance_record(round: &Round<'_>) -> Option<Record> {
 /// An operator is alerted when the grace period is over, unless the stop is a planned one, as in maintenance. An operator
 /// is alerted at once if service is out and the nodes that still report are only a minority.
 fn gate_of_stop(round: &Round<'_>, incident: &Incident, first_ms: u64) -> Gate {
-    let at_ms = if let Proof::Stopped { at_ms } = incident.proof { at_ms } else { None };
-    let since_ms = at_ms.map_or(first_ms, |at_ms| at_ms.min(first_ms));
-    let overdue = round.now_ms().saturating_sub(since_ms) >= round.policy.stop_grace_ms;
+    // The grace period begins with the stop. If the host does not know that time, it begins when the daemon saw the stop.
+    let stopped_since_ms = match incident.proof {
+        Proof::Stopped { at_ms: Some(at_ms) } => at_ms.min(first_ms),
+        _ => first_ms,
+    };
+    let is_overdue = round.now_ms().saturating_sub(stopped_since_ms) >= round.policy.stop_grace_ms;
 
     let cluster = &round.observation.cluster;
-    let stops_service =
-        cluster.service.is_out() && (1..cluster.quorum.majority).contains(&cluster.quorum.reporting.len());
     let is_planned =
         incident.nodes.iter().filter_map(|id| cluster.node(id)).any(|node| cluster.is_planned_stop(node));
-    if (overdue && !is_planned) || stops_service { Gate::Policy } else { Gate::Stopped }
+
+    let reporting = cluster.quorum.reporting.len();
+    let only_minority_reports = reporting > 0 && reporting < cluster.quorum.majority;
+    let stops_service = cluster.service.is_out() && only_minority_reports;
+
+    if (is_overdue && !is_planned) || stops_service { Gate::Policy } else { Gate::Stopped }
 }
 
 /// The plan as operators see it. The caller fills in take-overs and the need for an operator.
