@@ -98,6 +98,8 @@ pub fn main() -> ExitCode {
     program::begin();
     program::private::keep_private();
     let arguments = program::arguments::parse::<Arguments>();
+    // If the program runs as root, its new files still belong to the owner of `recovery_dir`. This setting reaches only
+    // the threads that start later, so it comes before the runtime.
     program::owner::create_for_owner_of(|| {
         LoadedConfig::read(&arguments.config).ok().map(|loaded| loaded.config.recovery_dir)
     });

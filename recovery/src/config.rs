@@ -73,7 +73,7 @@ pub struct Config {
     /// Where the daemon's own API listens, `host:port`.
     #[serde(default)]
     pub listen: Option<String>,
-    /// File with the bearer token that every POST to the daemon's API shows, Alertmanager's too; see
+    /// File with the bearer token that every POST to the daemon's API must carry, including those from Alertmanager. See
     /// [`Config::access_to_orders`].
     #[serde(default)]
     pub webhook_token_file: Option<PathBuf>,
@@ -388,7 +388,7 @@ impl Config {
         }
     }
 
-    /// The policy alone, or what is wrong with it.
+    /// Derives the policy, without checking the rest of the config.
     pub fn rules(&self) -> Result<Policy, ConfigError> {
         let mut errors = Vec::new();
         let policy = self.build_policy(&mut errors, &mut Vec::new());

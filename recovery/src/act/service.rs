@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-/// How long an answer may take.
+/// How long `systemctl`, `journalctl` or `systemd-run` may take.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// How often the daemon checks whether the program that it asked has ended.
 const POLL: Duration = Duration::from_millis(5);
@@ -39,7 +39,7 @@ impl Default for Systemd {
     }
 }
 
-/// A process that runs in its own unit.
+/// A node's process that [`Systemd::run`] is to start in a unit of its own.
 pub struct OwnUnit<'a> {
     pub node: &'a str,
     pub launch: &'a Launch,
@@ -72,7 +72,7 @@ impl Systemd {
     }
 
     /// When systemd was told to stop the unit, if it was stopped on purpose. `was_marked` says whether the node has left
-    /// a stop mark, in this boot or an earlier one.
+    /// a *stop mark*, in this boot or an earlier one. A node writes that file when it is told to stop.
     pub fn stopped_at(&self, unit: &str, was_marked: bool) -> Option<Timestamp> {
         time_after_boot(self.show_unit(unit)?.stopped_us(was_marked)?)
     }

@@ -19,8 +19,8 @@ use std::time::Duration;
 /// Long enough for the system's resolver to give up on one name server and ask the next.
 const LONGEST_LOOKUP: Duration = Duration::from_secs(15);
 
-/// How a node's process is started. `type` is read as text, so that a type of a later version is
-/// refused by name.
+/// How a node's process is started. `type` is a string and not an enum, so that the config check can name an unknown
+/// type in its error.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ActuatorConfig {
@@ -82,7 +82,7 @@ pub struct ProcessSpec {
     pub may_be_on_other_host: bool,
     /// True if the node must be started through `unit`, and never directly.
     pub by_unit: bool,
-    /// True if the daemon reads from the running process what the config leaves open.
+    /// True if the daemon inspects the running process to learn the settings that the config does not give.
     pub inspects_process: bool,
     /// Why this daemon can't start the node, if something else runs its process, such as a container.
     pub run_by_other: Option<String>,
@@ -217,7 +217,7 @@ impl NodeConfig {
     }
 
     /// Whether the node is on this host. Resolving a remote name may be slow, so a host name is resolved only if the node's
-    /// data directory exists here or its `config` is given. Otherwise the answer is unknown, which is an error.
+    /// data directory exists here or its `config` is given. An error says why the answer is unknown.
     fn is_here(&self) -> Result<bool, String> {
         let needs_no_name_server = self.host == "localhost" || self.host.parse::<IpAddr>().is_ok();
         if needs_no_name_server || self.config.is_some() || self.data_dir.exists() {

@@ -23,7 +23,7 @@ pub struct AlertsConfig {
     /// File with the bearer token that the webhook wants.
     #[serde(default)]
     pub token_file: Option<PathBuf>,
-    /// Every Alertmanager of a group, by its address as Prometheus knows it.
+    /// The address of each Alertmanager in the group, written as in Prometheus's config.
     #[serde(default)]
     pub alertmanager_urls: Vec<String>,
     /// Authorities to trust for the receivers, besides the system's.
