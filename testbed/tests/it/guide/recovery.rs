@@ -133,6 +133,16 @@ impl Scene {
         back.await.unwrap_or_else(|e| panic!("{e}\n{}", self.log()));
     }
 
+    /// Waits until the daemon has finished every repair.
+    async fn has_no_plans(&self) {
+        let url = format!("http://{}:8070/api/plans", self.hosts.addresses[0]);
+        let finished = wait::until("the daemon to finish its repairs", LIMIT, || async {
+            let shown: Value = wait::get(&wait::http(), &url).await?;
+            if shown["plans"] == json!([]) { Ok(()) } else { Err(shown.to_string()) }
+        });
+        finished.await.unwrap_or_else(|e| panic!("{e}\n{}", self.log()));
+    }
+
     /// Waits until the daemon says this of each of these nodes, and has looked a few times more.
     async fn only_says(&self, nodes: &[usize], words: &str) {
         let url = format!("http://{}:8070/api/plans", self.hosts.addresses[0]);
@@ -214,6 +224,8 @@ mod slow {
             scene.only_says(&[1], "its disk is not mounted").await;
             scene.shell(&format!("mount --move /aside {FOLDER}/node1"));
             scene.has_another_process(1, old).await;
+            // A daemon that is still verifying the start of node-1 would report that, and not the empty directory.
+            scene.has_no_plans().await;
 
             let pids =
                 [scene.pid(1).await, scene.pid(2).await, scene.pid(3).await].map(|pid| pid.to_string());
