@@ -9,6 +9,7 @@
 use crate::admission::Admission;
 use api::probe::{Padded, Phase, ProbeFailure};
 use api::service::Reason;
+use coordinator_config::access::outbound::{Outbound, PeerError};
 use coordinator_core::members::checks::quorum;
 use coordinator_node::Node;
 use futures_util::StreamExt;
@@ -16,6 +17,7 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::task::JoinHandle;
 
 /// The peers' path for the round.
 pub const ROUND_PATH: &str = "/raft/echo";
@@ -23,7 +25,7 @@ pub const ROUND_PATH: &str = "/raft/echo";
 pub const WAIT_LIMIT: Duration = Duration::from_millis(1_500);
 /// Probes that arrive within this time share one round.
 const ROUND_LIFETIME: Duration = Duration::from_millis(900);
-/// How long a failure on the way to the leader or the quorum stays a sign of trouble.
+/// How long [`Probes::is_troubled`] stays true after a request failed to get through in time.
 const TROUBLE_LIFETIME: Duration = Duration::from_secs(3);
 
 /// When a round ended, and how it failed, if it did.
@@ -52,11 +54,13 @@ impl Probes {
         *self.troubled_at.lock() = Some(Instant::now());
     }
 
+    /// Whether a probe or a submission has recently failed to get through in time. The node reports this as a sign of
+    /// trouble.
     pub(crate) fn is_troubled(&self) -> bool {
         self.troubled_at.lock().is_some_and(|at| at.elapsed() < TROUBLE_LIFETIME)
     }
 
-    /// The first phase in which a submission would fail now.
+    /// The first phase in which a submission would fail now, or `None` if it would succeed.
     pub async fn first_failure(self: Arc<Self>) -> Option<ProbeFailure> {
         // Maintenance does not fail a probe. Nor does the connection limit, because this probe has got past it.
         let is_failure = |reason| !matches!(reason, Reason::Maintenance | Reason::Connections);
@@ -87,44 +91,59 @@ impl Probes {
     }
 }
 
-/// Sends a padded request to every other voter, and waits for a quorum of answers.
+/// Sends a large request to every other voter, and waits for a quorum of answers. Returns the failure if too few
+/// voters answer within [`WAIT_LIMIT`].
 async fn run_round(node: &Node) -> Option<ProbeFailure> {
-    // At first every voter is missing. This node counts as having answered.
-    let (mut missing, _learners) = node.members();
-    let may_miss = missing.len() - quorum(missing.len()).min(missing.len());
-    missing.retain(|voter| voter != node.node_id());
-    let outbound = node.outbound().ok()?;
+    let (voters, _learners) = node.members();
+    // For example, a quorum of five voters is three, so two may stay silent.
+    let max_silent = voters.len().saturating_sub(quorum(voters.len()));
 
-    // Each exchange is spawned, so that it finishes even after a quorum has answered. A connection whose request is
-    // abandoned can't be used again.
-    let exchange = |voter: &String| {
-        let address = node.address_of(voter);
-        let voter = voter.clone();
-        let outbound = outbound.clone();
-        tokio::spawn(async move {
-            // Any answer shows that the bytes got through, even a failed authentication or an earlier release's 404.
-            let answer = outbound.post(&address?, ROUND_PATH, &Padded::large(), Some(WAIT_LIMIT)).await;
-            match answer {
-                Ok(answer) => client::body::read(answer, client::body::MAX_BYTES).await.ok().map(|_| voter),
-                Err(coordinator_config::access::outbound::PeerError::Unproved { .. }) => Some(voter),
-                Err(_) => None,
-            }
-        })
-    };
-    let mut exchanges: FuturesUnordered<_> = missing.iter().map(exchange).collect();
+    // The voters that have not answered yet. This node counts as having answered.
+    let mut silent = voters;
+    silent.retain(|voter| voter != node.node_id());
+
+    // Without an HTTP client nothing can be tested, so no failure is reported.
+    let outbound = node.outbound().ok()?;
+    let mut requests: FuturesUnordered<_> =
+        silent.iter().map(|voter| spawn_request(node, &outbound, voter)).collect();
 
     let deadline = tokio::time::Instant::now() + WAIT_LIMIT;
-    while missing.len() > may_miss
-        && let Ok(Some(finished)) = tokio::time::timeout_at(deadline, exchanges.next()).await
+    while silent.len() > max_silent
+        && let Ok(Some(finished)) = tokio::time::timeout_at(deadline, requests.next()).await
     {
-        let answered = finished.ok().flatten();
-        missing.retain(|voter| Some(voter) != answered.as_ref());
+        if let Ok(Some(answered)) = finished {
+            silent.retain(|voter| *voter != answered);
+        }
     }
 
-    (missing.len() > may_miss).then(|| {
-        Phase::Quorum.failed(format!(
-            "a request of several packets did not get from the leader to {}",
-            missing.join(", ")
-        ))
+    if silent.len() <= max_silent {
+        return None;
+    }
+    let why = format!("a request of several packets did not get from the leader to {}", silent.join(", "));
+    Some(Phase::Quorum.failed(why))
+}
+
+/// Sends the large request to one voter. The task returns the voter's node id if the voter answers.
+///
+/// The request has its own task so that it finishes even after a quorum has answered. A connection whose request is
+/// abandoned can't be used again.
+fn spawn_request(node: &Node, outbound: &Outbound, voter: &str) -> JoinHandle<Option<String>> {
+    let address = node.address_of(voter);
+    let voter = voter.to_owned();
+    let outbound = outbound.clone();
+    tokio::spawn(async move {
+        let address = address?;
+        answers_large_request(&outbound, &address).await.then_some(voter)
     })
+}
+
+/// Whether the node at `address` answers the large request. Any answer shows that the bytes got through, even a failed
+/// authentication or an earlier release's 404.
+async fn answers_large_request(outbound: &Outbound, address: &str) -> bool {
+    let answer = outbound.post(address, ROUND_PATH, &Padded::large(), Some(WAIT_LIMIT)).await;
+    match answer {
+        Ok(response) => client::body::read(response, client::body::MAX_BYTES).await.is_ok(),
+        Err(PeerError::Unproved { .. }) => true,
+        Err(_) => false,
+    }
 }

@@ -31,6 +31,8 @@ pub struct Safeguards {
 impl Safeguards {
     /// Keeps the node's checks current.
     pub async fn run(self) {
+        // The answer is always yes, because this check only reports the host's fingerprint. Observers compare the
+        // nodes' fingerprints to find voters that share a host.
         checks::publish(Safeguard::Spread.check(machine_fingerprint(), Answer::Yes, ""), None);
 
         let parts = Arc::new(self);
@@ -112,7 +114,8 @@ impl Safeguards {
     }
 }
 
-/// Identifies the running kernel and its network, because one host can have many names and two hosts the same one.
+/// Identifies this host by its name, its running kernel and its network namespace. The name alone is not enough,
+/// because two hosts can have the same name.
 fn machine_fingerprint() -> String {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let network = std::fs::read_link("/proc/self/ns/net").unwrap_or_default();

@@ -39,8 +39,8 @@ pub struct Failures {
 }
 
 impl Failures {
-    /// Whether the connection limit refused a client just now. The count of connections alone fluctuates around the
-    /// limit, because clients that retry leave and come back.
+    /// Whether the connection limit refused a client just now. Comparing the number of open connections with the limit
+    /// would be unreliable: that number keeps crossing the limit while clients disconnect and retry.
     pub(crate) fn is_crowded(&self) -> bool {
         self.crowded_at.is_some_and(|at| at.elapsed() < STREAK_GAP)
     }

@@ -155,7 +155,8 @@ impl Peers {
     }
 }
 
-/// Returns the body of a success, and none if a working peer lacks the piece or the room for it.
+/// Returns the body of a successful answer. Returns `Ok(None)` if the peer works, but lacks the piece or has no room
+/// for it. Any other answer is an error.
 async fn read_answer(
     request: impl Future<Output = Result<reqwest::Response, PeerError>>,
 ) -> Result<Option<Vec<u8>>, PeerError> {

@@ -1,15 +1,19 @@
 //! Self-repair: what a node repairs by itself, unasked.
 //!
 //! The node repairs only two things. Both can be derived from the state machine, so their repair endangers nothing:
-//! - The database is rebuilt while the node serves, if its backlog has overflowed, it can't be opened, or it is found
-//!   damaged when it is reopened.
-//! - A snapshot file that was deleted or damaged is replaced by a new snapshot. Each periodic check looks at the file
-//!   with `stat`; the scrub and a clean stop read the whole file.
+//! - The database is rebuilt while the node serves. That happens if the database can't be opened, if it is found
+//!   damaged when it is reopened, or if its *backlog* (the effects that wait to be written to it) has overflowed.
+//! - A snapshot file that was deleted or damaged is replaced by a new snapshot. Each periodic check here only looks at
+//!   the file with `stat`, and reads it if it was touched. The background integrity check and a clean stop always
+//!   read it.
+//!
+//! The log *names* one snapshot file, which is the one that a restart would load. So a new snapshot has replaced a
+//! damaged one only once the log names it.
 //!
 //! Invariants:
 //! - The state machine, the log and the vote are never touched. Repairing them involves the other nodes
 //!   ([`coordinator_node::repair::force_sync`]).
-//! - A replaced file goes into quarantine, and a new snapshot is durable before the log refers to it.
+//! - A replaced file goes into quarantine, and a new snapshot is durable before the log names it.
 //! - The pause between attempts grows, and their number is limited (`Attempts`). After the last attempt, an operator
 //!   or the recovery daemon is notified, and the node stops retrying.
 
@@ -101,19 +105,28 @@ impl SelfRepair {
     /// Checks once, and repairs what is damaged.
     async fn check_and_repair(&self) {
         let node = &self.inner.node;
-        let serves = matches!(node.view().role, Role::Leader | Role::Follower | Role::Learner);
-        if !serves {
+        let is_serving = matches!(node.view().role, Role::Leader | Role::Follower | Role::Learner);
+        if !is_serving {
             return;
         }
 
-        self.check_snapshot().await;
-        // On a full disk nothing can be rebuilt, and a database that can't be written is not broken.
+        self.check_and_repair_snapshot().await;
+        self.check_and_repair_db().await;
+    }
+
+    /// Rebuilds the database if it is damaged or has missed effects.
+    async fn check_and_repair_db(&self) {
+        let node = &self.inner.node;
+        // On a full or failing disk nothing can be rebuilt. The database's errors then come from the disk, and are no
+        // sign of damage.
         if node.disk_obstacle().is_some() {
             return;
         }
 
         let health = self.inner.store.health();
         if health.needs_rebuild || health.damaged {
+            // Only an operator replaces a file of another program or version (`not_ours`). And before the first entry
+            // is applied, there is nothing to rebuild from.
             let may_rebuild = !health.not_ours && node.applied_index() > 0;
             if may_rebuild && self.is_due(RepairTarget::Db) {
                 self.repair_db(health.detail, health.unusable).await;
@@ -123,9 +136,11 @@ impl SelfRepair {
         }
     }
 
-    /// Checks the snapshot. Damage that one call finds is repaired by the next call. By then the node knows whether its
-    /// whole data directory was removed, in which case it must not recreate a part of that directory.
-    async fn check_snapshot(&self) {
+    /// Repairs the snapshot if it is known to be damaged. Otherwise looks for damage, which the next call repairs.
+    ///
+    /// The delay is deliberate. A snapshot may be missing because the whole data directory was removed, and the node
+    /// must not recreate a part of such a directory. By the next call, the node has noticed the removal.
+    async fn check_and_repair_snapshot(&self) {
         let node = &self.inner.node;
         if node.disk_obstacle().is_some_and(|obstacle| obstacle.reason == Reason::DataRemoved) {
             return;
@@ -141,23 +156,30 @@ impl SelfRepair {
             self.repair_snapshot(&damaged).await;
         }
 
-        // The repair has failed if the same snapshot is still damaged, or if its replacement exists but is damaged.
-        // Then ask for an integrity check, which reports the damage. A deleted replacement is a new fault instead.
-        let exists = |name: &SnapshotName| snapshots.path(&name.file).is_some_and(|path| path.exists());
-        match snapshots.damaged().filter(|name| *name == damaged || exists(name)) {
-            Some(_) => snapshots.request_check(),
-            // Reset the attempts, so that a successful repair does not delay the next repair. While a snapshot is
-            // damaged, the state exists only in memory.
-            None => self.inner.attempts.lock()[RepairTarget::Snapshot as usize] = Attempts::default(),
+        if self.snapshot_damage_remains(&damaged) {
+            // Ask for an integrity check, which reports the damage.
+            snapshots.request_check();
+        } else {
+            // While a snapshot is damaged, the state exists only in memory. So the next repair must not have to wait
+            // because of this successful one.
+            self.reset_attempts(RepairTarget::Snapshot);
         }
     }
 
-    /// Whether a snapshot can be written: the disk has no problem, or has only reached the minimum of free space at
-    /// which the node turns read-only. That minimum is reserved for such work.
+    /// Whether the snapshot `original` is still the damaged one, or its replacement is damaged too. A replacement that
+    /// was deleted does not count: that is a new fault, and no failure of the repair.
+    fn snapshot_damage_remains(&self, original: &SnapshotName) -> bool {
+        let snapshots = self.inner.node.snapshots();
+        let Some(damaged) = snapshots.damaged() else { return false };
+        damaged == *original || snapshots.path(&damaged.file).is_some_and(|path| path.exists())
+    }
+
+    /// Whether a snapshot can be written. It can if the disk has no problem. It also can if the disk is only so full
+    /// that the node is read-only, because the remaining space is reserved for such work.
     fn can_write_snapshot(&self) -> bool {
         let node = &self.inner.node;
-        let at_floor = node.capacity().disk() == DiskLevel::ReadOnly;
-        node.disk_obstacle().is_none_or(|obstacle| obstacle.reason == Reason::DiskFull && at_floor)
+        let is_read_only = node.capacity().disk() == DiskLevel::ReadOnly;
+        node.disk_obstacle().is_none_or(|obstacle| obstacle.reason == Reason::DiskFull && is_read_only)
     }
 
     /// Before a clean stop: reads the newest snapshot, and replaces a damaged one while the state is in memory.
@@ -167,16 +189,11 @@ impl SelfRepair {
             return;
         }
 
-        let secured = async {
-            let snapshots = node.snapshots().clone();
-            let _ = tokio::task::spawn_blocking(move || snapshots.check_newest()).await;
-            match node.snapshots().damaged() {
-                Some(damaged) => self.replace_snapshot(&damaged).await.map(Some),
-                None => Ok(None),
-            }
+        let outcome = match tokio::time::timeout(STOP_LIMIT, self.replace_snapshot_if_damaged()).await {
+            Ok(outcome) => outcome,
+            Err(_) => Err(format!("it took longer than {} s", STOP_LIMIT.as_secs())),
         };
-        let timeout_error = |_| Err(format!("it took longer than {} s", STOP_LIMIT.as_secs()));
-        match tokio::time::timeout(STOP_LIMIT, secured).await.unwrap_or_else(timeout_error) {
+        match outcome {
             Ok(None) => {}
             Ok(Some(done)) => {
                 program::passing!(warn, done, "this node repaired its snapshot before stopping")
@@ -187,6 +204,17 @@ impl SelfRepair {
                 "can't make sure that the snapshot is sound before stopping; check it with coordinator check-log"
             ),
         }
+    }
+
+    /// Reads the newest snapshot, and replaces it if it is damaged. Returns a sentence that says what was done, or
+    /// `None` if the snapshot is intact.
+    async fn replace_snapshot_if_damaged(&self) -> Result<Option<String>, String> {
+        let node = &self.inner.node;
+        let snapshots = node.snapshots().clone();
+        let _ = tokio::task::spawn_blocking(move || snapshots.check_newest()).await;
+
+        let Some(damaged) = node.snapshots().damaged() else { return Ok(None) };
+        self.replace_snapshot(&damaged).await.map(Some)
     }
 
     /// Whether the node has stopped trying to rebuild its database.
@@ -202,6 +230,11 @@ impl SelfRepair {
         self.inner.attempts.lock()[target as usize].record_healthy(self.inner.began.elapsed());
     }
 
+    fn reset_attempts(&self, target: RepairTarget) {
+        self.inner.attempts.lock()[target as usize] = Attempts::default();
+    }
+
+    /// Counts a new attempt, and returns its number.
     fn begin_attempt(&self, target: RepairTarget) -> u32 {
         self.inner.attempts.lock()[target as usize].begin(self.inner.began.elapsed())
     }
@@ -252,22 +285,27 @@ impl SelfRepair {
     /// damaged when it is opened goes into quarantine too.
     async fn repair_db(&self, why: String, unusable: bool) {
         let Ok(operation) = self.begin_rebuild() else { return };
-        let damaged = self.inner.store.health_in_memory().damaged;
+        let was_damaged = self.inner.store.health_in_memory().damaged;
         let attempt = self.begin_attempt(RepairTarget::Db);
         let mode = if unusable { Rebuild::Fresh { why: why.clone() } } else { Rebuild::Merge };
         program::passing!(warn, why, attempt, "rebuilding the database from memory");
 
         let self_repair = self.clone();
-        let work = tokio::task::spawn_blocking(move || self_repair.rebuild(mode, &operation)).await;
-        let outcome = work.map_err(|e| e.to_string()).and_then(|rebuilt| rebuilt).map(|rebuilt| {
-            format!("the database holds the {} tasks in memory at index {}", rebuilt.tasks, rebuilt.index)
-        });
+        let outcome = match tokio::task::spawn_blocking(move || self_repair.rebuild(mode, &operation)).await {
+            Ok(Ok(rebuilt)) => Ok(format!(
+                "the database holds the {} tasks in memory at index {}",
+                rebuilt.tasks, rebuilt.index
+            )),
+            Ok(Err(why)) => Err(why),
+            Err(join_error) => Err(join_error.to_string()),
+        };
 
-        // The backlog may overflow in every burst of work. Those rebuilds must not use up the attempts.
-        if outcome.is_ok() && !damaged {
-            self.inner.attempts.lock()[RepairTarget::Db as usize] = Attempts::default();
+        // An undamaged database needs a rebuild whenever its backlog overflows, which may happen in every burst of
+        // work. Those rebuilds must not use up the attempts.
+        if outcome.is_ok() && !was_damaged {
+            self.reset_attempts(RepairTarget::Db);
         }
-        self.end_attempt(RepairTarget::Db, attempt, damaged, outcome);
+        self.end_attempt(RepairTarget::Db, attempt, was_damaged, outcome);
     }
 
     /// Registers a rebuild, or returns the id of the one that is running.
@@ -281,6 +319,8 @@ impl SelfRepair {
         let Repairer { node, store, .. } = &*self.inner;
         let is_fresh = mode != Rebuild::Merge;
         let health_before = store.health_in_memory();
+        // From here on, the store queues new effects instead of writing them. The hold must begin before the state is
+        // read, so that the rebuild misses no later entry.
         let hold = store.hold();
 
         // Read a cut, which is a view of the state machine at one log index. It is read a few tasks at a time, so that
@@ -339,12 +379,13 @@ impl SelfRepair {
             // The repair has cleared the log check's result, so check again in case the log has other damage.
             let integrity = self.inner.integrity.clone();
             let pace = DutyCycle::share(0.25);
-            let check = move || integrity.check(Part::Log, pace, &CancellationToken::new(), &drop);
+            let ignore_progress = |_: String| {};
+            let check = move || integrity.check(Part::Log, pace, &CancellationToken::new(), &ignore_progress);
             let _ = tokio::task::spawn_blocking(check).await;
         }
     }
 
-    /// Takes a new snapshot, waits until the log refers to it, and moves the damaged file into quarantine. Returns a
+    /// Takes a new snapshot, waits until the log names it, and moves the damaged file into quarantine. Returns a
     /// sentence that says what was done.
     async fn replace_snapshot(&self, damaged: &SnapshotName) -> Result<String, String> {
         let Repairer { node, integrity, data_dir, .. } = &*self.inner;
