@@ -4,20 +4,23 @@
 //! writes while it still has room for what a member must write: its vote, the entries that others committed, leases
 //! and clean-ups.
 //!
-//! The config sets two limits. The *reserve* is a number of bytes that must stay free, and the *floor* is the
-//! percentage of the disk that may be used. The fullest of the node's file systems decides the level:
+//! The config sets two limits. The *reserve* is a number of bytes that must stay free, and the *floor* is the highest
+//! percentage of the disk that may be used. A disk with 16 reserves free has *plenty* of room, and the floor does not
+//! apply to it. The fullest of the node's *volumes* (the file systems that it writes to) decides the level:
 //!
 //! | level | when | this node |
 //! |---|---|---|
 //! | open | | takes everything |
-//! | read-only | less free than the reserve, or used up to the floor with less than 16 reserves free | refuses what makes the log grow (503 `disk_full`), serves reads; a leader hands over to a member with room |
+//! | read-only | less than the reserve is free, or the floor is reached without plenty of room | refuses what makes the log grow (503 `disk_full`), serves reads; a leader hands over to a member with room |
 //! | closed | the ballast is gone, and little is left | appends no entries of a leader either; it falls behind, and catches up later |
 //!
 //! The *ballast* is a file as large as the reserve. The node deletes the ballast when the disk is nearly full, so
 //! that essential writes still succeed, and creates it again when there is room. If `raft` or `snapshots` is a
 //! separate volume, that volume has its own level and ballast. Only the log's volume can close the node.
 //!
-//! Memory has one limit: above `max_memory_mb`, commands that add tasks, runs or workers are refused as overloaded.
+//! Memory has one limit, `max_memory_mb`. A node that is *over* the limit refuses commands that add tasks, runs or
+//! workers. A node is *short* of memory if it is near the limit, or was recently over it. Such a node does not take
+//! over from a leader that hands over for lack of memory.
 //!
 //! Invariant: the log writer calls [`Capacity::wait_to_write`] before each batch, so that the log engine never meets
 //! a full disk that was foreseeable. If there is no room at all, the writer waits instead of ending the process. The
@@ -55,8 +58,8 @@ const MOST_BALLAST_BYTES: u64 = 256 * 1024 * 1024;
 const LEAST_BALLAST_BYTES: u64 = 256 * 1024;
 /// The shortest time between two attempts to give memory back to the system.
 const TRIM_EVERY: Duration = Duration::from_secs(5);
-/// How long a node counts as short of memory after it was over its limit. Leading takes memory, so without this
-/// leadership would come straight back.
+/// How long a node counts as short of memory after it was over its limit. A node's memory use drops once it stops
+/// leading. Without this delay it would get leadership straight back, and go over its limit again.
 const SHORT_AFTER_OVER: Duration = Duration::from_secs(60);
 
 /// Makes the program's own allocator return unused memory to the system.
@@ -92,7 +95,8 @@ impl CapacityLimits {
         CapacityLimits { max_memory_bytes: config.memory_limit_bytes(), ..CapacityLimits::of_disk(config) }
     }
 
-    /// Leaves out the limit of memory, which may have to be read from the cgroup's files.
+    /// Only the limits of the disk. Memory is left unlimited, because its limit may have to be read from the cgroup's
+    /// files.
     pub fn of_disk(config: &Config) -> CapacityLimits {
         CapacityLimits {
             floor_percent: config.disk_floor_percent as f64,
@@ -105,11 +109,21 @@ impl CapacityLimits {
     /// accepting tasks. Code that writes large files checks this.
     pub fn headroom(&self, path: &Path) -> Option<(u64, u64)> {
         let space = DiskSpace::measure(path)?;
-        let reserve = self.reserve_bytes.min(space.usable_bytes / 10);
-        // The node turns read-only at `free_at_floor`, but always below one reserve and never with plenty free. Half
-        // a reserve is added as a margin.
+        let reserve = self.reserve_on(space);
+
+        // The node turns read-only when the free space falls to what the floor leaves. But at least the reserve must
+        // stay free, and plenty is always enough.
         let free_at_floor = (space.usable_bytes as f64 * (1.0 - self.floor_percent / 100.0)) as u64;
-        Some((space.free_bytes, free_at_floor.clamp(reserve, reserve * PLENTY_IN_RESERVES) + reserve / 2))
+        let read_only_below = free_at_floor.clamp(reserve, reserve * PLENTY_IN_RESERVES);
+
+        let margin = reserve / 2;
+        Some((space.free_bytes, read_only_below + margin))
+    }
+
+    /// The reserve that applies to this disk, in bytes. It is at most a tenth of the disk, because a small disk would
+    /// otherwise be read-only even when it is empty.
+    fn reserve_on(&self, space: DiskSpace) -> u64 {
+        self.reserve_bytes.min(space.usable_bytes / 10)
     }
 }
 
@@ -152,54 +166,69 @@ fn decide_disk(
     current_level: DiskLevel,
     ballast_bytes: u64,
 ) -> DiskDecision {
-    // The reserve is at most a tenth of the disk. Otherwise a small disk would be read-only even when it is empty.
-    let reserve = limits.reserve_bytes.min(space.usable_bytes / 10);
-    let free = space.free_bytes;
-    let used = space.used_percent();
-
-    // A few percent of a large disk are still plenty, so the used share counts only if little is free in bytes.
-    let plenty = |reserves: u64| free >= reserve.saturating_mul(reserves);
-    let at_floor = free < reserve || (used >= limits.floor_percent && !plenty(PLENTY_IN_RESERVES));
-    // Becoming open again takes more room than staying open, so that the level does not flap.
-    let below_share = used < limits.floor_percent - HYSTERESIS_PERCENT || plenty(PLENTY_IN_RESERVES + 4);
-    let room_again = free >= reserve + reserve / 4 && below_share;
-
-    let ballast = if ballast_bytes > 0 {
-        free >= reserve / 4
+    let reserve = limits.reserve_on(space);
+    let wants_ballast = if ballast_bytes > 0 {
+        // An existing ballast stays until the disk is nearly full.
+        space.free_bytes >= reserve / 4
     } else {
-        // A new ballast must fit without making the node read-only.
-        free >= 2 * reserve + reserve / 2
+        // A new ballast takes one reserve, and must not make the node read-only. So it must leave another reserve
+        // free, plus a margin.
+        space.free_bytes >= 2 * reserve + reserve / 2
     };
 
     // A ballast that is about to be deleted counts as free space.
-    let left = if ballast { free } else { free + ballast_bytes };
-    let level = if left < reserve / 8 {
+    let soon_free = if wants_ballast { space.free_bytes } else { space.free_bytes + ballast_bytes };
+    let is_almost_full = soon_free < reserve / 8;
+    let stays_read_only = current_level != DiskLevel::Open && !has_room_to_reopen(limits, space);
+
+    let level = if is_almost_full {
         DiskLevel::Closed
-    } else if at_floor || (current_level != DiskLevel::Open && !room_again) {
+    } else if has_reached_limit(limits, space) || stays_read_only {
         DiskLevel::ReadOnly
     } else {
         DiskLevel::Open
     };
-    DiskDecision { level, ballast }
+    DiskDecision { level, ballast: wants_ballast }
+}
+
+/// PURE. Whether the disk has reached the reserve or the floor. A few percent of a large disk are still a lot of room,
+/// so the floor does not count while plenty is free.
+fn has_reached_limit(limits: &CapacityLimits, space: DiskSpace) -> bool {
+    let reserve = limits.reserve_on(space);
+    let has_plenty = space.free_bytes >= reserve.saturating_mul(PLENTY_IN_RESERVES);
+    let has_reached_floor = space.used_percent() >= limits.floor_percent;
+    space.free_bytes < reserve || (has_reached_floor && !has_plenty)
+}
+
+/// PURE. Whether a volume that is not open may open again. The volume must be clear of each limit of
+/// `has_reached_limit` by a margin, so that the level does not flap.
+fn has_room_to_reopen(limits: &CapacityLimits, space: DiskSpace) -> bool {
+    let reserve = limits.reserve_on(space);
+    let is_clear_of_reserve = space.free_bytes >= reserve + reserve / 4;
+    let is_clear_of_floor = space.used_percent() < limits.floor_percent - HYSTERESIS_PERCENT;
+    let has_more_than_plenty = space.free_bytes >= reserve.saturating_mul(PLENTY_IN_RESERVES + 4);
+    is_clear_of_reserve && (is_clear_of_floor || has_more_than_plenty)
 }
 
 /// One file system that the node writes to.
 #[derive(Debug)]
 struct Volume {
     folder: PathBuf,
+    /// A [`DiskLevel`], as its number.
     level: AtomicU8,
     free_bytes: AtomicU64,
+    /// The size of the ballast file, or 0 if there is none.
     ballast_bytes: AtomicU64,
 }
 
 impl Volume {
     fn new(folder: PathBuf) -> Volume {
-        let kept = std::fs::metadata(folder.join("ballast")).map_or(0, |found| found.len());
+        let existing_ballast_bytes = std::fs::metadata(folder.join("ballast")).map_or(0, |found| found.len());
         Volume {
             folder,
             level: AtomicU8::new(DiskLevel::Open as u8),
             free_bytes: AtomicU64::new(u64::MAX),
-            ballast_bytes: AtomicU64::new(kept),
+            ballast_bytes: AtomicU64::new(existing_ballast_bytes),
         }
     }
 
@@ -266,7 +295,7 @@ impl Volume {
     /// Creates the ballast file by preallocating its blocks, or by writing zeros if the file system can't
     /// preallocate.
     fn create_ballast(&self, limits: &CapacityLimits, space: DiskSpace) {
-        let bytes = limits.reserve_bytes.min(space.usable_bytes / 10).min(MOST_BALLAST_BYTES);
+        let bytes = limits.reserve_on(space).min(MOST_BALLAST_BYTES);
         if bytes < LEAST_BALLAST_BYTES {
             return;
         }
@@ -350,7 +379,7 @@ impl Capacity {
         capacity
     }
 
-    /// Checks once, then in the background for as long as a handle exists.
+    /// Measures the disk once. A background thread then measures disk and memory until the last `Arc` is dropped.
     pub fn start(data_dir: &Path, limits: CapacityLimits) -> Arc<Capacity> {
         let capacity = Arc::new(Capacity::new(data_dir, limits));
         let weak = Arc::downgrade(&capacity);
@@ -381,7 +410,8 @@ impl Capacity {
         &self.volumes[self.log_volume]
     }
 
-    /// The volume that is nearest to stopping writes.
+    /// The volume that is nearest to stopping writes: the one with the worst level, and among those the one with the
+    /// least free space.
     fn fullest(&self) -> &Volume {
         let room =
             |volume: &&Volume| (std::cmp::Reverse(volume.level()), volume.free_bytes.load(Ordering::Relaxed));
@@ -395,15 +425,23 @@ impl Capacity {
 
     /// The node's level. Any volume can make the node read-only, but only the log's volume can close it.
     pub fn disk(&self) -> DiskLevel {
-        self.log_volume().level().max(self.fullest().level().min(DiskLevel::ReadOnly))
+        let log_level = self.log_volume().level();
+        let fullest_level = self.fullest().level();
+        if log_level == DiskLevel::Closed {
+            DiskLevel::Closed
+        } else if log_level == DiskLevel::Open && fullest_level == DiskLevel::Open {
+            DiskLevel::Open
+        } else {
+            DiskLevel::ReadOnly
+        }
     }
 
-    /// Whether resident memory is beyond its bound.
+    /// Whether resident memory was over its limit at the last measurement.
     pub fn memory_over(&self) -> bool {
         self.memory_over.load(Ordering::Relaxed)
     }
 
-    /// The leader says whether enough voters have room for a write to be committed.
+    /// On the leader: records whether so many voters have full disks that no write could be committed.
     pub fn set_cluster_full(&self, full: bool) {
         if self.cluster_full.swap(full, Ordering::Relaxed) != full {
             if full {
@@ -423,18 +461,20 @@ impl Capacity {
     /// raised since.
     pub fn memory_short(&self) -> bool {
         let limit = self.limits.lock().max_memory_bytes;
-        self.memory_bytes.load(Ordering::Relaxed) > limit - limit / 10
-            || self
-                .last_over
-                .lock()
-                .is_some_and(|(at, old_limit)| limit <= old_limit && at.elapsed() < SHORT_AFTER_OVER)
+        let is_near_limit = self.memory_bytes.load(Ordering::Relaxed) > limit - limit / 10;
+        if is_near_limit {
+            return true;
+        }
+
+        let last_over = *self.last_over.lock();
+        last_over.is_some_and(|(at, old_limit)| limit <= old_limit && at.elapsed() < SHORT_AFTER_OVER)
     }
 
     /// Whether a leader should hand over for lack of memory.
     ///
-    /// `memory_over` changes only with the next measurement, while `memory_short` sees a raised limit at once. Both
-    /// must be true. Otherwise, after the limit was raised, nodes could offer to lead and then hand over at once, and
-    /// leadership would go round in a circle.
+    /// Being over the limit is not enough. When the limit is raised, `memory_short` turns false at once, but
+    /// `memory_over` stays true until the next measurement. In between, a node would both offer to lead and hand over
+    /// as soon as it led, so leadership would go round in a circle.
     pub fn memory_needs_relief(&self) -> bool {
         self.memory_over() && self.memory_short()
     }
@@ -484,10 +524,10 @@ impl Capacity {
     /// Fails unless the data directory has room for a temporary file of `bytes` in addition to the reserve. A
     /// client's request must not fill the disk, because that would stop the log.
     pub fn admit_copy(&self, bytes: u64) -> Result<(), NodeError> {
-        let reserve = self.limits.lock().reserve_bytes;
+        let limits = *self.limits.lock();
         let data_dir = &self.volumes[0];
         let Some(space) = DiskSpace::measure(&data_dir.folder) else { return Ok(()) };
-        let needed = bytes.saturating_add(reserve.min(space.usable_bytes / 10));
+        let needed = bytes.saturating_add(limits.reserve_on(space));
         if data_dir.level() == DiskLevel::Open && space.free_bytes >= needed {
             return Ok(());
         }
@@ -501,8 +541,8 @@ impl Capacity {
         Err(NodeError::DiskFull { why })
     }
 
-    /// Returns when there is room for `bytes` of log. Frees the ballast for it; if that is not enough, it
-    /// waits until space is freed.
+    /// Returns when there is room for `bytes` of log. If there is too little room, deletes the ballast. If that is
+    /// not enough, waits until space is freed.
     pub fn wait_to_write(&self, bytes: u64) {
         let mut since: Option<Instant> = None;
         let volume = self.log_volume();
@@ -624,7 +664,7 @@ fn resident_bytes() -> Option<u64> {
     Some(pages * procfs::page_size())
 }
 
-/// Has the allocator give back what it keeps for later.
+/// Makes the allocator return unused memory to the system.
 pub fn give_memory_back() {
     if let Some(trim) = TRIM_ALLOCATOR.get() {
         trim();

@@ -163,6 +163,7 @@ impl Events {
             }));
             seq
         };
+        // Two threads may get here in either order, so never lower the number.
         self.0.newest.send_if_modified(|newest| {
             let newer = seq > *newest;
             *newest = seq.max(*newest);

@@ -2,6 +2,9 @@
 //!
 //! [`Node`] exists from the first moment, so that status and health answer while the cluster is
 //! still being founded, or when the log is damaged and Raft never starts.
+//!
+//! The node's *view* is its [`RaftView`]: the role, term, leader and log indexes that the Raft thread last published.
+//! Most of the node's methods are in the submodules, by topic.
 
 mod addresses;
 mod fork;
@@ -84,7 +87,7 @@ struct NodeShared {
     node_id: String,
     address: String,
     data_dir: PathBuf,
-    /// Whether the config names other nodes.
+    /// The config's `enable_redundancy`: whether the node is meant to have peers.
     redundant: bool,
     /// What the Raft thread has measured about this node.
     check: Arc<Mutex<SelfCheck>>,
@@ -112,7 +115,9 @@ struct NodeShared {
     life: Life,
     writer: Arc<WriterProgress>,
     applier: Arc<ApplierProgress>,
+    /// The long operations that are running, such as repairs.
     operations: OperationBook,
+    /// Tracks the reading of the log and the snapshot at the start.
     start_meter: StartMeter,
     events: Events,
     /// Cancelled when the process has to restart.
@@ -176,40 +181,13 @@ impl Node {
         store: Arc<Store>,
         telemetry: Telemetry,
     ) -> Result<(), String> {
-        let folder = config.data_dir.join("raft");
-        if let Some(why) = lost_log(&config.data_dir, self.shared.bootstrap.has_participated()) {
-            self.shared.writer.disk.lock().removed = Some(why.clone());
-            return Err(self.fail(self.cannot_start(&why)));
-        }
-
-        let checked = tokio::task::spawn_blocking({
-            let shared = Arc::clone(&self.shared);
-            let folder = folder.clone();
-            let quarantine = config.data_dir.join("quarantine");
-            move || {
-                shared.start_meter.during(StartStage::Log, || log_end::check_and_cut(&folder, &quarantine))
-            }
-        });
-        let log_state = checked.await.map_err(|e| e.to_string()).and_then(|c| c.map_err(|e| e.to_string()));
-        // A *suspect* log has lost a torn last record, at this start or an earlier one. The node must catch up before
-        // it votes.
-        let suspect = match log_state {
-            Ok(LogEnd::Whole) => folder.join(log_end::SUSPECT_MARK).exists(),
-            Ok(LogEnd::Torn { file, offset, cut_bytes }) => {
-                program::diagnosed!("log_damaged", warn, file = %file.display(), offset, cut_bytes, "the log's last record was torn and has been truncated; the node does not vote until it has caught up");
-                true
-            }
-            Ok(LogEnd::Damaged { file, offset, why }) => {
-                let damage = format!("the log is damaged in {} at byte {offset}: {why}", file.display());
-                self.shared.writer.disk.lock().damage = Some(damage.clone());
-                return Err(self.fail(self.cannot_start(&damage)));
-            }
-            Err(why) => return Err(self.fail(why)),
-        };
+        let is_log_suspect = self.check_log(config).await.map_err(|why| self.fail(why))?;
 
         let outbound = self.outbound().map_err(|why| self.fail(why))?;
         let founding =
             self.shared.bootstrap.found(config, &outbound).await.map_err(|e| self.fail(e.to_string()))?;
+        // The directory gets the config's peers in two forms: the address of each peer that has a node id, and the
+        // list of all addresses, at which the node searches for members that have moved.
         self.shared.directory.begin(&founding, self.shared.bootstrap.known(), configured_addresses(config));
         self.shared.directory.set_listed_addresses(config.peers.iter().map(Peer::address).collect());
         *self.shared.founding.write() = Some(founding.clone());
@@ -219,12 +197,47 @@ impl Node {
         let started = tokio::task::spawn_blocking({
             let node = self.clone();
             let config = config.clone();
-            move || node.start_raft(&config, &founding, suspect, store, telemetry)
+            move || node.start_raft(&config, &founding, is_log_suspect, store, telemetry)
         });
         started.await.unwrap_or_else(|error| Err(error.to_string())).map_err(|why| self.fail(why))
     }
 
-    /// How far the node is with reading its log and its snapshot, while it does.
+    /// Checks the log's files before Raft starts, and cuts off a torn last record. Fails if the log is lost or damaged.
+    ///
+    /// Returns true if the log is *suspect*: it has lost a torn last record, at this start or an earlier one. The node
+    /// must then catch up before it votes.
+    async fn check_log(&self, config: &Config) -> Result<bool, String> {
+        if let Some(why) = lost_log(&config.data_dir, self.shared.bootstrap.has_participated()) {
+            self.shared.writer.disk.lock().removed = Some(why.clone());
+            return Err(self.cannot_start(&why));
+        }
+
+        let folder = config.data_dir.join("raft");
+        let checked = tokio::task::spawn_blocking({
+            let shared = Arc::clone(&self.shared);
+            let folder = folder.clone();
+            let quarantine = config.data_dir.join("quarantine");
+            move || {
+                shared.start_meter.during(StartStage::Log, || log_end::check_and_cut(&folder, &quarantine))
+            }
+        });
+        let log_state = checked.await.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
+
+        match log_state {
+            LogEnd::Whole => Ok(folder.join(log_end::SUSPECT_MARK).exists()),
+            LogEnd::Torn { file, offset, cut_bytes } => {
+                program::diagnosed!("log_damaged", warn, file = %file.display(), offset, cut_bytes, "the log's last record was torn and has been truncated; the node does not vote until it has caught up");
+                Ok(true)
+            }
+            LogEnd::Damaged { file, offset, why } => {
+                let damage = format!("the log is damaged in {} at byte {offset}: {why}", file.display());
+                self.shared.writer.disk.lock().damage = Some(damage.clone());
+                Err(self.cannot_start(&damage))
+            }
+        }
+    }
+
+    /// The progress of reading the log and the snapshot at the start. `None` while the node reads neither.
     pub fn start_progress(&self) -> Option<StartProgress> {
         self.shared.start_meter.progress()
     }
@@ -269,7 +282,8 @@ impl Node {
         let _ = tokio::time::timeout(Duration::from_secs(5), joined).await;
     }
 
-    /// The node stops participating; it keeps running and reports why.
+    /// Stops Raft on this node. The process keeps running, and reports the role `failed` with `why`. Returns `why`, so
+    /// that the caller can pass it on as its error.
     pub fn fail(&self, why: String) -> String {
         self.halt(Role::Failed, &why);
         why
@@ -287,7 +301,8 @@ impl Node {
         });
     }
 
-    /// Stops Raft because a peer has refused this node for good, or because the log has removed this node.
+    /// Stops Raft because a peer has refused this node for good, or because the log has removed this node. `verdict`
+    /// says what is wrong with this node. If the node has already stopped, its first reason stands.
     fn hear_verdict(&self, verdict: RefusalEffect, why: String) {
         if matches!(self.view().role, Role::Failed | Role::Removed) {
             return;
@@ -303,7 +318,10 @@ impl Node {
                 );
                 self.halt(Role::Removed, &format!("{why}; to bring it back as a new member: {rejoin}"));
             }
-            RefusalEffect::Forked => drop(self.keep_fork(why)),
+            RefusalEffect::Forked => {
+                // This saves a mark that the node's log differs from the cluster's, and stops Raft.
+                self.keep_fork(why);
+            }
             RefusalEffect::RolledBack => {
                 program::diagnosed!(
                     "log_damaged",
@@ -361,7 +379,7 @@ impl Node {
         self.shared.life.member(|member| Arc::clone(&member.transport))
     }
 
-    /// The newest view; cheap.
+    /// The newest view. Until Raft runs, it says what the founding or joining is waiting for. Cheap to call.
     pub fn view(&self) -> RaftView {
         let view = self.shared.view.borrow().clone();
         if view.role == Role::Uninitialised {

@@ -1,17 +1,25 @@
 //! What the leader does about the members by itself, a few times a second.
 //!
-//! The leader gives votes to learners that have caught up, raises the machine version when every member's program
-//! supports a newer one, writes a member's new address into the log, and, if the config says so, removes members that
-//! have been dead for long. It makes one change per round. A change that a check refuses is tried again in the next
-//! round, and the reason is logged once.
+//! In each *round*, the leader makes the first of these changes that is due:
+//!
+//! 1. It raises the machine version, if every member's program supports a newer one.
+//! 2. It gives a vote to a learner that has caught up.
+//! 3. It writes a member's new address into the log.
+//! 4. It removes a member that has been dead for long, if the config says so.
+//!
+//! A change that a check refuses is tried again in the next round, and the reason is logged once.
+//!
+//! Every node, whether it leads or not, also uses the rounds to warn of two things. One is a restored cluster that
+//! assigns no tasks yet. The other is a *forgotten* voter: one that does not answer and is missing from the config,
+//! but still counts toward the quorum.
 
 use crate::error::NodeError;
 use crate::node::Node;
 use api::cluster::Role;
-use coordinator_config::Config;
 use coordinator_config::live::Live;
+use coordinator_config::{Config, Peer};
 use coordinator_core::command::Command;
-use coordinator_core::machine::members::{MemberChange, MemberStep};
+use coordinator_core::machine::members::{MemberChange, MemberRecord, MemberStep};
 use coordinator_core::machine::version::rise_due;
 use coordinator_core::members::MemberStatus;
 use coordinator_core::members::checks::{self, Promotion};
@@ -27,7 +35,7 @@ const FORGOTTEN_AFTER_MS: u64 = 30_000;
 /// How often the warning about a forgotten voter is repeated.
 const WARN_AGAIN: Duration = Duration::from_secs(600);
 
-/// Works for as long as the node runs.
+/// Starts the task that runs the rounds. The task never ends by itself.
 pub fn spawn(node: Node, live: Live) -> tokio::task::JoinHandle<()> {
     tokio::spawn(async move {
         let mut member_reconciler = MemberReconciler {
@@ -35,7 +43,7 @@ pub fn spawn(node: Node, live: Live) -> tokio::task::JoinHandle<()> {
             live,
             wait_reason: String::new(),
             warned_at: BTreeMap::new(),
-            watch: Watch::default(),
+            silence_watch: Watch::default(),
             began: Instant::now(),
             members_read_at_index: 0,
         };
@@ -53,9 +61,9 @@ struct MemberReconciler {
     wait_reason: String,
     /// When a forgotten voter was last reported, by node id.
     warned_at: BTreeMap<String, Instant>,
-    /// How long this node, as the leader, has been watching which members are silent.
-    watch: Watch,
-    /// The start of the clock that `watch` uses.
+    /// How long this node, as the leader, has been watching without a break which members are silent.
+    silence_watch: Watch,
+    /// The start of the clock that `silence_watch` uses.
     began: Instant,
     /// The applied index just before this round read the members.
     members_read_at_index: u64,
@@ -69,11 +77,11 @@ impl MemberReconciler {
         let view = self.node.view();
         self.warn_of_restore(view.leader.is_some());
         if view.role != Role::Leader || !view.leader_ready {
-            self.watch.reset();
+            self.silence_watch.reset();
             return;
         }
 
-        let watched_long_enough = self.watch.record_round(self.began.elapsed().as_millis() as u64);
+        let watched_long_enough = self.silence_watch.record_round(self.began.elapsed().as_millis() as u64);
         let outcome = self.make_next_change(&members, watched_long_enough).await;
         let wait_reason = outcome.err().unwrap_or_default();
         if wait_reason != self.wait_reason && !wait_reason.is_empty() {
@@ -90,62 +98,85 @@ impl MemberReconciler {
         watched_long_enough: bool,
     ) -> Result<(), String> {
         let current_version = self.node.machine().version();
+        // `None` if any member has yet to say which version it supports.
         let versions: Option<Vec<u32>> = members.iter().map(|m| m.machine_version).collect();
-        if let Some(to) = versions.and_then(|known| rise_due(current_version, known)) {
-            tracing::info!(
-                from = current_version,
-                to,
-                "every member supports a newer machine version; raising the cluster's version"
-            );
-            let raised = self.node.propose(Command::RaiseVersion { to }).await;
-            return raised.map(drop).map_err(|e| e.to_string());
+        if let Some(new_version) = versions.and_then(|known| rise_due(current_version, known)) {
+            return self.raise_version(current_version, new_version).await;
         }
 
-        let (candidates, waiting) = self.defer_replacements(members).await;
-        if let Some(promotion) = checks::next_promotion(&candidates) {
-            return self.promote(promotion?, members).await;
+        let (candidates, deferral_reason) = self.defer_replacements(members).await;
+        match checks::next_promotion(&candidates) {
+            Some(Ok(promotion)) => return self.promote(promotion, members).await,
+            Some(Err(wait_reason)) => return Err(wait_reason),
+            None => {}
         }
 
         if let Some(member) = members.iter().find(|m| m.moved_to.is_some()) {
             return self.propose_new_address(member).await;
         }
 
-        let after_seconds = self.live.config().dead_node_cleanup_seconds;
-        let after_ms = after_seconds.saturating_mul(1000);
-        if after_ms > 0
+        // A setting of 0 turns the removal of dead members off.
+        let dead_after_seconds = self.live.config().dead_node_cleanup_seconds;
+        if dead_after_seconds > 0
             && watched_long_enough
-            && let Some(dead) = checks::dead_member(members, after_ms)
+            && let Some(dead_id) = checks::dead_member(members, dead_after_seconds.saturating_mul(1000))
         {
-            let name = name_of(members, dead);
-            // Some member must keep the whole history. The check is skipped if another incarnation of the same node
-            // remains, because that incarnation has the same database.
-            if !members.iter().any(|m| m.node_id == name && m.raft_id != dead) {
-                self.node.check_history_stays(&name).await?;
-            }
-            program::passing!(warn, node = %name, silent_seconds = after_seconds, "removing a dead member (dead_node_cleanup_seconds)");
-            return self.propose_change(vec![MemberStep::Remove(dead)], Vec::new()).await;
+            return self.remove_dead_member(dead_id, members, dead_after_seconds).await;
         }
 
-        waiting.map_or(Ok(()), Err)
+        // No change is due, except perhaps a replacement that was deferred.
+        match deferral_reason {
+            Some(wait_reason) => Err(wait_reason),
+            None => Ok(()),
+        }
     }
 
-    /// Delays the promotion of each learner that would replace the last member with a complete history.
+    async fn raise_version(&self, from: u32, to: u32) -> Result<(), String> {
+        tracing::info!(
+            from,
+            to,
+            "every member supports a newer machine version; raising the cluster's version"
+        );
+        let raised = self.node.propose(Command::RaiseVersion { to }).await;
+        raised.map(drop).map_err(|e| e.to_string())
+    }
+
+    /// Removes a dead member, unless no other member has the whole history of finished tasks.
+    async fn remove_dead_member(
+        &self,
+        raft_id: u64,
+        members: &[MemberStatus],
+        silent_seconds: u64,
+    ) -> Result<(), String> {
+        let name = name_of(members, raft_id);
+        // Another incarnation of the same node has the same database. If one remains, no history is lost.
+        let has_other_incarnation = members.iter().any(|m| m.node_id == name && m.raft_id != raft_id);
+        if !has_other_incarnation {
+            self.node.check_history_stays(&name).await?;
+        }
+
+        program::passing!(warn, node = %name, silent_seconds = silent_seconds, "removing a dead member (dead_node_cleanup_seconds)");
+        self.propose_change(vec![MemberStep::Remove(raft_id)], Vec::new()).await
+    }
+
+    /// Defers the promotion of each learner that would replace the last member with the whole history.
     ///
-    /// Returns the members, with `wants_vote` cleared for those learners, and the reason for the delay. Other
-    /// learners, such as a node's new incarnation, get their votes meanwhile.
+    /// Returns a copy of the members, and the reason for the deferral, if any. In the copy, the deferred learners have
+    /// `wants_vote` cleared, so that `next_promotion` skips them. Other learners, such as a node's new incarnation,
+    /// get their votes meanwhile.
     async fn defer_replacements(&self, members: &[MemberStatus]) -> (Vec<MemberStatus>, Option<String>) {
         let mut candidates = members.to_vec();
-        let mut waiting = None;
+        let mut deferral_reason = None;
         for learner in candidates.iter_mut().filter(|m| !m.voter && m.wants_vote && m.reachable) {
             if let Some(old) = members.iter().find(|old| Some(old.raft_id) == learner.replaces)
                 && old.node_id != learner.node_id
                 && let Err(why) = self.node.check_history_stays(&old.node_id).await
             {
                 learner.wants_vote = false;
-                waiting = Some(why);
+                deferral_reason = Some(why);
             }
         }
-        (candidates, waiting)
+        (candidates, deferral_reason)
     }
 
     /// Gives a learner its vote, or first transfers leadership if the learner replaces this leader.
@@ -173,6 +204,8 @@ impl MemberReconciler {
         let Some(mut record) = self.node.membership().records.remove(&member.raft_id) else { return Ok(()) };
         tracing::info!(node = %member.node_id, from = %record.address, to = %address, "a member's address has changed");
         record.address.clone_from(address);
+
+        // The record travels in a membership change. The change's only step repeats the role that the member has.
         let step = if member.voter {
             MemberStep::Voter(member.raft_id)
         } else {
@@ -184,8 +217,9 @@ impl MemberReconciler {
     async fn propose_change(
         &self,
         steps: Vec<MemberStep>,
-        records: Vec<(u64, coordinator_core::machine::members::MemberRecord)>,
+        records: Vec<(u64, MemberRecord)>,
     ) -> Result<(), String> {
+        // `change_members` fills in `wall_ms`.
         let change = MemberChange { steps, records, wall_ms: 0 };
         match self.node.change_members(change, self.members_read_at_index).await {
             Ok(_) => Ok(()),
@@ -227,19 +261,27 @@ pub fn forgotten<'a>(config: &Config, members: &'a [MemberStatus]) -> Vec<&'a Me
     if config.peers.is_empty() {
         return Vec::new();
     }
-    let configured = |m: &MemberStatus| {
-        config.peers.iter().any(|p| match &p.id {
-            Some(id) => *id == m.node_id,
-            // A peer without an id matches the member at its address. If the address is neither this node's nor any
-            // member's, the peer matches too, because the member may have moved there.
-            None => {
-                p.address() == m.address
-                    || p.address() != config.address()
-                        && members.iter().all(|other| other.address != p.address())
-            }
-        })
-    };
-    checks::forgotten(members, configured, FORGOTTEN_AFTER_MS)
+    let is_configured =
+        |member: &MemberStatus| config.peers.iter().any(|peer| may_stand_for(peer, member, config, members));
+    checks::forgotten(members, is_configured, FORGOTTEN_AFTER_MS)
+}
+
+/// Whether `peer`, which is an entry of the config, may stand for `member`.
+fn may_stand_for(peer: &Peer, member: &MemberStatus, config: &Config, members: &[MemberStatus]) -> bool {
+    if let Some(id) = &peer.id {
+        return *id == member.node_id;
+    }
+
+    // An entry without an id stands for the member at its address.
+    let address = peer.address();
+    if address == member.address {
+        return true;
+    }
+
+    // If no node is known to have that address, the entry may stand for any member, because any may have moved there.
+    let is_known_address =
+        address == config.address() || members.iter().any(|other| other.address == address);
+    !is_known_address
 }
 
 /// The warning about a forgotten voter, with the command that removes it.

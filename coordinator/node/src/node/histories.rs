@@ -2,7 +2,7 @@
 //!
 //! The log and the snapshots hold only the tasks that are in memory. Older tasks exist only in the members'
 //! databases, so a member that has caught up with the log may still lack them. A history is *whole* if it lacks no
-//! finished task.
+//! finished task. A *gap* is any reason why a node can't be relied on to have a whole history.
 //!
 //! Invariant: a node leaves the cluster only while a remaining member has a whole history.
 
@@ -19,7 +19,7 @@ const REPORT_LIMIT: Duration = Duration::from_secs(1);
 /// Reads this node's `/api/health/db`; returns none once the node's services have ended.
 pub(super) type DatabaseHealth = Box<dyn Fn() -> Option<PartHealth> + Send + Sync>;
 
-/// Why a node can't give the whole history. Its text follows the node's name in a sentence.
+/// Why a node can't be relied on to have a whole history. Its text follows the node's name in a sentence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HistoryGap {
     /// The node did not report on its database.
@@ -47,7 +47,7 @@ impl HistoryGap {
         HistoryGap::new(database.healthy && !is_stale, HistoryStatus::of(database))
     }
 
-    /// Whether the node is copying what it lacks, so that waiting helps.
+    /// Whether the gap is shrinking: the node is copying what it lacks, so waiting helps.
     pub fn is_closing(&self) -> bool {
         matches!(self, HistoryGap::Incomplete(history)
             if matches!(history.state, HistoryState::Filling | HistoryState::Migrating))
@@ -73,13 +73,19 @@ impl std::fmt::Display for HistoryGap {
     }
 }
 
-/// Reports a gap if a peer has applied so little that it needs a snapshot, because this node's log begins at
-/// `first_index`. The peer itself does not notice the gap until it has installed the snapshot.
-fn awaits_snapshot(database: &PartHealth, first_index: u64) -> Option<HistoryGap> {
+/// Returns a gap if a peer is so far behind that it needs a snapshot. `first_index` is where this node's log begins.
+///
+/// A snapshot skips entries, and the peer's database will lack the tasks that left memory in those entries. The peer
+/// itself reports no gap until it has installed the snapshot.
+fn gap_from_pending_snapshot(database: &PartHealth, first_index: u64) -> Option<HistoryGap> {
     let number = |name| database.details.get(name)?.as_u64();
-    let is_behind = number("applied_index")? + number("lag_entries")? + 1 < first_index;
-    is_behind
-        .then(|| HistoryGap::Incomplete(HistoryStatus::new(HistoryState::Filling, "it waits for a snapshot")))
+    // The peer has applied the entries that its database has written, and those that the database has yet to write.
+    let peer_applied_index = number("applied_index")? + number("lag_entries")?;
+    let next_needed_index = peer_applied_index + 1;
+    if next_needed_index >= first_index {
+        return None;
+    }
+    Some(HistoryGap::Incomplete(HistoryStatus::new(HistoryState::Filling, "it waits for a snapshot")))
 }
 
 impl Node {
@@ -88,27 +94,37 @@ impl Node {
         let _ = self.shared.database_health.set(Box::new(read));
     }
 
-    /// Why this node can't give the whole history; none if it can.
+    /// This node's gap, or `None` if its history is whole.
     pub fn history_gap(&self) -> Option<HistoryGap> {
         HistoryGap::of(self.shared.database_health.get().and_then(|read| read()).as_ref())
     }
 
     /// The peers that have a whole history, the quickest to answer first.
     pub async fn whole_peers(&self) -> Vec<MemberStatus> {
-        let gaps = self.ask_gaps(self.member_standings().into_iter().filter(|member| !member.own));
-        gaps.join_all().await.into_iter().filter_map(|(peer, gap)| gap.is_none().then_some(peer)).collect()
+        let requests = self.ask_for_gaps(self.member_standings().into_iter().filter(|member| !member.own));
+        let answers = requests.join_all().await;
+        answers.into_iter().filter(|(_, gap)| gap.is_none()).map(|(peer, _)| peer).collect()
     }
 
     /// Fails unless a member other than `leaving` has a whole history. The error says what an operator can do.
     pub(crate) async fn check_history_stays(&self, leaving: &str) -> Result<(), String> {
-        let mut asked = self.ask_gaps(self.member_standings().into_iter().filter(|m| m.node_id != leaving));
+        let mut requests =
+            self.ask_for_gaps(self.member_standings().into_iter().filter(|m| m.node_id != leaving));
         let mut gaps = Vec::new();
-        while let Some(Ok((member, gap))) = asked.join_next().await {
-            let Some(gap) = gap else { return Ok(()) };
-            gaps.push((member, gap));
+        while let Some(Ok((member, gap))) = requests.join_next().await {
+            match gap {
+                Some(gap) => gaps.push((member, gap)),
+                // One whole history is enough.
+                None => return Ok(()),
+            }
         }
 
         gaps.sort_by(|a, b| a.0.node_id.cmp(&b.0.node_id));
+        Err(self.explain_last_history(leaving, &gaps))
+    }
+
+    /// The message that `leaving` can't go. It lists the remaining members' gaps, and says what an operator can do.
+    fn explain_last_history(&self, leaving: &str, gaps: &[(MemberStatus, HistoryGap)]) -> String {
         let way_out = match gaps.iter().find(|(_, gap)| matches!(gap, HistoryGap::Incomplete(_))) {
             Some((member, _)) => format!(
                 "Keep {leaving} running until the copy ends, or give up the missing tasks with `holdfast node accept-loss {}`",
@@ -116,34 +132,45 @@ impl Node {
             ),
             None => "Repair one of them first (`holdfast doctor` says how), and wait for its copy".to_owned(),
         };
-        let gaps: Vec<_> = gaps.iter().map(|(m, gap)| format!("{} {}", m.node_id, gap.summary())).collect();
-        Err(format!(
+        let summaries: Vec<_> =
+            gaps.iter().map(|(m, gap)| format!("{} {}", m.node_id, gap.summary())).collect();
+        format!(
             "without {leaving}, no member would have the whole history of finished tasks: {}. {way_out}",
-            gaps.join(", ")
-        ))
+            summaries.join(", ")
+        )
     }
 
-    fn ask_gaps(
+    /// Asks all of these members at once. Each task returns one member with its gap, if it has one.
+    fn ask_for_gaps(
         &self,
         members: impl Iterator<Item = MemberStatus>,
     ) -> JoinSet<(MemberStatus, Option<HistoryGap>)> {
-        let ask = |member: MemberStatus| {
+        let mut requests = JoinSet::new();
+        for member in members {
             let node = self.clone();
-            async move {
-                let gap = if member.own {
-                    node.history_gap()
-                } else {
-                    let first_index = node.view().first_index;
-                    let database = node.database_of(&member).await;
-                    HistoryGap::of(database.as_ref()).or_else(|| awaits_snapshot(&database?, first_index))
-                };
+            requests.spawn(async move {
+                let gap = node.gap_of(&member).await;
                 (member, gap)
-            }
-        };
-        members.map(ask).collect()
+            });
+        }
+        requests
     }
 
-    async fn database_of(&self, peer: &MemberStatus) -> Option<PartHealth> {
+    /// A member's gap, or `None` if its history is whole.
+    async fn gap_of(&self, member: &MemberStatus) -> Option<HistoryGap> {
+        if member.own {
+            return self.history_gap();
+        }
+
+        let first_index = self.view().first_index;
+        let Some(database) = self.fetch_database_health(member).await else {
+            return Some(HistoryGap::Unreported);
+        };
+        HistoryGap::of(Some(&database)).or_else(|| gap_from_pending_snapshot(&database, first_index))
+    }
+
+    /// Asks a peer for the health of its database. Returns `None` if the peer does not answer in time.
+    async fn fetch_database_health(&self, peer: &MemberStatus) -> Option<PartHealth> {
         let transport = self.transport()?;
         if !peer.reachable {
             return None;

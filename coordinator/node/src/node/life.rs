@@ -56,7 +56,7 @@ enum State {
     },
     Stopped {
         threads: Vec<JoinHandle<()>>,
-        /// Why the node can't read its own state, if its log alone does not bring it back.
+        /// Why the node can't read its saved state. Set only if its log alone can't rebuild that state.
         lost_state: Option<String>,
     },
 }
@@ -165,7 +165,7 @@ impl Life {
         }
     }
 
-    /// Why the node can't read its own state, if its log alone does not bring it back.
+    /// Why the node can't read its saved state. `None` if it can, or if its log alone can rebuild that state.
     pub(super) fn lost_state(&self) -> Option<String> {
         match &*self.state.read() {
             State::Stopped { lost_state, .. } => lost_state.clone(),

@@ -57,14 +57,10 @@ impl Node {
     /// and its new incarnation is a learner.
     pub fn members(&self) -> (Vec<String>, Vec<String>) {
         let members = self.membership();
-        let names = |ids: &mut dyn Iterator<Item = &u64>| {
-            let mut names: Vec<String> =
-                ids.filter_map(|id| members.records.get(id).map(|r| r.node_id.clone())).collect();
-            names.sort();
-            names.dedup();
-            names
-        };
-        (names(&mut members.voters.iter()), names(&mut members.learners.iter().chain(&members.learners_next)))
+        let voters = sorted_node_ids(&members, members.voters.iter());
+        // `learners_next` are the voters that become learners when the current joint configuration ends.
+        let learners = sorted_node_ids(&members, members.learners.iter().chain(&members.learners_next));
+        (voters, learners)
     }
 
     /// The members of the log, as far as this node has applied it.
@@ -72,60 +68,70 @@ impl Node {
         self.shared.directory.membership()
     }
 
-    /// Every member with its status, by node id.
+    /// Every member's standing, sorted by node id. Of two incarnations of one node, the voter comes first.
     pub fn member_standings(&self) -> Vec<MemberStatus> {
         let members = self.membership();
         let peers = self.transport().map(|t| t.health()).unwrap_or_default();
         let own_id = self.raft_id();
         let last_index = self.view().last_index;
-        let all = members.all();
+        let member_ids = members.all();
 
-        let status_of = |(raft_id, record): (&u64, &MemberRecord)| {
-            let own = *raft_id == own_id;
-            let peer: Option<&PeerHealth> = peers.iter().find(|p| p.raft_id == *raft_id);
-            let match_index = if own { Some(last_index) } else { peer.and_then(|p| p.match_index) };
-            let advertised_address = || {
-                if own {
-                    Some(self.shared.address.clone())
-                } else {
-                    self.shared.directory.advertised_by(*raft_id)
-                }
-            };
-
-            MemberStatus {
-                raft_id: *raft_id,
-                node_id: record.node_id.clone(),
-                address: self.shared.directory.address_of(*raft_id).unwrap_or_else(|| record.address.clone()),
-                voter: members.voters.contains(raft_id) || members.outgoing.contains(raft_id),
-                replaces: record.replaces,
-                wants_vote: record.wants_vote,
-                own,
-                reachable: own || peer.is_some_and(|p| p.reachable),
-                damaged: peer.is_some_and(|p| p.damaged),
-                cannot_persist: if own {
-                    self.cannot_persist().is_some()
-                } else {
-                    peer.is_some_and(|p| p.cannot_persist)
-                },
-                silent_ms: if own { 0 } else { peer.map_or(u64::MAX, |p| p.silent_ms) },
-                // The lag is unknown for an unreachable peer whose match index is 0, because a leader uses 0 for
-                // every follower that has not answered yet.
-                lag_entries: match_index
-                    .filter(|at| *at > 0 || peer.is_some_and(|peer| peer.reachable))
-                    .map(|at| last_index.saturating_sub(at)),
-                machine_version: if own {
-                    Some(MACHINE_VERSION)
-                } else {
-                    peer.and_then(|p| p.machine_version)
-                },
-                moved_to: advertised_address().filter(|address| *address != record.address),
+        let mut standings = Vec::new();
+        for (raft_id, record) in &members.records {
+            if !member_ids.contains(raft_id) {
+                continue;
             }
-        };
+            let recorded = self.recorded_standing(&members, *raft_id, record);
+            let standing = if *raft_id == own_id {
+                self.own_standing(recorded, record, last_index)
+            } else if let Some(peer) = peers.iter().find(|peer| peer.raft_id == *raft_id) {
+                peer_standing(recorded, peer, last_index)
+            } else {
+                recorded
+            };
+            standings.push(standing);
+        }
 
-        let mut standings: Vec<_> =
-            members.records.iter().filter(|(id, _)| all.contains(id)).map(status_of).collect();
-        standings.sort_by(|a, b| (&a.node_id, !a.voter).cmp(&(&b.node_id, !b.voter)));
+        standings.sort_by(|a, b| a.node_id.cmp(&b.node_id).then(b.voter.cmp(&a.voter)));
         standings
+    }
+
+    /// What the log and the member directory say about a member. The fields about its health describe a member that
+    /// this node has no contact with. `own_standing` and `peer_standing` replace them.
+    fn recorded_standing(&self, members: &Membership, raft_id: u64, record: &MemberRecord) -> MemberStatus {
+        let directory = &self.shared.directory;
+        MemberStatus {
+            raft_id,
+            node_id: record.node_id.clone(),
+            address: directory.address_of(raft_id).unwrap_or_else(|| record.address.clone()),
+            voter: members.voters.contains(&raft_id) || members.outgoing.contains(&raft_id),
+            replaces: record.replaces,
+            wants_vote: record.wants_vote,
+            moved_to: directory.advertised_by(raft_id).filter(|address| *address != record.address),
+
+            own: false,
+            reachable: false,
+            damaged: false,
+            cannot_persist: false,
+            silent_ms: u64::MAX,
+            lag_entries: None,
+            machine_version: None,
+        }
+    }
+
+    /// Adds what this node knows about itself to its `recorded` standing.
+    fn own_standing(&self, recorded: MemberStatus, record: &MemberRecord, last_index: u64) -> MemberStatus {
+        let has_moved = self.shared.address != record.address;
+        MemberStatus {
+            own: true,
+            reachable: true,
+            cannot_persist: self.cannot_persist().is_some(),
+            silent_ms: 0,
+            lag_entries: (last_index > 0).then_some(0),
+            machine_version: Some(MACHINE_VERSION),
+            moved_to: has_moved.then(|| self.shared.address.clone()),
+            ..recorded
+        }
     }
 
     /// Every member with its status, for a check of the quorum. Fails unless this node leads, because only a
@@ -140,11 +146,11 @@ impl Node {
         if self.leads() { Ok(standings) } else { Err(NodeError::NotLeader) }
     }
 
-    /// Waits briefly until the connected members have answered a new leader. A member that has not answered yet seems
-    /// to lack the whole log.
+    /// Waits briefly until the connected members have answered this node, if it has just become the leader. Until a
+    /// member answers, its match index is 0, so its log would seem to be empty.
     ///
-    /// Call this before checking leadership or an epoch, because the result of such a check could go stale during the
-    /// wait.
+    /// Call this before you check that this node leads, or that a caller holds a named lease. Either may change during
+    /// the wait.
     pub async fn await_first_answers(&self) {
         let is_awaited = |peer: &PeerHealth| {
             peer.match_index == Some(0) && peer.reachable && !peer.damaged && peer.silent_ms <= MAX_SILENCE_MS
@@ -159,7 +165,10 @@ impl Node {
     /// The members that are not known to support this machine version.
     pub fn members_before(&self, version: u32) -> Vec<String> {
         let members = self.member_standings().into_iter();
-        members.filter(|it| it.machine_version < Some(version)).map(|it| it.node_id).collect()
+        members
+            .filter(|member| member.machine_version.is_none_or(|known| known < version))
+            .map(|member| member.node_id)
+            .collect()
     }
 
     /// Whether a member has said that it does not support this machine version.
@@ -195,7 +204,7 @@ impl Node {
 
     /// Like [`Node::remove_member`], but fails instead of waiting if another membership change is under way.
     pub(crate) async fn try_remove_member(&self, node_id: &str) -> Result<u64, MembershipError> {
-        let looked_at = self.applied_index();
+        let members_read_at_index = self.applied_index();
         let members = self.standings_as_leader()?;
         let membership = self.membership();
         if membership.joint() {
@@ -217,8 +226,9 @@ impl Node {
 
         tracing::info!(node = node_id, "removing a member");
         let steps = ids.into_iter().map(MemberStep::Remove).collect();
+        // `change_members` fills in `wall_ms`.
         let change = MemberChange { steps, records: Vec::new(), wall_ms: 0 };
-        Ok(self.change_members(change, looked_at).await?.index)
+        Ok(self.change_members(change, members_read_at_index).await?.index)
     }
 
     /// Calls `attempt`, and retries for a few seconds while another membership change is pending or no remaining
@@ -261,12 +271,12 @@ impl Node {
 
     /// Proposes a change of the membership on this node, which must lead, and waits until it is applied here.
     ///
-    /// `looked_at` is the value of [`Node::applied_index`] from just before the caller read the members. If the
-    /// members have changed since that index, nothing is done.
+    /// `members_read_at_index` is the value of [`Node::applied_index`] from just before the caller read the members.
+    /// If the members have changed since that index, nothing is done. This method sets `change.wall_ms`.
     pub async fn change_members(
         &self,
         mut change: MemberChange,
-        looked_at: u64,
+        members_read_at_index: u64,
     ) -> Result<AppliedCommand, NodeError> {
         if self.machine().version() < MEMBERS_SINCE {
             return Err(NodeError::Impossible(format!(
@@ -278,7 +288,12 @@ impl Node {
         change.wall_ms = jiff::Timestamp::now().as_millisecond();
         let (waiter, outcome) = oneshot::channel();
         let conditions = super::orders::for_members();
-        self.tell_driver(Input::ChangeMembers { change, looked_at, conditions, waiter })?;
+        self.tell_driver(Input::ChangeMembers {
+            change,
+            looked_at: members_read_at_index,
+            conditions,
+            waiter,
+        })?;
 
         let applied = match tokio::time::timeout(super::requests::PROPOSAL_LIMIT, outcome).await {
             Ok(Ok(answer)) => answer?,
@@ -300,13 +315,17 @@ impl Node {
     ) {
         self.shared.directory.set(members);
         transport.follow_roster();
+
+        // While the log is replayed, the saved members may be newer than these.
         let known = to_known_members(members);
         if known.index > self.shared.bootstrap.known().index {
             self.shared.bootstrap.set_known(known);
         }
-        if members.removed.iter().any(|r| r.raft_id == local_raft_id)
-            && !members.records.contains_key(&local_raft_id)
-        {
+
+        // A missing record alone does not prove a removal, because a new node has no record until it has applied the
+        // entry that added it.
+        let is_listed_as_removed = members.removed.iter().any(|removed| removed.raft_id == local_raft_id);
+        if is_listed_as_removed && !members.records.contains_key(&local_raft_id) {
             self.hear_verdict(
                 RefusalEffect::Removed,
                 "the log says that this node was removed from the cluster".into(),
@@ -327,6 +346,34 @@ impl Listener for Node {
     fn recorded_boot(&self, raft_id: u64) -> Option<(u64, Option<u64>)> {
         self.shared.bootstrap.boot_of(raft_id)
     }
+}
+
+/// Adds what the transport knows about a peer to its `recorded` standing. `last_index` is the end of this node's log.
+fn peer_standing(recorded: MemberStatus, peer: &PeerHealth, last_index: u64) -> MemberStatus {
+    let lag_entries = match peer.match_index {
+        None => None,
+        // A leader uses 0 for every follower that has not answered yet, so this says nothing about the peer's log.
+        Some(0) if !peer.reachable => None,
+        Some(match_index) => Some(last_index.saturating_sub(match_index)),
+    };
+    MemberStatus {
+        reachable: peer.reachable,
+        damaged: peer.damaged,
+        cannot_persist: peer.cannot_persist,
+        silent_ms: peer.silent_ms,
+        lag_entries,
+        machine_version: peer.machine_version,
+        ..recorded
+    }
+}
+
+/// The node ids of these members, sorted and without duplicates.
+fn sorted_node_ids<'a>(members: &Membership, raft_ids: impl Iterator<Item = &'a u64>) -> Vec<String> {
+    let records = raft_ids.filter_map(|id| members.records.get(id));
+    let mut node_ids: Vec<String> = records.map(|record| record.node_id.clone()).collect();
+    node_ids.sort();
+    node_ids.dedup();
+    node_ids
 }
 
 fn to_known_members(members: &Membership) -> KnownMembers {

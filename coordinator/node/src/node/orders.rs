@@ -4,9 +4,11 @@
 //! request proposes is a *step*. An applied step leaves a *receipt* under its key, so that a later copy can return
 //! the first reply instead of proposing the command again.
 //!
-//! Invariant: a copy enters the log only in its ticket's term. A leader that has applied an entry of its own term has
-//! therefore applied every copy from an earlier term that will ever be committed, so no receipt for such a copy can
-//! appear later.
+//! Invariant: a copy enters the log only in the term that it names, which the client took from a leader's ticket.
+//!
+//! That is why a missing receipt can be trusted. An earlier copy names the current term or an earlier one. Once the
+//! leader has applied an entry of its own term, it has applied every entry of the earlier terms that will ever be
+//! committed. So if a copy from an earlier term has left no receipt by then, it will never take effect.
 
 use super::Node;
 use super::requests::PROPOSAL_LIMIT;
@@ -37,8 +39,33 @@ struct RunningOrder {
 pub(super) struct Step {
     /// The step's key, and the term and the deadline within which its command may enter the log.
     pub conditions: OrderConditions,
-    /// Set if an earlier copy may have taken effect. Only the entries after this index can contain that copy.
+    /// Set if an earlier copy of the order may have taken effect. Such a copy can only be in the entries after this
+    /// index. `None` if no earlier copy can have taken effect, so that there is no receipt to look for.
     after_index: Option<u64>,
+}
+
+impl RunningOrder {
+    /// Notes that the request proposes a command called `name`, and returns that command's step. Returns `None` if the
+    /// order has no key.
+    ///
+    /// The step's key is a hash of the order's key, the command's name, and the number of earlier commands with that
+    /// name. So every copy of the order derives the same keys.
+    fn add_step(&self, name: &'static str) -> Option<Step> {
+        let order_key = self.order.key?;
+        let mut proposed = self.proposed.borrow_mut();
+        let earlier_with_name = proposed.iter().filter(|earlier| **earlier == name).count();
+        let key = xxh3_64_with_seed(format!("{name} {earlier_with_name}").as_bytes(), order_key);
+
+        // Only the first step can expire. An order that has begun is carried out to its end.
+        let is_first_step = proposed.is_empty();
+        let expires = is_first_step.then_some(self.expires);
+        proposed.push(name);
+
+        Some(Step {
+            conditions: OrderConditions { key, term: self.order.term, expires },
+            after_index: self.order.after_index,
+        })
+    }
 }
 
 /// Runs `work` so that whatever it proposes is subject to the order.
@@ -46,25 +73,10 @@ pub async fn carry_out<T>(order: Order, expires: Instant, work: impl Future<Outp
     CURRENT.scope(RunningOrder { order, expires, proposed: RefCell::default() }, work).await
 }
 
-/// The step for the next command, which is called `name`. Returns `None` unless the current tokio task carries out an
-/// order that has a key.
-///
-/// The step's key is a hash of the order's key, the command's name, and the number of earlier commands with that
-/// name. So every copy of the order derives the same keys.
+/// Adds a step for the command called `name` to the order that the current tokio task carries out. Returns `None` if
+/// the task carries out no order, or the order has no key.
 pub(super) fn next_step(name: &'static str) -> Option<Step> {
-    let step = |RunningOrder { order, expires, proposed }: &RunningOrder| {
-        let mut proposed = proposed.borrow_mut();
-        let earlier_with_name = proposed.iter().filter(|earlier| **earlier == name).count();
-        let key = xxh3_64_with_seed(format!("{name} {earlier_with_name}").as_bytes(), order.key?);
-        // Only the first step can expire. An order that has begun is carried out to its end.
-        let expires = proposed.is_empty().then_some(*expires);
-        proposed.push(name);
-        Some(Step {
-            conditions: OrderConditions { key, term: order.term, expires },
-            after_index: order.after_index,
-        })
-    };
-    CURRENT.try_with(step).ok().flatten()
+    CURRENT.try_with(|running| running.add_step(name)).ok().flatten()
 }
 
 /// The conditions for a membership change, if the current tokio task carries out an order. Such a change leaves no
@@ -72,6 +84,7 @@ pub(super) fn next_step(name: &'static str) -> Option<Step> {
 pub(super) fn for_members() -> Option<OrderConditions> {
     CURRENT
         .try_with(|running| OrderConditions {
+            // The key is unused, because there is no receipt.
             key: 0,
             term: running.order.term,
             expires: Some(running.expires),
@@ -104,6 +117,8 @@ impl Node {
                 Receipt::NotDone => Ok(None),
                 Receipt::Unknown => Err(NodeError::UnknownOutcome),
                 Receipt::Done(index, reply) => {
+                    // The earlier copy may be committed, but not yet be in a majority of intact logs. So wait as
+                    // `propose` does.
                     if !serves_repair(command) {
                         self.shared.settings.durability.confirm(index).await?;
                     }

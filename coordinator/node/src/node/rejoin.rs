@@ -4,6 +4,9 @@
 //! `/api/health/operations` lists it as `rejoin`. Afterwards the node has the role `joining`, and its status says
 //! what the node waits for.
 //!
+//! The process normally keeps running, and only Raft starts again. The exception is a node whose data was deleted from
+//! the disk. That node *starts over*: its whole process restarts, and then joins as a new member.
+//!
 //! Invariant: the steps happen in this order. The old incarnation's threads end, the new incarnation is saved
 //! durably, and only then are the old incarnation's files moved.
 
@@ -17,6 +20,7 @@ use crate::raft::start_over::StartOver;
 use api::cluster::Role;
 use coordinator_core::machine::Machine;
 
+/// Why the only node of a cluster can't rejoin, and what to do instead.
 const ALONE: &str = "this is the only node of its cluster, so there is nothing to rejoin: put its files back, or restore a backup (coordinator restore --quarantine-existing)";
 
 impl Node {
@@ -45,6 +49,7 @@ impl Node {
 
         let view = self.view();
         if !matches!(view.role, Role::Failed | Role::Removed) {
+            // An earlier call has already made the new incarnation, which is now asking its cluster to add it.
             if self.shared.bootstrap.rejoins() {
                 return Ok(None);
             }
@@ -68,13 +73,21 @@ impl Node {
 
     /// The background part of [`Node::rejoin`]. A failure is reported in the node's status. Blocks.
     fn become_new_incarnation(&self, why: &str, operation: Operation) {
-        match self.start_over_if_removed() {
-            Ok(false) => {}
-            Ok(true) => return,
-            Err(error) => {
-                return self
-                    .set_role_detail(&format!("can't rejoin: {error}; fix that, then request it again"));
+        if let Err(error) = self.recreate_directory_if_deleted() {
+            return self.report_rejoin_failure(&error);
+        }
+
+        // If the data was deleted, any open file may be a deleted one, including the database. So the whole process
+        // must restart.
+        let deletion = self.data_removed();
+        let last_cluster = self.shared.bootstrap.home();
+        if let Some(deletion) = deletion
+            && let Some((cluster_id, members)) = last_cluster
+        {
+            if let Err(error) = self.start_over(cluster_id, members, deletion.detail) {
+                self.report_rejoin_failure(&error);
             }
+            return;
         }
 
         operation.set_detail("waiting for the threads of the old incarnation to end");
@@ -82,11 +95,28 @@ impl Node {
         operation.set_detail("writing the new incarnation, moving the old log into quarantine");
         if let Err(error) = self.shared.bootstrap.renew(why) {
             program::passing!(error, %error, "can't write the new incarnation");
-            self.set_role_detail(&format!("can't rejoin: {error}; fix that, then request it again"));
-            return;
+            return self.report_rejoin_failure(&error);
         }
 
-        // The new incarnation begins with an empty state and no known cluster.
+        self.forget_old_incarnation();
+        self.shared.life.begin_again();
+        self.shared.view.send_replace(RaftView::begin());
+        self.shared.start_again.notify_one();
+    }
+
+    /// If the data directory was deleted or replaced, creates and locks it again, and records that the data is gone.
+    fn recreate_directory_if_deleted(&self) -> Result<(), DataError> {
+        let was_deleted = self.shared.bootstrap.retake_directory()?;
+        if was_deleted {
+            let mut disk = self.shared.writer.disk.lock();
+            disk.removed.get_or_insert_with(|| "the data directory was removed".into());
+        }
+        Ok(())
+    }
+
+    /// Clears what the old incarnation has left in memory. The new one begins with an empty state, no known cluster
+    /// and no known damage.
+    fn forget_old_incarnation(&self) {
         *self.shared.founding.write() = None;
         self.shared.snapshots.forget_all();
         *self.shared.machine.write() = Machine::new();
@@ -96,29 +126,10 @@ impl Node {
         let is_undamaged = true;
         self.state_checked(is_undamaged);
         self.shared.applied.send_replace(0);
-
-        self.shared.life.begin_again();
-        self.shared.view.send_replace(RaftView::begin());
-        self.shared.start_again.notify_one();
     }
 
-    /// If the node's data was deleted from the disk, restarts the process as a new member and returns true. A restart
-    /// is needed because any open file, including the database, may be a deleted one.
-    fn start_over_if_removed(&self) -> Result<bool, DataError> {
-        if self.shared.bootstrap.retake_directory()? {
-            self.shared
-                .writer
-                .disk
-                .lock()
-                .removed
-                .get_or_insert_with(|| "the data directory was removed".into());
-        }
-
-        let removed = self.data_removed();
-        let last_cluster = self.shared.bootstrap.home();
-        let Some(removed) = removed else { return Ok(false) };
-        let Some((cluster_id, members)) = last_cluster else { return Ok(false) };
-        self.start_over(cluster_id, members, removed.detail).map(|()| true)
+    fn report_rejoin_failure(&self, error: &DataError) {
+        self.set_role_detail(&format!("can't rejoin: {error}; fix that, then request it again"));
     }
 
     /// Restarts the process as a new member of this cluster; see [`crate::raft::start_over`].
@@ -140,8 +151,9 @@ impl Node {
 
     /// The last known addresses of the other members. Works even if Raft never started.
     pub fn other_addresses(&self) -> Vec<String> {
-        let members = self.shared.bootstrap.home().into_iter().flat_map(|(_, members)| members);
+        let Some((_cluster_id, members)) = self.shared.bootstrap.home() else { return Vec::new() };
         members
+            .into_iter()
             .filter(|m| m.node_id != self.node_id())
             .map(|m| self.address_of(&m.node_id).unwrap_or(m.address))
             .collect()
@@ -152,7 +164,8 @@ impl Node {
         self.shared.view.send_modify(|view| view.role_detail = Some(detail.to_owned()));
     }
 
-    /// Returns when [`Node::rejoin`] wants the node to be started again.
+    /// Returns when [`Node::rejoin`] has made the new incarnation. The caller must then start the node again, within
+    /// the same process.
     pub async fn wait_to_start_again(&self) {
         self.shared.start_again.notified().await;
     }

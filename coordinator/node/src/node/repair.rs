@@ -25,6 +25,7 @@ impl Node {
     /// Records the result of a check of the whole log. `damage` is `None` if the log is intact. A node with a damaged
     /// log stops voting once the other nodes can do without it.
     pub fn log_checked(&self, damage: Option<String>) {
+        // The result is recorded only while Raft runs.
         self.shared.life.member(|_| self.shared.writer.disk.lock().damage = damage);
     }
 
@@ -68,6 +69,7 @@ impl Node {
     /// Deletes the log entries and the older snapshots that this snapshot replaces, and waits up to `limit` for the
     /// deletion. Whatever the database or a fetching peer still needs is deleted later.
     pub async fn free_space_behind(&self, snapshot: &SnapshotName, limit: Duration) {
+        // Stop keeping entries for peers that lag, up to the one before the snapshot's own entry.
         self.shared.limits.release(snapshot.index.saturating_sub(1));
         let first_index = || self.shared.life.member(|member| member.log.bounds().0);
         let deadline = tokio::time::Instant::now() + limit;

@@ -60,7 +60,8 @@ impl Node {
         }
 
         self.admit(&command)?;
-        // The state machine may forget this write later, so record separately that the cluster has had client data.
+        // Whether the cluster has ever had client data decides if it may be set aside as a stray. The state machine may
+        // forget this write later, so record it in a file.
         if leaves_no_trace(&command) {
             Box::pin(self.note_client_data()).await;
         }
@@ -81,16 +82,19 @@ impl Node {
         );
         self.unless_fenced(&command, || self.tell_driver(input))?;
 
-        let durable = async {
+        let applied_and_durable = async {
             // If the applier ended or time ran out, the entry may still be applied elsewhere.
             let applied = outcome.await.map_err(|_| NodeError::UnknownOutcome)??;
+            // A committed entry may be in damaged logs, so also wait until a majority of intact logs has it. The
+            // commands that repair a log can't wait for that.
             if !serves_repair(&command) {
                 self.shared.settings.durability.confirm(applied.index).await?;
             }
             Ok(applied)
         };
-        let answer =
-            tokio::time::timeout(PROPOSAL_LIMIT, durable).await.unwrap_or(Err(NodeError::UnknownOutcome));
+        let answer = tokio::time::timeout(PROPOSAL_LIMIT, applied_and_durable)
+            .await
+            .unwrap_or(Err(NodeError::UnknownOutcome));
 
         if let Some(span) = &mut span {
             match &answer {
@@ -101,7 +105,7 @@ impl Node {
         answer
     }
 
-    /// Fails if no read may rely on this node's state, however old a state the reader accepts.
+    /// Fails if this node must serve no reads at all, not even to a reader that accepts stale data.
     pub fn check_readable(&self) -> Result<(), NodeError> {
         // A fenced node serves no reads. It runs a stray cluster, and would report the real cluster's tasks as
         // unknown.

@@ -71,7 +71,7 @@ impl Node {
         let opened = meter.during(StartStage::Log, || RaftLog::open(&config.data_dir.join("raft")));
         let log = opened.map_err(|e| e.to_string())?;
         let founders = founding.membership();
-        let founder_sets = founders.conf_state();
+        let founder_conf_state = founders.conf_state();
         let mut recovered = log.recovered(founders.conf_state())?;
         self.stay_out_if_forked(founding, &log, &recovered)?;
         let replay_until = recovered.last.index;
@@ -79,11 +79,11 @@ impl Node {
         // The machine begins with the founders. A snapshot, if there is one, replaces it.
         self.shared.machine.write().found(founders, founding.machine_version);
         let snapshot_index = meter.during(StartStage::Snapshot, || {
-            self.load_snapshot(&log, &mut recovered, &founder_sets, &store)
+            self.load_snapshot(&log, &mut recovered, &founder_conf_state, &store)
         })?;
 
         let replica = self.build_replica(config, raft_id, suspect, recovered, &log)?;
-        let (inbox, outbox) = inbox();
+        let (inbox, inbox_receiver) = inbox();
         let transport = Transport::start(
             LocalPeer {
                 cluster_id: founding.cluster_id.clone(),
@@ -116,7 +116,7 @@ impl Node {
         let parts =
             ThreadParts { node: self.clone(), raft_id, log, inbox, transport, store, telemetry, fail };
         parts
-            .start_threads(config, replica, outbox, snapshot_index, replay_until, &end)
+            .start_threads(config, replica, inbox_receiver, snapshot_index, replay_until, &end)
             .map_err(|e| format!("can't start a thread: {e}"))
     }
 
@@ -177,7 +177,7 @@ impl ThreadParts {
         self,
         config: &Config,
         replica: Replica<RaftLog>,
-        outbox: InboxReceiver,
+        inbox_receiver: InboxReceiver,
         snapshot_index: u64,
         replay_until: u64,
         end: &tokio_util::sync::CancellationToken,
@@ -193,7 +193,7 @@ impl ThreadParts {
         let applied = shared.machine.read().applied_index();
         let (to_applier, applier_queue) = crossbeam_channel::unbounded();
         let applier = self.build_applier(snapshot_index, replay_until);
-        let driver = self.build_driver(config, replica, outbox, writer, to_applier.clone());
+        let driver = self.build_driver(config, replica, inbox_receiver, writer, to_applier.clone());
 
         let member = life::Member {
             inbox: self.inbox.clone(),
@@ -246,14 +246,14 @@ impl ThreadParts {
         &self,
         config: &Config,
         replica: Replica<RaftLog>,
-        outbox: InboxReceiver,
+        inbox_receiver: InboxReceiver,
         writer: Sender<LogWrite>,
         applier: Sender<Work>,
     ) -> Driver<RaftLog> {
         let shared = &self.node.shared;
         Driver {
             replica,
-            outbox,
+            outbox: inbox_receiver,
             writer,
             applier,
             store_durable: Box::new({

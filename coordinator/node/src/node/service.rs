@@ -1,5 +1,18 @@
 //! Whether this node would accept a task, persist it and serve a read.
 //!
+//! Each question has its own method, which gives the reason if the answer is no:
+//!
+//! | question | method |
+//! |---|---|
+//! | May anything be written in the data directory? | `disk_obstacle` |
+//! | Would a new log entry reach the disk, and survive a restart? | `cannot_persist` |
+//! | May this command be proposed? | `admit` |
+//! | Would a new task be accepted? | `refuses` |
+//! | May a read rely on this node's state? | `unreadable` |
+//! | Should clients use this node? | `not_ready` |
+//!
+//! A node's log is *lost* if it is damaged or its files were deleted, because it would not survive a restart.
+//!
 //! Invariant: nothing here waits for the disk, the state machine's lock or another node.
 
 use super::Node;
@@ -50,13 +63,15 @@ impl Node {
             || self.restored_from().is_some()
     }
 
-    /// Why an entry would not reach this node's disk, or not survive a restart.
+    /// Why an entry would not reach this node's disk, or not survive a restart: the log is lost, or there is a
+    /// [`Node::disk_obstacle`].
     pub fn cannot_persist(&self) -> Option<Obstacle> {
-        let loss = self.shared.writer.disk.lock().loss();
-        loss.or_else(|| self.disk_obstacle())
+        let lost_log = self.shared.writer.disk.lock().loss();
+        lost_log.or_else(|| self.disk_obstacle())
     }
 
-    /// Why nothing should be written in the data directory now.
+    /// Why nothing should be written in the data directory now: the data was deleted, the disk is full, or writes fail
+    /// or hang.
     pub fn disk_obstacle(&self) -> Option<Obstacle> {
         self.data_removed()
             .or_else(|| self.capacity().disk_obstacle())
@@ -78,7 +93,8 @@ impl Node {
         self.shared.settings.summary().unfinished_tasks
     }
 
-    /// Why this node refuses a new task, or would if it led. Faults come before maintenance mode.
+    /// Why this node refuses a new task, or would if it led. Of several reasons, the first one below is returned. So
+    /// maintenance mode never hides a fault.
     pub fn refuses(&self) -> Option<Obstacle> {
         let view = self.view();
         if matches!(view.role, Role::Uninitialised | Role::Joining | Role::Failed | Role::Removed) {
@@ -99,7 +115,8 @@ impl Node {
             .or_else(|| (unfinished >= limit).then(|| Reason::TaskLimit.because(at_limit())))
     }
 
-    /// Why clients' writes are refused while too many logs are lost.
+    /// Why clients' writes are refused, if so many voters have lost their logs that no majority of intact logs
+    /// remains.
     pub fn no_durable_majority(&self) -> Option<String> {
         self.shared.settings.durability.refusal()
     }
@@ -121,7 +138,8 @@ impl Node {
 
         let obstacle = {
             let disk = self.shared.writer.disk.lock();
-            disk.loss().filter(|loss| loss.reason == Reason::DataRemoved).or_else(|| disk.failure())
+            let data_removed = disk.loss().filter(|loss| loss.reason == Reason::DataRemoved);
+            data_removed.or_else(|| disk.failure())
         };
         if !grows_the_log(command) {
             return Ok(());
@@ -136,11 +154,11 @@ impl Node {
     /// Why no read may rely on this node's state.
     pub(super) fn unreadable(&self) -> Option<String> {
         let divergence = self.shared.check.lock().divergence();
-        self.shared.life.under_repair().or_else(|| {
-            divergence.map(|why| {
-                format!("{why} (to replace the state: {})", self.repair_command_line("force-sync"))
-            })
-        })
+        if let Some(why) = self.shared.life.under_repair() {
+            return Some(why);
+        }
+        divergence
+            .map(|why| format!("{why} (to replace the state: {})", self.repair_command_line("force-sync")))
     }
 
     /// Why clients should use another node, whatever this one's role is.
@@ -150,18 +168,25 @@ impl Node {
         let leader_is_unreachable =
             self.peers().iter().any(|peer| Some(&peer.node_id) == leader.as_ref() && !peer.reachable);
         let sheds_reads = check.containment().is_some_and(|containment| containment.shed_reads);
-        self.unreadable()
-            .or_else(|| self.fenced().map(|fence| fence.detail))
-            .or_else(|| {
-                (check.isolated || leader_is_unreachable).then(|| "it is cut off from its cluster".into())
-            })
-            .or_else(|| sheds_reads.then(|| "a containment sends reads to other nodes".into()))
+
+        if let Some(why) = self.unreadable() {
+            Some(why)
+        } else if let Some(fence) = self.fenced() {
+            Some(fence.detail)
+        } else if check.isolated || leader_is_unreachable {
+            Some("it is cut off from its cluster".into())
+        } else if sheds_reads {
+            Some("a containment sends reads to other nodes".into())
+        } else {
+            None
+        }
     }
 }
 
 /// Commands that the repair of a lost log needs, and that therefore must not wait for a majority of intact logs.
 pub(super) fn serves_repair(command: &Command) -> bool {
     match command {
+        // The repair takes this lease, and no other.
         Command::NamedLease { name, .. } => name == LEASE,
         _ => matches!(command, Command::Checkpoint | Command::RaiseVersion { .. }),
     }

@@ -1,16 +1,22 @@
 //! Strays: nodes that founded their own cluster while another one lists them as a member.
 //!
 //! A node that founded its cluster alone and later loses its disk still has the config that says "found a cluster
-//! alone". The other members of that cluster, its *home*, keep calling the node. So an empty node waits briefly for
-//! such a call before it founds a cluster, and joins its home if a call comes.
+//! alone". The other members of that cluster, its *home*, keep trying to connect to the node. So an empty node waits
+//! briefly for a peer's handshake before it founds a cluster. On a handshake it makes an *inquiry*: it asks the peer
+//! whether the peer's cluster lists this node as a member. If so, the node joins that cluster.
 //!
-//! If the call comes too late, the node *fences* itself: it refuses writes and reads. The fence stays until an
-//! operator lifts it or the stray cluster is *set aside*, which moves the node's state into quarantine and restarts
-//! the node as a new member of its home.
+//! If the handshake comes too late, the node is already a stray, and *fences* itself: it refuses writes and reads. The
+//! fence stays until an operator lifts it or the stray cluster is *set aside*, which moves the node's state into
+//! quarantine and restarts the node as a new member of its home.
 //!
-//! Invariant: only an operator may set aside a cluster that has had client data. To check that safely, writes are
-//! queued under the fence's lock. An entry that is proposed after fencing is therefore applied after every write that
-//! got in before the fence.
+//! A *call* ([`StrayCall`]) is an API request to fence the node or to set its cluster aside. It is either made by an
+//! operator (`by_hand`), or *automatic*, from a recovery daemon.
+//!
+//! Invariant: only an operator may set aside a cluster that has had client data.
+//!
+//! The check for client data must not miss a write that is still on its way through Raft. So every write is queued
+//! under the fence's lock, which means that it is either queued before the fence is set, or refused. After setting the
+//! fence, the leader proposes a checkpoint. Once that is applied, so is every queued write, and the check is reliable.
 
 use super::service::serves_repair;
 use super::{MembershipError, Node};
@@ -32,9 +38,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
 
-/// How long an empty node listens before it founds alone. Members call it every 500 ms.
+/// How long an empty node waits for a handshake before it founds a cluster alone. Members try to connect every 500 ms.
 const LISTEN_FOR: Duration = Duration::from_millis(750);
-/// The most callers that are asked for their members at once.
+/// The most inquiries that handshakes may start at once.
 const MAX_INQUIRIES: u32 = 8;
 /// How long a write waits for [`CLIENT_DATA`] to be saved on a disk that stalls.
 const NOTE_LIMIT: Duration = Duration::from_secs(1);
@@ -54,9 +60,9 @@ enum WriteFence {
 /// What a node needs to notice that it is a stray, and to stay fenced.
 pub(super) struct StrayGuard {
     fence: RwLock<WriteFence>,
-    /// Held while the fence is changed or relied on.
+    /// Held during each decision that reads the fence and then acts on it, so that no other decision comes in between.
     deciding: Mutex<()>,
-    /// One permit for each caller that is being asked whether its cluster lists this node.
+    /// Each inquiry that a handshake has started holds one permit.
     inquiries: Semaphore,
     /// Whether the config tells an empty node to found a cluster without other nodes.
     founds_alone: bool,
@@ -66,16 +72,22 @@ pub(super) struct StrayGuard {
 
 impl StrayGuard {
     pub(super) fn open(config: &Config, identity: &Identity) -> StrayGuard {
-        // If the file is unreadable, the next call of a member fences the node again.
+        // Each of the two files names the cluster that it is about. A file about an earlier cluster is ignored.
+        let is_own_cluster =
+            |cluster_id: &str| identity.founding().is_some_and(|own| own.cluster_id == cluster_id);
+
+        // If the file is unreadable, the next handshake from the home cluster fences the node again.
         let bytes = std::fs::read(config.data_dir.join(WRITE_FENCE)).unwrap_or_default();
-        let saved = serde_json::from_slice::<(String, WriteFence)>(&bytes).ok();
-        let saved = saved
-            .filter(|(cluster_id, _)| identity.founding().is_some_and(|own| own.cluster_id == *cluster_id));
-        let noted = std::fs::read_to_string(config.data_dir.join(CLIENT_DATA))
-            .is_ok_and(|cluster_id| identity.founding().is_some_and(|own| own.cluster_id == cluster_id));
+        let fence = match serde_json::from_slice::<(String, WriteFence)>(&bytes) {
+            Ok((cluster_id, fence)) if is_own_cluster(&cluster_id) => fence,
+            _ => WriteFence::Open,
+        };
+        let noted_client_data = std::fs::read_to_string(config.data_dir.join(CLIENT_DATA))
+            .is_ok_and(|cluster_id| is_own_cluster(&cluster_id));
+
         StrayGuard {
-            noted_client_data: AtomicBool::new(noted),
-            fence: RwLock::new(saved.map_or(WriteFence::Open, |(_, fence)| fence)),
+            noted_client_data: AtomicBool::new(noted_client_data),
+            fence: RwLock::new(fence),
             deciding: Mutex::default(),
             inquiries: Semaphore::new(MAX_INQUIRIES as usize),
             founds_alone: !config.enable_redundancy
@@ -88,13 +100,17 @@ impl StrayGuard {
     }
 }
 
-/// Whether this is a client's write that the state machine forgets once the write is undone or expires. Such a write
-/// must be recorded in [`CLIENT_DATA`]. Tasks and runs need no such record, because they are counted permanently.
+/// Whether this is a client's write that may later leave no trace in the state machine. For example, nothing shows
+/// that maintenance was on once it is off again. Such a write must be recorded in [`CLIENT_DATA`].
+///
+/// Tasks and runs need no such record, because they are counted permanently. The lease that a repair takes needs none
+/// either, because it is not client data.
 pub(super) fn leaves_no_trace(command: &Command) -> bool {
-    matches!(
+    let can_be_undone = matches!(
         command,
         Command::NamedLease { .. } | Command::Maintenance { .. } | Command::ChangeSettings { .. }
-    ) && !serves_repair(command)
+    );
+    can_be_undone && !serves_repair(command)
 }
 
 fn refused<T>(why: impl Into<String>) -> Result<T, MembershipError> {
@@ -126,7 +142,8 @@ impl Node {
         if self.fenced().is_some() {
             return;
         }
-        if self.shared.stray.noted_client_data.swap(true, Ordering::SeqCst) {
+        let was_noted = self.shared.stray.noted_client_data.swap(true, Ordering::SeqCst);
+        if was_noted {
             return;
         }
 
@@ -139,7 +156,7 @@ impl Node {
     }
 
     /// Calls `queue` under the fence's lock, unless the node is fenced. A checkpoint always passes, because
-    /// `check_behind_fence` needs one.
+    /// `recheck_after_queued_writes` needs one.
     pub(super) fn unless_fenced(
         &self,
         command: &Command,
@@ -157,7 +174,7 @@ impl Node {
         *self.shared.stray.fence.write() = fence.clone();
         let node = self.clone();
         self.write_on_blocking_thread(move || {
-            let bytes = serde_json::to_vec(&(node.founded_cluster(), fence))?;
+            let bytes = serde_json::to_vec(&(node.saved_cluster_id(), fence))?;
             program::durable::replace(&node.shared.data_dir.join(WRITE_FENCE), &bytes)
         })
         .await
@@ -172,27 +189,32 @@ impl Node {
             .or_else(|error| refused(format!("can't write in {}: {error}", self.shared.data_dir.display())))
     }
 
-    /// The cluster of the data directory, also if Raft never started.
-    fn founded_cluster(&self) -> Option<String> {
+    /// The id of the cluster that the data directory belongs to. Unlike [`Node::cluster_id`], it is known even if Raft
+    /// never started.
+    fn saved_cluster_id(&self) -> Option<String> {
         self.identity_card().founding.map(|founding| founding.cluster_id)
     }
 
-    /// Before an empty node founds a cluster alone, asks its peers and waits for calls, to find out whether an
-    /// existing cluster lists it as a member.
+    /// Before an empty node founds a cluster alone, finds out whether an existing cluster lists it as a member. The
+    /// node inquires of the peers in its config, and waits for handshakes from others.
     pub async fn look_for_home(&self, config: &Config) {
-        if self.shared.stray.founds_alone
-            && self.founded_cluster().is_none()
-            && !self.shared.bootstrap.rejoins()
-        {
-            let asked = join_all(config.peers.iter().map(|peer| self.inquire(peer.address())));
-            tokio::join!(asked, tokio::time::sleep(LISTEN_FOR));
-            // Taking every permit waits for the inquiries that calls have started.
-            drop(self.shared.stray.inquiries.acquire_many(MAX_INQUIRIES).await);
+        let is_about_to_found_alone = self.shared.stray.founds_alone
+            && self.saved_cluster_id().is_none()
+            && !self.shared.bootstrap.rejoins();
+        if !is_about_to_found_alone {
+            return;
         }
+
+        let inquiries = join_all(config.peers.iter().map(|peer| self.inquire(peer.address())));
+        tokio::join!(inquiries, tokio::time::sleep(LISTEN_FOR));
+        // Taking every permit waits for the inquiries that handshakes have started.
+        drop(self.shared.stray.inquiries.acquire_many(MAX_INQUIRIES).await);
     }
 
-    /// Handles the handshake of an authenticated peer. Asks whether the peer's cluster lists this node as a member,
-    /// if this node is about to found a cluster alone, or may be a stray and is in another cluster than the peer.
+    /// Handles the handshake of an authenticated peer. Starts an inquiry in two cases:
+    ///
+    /// - This node may be a stray, and the peer is in another cluster.
+    /// - This node has no cluster yet, and would found one alone.
     pub fn called_by(&self, headers: &HeaderMap) {
         let Some((cluster_id, address)) = handshake::caller(headers) else { return };
         let should_inquire = match self.cluster_id() {
@@ -212,16 +234,17 @@ impl Node {
     /// Whether this node founded an empty cluster alone, is still its leader and only voter, and has a fence that is
     /// neither set nor lifted.
     fn may_be_stray(&self) -> bool {
-        let founded_empty =
+        // The cluster began with this node alone, and not from a backup.
+        let founded_empty_and_alone =
             self.founding().is_some_and(|f| f.members.len() == 1 && f.restored_from.is_none());
-        founded_empty
+        founded_empty_and_alone
             && self.leads()
             && self.membership().voters.len() == 1
             && self.current_fence() == WriteFence::Open
     }
 
-    /// Acts if the cluster of the node at `address` lists this node as a member. A possible stray fences itself, and
-    /// a node without a cluster notes that it must join that cluster.
+    /// Asks the node at `address` whether its cluster lists this node as a member. If so, a possible stray fences
+    /// itself, and a node without a cluster notes that it must join that cluster. Any other node does nothing.
     async fn inquire(&self, address: String) {
         let Some((home_cluster_id, member)) = self.listed_by(&address).await else { return };
         let _deciding = self.shared.stray.deciding.lock().await;
@@ -235,6 +258,7 @@ impl Node {
             );
             saved
         } else {
+            // `bind_to_cluster` does nothing if this node already has a cluster.
             let bootstrap = self.shared.bootstrap.clone();
             self.write_on_blocking_thread(move || {
                 bootstrap.bind_to_cluster(&home_cluster_id, member).map_err(std::io::Error::other)
@@ -246,7 +270,7 @@ impl Node {
         }
     }
 
-    /// Returns the node at `address` and the id of its cluster, if that is another cluster and lists this node as a
+    /// Returns a cluster id and the node at `address`, if that node is in another cluster which lists this node as a
     /// member.
     async fn listed_by(&self, address: &str) -> Option<(String, Member)> {
         let (cluster_id, member) = self.member_at(address).await?;
@@ -259,35 +283,40 @@ impl Node {
         (listed && !is_this_cluster_or_its_restore).then_some((cluster_id, member))
     }
 
-    /// The other node at `address`, with its cluster.
+    /// Asks the node at `address` who it is, and returns the id of its cluster and that node. Returns `None` if the node
+    /// does not answer, has no cluster, or has this node's id.
     async fn member_at(&self, address: &str) -> Option<(String, Member)> {
-        let card = card_at(&self.outbound().ok()?, address)
-            .await
-            .ok()
-            .filter(|card| card.node_id != self.node_id())?;
-        Some((
-            card.founding?.cluster_id,
-            Member { node_id: card.node_id, incarnation: card.incarnation, address: address.into() },
-        ))
+        let outbound = self.outbound().ok()?;
+        let card = card_at(&outbound, address).await.ok()?;
+        if card.node_id == self.node_id() {
+            return None;
+        }
+
+        let cluster_id = card.founding?.cluster_id;
+        let member = Member { node_id: card.node_id, incarnation: card.incarnation, address: address.into() };
+        Some((cluster_id, member))
     }
 
     /// Stops a stray from accepting writes, also after a restart.
     pub async fn fence_writes(&self, call: &StrayCall) -> Result<(), MembershipError> {
         let _deciding = self.shared.stray.deciding.lock().await;
-        self.check_stray(call)?;
-        let before = self.current_fence();
+        self.check_call(call)?;
+        let previous_fence = self.current_fence();
         self.set_fence(WriteFence::Fenced { home_cluster_id: call.home_cluster_id.clone() }).await?;
-        let checked = self.check_behind_fence(call).await;
-        match checked {
-            Ok(()) => program::diagnosed!(
-                "stray_cluster",
-                warn,
-                home = call.home_cluster_id,
-                "this node was fenced against writes"
-            ),
-            Err(_) => self.set_fence(before).await?,
+
+        // A client's write may have got in just before the fence. If that can't be ruled out, undo the fencing.
+        if let Err(refusal) = self.recheck_after_queued_writes(call).await {
+            self.set_fence(previous_fence).await?;
+            return Err(refusal);
         }
-        checked
+
+        program::diagnosed!(
+            "stray_cluster",
+            warn,
+            home = call.home_cluster_id,
+            "this node was fenced against writes"
+        );
+        Ok(())
     }
 
     /// Lifts the fence. From now on, only an operator can fence this cluster.
@@ -296,7 +325,7 @@ impl Node {
         if let Some(why) = self.fork_explanation() {
             return refused(why);
         }
-        if self.restart_token().is_cancelled() || self.founded_cluster().is_none() {
+        if self.restart_token().is_cancelled() || self.saved_cluster_id().is_none() {
             return refused("this node has no cluster to keep: it is restarting, or has yet to join one");
         }
         program::passing!(warn, "an operator lifted the fence against writes");
@@ -306,17 +335,22 @@ impl Node {
     /// Restarts a stray as a new member of its home cluster, with its state in quarantine.
     pub async fn set_aside(&self, call: &StrayCall) -> Result<(), MembershipError> {
         let _deciding = self.shared.stray.deciding.lock().await;
-        self.check_stray(call)?;
+        self.check_call(call)?;
         let home = call.home_cluster_id.clone();
         let fence = WriteFence::Fenced { home_cluster_id: home.clone() };
         if !call.by_hand && self.current_fence() != fence {
             return refused(format!("this node must first be fenced as a member of cluster {home}"));
         }
-        self.check_behind_fence(call).await?;
+        self.recheck_after_queued_writes(call).await?;
 
-        let found = join_all(call.peers.iter().map(|address| self.member_at(address))).await;
-        let members: Vec<_> =
-            found.into_iter().flatten().filter(|(id, _)| *id == home).map(|(_, member)| member).collect();
+        // After its restart, the node joins through the members of its home that answer now.
+        let answers = join_all(call.peers.iter().map(|address| self.member_at(address))).await;
+        let members: Vec<_> = answers
+            .into_iter()
+            .flatten()
+            .filter(|(cluster_id, _)| *cluster_id == home)
+            .map(|(_, member)| member)
+            .collect();
         if members.is_empty() {
             return refused(format!(
                 "no member of cluster {home} answers this node at [{}]",
@@ -324,6 +358,7 @@ impl Node {
             ));
         }
 
+        // An operator's call may find the node unfenced. It must accept no more writes before it restarts.
         self.set_fence(fence).await?;
         let node = self.clone();
         let why = format!("cluster {} was set aside for cluster {home}", call.cluster_id);
@@ -335,8 +370,8 @@ impl Node {
 
     /// Fails unless the call names this node's cluster. An automatic call also fails if an operator has lifted the
     /// fence, or if the cluster has had client data.
-    fn check_stray(&self, call: &StrayCall) -> Result<(), MembershipError> {
-        if self.founded_cluster().as_ref() != Some(&call.cluster_id) {
+    fn check_call(&self, call: &StrayCall) -> Result<(), MembershipError> {
+        if self.saved_cluster_id().as_ref() != Some(&call.cluster_id) {
             return refused(format!("this node is not in cluster {}; nothing was done", call.cluster_id));
         }
         let fence = self.current_fence();
@@ -357,10 +392,10 @@ impl Node {
         ))
     }
 
-    /// Repeats `check_stray` once every write from before the fence is applied. A leader waits for those writes by
-    /// proposing a checkpoint. Any other node fails unless it has applied its whole log. An operator's call skips the
-    /// check.
-    async fn check_behind_fence(&self, call: &StrayCall) -> Result<(), MembershipError> {
+    /// Repeats `check_call` once every write that was queued before the fence is applied. A leader waits for those
+    /// writes by proposing a checkpoint. Any other node fails unless it has applied its whole log. An operator's call
+    /// skips the check.
+    async fn recheck_after_queued_writes(&self, call: &StrayCall) -> Result<(), MembershipError> {
         if call.by_hand {
             return Ok(());
         }
@@ -368,10 +403,11 @@ impl Node {
             self.propose(Command::Checkpoint).await?;
         } else {
             let view = self.view();
-            if self.transport().is_none() || view.term == 0 || self.applied_index() < view.last_index {
+            let has_raft_started = self.transport().is_some() && view.term > 0;
+            if !has_raft_started || self.applied_index() < view.last_index {
                 return refused("this node has not applied its whole log, which may hold client data");
             }
         }
-        self.check_stray(call)
+        self.check_call(call)
     }
 }

@@ -32,7 +32,8 @@ use tokio::sync::{oneshot, watch};
 const SNAPSHOT_FAILURE_LIFETIME: Duration = Duration::from_secs(3_600);
 /// How long the applier waits for a database whose backlog is nearly full and does not shrink.
 const STORE_PATIENCE: Duration = Duration::from_secs(3);
-/// How long it waits for that database while the log is replayed, when the database may first have to be rebuilt.
+/// How long the applier waits for such a database while the log is replayed. The wait is longer, because the database
+/// may first have to be rebuilt.
 const REPLAY_PATIENCE: Duration = Duration::from_secs(60);
 /// How long a snapshot waits for the database to reach its index.
 const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(30);
@@ -183,8 +184,9 @@ impl Applier {
         }
     }
 
-    /// Takes an automatic snapshot if one is due. A caller that was just told to retry has priority: under heavy
-    /// writes, the next snapshot is due as soon as the last one is done, and the caller would never get a turn.
+    /// Takes an automatic snapshot if one is due, unless a caller was just told to retry its own request for one. Under
+    /// heavy writes, the next automatic snapshot is due as soon as the last one is done. So without this exception, the
+    /// caller would never get a turn.
     fn snapshot_if_due(&self, last: &mut LastSnapshot) -> Result<(), String> {
         if last.caller_refused_at.is_some_and(|at| at.elapsed() < CALLER_RETRIES_WITHIN) {
             return Ok(());
@@ -266,6 +268,7 @@ impl Applier {
         let started = Instant::now();
         let count = batch.len();
         let mut answers = Vec::new();
+        // For each entry that this node proposed: when it did, and how many commands the entry has.
         let mut proposed = Vec::new();
         let mut index = 0;
         let mut members = None;
@@ -274,7 +277,8 @@ impl Applier {
             let mut machine = self.machine.write();
             for item in batch {
                 index = item.entry.index;
-                // Let waiting readers in between entries: each of them blocks a thread that others need.
+                // Let waiting readers take the lock between two entries. A waiting reader blocks its thread, which other
+                // work needs.
                 RwLockWriteGuard::bump(&mut machine);
                 let replies = match item.entry.get_entry_type() {
                     EntryType::EntryNormal => {
@@ -397,7 +401,8 @@ impl Applier {
 
 /// Whether a snapshot is due, given the `entries` and `log_bytes` that were logged since the last snapshot.
 ///
-/// A snapshot is always due once there are `most` entries. Before that, all of these must hold:
+/// `threshold` and `most` are numbers of entries. A snapshot is always due once there are `most` entries. Before that,
+/// all of these must hold:
 ///
 /// - The entries have reached `threshold`, or their bytes have reached `THRESHOLD_BYTES`.
 /// - `SNAPSHOT_PAUSE` has passed since the last snapshot.
@@ -440,10 +445,11 @@ impl SnapshotThread {
     /// compacted. The database's gap is then counted and filled later.
     fn await_store(&self, index: u64) {
         let deadline = Instant::now() + SNAPSHOT_PATIENCE;
-        while self.store.needs_log_after() < index
-            && Instant::now() < deadline
-            && self.store.wait_for(index, Duration::from_millis(200)).is_err()
-        {}
+        while self.store.needs_log_after() < index && Instant::now() < deadline {
+            if self.store.wait_for(index, Duration::from_millis(200)).is_ok() {
+                return;
+            }
+        }
     }
 
     /// Writes the snapshot, and reports the outcome to the driver and to the caller that asked for it, if any.
