@@ -1,12 +1,18 @@
 //! Founds a new cluster, or finds the existing one that this node should join.
 //!
-//! The configured peers ask each other who they are until every one has answered. The node with
-//! the lowest id (byte order) then writes one founding record (cluster id and all first voters
-//! with their incarnations), accepts it durably itself and asks the others to. A node accepts
-//! one record in its life. Only when every member has accepted does Raft start, everywhere from
-//! the same voters.
+//! To *found* a cluster means to create it. That takes three steps:
 //!
-//! A *card* ([`IdentityCard`]) is a node's answer to the question who it is.
+//! 1. The configured peers ask each other who they are, until every one has answered. The answer is a *card*
+//!    ([`IdentityCard`]).
+//! 2. The node with the lowest id in byte order, the *founder*, writes the *founding record*. It holds the cluster's id
+//!    and the first voters with their incarnations. Messages to operators call it the bootstrap record.
+//! 3. The founder durably *accepts* that record, and asks the others to accept it. An incarnation accepts only one
+//!    record.
+//!
+//! Raft starts only when every member has accepted, so it starts from the same voters everywhere.
+//!
+//! A node *rejoins* if it is not a member, but remembers the cluster that it belongs in. That is the case after it got a
+//! new incarnation, for example. Such a node joins that cluster, and never founds one.
 //!
 //! Invariants:
 //! - No node founds a cluster while any configured peer is silent, has data, or names other nodes.
@@ -30,7 +36,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use survey::{ask_all, cluster_of_the_others};
+use survey::{Answer, Contact, Survey, ask_all, cluster_of_the_others};
 
 /// The path that tells who a node is.
 pub const IDENTITY_PATH: &str = "/raft/identity";
@@ -40,9 +46,9 @@ pub const FOUND_PATH: &str = "/raft/found";
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 /// The pause between two rounds of asking the peers.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How many times a node that has moved waits for its process at the old address to end.
-const ORIGINAL_CHECKS: u32 = 10;
-const ORIGINAL_CHECK_INTERVAL: Duration = Duration::from_millis(300);
+/// How often, and at what interval, a node with a new address asks again whether it also runs at its former address.
+const COPY_CHECKS: u32 = 10;
+const COPY_CHECK_INTERVAL: Duration = Duration::from_millis(300);
 
 /// How far a node has come with founding or joining a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,6 +99,18 @@ pub struct Waiting {
     pub joining: bool,
     /// What it waits for.
     pub why: String,
+}
+
+impl Waiting {
+    /// The node waits for a cluster to be founded.
+    fn for_founding(why: impl Into<String>) -> Waiting {
+        Waiting { joining: false, why: why.into() }
+    }
+
+    /// The node waits to join an existing cluster.
+    fn for_joining(why: String) -> Waiting {
+        Waiting { joining: true, why }
+    }
 }
 
 impl Bootstrap {
@@ -180,7 +198,8 @@ impl Bootstrap {
         }
     }
 
-    /// Works until the cluster is founded and this node is a member of it.
+    /// Founds or joins a cluster, and returns its founding record once this node is a member. A node that is a member
+    /// already only checks that it does not run on a copy of another node's data.
     pub async fn found(
         &self,
         config: &Config,
@@ -188,7 +207,7 @@ impl Bootstrap {
     ) -> Result<Founding, crate::raft::DataError> {
         let was_founded = self.identity.lock().founded();
         if was_founded {
-            self.wait_for_the_original(outbound).await?;
+            self.refuse_a_copy_with_retries(outbound).await?;
         }
 
         let founding = self.found_or_join(config, outbound).await?;
@@ -209,12 +228,12 @@ impl Bootstrap {
 
     /// Retries `refuse_a_copy` for a few seconds, because a node that has moved may start while its process at the
     /// old address is still ending.
-    async fn wait_for_the_original(&self, outbound: &Outbound) -> Result<(), crate::raft::DataError> {
-        for _ in 0..ORIGINAL_CHECKS {
+    async fn refuse_a_copy_with_retries(&self, outbound: &Outbound) -> Result<(), crate::raft::DataError> {
+        for _ in 0..COPY_CHECKS {
             if self.refuse_a_copy(outbound).await.is_ok() {
                 return Ok(());
             }
-            tokio::time::sleep(ORIGINAL_CHECK_INTERVAL).await;
+            tokio::time::sleep(COPY_CHECK_INTERVAL).await;
         }
         self.refuse_a_copy(outbound).await
     }
@@ -302,7 +321,8 @@ impl Bootstrap {
         Ok(founding)
     }
 
-    /// One round of asking; returns the founding record once every node has it.
+    /// Makes one attempt to found or join a cluster. Returns the founding record once this node is a member, or else
+    /// what the node waits for.
     async fn round(&self, config: &Config, outbound: &Outbound) -> Result<Founding, Waiting> {
         let own_card = self.card();
         if own_card.stage == Stage::Founded
@@ -311,105 +331,81 @@ impl Bootstrap {
             return Ok(founding);
         }
 
-        // A node that remembers a cluster asks its members first, because the config may name none of them.
-        if let Some((cluster_id, address, card)) = self.remembered_member(&own_card, outbound).await {
-            return match own_card.founding.clone().filter(|accepted| Some(accepted) == card.founding.as_ref())
+        // A node that rejoins asks the members that it remembers first, because the config may name none of them.
+        if let Some((contact, member_card)) = self.remembered_member(&own_card, outbound).await {
+            // If this node has the cluster's record already, an earlier attempt to join has succeeded.
+            if let Some(accepted) = &own_card.founding
+                && member_card.founding.as_ref() == Some(accepted)
             {
-                Some(accepted) => Ok(accepted),
-                None => self.join(&cluster_id, &address, &own_card, outbound).await,
-            };
+                return Ok(accepted.clone());
+            }
+            return self.join(&contact, &own_card, outbound).await;
         }
 
-        let (cards, silent) = ask_all(config, &own_card, outbound).await?;
+        let survey = ask_all(config, &own_card, outbound).await?;
+
+        // A node that has accepted a record can only go on with that record.
         if let Some(founding) = &own_card.founding {
-            return self.complete_founding(founding, &own_card, &cards, outbound).await;
+            return self.complete_founding(founding, &own_card, &survey.answers, outbound).await;
         }
-        if let Some((cluster_id, address)) = cluster_of_the_others(&own_card, &cards)? {
-            return self.join(&cluster_id, &address, &own_card, outbound).await;
+
+        // A node that knows of an existing cluster, from its peers or from its own past, must not found another.
+        if let Some(contact) = cluster_of_the_others(&own_card, &survey.answers)? {
+            return self.join(&contact, &own_card, outbound).await;
         }
         if let Some(cluster_id) = self.identity.lock().rejoins() {
-            return Err(Waiting {
-                joining: true,
-                why: format!(
-                    "waiting for a member of cluster {cluster_id} to answer, so that this node can rejoin it"
-                ),
-            });
-        }
-
-        // A silent peer may hold a cluster's data, so founding needs every peer to answer and to name the same nodes.
-        if !silent.is_empty() {
-            return Err(wait(format!("waiting for {}", silent.join(", "))));
-        }
-        let node_ids: BTreeSet<String> =
-            cards.values().map(|(_, c)| c.node_id.clone()).chain([own_card.node_id.clone()]).collect();
-        *self.node_ids.lock() = node_ids.clone();
-        for (address, card) in cards.values() {
-            if !card.node_ids.is_empty() && card.node_ids != node_ids {
-                return Err(wait(format!(
-                    "node {} at {address} is configured with the nodes {:?}, this one with {:?}: fix `peers` in their configs",
-                    card.node_id, card.node_ids, node_ids
-                )));
-            }
-        }
-
-        // Only the node with the lowest id writes the founding record, so there can't be two.
-        if node_ids.first() != Some(&own_card.node_id) {
-            return Err(wait(format!(
-                "waiting for node {} to bootstrap the cluster",
-                node_ids.first().cloned().unwrap_or_default()
+            return Err(Waiting::for_joining(format!(
+                "waiting for a member of cluster {cluster_id} to answer, so that this node can rejoin it"
             )));
         }
-        if let Some((address, card)) = cards.values().find(|(_, c)| c.node_ids.is_empty()) {
-            return Err(wait(format!("waiting for node {} at {address} to reach its peers", card.node_id)));
+
+        // A silent peer may hold a cluster's data, so founding needs an answer from every peer.
+        if !survey.silent.is_empty() {
+            return Err(Waiting::for_founding(format!("waiting for {}", survey.silent.join(", "))));
         }
 
-        let mut members: Vec<Member> = cards
-            .values()
-            .map(|(_, c)| c)
-            .chain([&own_card])
-            .map(|c| Member {
-                node_id: c.node_id.clone(),
-                incarnation: c.incarnation.clone(),
-                address: c.address.clone(),
-            })
-            .collect();
-        members.sort_by(|a, b| a.node_id.cmp(&b.node_id));
-        let cluster_id = random_hex().map_err(|e| wait(e.to_string()))?;
-        let versions = cards.values().map(|(_, c)| c.machine_version).chain([BASE_VERSION]);
-        let machine_version = versions.min().unwrap_or(1);
-        let founding = Founding { cluster_id, members, machine_version, restored_from: None };
+        // From here on, this node's card shows the peers which nodes it is configured with.
+        let mut node_ids: BTreeSet<String> = survey.answers.keys().cloned().collect();
+        node_ids.insert(own_card.node_id.clone());
+        *self.node_ids.lock() = node_ids.clone();
+        check_may_found(&own_card, &node_ids, &survey)?;
 
-        self.identity.lock().accept(&founding).map_err(wait)?;
+        let founding = new_founding(&own_card, &survey)?;
+        self.identity.lock().accept(&founding).map_err(Waiting::for_founding)?;
         tracing::info!(cluster_id = %founding.cluster_id, members = founding.members.len(), "bootstrapping a cluster");
-        self.complete_founding(&founding, &self.card(), &cards, outbound).await
+        self.complete_founding(&founding, &self.card(), &survey.answers, outbound).await
     }
 
-    /// Asks to be taken into the cluster that the peers are in.
+    /// Asks a member of an existing cluster to add this node, and saves that cluster's founding record.
     async fn join(
         &self,
-        cluster_id: &str,
-        address: &str,
+        contact: &Contact,
         own_card: &IdentityCard,
         outbound: &Outbound,
     ) -> Result<Founding, Waiting> {
-        let waiting = |why: String| Waiting { joining: true, why };
+        let cluster_id = contact.cluster_id.as_str();
+        let address = contact.address.as_str();
         if let Some(before) = self.identity.lock().rejoins()
             && before != cluster_id
         {
-            return Err(waiting(format!(
+            return Err(Waiting::for_joining(format!(
                 "this node was in cluster {before}, but its peers are in cluster {cluster_id}: to join that one, start the node with an empty data directory"
             )));
         }
 
         let asked = crate::raft::join::ask(outbound, address, &own_request(own_card)).await;
-        let welcome = asked.map_err(|why| waiting(format!("waiting to join cluster {cluster_id}: {why}")))?;
+        let welcome = asked
+            .map_err(|why| Waiting::for_joining(format!("waiting to join cluster {cluster_id}: {why}")))?;
         if welcome.founding.cluster_id != cluster_id {
-            return Err(waiting(format!("{address} belongs to cluster {}", welcome.founding.cluster_id)));
+            return Err(Waiting::for_joining(format!(
+                "{address} belongs to cluster {}",
+                welcome.founding.cluster_id
+            )));
         }
 
         let mut identity = self.identity.lock();
-        identity.set_known(welcome.known).map_err(|e| waiting(e.to_string()))?;
-        identity.accept(&welcome.founding).map_err(waiting)?;
+        identity.set_known(welcome.known).map_err(|e| Waiting::for_joining(e.to_string()))?;
+        identity.accept(&welcome.founding).map_err(Waiting::for_joining)?;
         tracing::info!(cluster_id, "joined the cluster as a learner");
         Ok(welcome.founding)
     }
@@ -470,30 +466,37 @@ impl Bootstrap {
         identity.bind_to_cluster(cluster_id, members)
     }
 
-    /// If this node is rejoining a cluster, finds a remembered member of that cluster that answers. Returns the
-    /// cluster's id, and the member's address and card.
+    /// If this node is rejoining a cluster, finds a remembered member of that cluster that answers. Returns how to
+    /// reach that member, and its card.
     async fn remembered_member(
         &self,
         own_card: &IdentityCard,
         outbound: &Outbound,
-    ) -> Option<(String, String, IdentityCard)> {
+    ) -> Option<(Contact, IdentityCard)> {
         let (cluster_id, members) = self.home()?;
         if !self.rejoins() {
             return None;
         }
 
         let others = members.into_iter().filter(|member| member.node_id != own_card.node_id);
-        let asked =
-            others.map(|m| async move { Some((card_at(outbound, &m.address).await.ok()?, m.address)) });
-        let mut found: Vec<_> = futures_util::future::join_all(asked).await.into_iter().flatten().collect();
-        found.retain(|(card, _)| {
+        let asked = others.map(|member| async move {
+            let card = card_at(outbound, &member.address).await.ok()?;
+            Some(Answer { address: member.address, card })
+        });
+        let mut answers: Vec<Answer> =
+            futures_util::future::join_all(asked).await.into_iter().flatten().collect();
+        answers.retain(|Answer { card, .. }| {
             card.stage == Stage::Founded && card.founding.as_ref().is_some_and(|f| f.cluster_id == cluster_id)
         });
 
         // Each round picks the next member, because one that answers may still be failed or cut off.
-        let turn = self.rounds.fetch_add(1, Ordering::Relaxed).checked_rem(found.len())?;
-        let (card, address) = found.swap_remove(turn);
-        Some((cluster_id, address, card))
+        let round = self.rounds.fetch_add(1, Ordering::Relaxed);
+        if answers.is_empty() {
+            return None;
+        }
+        let position = round % answers.len();
+        let Answer { address, card } = answers.swap_remove(position);
+        Some((Contact { cluster_id, address }, card))
     }
 
     /// Gives the node a new incarnation that joins the old one's cluster; see [`Identity::renew`].
@@ -508,20 +511,23 @@ impl Bootstrap {
         &self,
         founding: &Founding,
         own_card: &IdentityCard,
-        cards: &BTreeMap<String, (String, IdentityCard)>,
+        answers: &BTreeMap<String, Answer>,
         outbound: &Outbound,
     ) -> Result<Founding, Waiting> {
         let has_this_record = |card: &IdentityCard| card.founding.as_ref() == Some(founding);
-        if cards.values().any(|(_, c)| c.stage == Stage::Founded && has_this_record(c)) {
+        if answers.values().any(|peer| peer.card.stage == Stage::Founded && has_this_record(&peer.card)) {
             return Ok(founding.clone());
         }
-        if founding.members.first().map(|m| &m.node_id) != Some(&own_card.node_id) {
-            return Err(wait("waiting for every member to accept the bootstrap record"));
+
+        // The members are sorted by id, so the first one is the founder.
+        let is_founder = founding.members.first().is_some_and(|first| first.node_id == own_card.node_id);
+        if !is_founder {
+            return Err(Waiting::for_founding("waiting for every member to accept the bootstrap record"));
         }
 
         for member in founding.members.iter().filter(|m| m.node_id != own_card.node_id) {
-            let Some((address, card)) = cards.get(&member.node_id) else {
-                return Err(wait(format!(
+            let Some(Answer { address, card }) = answers.get(&member.node_id) else {
+                return Err(Waiting::for_founding(format!(
                     "waiting for node {} to accept the bootstrap record",
                     member.node_id
                 )));
@@ -538,13 +544,68 @@ impl Bootstrap {
                     .map_or_else(|e| e.to_string(), |p| p.detail),
                 Err(e) => e.to_string(),
             };
-            return Err(wait(format!(
+            return Err(Waiting::for_founding(format!(
                 "node {} did not accept the bootstrap record: {refused}",
                 member.node_id
             )));
         }
         Ok(founding.clone())
     }
+}
+
+/// Succeeds if this node is the founder, and every peer has confirmed that it is configured with the same `node_ids`.
+fn check_may_found(
+    own_card: &IdentityCard,
+    node_ids: &BTreeSet<String>,
+    survey: &Survey,
+) -> Result<(), Waiting> {
+    for Answer { address, card } in survey.answers.values() {
+        if !card.node_ids.is_empty() && card.node_ids != *node_ids {
+            return Err(Waiting::for_founding(format!(
+                "node {} at {address} is configured with the nodes {:?}, this one with {:?}: fix `peers` in their configs",
+                card.node_id, card.node_ids, node_ids
+            )));
+        }
+    }
+
+    // Only the node with the lowest id writes the founding record, so there can't be two records.
+    if node_ids.first() != Some(&own_card.node_id) {
+        return Err(Waiting::for_founding(format!(
+            "waiting for node {} to bootstrap the cluster",
+            node_ids.first().cloned().unwrap_or_default()
+        )));
+    }
+
+    // A peer with an empty list has not reached all of its own peers yet, so its list may still turn out to differ.
+    for Answer { address, card } in survey.answers.values() {
+        if card.node_ids.is_empty() {
+            return Err(Waiting::for_founding(format!(
+                "waiting for node {} at {address} to reach its peers",
+                card.node_id
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Builds the founding record of a new cluster, whose members are this node and the peers that answered.
+fn new_founding(own_card: &IdentityCard, survey: &Survey) -> Result<Founding, Waiting> {
+    let peer_cards = || survey.answers.values().map(|answer| &answer.card);
+    let mut members: Vec<Member> = peer_cards()
+        .chain([own_card])
+        .map(|card| Member {
+            node_id: card.node_id.clone(),
+            incarnation: card.incarnation.clone(),
+            address: card.address.clone(),
+        })
+        .collect();
+    members.sort_by(|a, b| a.node_id.cmp(&b.node_id));
+
+    let cluster_id = random_hex().map_err(|e| Waiting::for_founding(e.to_string()))?;
+
+    // The state machine begins at `BASE_VERSION`, or at a lower version if a peer's program is too old for that one.
+    let machine_version = peer_cards().map(|card| card.machine_version).fold(BASE_VERSION, u32::min);
+    Ok(Founding { cluster_id, members, machine_version, restored_from: None })
 }
 
 /// Asks the node at `address` who it is.
@@ -557,23 +618,23 @@ pub async fn card_at(outbound: &Outbound, address: &str) -> Result<IdentityCard,
 pub fn redundancy_warning(config: &Config, members: &[Member]) -> Option<String> {
     let others: BTreeSet<&str> =
         members.iter().filter(|m| m.node_id != config.node_id).map(|m| m.address.as_str()).collect();
-    (!config.enable_redundancy && !others.is_empty()).then(|| format!(
-"`enable_redundancy` is false, but this node is one of {} members: if it loses its disk while the others can't reach it, it founds a second cluster. Set `enable_redundancy` to true and `peers` to {}",
-others.len() + 1, Vec::from_iter(others.iter().copied()).join(",")))
+    if config.enable_redundancy || others.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "`enable_redundancy` is false, but this node is one of {} members: if it loses its disk while the others can't reach it, it founds a second cluster. Set `enable_redundancy` to true and `peers` to {}",
+        others.len() + 1,
+        Vec::from_iter(others.iter().copied()).join(",")
+    ))
 }
 
 fn identity_path() -> std::path::PathBuf {
     "identity.json".into()
 }
 
-/// A reason to keep waiting for a cluster to be founded.
-fn wait(why: impl Into<String>) -> Waiting {
-    Waiting { joining: false, why: why.into() }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::survey::misled;
+    use super::survey::{OwnEntry, fault_of_own_entries};
     use super::*;
     use coordinator_telemetry::ring::{LogRing, RingLayer};
     use tracing_subscriber::prelude::*;
@@ -585,9 +646,14 @@ mod tests {
         let config: Config = serde_json::from_value(object).unwrap();
         let own_card = Bootstrap::new(Identity::open(folder.path(), "n1").unwrap(), &config).card();
         let sound = |itself: &[(&str, bool)], is_alone| {
-            let itself =
-                itself.iter().map(|(address, is_meant)| ((*address).to_owned(), *is_meant)).collect();
-            misled(&own_card, itself, is_alone).is_none()
+            let own_entries: Vec<OwnEntry> = itself
+                .iter()
+                .map(|(address, is_meant)| OwnEntry {
+                    address: (*address).to_owned(),
+                    may_mean_this_node: *is_meant,
+                })
+                .collect();
+            fault_of_own_entries(&own_card, &own_entries, is_alone).is_none()
         };
         assert!(sound(&[], false) && sound(&[("a:8080", true)], true), "the list names the node");
         assert!(sound(&[("a.example:8080", true)], false), "by another name");

@@ -1,11 +1,12 @@
-//! Handles a *lost* log, that is, one that is damaged or was removed. The node stops voting if the leader permits it
-//! ([`coordinator_core::replica::Release`]). Otherwise it keeps voting, and gives the operator an instruction.
+//! What a running node does when its log is *lost*, that is, damaged or removed. Names and messages that speak of
+//! damage cover both cases.
+//!
+//! The node stops voting if the leader permits it ([`coordinator_core::replica::Release`]). Otherwise it keeps voting,
+//! and gives the operator an instruction. All of this runs on the owner thread, as methods of `Driver`.
 //!
 //! Invariant: only this module writes that instruction. The text names nodes by id, so it is the same on every node,
 //! and the monitor, `doctor` and the recovery daemon quote it. Two different instructions could make an operator
 //! restart two nodes at once.
-//!
-//! The `Driver` is the thread that runs Raft, and `DriverState` is the state that it keeps between its turns.
 
 mod durability;
 
@@ -30,7 +31,7 @@ pub struct LostLog {
     pub instruction: Option<String>,
 }
 
-/// The message of a node that has stopped because its log is damaged. It says how to bring the node back.
+/// The message of a node that has stopped because its log is lost. It says how to bring the node back.
 pub fn damaged_log_message(damage: &str, address: &str) -> String {
     format!(
         "{damage}; the node does not vote or serve. If that is so on a majority, copy every data directory and see `coordinator recover-quorum --help`. Otherwise, to bring it back as a new member, with its log kept in quarantine: holdfast node rejoin {address}"
@@ -38,12 +39,12 @@ pub fn damaged_log_message(damage: &str, address: &str) -> String {
 }
 
 impl<O: OlderEntries> Driver<O> {
-    /// Passes on to the replica what the checks of the log have found.
-    pub(super) fn take_damage(&mut self, waiting: &mut DriverState) {
+    /// Finds out from the checks of the log whether it is lost, and tells the replica. Logs each change.
+    pub(super) fn update_damage(&mut self, state: &mut DriverState) {
         let damage = self.fitness.writer.disk.lock().loss().map(|loss| loss.detail);
-        match (&waiting.damage, &damage) {
+        match (&state.damage, &damage) {
             (None, Some(why)) => {
-                waiting.damaged_at = Some(Instant::now());
+                state.damaged_at = Some(Instant::now());
                 program::diagnosed!(
                     "log_damaged",
                     error,
@@ -60,21 +61,22 @@ impl<O: OlderEntries> Driver<O> {
             _ => {}
         }
         self.replica.set_damaged(damage.is_some());
-        waiting.damage = damage;
+        state.damage = damage;
     }
 
-    /// Drops the leader's appends for [`LOSS_REPORT_DELAY`] after damage was found. Until the leader knows that this
-    /// log is lost, it would count the acknowledged entries as safely stored. The leader sends dropped entries again.
-    pub(super) fn withhold_acknowledgements(&self, messages: &mut Vec<Message>, waiting: &DriverState) {
-        if waiting.damage.is_some() && waiting.damaged_at.is_some_and(|at| at.elapsed() < LOSS_REPORT_DELAY) {
+    /// Drops the leader's appends for [`LOSS_REPORT_DELAY`] after the loss was found, so that this node does not
+    /// acknowledge them. Until the leader knows of the loss, it would count acknowledged entries as safely stored. The
+    /// leader sends dropped entries again.
+    pub(super) fn withhold_acknowledgements(&self, messages: &mut Vec<Message>, state: &DriverState) {
+        if state.damage.is_some() && state.damaged_at.is_some_and(|at| at.elapsed() < LOSS_REPORT_DELAY) {
             messages.retain(|message| message.get_msg_type() != MessageType::MsgAppend);
         }
     }
 
     /// Stops Raft on this node if its log is lost and the leader has permitted it to stop voting. Returns whether it
     /// did. The node is then failed, as it would be after a restart with this log.
-    pub(super) fn stops_for_damage(&self, waiting: &DriverState) -> bool {
-        let Some(damage) = waiting.damage.as_deref() else { return false };
+    pub(super) fn stops_for_damage(&self, state: &DriverState) -> bool {
+        let Some(damage) = state.damage.as_deref() else { return false };
         if !self.replica.is_released() {
             return false;
         }
@@ -84,13 +86,15 @@ impl<O: OlderEntries> Driver<O> {
         true
     }
 
-    /// Notes why the node still votes with a damaged log, and logs each new instruction.
-    pub(super) fn explain_damage(&self, waiting: &mut DriverState) {
-        let still_voting = waiting.damage.as_ref().zip(self.replica.release_obstacle());
-        let explained =
-            still_voting.map(|(damage, obstacle)| self.describe_lost_log(damage, obstacle, waiting));
+    /// Notes why the node still votes with a lost log, and logs each new instruction.
+    pub(super) fn explain_damage(&self, state: &mut DriverState) {
+        // The replica names an obstacle only while it still votes with a lost log.
+        let explained = match (&state.damage, self.replica.release_obstacle()) {
+            (Some(damage), Some(obstacle)) => Some(self.describe_lost_log(damage, obstacle, state)),
+            _ => None,
+        };
 
-        if explained != waiting.lost_log
+        if explained != state.lost_log
             && let Some(LostLog { detail: why, instruction: Some(_) }) = &explained
         {
             program::diagnosed!(
@@ -100,10 +104,10 @@ impl<O: OlderEntries> Driver<O> {
                 "this node's log is lost, and the cluster needs its vote"
             );
         }
-        waiting.lost_log = explained;
+        state.lost_log = explained;
     }
 
-    fn describe_lost_log(&self, damage: &str, obstacle: ReleaseObstacle, waiting: &DriverState) -> LostLog {
+    fn describe_lost_log(&self, damage: &str, obstacle: ReleaseObstacle, state: &DriverState) -> LostLog {
         let Some(step) = self.operator_step(obstacle) else {
             let detail = format!("{damage}. The node is asking the leader whether it may stop voting");
             return LostLog { detail, instruction: None };
@@ -111,7 +115,7 @@ impl<O: OlderEntries> Driver<O> {
 
         let instruction = format!(
             "{BACK_UP_FIRST}: `coordinator backup --coordinators {} --out holdfast-rescue.tar`. Then {step}.",
-            self.addresses_argument(&self.backup_sources(waiting))
+            self.addresses_argument(&self.backup_sources(state))
         );
         let detail = format!(
             "{damage}. The node still votes, because the sound voters are no majority. {instruction}"
@@ -143,10 +147,10 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// The voters that answer, those with intact logs first.
-    fn backup_sources(&self, waiting: &DriverState) -> Vec<u64> {
-        let mut voters = waiting.sets.voters.clone();
+    fn backup_sources(&self, state: &DriverState) -> Vec<u64> {
+        let mut voters = state.sets.voters.clone();
         voters.retain(|id| self.answers(*id));
-        voters.sort_by_key(|id| (self.has_lost_log(*id, waiting), *id));
+        voters.sort_by_key(|id| (self.has_lost_log(*id, state), *id));
         voters
     }
 

@@ -3,8 +3,8 @@
 //! The directory may be the top of a volume, and then holds what file systems, backups and people put there:
 //! `lost+found`, `.snapshot`, `.Trash-0`, a `.gitkeep`. So only names that a node writes count.
 //!
-//! Invariant: the same holds for `raft` and `snapshots`, which may be mount points or links. A repair moves the
-//! node's files in and out of them, and never the folders themselves.
+//! Invariant: the folders `raft` and `snapshots` may be mount points or links, so they can hold foreign files too. A
+//! repair moves only the node's own files in and out of them, and never the folders themselves.
 
 use super::identity::STAGE;
 use super::{DataError, log_end, snapshots};
@@ -16,7 +16,8 @@ use std::path::{Path, PathBuf};
 
 /// The file that says whether the node is fenced against writes.
 pub const WRITE_FENCE: &str = "write_fence.json";
-/// Holds a cluster's id once this node has accepted a write there that leaves no trace in the state machine.
+/// Holds the cluster's id once a client has written something that the state machine may forget again, such as a named
+/// lease. The file shows that the cluster has been used.
 pub const CLIENT_DATA: &str = "client_data";
 /// A copy of the ids of revoked tokens, for the time before the log is replayed.
 pub const REVOKED_TOKENS: &str = "revoked_tokens.json";
@@ -177,8 +178,11 @@ pub fn take_unpacked(data_dir: &Path) -> Result<(), DataError> {
     tracing::info!("a backup of {to} was unpacked to {from}; moved it to {to}");
 
     // Remove the folders that the move left empty, up to the first one that is not.
-    let emptied = unpacked.ancestors().skip(1).take_while(|folder| *folder != parent);
-    let _ = emptied.map(std::fs::remove_dir).take_while(Result::is_ok).count();
+    for folder in unpacked.ancestors().skip(1).take_while(|folder| *folder != parent) {
+        if std::fs::remove_dir(folder).is_err() {
+            break;
+        }
+    }
     Ok(())
 }
 

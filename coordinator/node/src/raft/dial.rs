@@ -66,12 +66,13 @@ pub async fn send(outbound: &Outbound, greeting: &Greeting<'_>) -> std::io::Resu
     let limited = http_body_util::Limited::new(first.into_body(), 64 * 1024);
     http_body_util::BodyExt::collect(limited).await.map_err(std::io::Error::other)?;
 
+    // The proof covers the request's body, which is empty, and its handshake header.
     let signed: [&[u8]; 2] = [b"", greeting.handshake.as_bytes()];
-    let (proof, number) =
+    let (proof, nonce) =
         secret.prove(&challenge, "GET", greeting.path, &signed).map_err(std::io::Error::other)?;
     let answer = send_upgrade_request(&mut sender, greeting, Some(proof)).await?;
     match header_text(answer.headers(), ANSWER_PROOF) {
-        Some(proof) if secret.is_valid_answer_proof(&challenge, &number, &proof) => Ok(answer),
+        Some(proof) if secret.is_valid_answer_proof(&challenge, &nonce, &proof) => Ok(answer),
         _ if answer.status() == StatusCode::UNAUTHORIZED => {
             Err(denied("the peer rejected our proof: the cluster secrets differ"))
         }

@@ -162,18 +162,27 @@ impl LogFiles {
         let mut known_files = self.known_files.lock();
         let outcome = purge();
 
-        // Forget the files that are gone, except the active one: the engine never deletes the file that it appends
-        // to, so its loss must still be reported. A file stops being active once a newer one exists.
+        // Forget the files that are gone, with one exception. The engine never deletes the file that it appends to. If
+        // that file is gone, something else has deleted it, and `find_missing` must still report that.
         let newest_known =
             known_files.keys().rfind(|path| path.extension().is_some_and(|e| e == "raftlog")).cloned();
-        let has_newer_file =
-            |path: &PathBuf| log_end::files(&self.folder).is_ok_and(|all| all.last() > Some(path));
-        let is_active = |path: &PathBuf| Some(path) == newest_known.as_ref() && !has_newer_file(path);
-        known_files.retain(|path, _| path.exists() || is_active(path));
+        known_files.retain(|path, _| {
+            if path.exists() {
+                return true;
+            }
+            // The engine appends to the newest known file, unless it has begun a newer one since the last check.
+            Some(path) == newest_known.as_ref() && !self.has_file_newer_than(path)
+        });
         Some(outcome)
     }
 
-    /// Whether a file has become shorter than `lengths` says. Updates `lengths`.
+    /// Whether the folder holds a later log file than `path`. The files are numbered, so their names sort by age.
+    fn has_file_newer_than(&self, path: &Path) -> bool {
+        let files = log_end::files(&self.folder).unwrap_or_default();
+        files.last().is_some_and(|newest| newest.as_path() > path)
+    }
+
+    /// Whether a file has become shorter since the last call. `lengths` carries the lengths from one call to the next.
     ///
     /// Returns false if a new file has appeared, because the engine itself trims a file when it begins the next one.
     fn shrank(&self, lengths: &mut BTreeMap<PathBuf, u64>) -> bool {
@@ -190,8 +199,8 @@ impl LogFiles {
         !has_new_file && lengths.iter().any(|(path, length)| *length < before[path])
     }
 
-    /// Keeps `progress` current until `end` is cancelled. Sets `needs_check` if a file has shrunk, which asks for a
-    /// check of every record.
+    /// The thread's loop: keeps `progress.disk` current until `end` is cancelled. If a file has shrunk, it sets
+    /// `needs_check`, which asks for a check of every record of the log.
     pub(super) fn watch(
         &self,
         progress: &WriterProgress,
@@ -199,45 +208,28 @@ impl LogFiles {
         needs_check: &AtomicBool,
         end: &CancellationToken,
     ) {
-        let identity = self.folder.with_file_name("identity.json");
         let mut last_probe_at = Instant::now();
-        let mut differed_last_time = false;
+        let mut identity_differed = false;
         let mut lengths = BTreeMap::new();
 
         while !end.is_cancelled() {
-            let mut removed = self.find_missing().map(|path| describe_removal(&path));
-            let differs = removed.is_none() && bootstrap.identity_differs(&identity);
-            // The identity is rewritten only if it differs twice in a row, because it may be the first file to go
-            // from a directory that is being deleted.
-            if differs
-                && differed_last_time
-                && let Err(error) = bootstrap.rewrite_identity()
-            {
-                removed = Some(format!("{}, and can't be rewritten: {error}", describe_removal(&identity)));
+            let removed = self.check_paths(bootstrap, &mut identity_differed);
+            if self.shrank(&mut lengths) {
+                needs_check.store(true, Ordering::Relaxed);
             }
-            differed_last_time = differs;
-
-            needs_check.fetch_or(self.shrank(&mut lengths), Ordering::Relaxed);
             progress.disk.lock().removed = removed;
 
             if last_probe_at.elapsed() >= PROBE_INTERVAL {
                 last_probe_at = Instant::now();
-                progress.disk.lock().probing_since = Some(last_probe_at);
-                let failure = self.probe();
-                let mut disk = progress.disk.lock();
-                if disk.probe_failure.is_some() && failure.is_none() {
-                    program::condition::forget_failures_in(api::condition::Area::Host);
-                }
-                disk.probing_since = None;
-                disk.probe_failure = failure;
-                disk.record_sync(last_probe_at.elapsed());
+                self.probe_and_record(progress, last_probe_at);
             }
 
             std::thread::sleep(CHECK_INTERVAL);
         }
 
+        // No later probe would clear a failure.
         progress.disk.lock().probe_failure = None;
-        // The process may be about to end, and the next one needs the file.
+        // The process may be about to end, and the next process needs `identity.json`.
         if self.find_missing().is_none()
             && let Err(error) = bootstrap.rewrite_identity()
         {
@@ -245,15 +237,55 @@ impl LogFiles {
         }
     }
 
+    /// Checks that the log's files are in place, and rewrites `identity.json` if necessary. Returns a description of
+    /// the file that is lost, if one is. `identity_differed` carries the identity's result from one call to the next.
+    fn check_paths(&self, bootstrap: &Bootstrap, identity_differed: &mut bool) -> Option<String> {
+        if let Some(path) = self.find_missing() {
+            *identity_differed = false;
+            return Some(describe_removal(&path));
+        }
+
+        // The identity is rewritten only if it differs twice in a row, because it may be the first file to go from a
+        // directory that is being deleted.
+        let identity = self.folder.with_file_name("identity.json");
+        let differs = bootstrap.identity_differs(&identity);
+        let differs_again = differs && *identity_differed;
+        *identity_differed = differs;
+        if differs_again && let Err(error) = bootstrap.rewrite_identity() {
+            return Some(format!("{}, and can't be rewritten: {error}", describe_removal(&identity)));
+        }
+        None
+    }
+
+    /// Runs a probe that begins at `started`, and records its result and its duration.
+    fn probe_and_record(&self, progress: &WriterProgress, started: Instant) {
+        // The start is published first, so that other threads can see a probe that never returns.
+        progress.disk.lock().probing_since = Some(started);
+        let failure = self.probe();
+
+        let mut disk = progress.disk.lock();
+        let has_recovered = disk.probe_failure.is_some() && failure.is_none();
+        if has_recovered {
+            program::condition::forget_failures_in(api::condition::Area::Host);
+        }
+        disk.probing_since = None;
+        disk.probe_failure = failure;
+        disk.record_sync(started.elapsed());
+    }
+
     /// Writes and syncs one block beside the log. Returns the failure, if the disk is at fault.
     fn probe(&self) -> Option<WriteFailure> {
         let write = |file: std::fs::File| file.write_all_at(&[1; 4096], 0).and_then(|()| file.sync_data());
         let error = tempfile::tempfile_in(&self.folder).and_then(write).err()?;
-        // A lack of descriptors and a deleted folder are not failures of the disk. The folder is checked by its path,
-        // because some kernels refuse an unnamed file in a deleted folder with EPERM.
+
+        // The disk is not at fault if the process has no free descriptor, or if the folder was deleted.
         let no_descriptor = matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE));
-        let removed = file_id(&self.folder).is_err_and(|error| is_gone(&error));
-        (!no_descriptor && !removed).then(|| WriteFailure::new(&self.folder, &error))
+        // `error` does not always show a deleted folder, because some kernels return EPERM for that.
+        let folder_is_gone = file_id(&self.folder).is_err_and(|error| is_gone(&error));
+        if no_descriptor || folder_is_gone {
+            return None;
+        }
+        Some(WriteFailure::new(&self.folder, &error))
     }
 }
 

@@ -1,14 +1,18 @@
-//! The owner thread: the only one that touches the replica.
+//! The owner thread, which runs [`Driver`]. It is the only thread that touches the replica.
 //!
-//! Each turn it drains its inbox (peers and completions first, then a bounded number of client
-//! requests, packed into one entry), ticks, lets the replica say what is to be done, and hands
-//! that out: messages to the transport, writes to the log writer, entries to the applier.
+//! The thread works in *turns*. In each turn, it does the following:
+//!
+//! 1. It reads its inbox: first the inputs from peers and other threads, then a bounded number of clients' requests.
+//! 2. It runs the ticks that are due.
+//! 3. It packs the clients' commands into one entry, and proposes that entry.
+//! 4. It asks the replica what is to be done, and hands that work out: messages go to the transport, writes to the log
+//!    writer, and committed entries to the applier.
 //!
 //! It is a dedicated thread, not a task, so that load on the HTTP side can't starve the ticks.
 //!
 //! A *tag* is a number that this thread gives to a proposal or a read, and by which the replica reports the outcome. A
-//! *waiter* is the channel on which a client waits for that outcome. The replica's *standing* is its role, its term and
-//! its log indexes. Further methods of [`Driver`] are in `damage`, `handover`, `peer_status` and `self_check`.
+//! *waiter* is the channel on which a client waits for that outcome. A proposal is *in flight* until that outcome is
+//! reported. Further methods of [`Driver`] are in `damage`, `handover`, `peer_status` and `self_check`.
 
 use crate::error::NodeError;
 use crate::raft::applier::{ToApply, Work};
@@ -23,7 +27,7 @@ use coordinator_core::command::Command;
 use coordinator_core::machine::members::MemberChange;
 use coordinator_core::receipts::join_context;
 use coordinator_core::replica::{
-    Fork, LogWrite, OlderEntries, ProposeRefused, Replica, Tag, Turn, VoterSets,
+    Committed, Fork, LogWrite, OlderEntries, ProposeRefused, Replica, Tag, Turn, VoterSets,
 };
 use coordinator_telemetry::traces::entry::Places;
 use coordinator_telemetry::traces::in_flight::InFlight;
@@ -44,7 +48,7 @@ const MAX_INPUTS_PER_TURN: usize = 4_096;
 const ENTRY_BYTES: usize = 1024 * 1024;
 /// How long requests are collected for the next entry while an earlier entry of this leader is uncommitted.
 const GATHER_TIME: Duration = Duration::from_millis(10);
-/// How long proposals wait out a hand-over of leadership.
+/// How long commands are proposed again while the replica is busy, for example with a transfer of leadership.
 const MAX_WAIT_FOR_TRANSFER: Duration = Duration::from_millis(1_000);
 
 /// How often the driver checks whether more of the log can be compacted.
@@ -72,7 +76,7 @@ pub struct Driver<O: OlderEntries> {
     pub telemetry: Telemetry,
     /// The measurements that decide whether this node should lead.
     pub fitness: Fitness,
-    /// Counts turns, for the live probe.
+    /// Counts the turns, so that a health check can tell whether this thread is stuck.
     pub turns: Arc<AtomicU64>,
     /// Ends Raft on this node, with the reason that the node then reports.
     pub fail: Arc<dyn Fn(String) + Send + Sync>,
@@ -92,12 +96,27 @@ struct Proposal {
     conditions: Option<OrderConditions>,
 }
 
+/// The contents of one entry, ready to be proposed.
+struct PackedEntry {
+    commands: Vec<Vec<u8>>,
+    /// The trace context of each traced command.
+    traced_commands: Places,
+    /// The bytes for Raft's `context` field of the entry: `traced_commands` and the keys of orders.
+    context: Vec<u8>,
+}
+
+/// A peer's snapshot that replaces the state machine, once the log write that records the snapshot is durable.
+struct PendingInstall {
+    write_number: u64,
+    snapshot: SnapshotName,
+}
+
 /// What the owner thread remembers between turns.
 pub(super) struct DriverState {
     /// When the thread began.
     pub(super) origin: Instant,
     next_tag: Tag,
-    /// Waiters by the tag of their entry, with the time of the proposal.
+    /// The proposals in flight, by tag. Each has its waiters, and the time when its first command arrived.
     pub(super) proposals: HashMap<Tag, (Vec<Waiter>, Instant)>,
     /// Entries of this leader that are traced.
     traced: InFlight,
@@ -117,7 +136,7 @@ pub(super) struct DriverState {
     pub(super) sets: VoterSets,
     /// Whether this node is stalled or its disk is full, as of the last tick.
     pub(super) trouble: Trouble,
-    /// The rest of this node's health, as of the last tick.
+    /// This node's other health data that its pulse reports, such as a shortage of memory, as of the last tick.
     pub(super) condition: Condition,
     /// How long ago any peer last sent something. `None` before the first contact, and on a sole voter.
     pub(super) silence: Option<Duration>,
@@ -133,8 +152,7 @@ pub(super) struct DriverState {
     elections: u64,
     /// When the driver last checked whether the log can be compacted.
     compaction_checked_at: Instant,
-    /// The number of a log write, and the snapshot that replaces the state machine once that write is durable.
-    install: Option<(u64, SnapshotName)>,
+    install: Option<PendingInstall>,
     stop: bool,
 }
 
@@ -142,9 +160,10 @@ impl<O: OlderEntries> Driver<O> {
     /// Runs turns until the node stops, or its log is damaged or forked. `applied` is the state machine's index at the
     /// start.
     pub fn run(mut self, applied: u64) {
+        // A thread can open only its own scheduler statistics by this path, so this thread opens them for its checks.
         self.fitness.check.lock().schedstat =
             std::fs::File::open("/proc/thread-self/schedstat").ok().map(Arc::new);
-        let mut waiting = DriverState {
+        let mut state = DriverState {
             origin: Instant::now(),
             next_tag: 1,
             proposals: HashMap::new(),
@@ -171,14 +190,14 @@ impl<O: OlderEntries> Driver<O> {
 
         // A sole voter need not wait for an election timeout.
         if self.replica.conf_state().voters == [self.raft_id] {
-            self.compare_log_ends(&waiting);
+            self.compare_log_ends(&state);
             self.replica.campaign();
         }
 
         let mut next_tick = Instant::now() + TICK;
-        while !waiting.stop {
-            self.receive(&mut waiting, next_tick);
-            if self.stops_for_damage(&waiting) {
+        while !state.stop {
+            self.receive(&mut state, next_tick);
+            if self.stops_for_damage(&state) {
                 break;
             }
             if let Some(fork) = self.replica.fork() {
@@ -187,20 +206,25 @@ impl<O: OlderEntries> Driver<O> {
             }
 
             coordinator_store::failpoint!("turn_before_tick");
-            next_tick = self.tick(&mut waiting, next_tick);
-            self.propose(&mut waiting);
+            next_tick = self.tick(&mut state, next_tick);
+            self.propose(&mut state);
 
             // The pulse and the durable index must be current before messages and committed entries leave this thread.
             let mut turn = self.replica.turn();
-            self.drop_snapshots_for_old_forked_peers(&mut turn.send, &waiting);
-            self.set_pulse(&waiting);
-            self.publish_durability(&waiting);
-            self.hand_out(turn, &mut waiting);
+            self.drop_snapshots_for_old_forked_peers(&mut turn.send, &state);
+            self.set_pulse(&state);
+            self.publish_durability(&state);
+            self.hand_out(turn, &mut state);
 
-            self.publish(&mut waiting);
+            self.publish(&mut state);
             self.turns.fetch_add(1, Ordering::Relaxed);
         }
 
+        self.shut_down(&mut state);
+    }
+
+    /// Hands out the last write, and answers every client that still waits.
+    fn shut_down(&mut self, state: &mut DriverState) {
         self.fitness.check.lock().probe = None;
         self.fitness.settings.durability.end();
         if let Some(write) = self.replica.take_deferred_write() {
@@ -208,26 +232,26 @@ impl<O: OlderEntries> Driver<O> {
         }
 
         // Other nodes may still commit the proposals in flight, so their outcome is unknown.
-        for (_, (waiters, _)) in waiting.proposals.drain() {
+        for (_, (waiters, _)) in state.proposals.drain() {
             fail_waiters(waiters, &NodeError::UnknownOutcome);
         }
-        for (_, reader) in waiting.reads.drain() {
+        for (_, reader) in state.reads.drain() {
             let _ = reader.send(Err(NodeError::NoLeader));
         }
     }
 
-    /// Waits for the first input or the next tick, then drains what is there.
+    /// Waits for the first input or the next tick, then handles the inputs that are queued.
     ///
-    /// While one of this leader's entries is in flight, the clients' queue is left unread for up to [`GATHER_TIME`],
-    /// so that requests share the next entry. An entry costs every node a turn, a write and a message, whatever is in
-    /// it, and each request that wakes this thread costs a context switch. With nothing in flight, a request is
-    /// taken at once.
-    fn receive(&mut self, waiting: &mut DriverState, next_tick: Instant) {
+    /// While one of this leader's entries is in flight, requests *gather*: the clients' queue is left unread for up to
+    /// [`GATHER_TIME`], so that the requests share the next entry. An entry costs every node a turn, a write and a
+    /// message, whatever is in it, and each request that wakes this thread costs a context switch. With nothing in
+    /// flight, a request is taken at once.
+    fn receive(&mut self, state: &mut DriverState, next_tick: Instant) {
         let now = Instant::now();
         let until = |deadline: Instant| deadline.saturating_duration_since(now);
-        let is_gathering = !waiting.proposals.is_empty() && now < waiting.gather_until;
-        let first = if is_gathering {
-            self.outbox.threads.recv_timeout(until(next_tick.min(waiting.gather_until))).ok()
+        let was_gathering = state.is_gathering(now);
+        let first = if was_gathering {
+            self.outbox.threads.recv_timeout(until(next_tick.min(state.gather_until))).ok()
         } else {
             crossbeam_channel::select! {
                 recv(self.outbox.threads) -> input => input.ok(),
@@ -236,99 +260,98 @@ impl<O: OlderEntries> Driver<O> {
             }
         };
 
-        self.take_damage(waiting);
-        // If clients are waiting, an entry follows shortly and tells the others what is committed.
+        self.update_damage(state);
+        // If clients are waiting, an entry follows shortly. That entry tells the followers the commit index, so they
+        // need no separate message for it.
         let entry_follows = matches!(first, Some(Input::Propose(..))) || !self.outbox.clients.is_empty();
         self.replica.piggyback_commit(entry_follows);
 
         if let Some(input) = first {
-            self.handle_input(input, waiting);
+            self.handle_input(input, state);
         }
         for _ in 0..MAX_INPUTS_PER_TURN {
             let Ok(input) = self.outbox.threads.try_recv() else { break };
-            self.handle_input(input, waiting);
+            self.handle_input(input, state);
         }
 
-        // Clients come last, and only as many as fit into one entry.
-        if is_gathering && !waiting.proposals.is_empty() && Instant::now() < waiting.gather_until {
-            return;
+        // The time for gathering may have run out since this turn began.
+        let is_still_gathering = was_gathering && state.is_gathering(Instant::now());
+        if !is_still_gathering {
+            self.receive_from_clients(state);
         }
-        let mut bytes: usize = waiting.unproposed.iter().map(|p| p.command.len()).sum();
-        while waiting.unproposed.len() < self.limits.batch_commands() && bytes < ENTRY_BYTES {
+    }
+
+    /// Handles queued requests of clients, until their commands fill one entry.
+    fn receive_from_clients(&mut self, state: &mut DriverState) {
+        let mut bytes: usize = state.unproposed.iter().map(|p| p.command.len()).sum();
+        while state.unproposed.len() < self.limits.batch_commands() && bytes < ENTRY_BYTES {
             let Ok(input) = self.outbox.clients.try_recv() else { break };
             if let Input::Propose(command, ..) = &input {
                 bytes += command.len();
             }
-            self.handle_input(input, waiting);
+            self.handle_input(input, state);
         }
     }
 
     /// Passes one input to the replica, or records it for later in the turn.
-    fn handle_input(&mut self, input: Input, waiting: &mut DriverState) {
+    fn handle_input(&mut self, input: Input, state: &mut DriverState) {
         match input {
             Input::Peer(mut messages) => {
                 self.fitness.drop_unwritable(&mut messages);
-                self.withhold_acknowledgements(&mut messages, waiting);
-                waiting.silence = Some(Duration::ZERO);
+                self.withhold_acknowledgements(&mut messages, state);
+                state.silence = Some(Duration::ZERO);
                 self.outbox.peers_waiting.fetch_sub(1, Ordering::Relaxed);
                 messages.into_iter().for_each(|m| self.replica.step(m));
             }
             Input::Durable { number, send } => {
                 self.transport.send(send);
                 self.replica.on_durable(number);
-                let install_is_durable =
-                    waiting.install.as_ref().is_some_and(|(write_number, _)| *write_number <= number);
-                if install_is_durable && let Some((_, name)) = waiting.install.take() {
-                    let _ = self.applier.send(Work::Install(name));
+                if let Some(install) = state.install.take_if(|install| install.write_number <= number) {
+                    let _ = self.applier.send(Work::Install(install.snapshot));
                 }
             }
             Input::SnapshotWritten(name, conf) => self.compact(&name, conf),
             Input::Applied(index) => {
                 self.replica.on_applied(index);
-                waiting.record_applied(index);
+                state.record_applied(index);
             }
             Input::Installed(index, log_ms) => {
                 self.replica.on_installed(index, log_ms);
-                waiting.record_applied(index);
+                state.record_applied(index);
             }
             Input::Unreachable(raft_id) => self.replica.on_unreachable(raft_id),
             Input::Refused(raft_id) => {
-                let fit = waiting.trouble == Trouble::default() && !waiting.condition.diverged;
-                self.replica.on_connection_refused(raft_id, fit);
+                // If that member was the leader, an early election follows. Only a fit node campaigns early.
+                let fit_to_lead = state.trouble == Trouble::default() && !state.condition.diverged;
+                self.replica.on_connection_refused(raft_id, fit_to_lead);
             }
             Input::Compare(raft_id, entry) => {
                 self.transport.set_compared(raft_id, entry, self.replica.is_fork(entry))
             }
-            Input::Pulse(raft_id, pulse) => self.handle_pulse(raft_id, pulse, waiting),
+            Input::Pulse(raft_id, pulse) => self.handle_pulse(raft_id, pulse, state),
             Input::Propose(command, waiter, trace, conditions) => {
-                waiting.unproposed.push(Proposal {
-                    command,
-                    waiter,
-                    since: Instant::now(),
-                    trace,
-                    conditions,
-                });
+                state.unproposed.push(Proposal { command, waiter, since: Instant::now(), trace, conditions });
             }
             Input::ChangeMembers { change, looked_at, conditions, waiter } => {
                 match self.check_order(conditions) {
-                    Ok(()) => self.change_members(&change, looked_at, waiter, waiting),
+                    Ok(()) => self.change_members(&change, looked_at, waiter, state),
                     Err(late) => drop(waiter.send(Err(late))),
                 }
             }
             Input::Read(reader) => {
-                let tag = waiting.new_tag();
-                waiting.reads.insert(tag, reader);
+                let tag = state.new_tag();
+                state.reads.insert(tag, reader);
                 self.replica.read(tag);
             }
             Input::Transfer(to, reply) => {
-                let _ = reply.send(self.transfer(to, waiting));
+                let _ = reply.send(self.transfer(to, state));
             }
-            Input::Stop => waiting.stop = true,
+            Input::Stop => state.stop = true,
         }
     }
 
     /// Runs the ticks that fell due since the last turn, and the periodic checks. Returns when the next tick is due.
-    fn tick(&mut self, waiting: &mut DriverState, mut next_tick: Instant) -> Instant {
+    fn tick(&mut self, state: &mut DriverState, mut next_tick: Instant) -> Instant {
         let now = Instant::now();
         let mut due = 0;
         while next_tick <= now {
@@ -337,71 +360,47 @@ impl<O: OlderEntries> Driver<O> {
         }
 
         if due > 0 {
-            // The transport's clock must be read regularly, because it takes a long gap for a pause of the process.
+            // The transport's clock leaves out pauses of this process, which it detects as a long gap between two
+            // readings. So it must be read regularly, although the value is not needed here.
             self.transport.now_ms();
             self.replica.catch_up(due);
-            waiting.sets = self.replica.voter_sets();
-            self.compare_log_ends(waiting);
-            self.explain_damage(waiting);
-            self.check_fitness(waiting);
-            self.check_self(due, waiting);
-            self.compact_released_entries(waiting);
+            state.sets = self.replica.voter_sets();
+            self.compare_log_ends(state);
+            self.explain_damage(state);
+            self.check_fitness(state);
+            self.check_self(due, state);
+            self.compact_released_entries(state);
         }
         next_tick
     }
 
-    /// Packs the clients' waiting commands into one entry, and proposes it.
-    fn propose(&mut self, waiting: &mut DriverState) {
-        let mut proposals = Vec::with_capacity(waiting.unproposed.len());
-        for proposal in waiting.unproposed.drain(..) {
-            match self.check_order(proposal.conditions) {
-                Ok(()) => proposals.push(proposal),
-                Err(late) => drop(proposal.waiter.send(Err(late))),
-            }
-        }
+    /// Packs the clients' unproposed commands into one entry, and proposes it.
+    fn propose(&mut self, state: &mut DriverState) {
+        let mut proposals = self.take_valid_proposals(state);
         let Some(since) = proposals.first().map(|first| first.since) else { return };
+        let PackedEntry { commands, traced_commands, context } = self.pack_entry(&mut proposals);
+        let tag = state.new_tag();
 
-        let mut commands = Vec::with_capacity(proposals.len());
-        // The entry's context says which commands are traced, and which have an order's key, by their position.
-        let mut traced_commands = Places::default();
-        let mut order_keys = Vec::new();
-        for proposal in &mut proposals {
-            if let Some(trace) = proposal.trace {
-                traced_commands.push(commands.len(), trace);
-            }
-            order_keys.extend(proposal.conditions.map(|conditions| (commands.len() as u32, conditions.key)));
-            commands.push(std::mem::take(&mut proposal.command));
-        }
-        let context = join_context(&order_keys, traced_commands.encode(self.raft_id));
-        let tag = waiting.new_tag();
-
-        // The log's clock stops while this process is frozen, so that named leases and time limits don't run out
-        // for clients that could not reach it.
+        // Named leases and time limits run by the entries' `mono_ms`. The transport's clock stops while this process is
+        // frozen, so that they don't run out for clients that could not reach this node.
         let mono_ms = self.transport.now_ms();
-        let mut wall_ms = jiff::Timestamp::now().as_millisecond();
-        // A revocation also drops earlier revocations whose tokens have expired by its date. If our clock alone were
-        // ahead, those tokens would become valid again, so the date is capped at the median of the nodes' clocks.
-        if commands.iter().any(|command| Command::is_revocation(command)) {
-            let mut clocks_ms =
-                Vec::from_iter(self.transport.peer_clocks_ms().into_values().chain([wall_ms]));
-            clocks_ms.sort_unstable();
-            wall_ms = wall_ms.min(clocks_ms[(clocks_ms.len() - 1) / 2]);
-        }
+        let wall_ms = self.wall_ms_for_entry(&commands);
 
         match self.replica.propose_with(&commands, context, mono_ms, wall_ms, tag) {
             Ok(()) => {
                 let waiters: Vec<Waiter> = proposals.into_iter().map(|p| p.waiter).collect();
                 self.telemetry.entry_commands(waiters.len() as u64);
-                waiting.proposals.insert(tag, (waiters, since));
+                state.proposals.insert(tag, (waiters, since));
                 if !traced_commands.is_empty() {
-                    waiting.traced.proposed(self.replica.status().last, traced_commands, since);
+                    state.traced.proposed(self.replica.status().last, traced_commands, since);
                 }
-                waiting.gather_until = Instant::now() + GATHER_TIME;
+                state.gather_until = Instant::now() + GATHER_TIME;
             }
-            // Leadership is being transferred, so the commands are proposed again in the next turn.
+            // Leadership is being transferred, or too much is in flight. Each command goes back into its proposal, and
+            // is proposed again in the next turn.
             Err(ProposeRefused::Busy) if since.elapsed() < MAX_WAIT_FOR_TRANSFER => {
                 let again = commands.into_iter().zip(proposals);
-                waiting.unproposed.extend(again.map(|(command, proposal)| Proposal { command, ..proposal }));
+                state.unproposed.extend(again.map(|(command, proposal)| Proposal { command, ..proposal }));
             }
             Err(refused) => {
                 let error = NodeError::from(refused);
@@ -409,6 +408,54 @@ impl<O: OlderEntries> Driver<O> {
                 proposals.into_iter().for_each(|p| drop(p.waiter.send(Err(error.clone()))));
             }
         }
+    }
+
+    /// Takes all unproposed commands. Those whose order has expired, or is for another term, get an error instead.
+    fn take_valid_proposals(&self, state: &mut DriverState) -> Vec<Proposal> {
+        let mut proposals = Vec::with_capacity(state.unproposed.len());
+        for proposal in state.unproposed.drain(..) {
+            match self.check_order(proposal.conditions) {
+                Ok(()) => proposals.push(proposal),
+                Err(late) => drop(proposal.waiter.send(Err(late))),
+            }
+        }
+        proposals
+    }
+
+    /// Moves the commands out of `proposals` into one entry. The entry's context refers to a command by its position.
+    fn pack_entry(&self, proposals: &mut [Proposal]) -> PackedEntry {
+        let mut commands = Vec::with_capacity(proposals.len());
+        let mut traced_commands = Places::default();
+        let mut order_keys = Vec::new();
+        for (position, proposal) in proposals.iter_mut().enumerate() {
+            if let Some(trace) = proposal.trace {
+                traced_commands.push(position, trace);
+            }
+            if let Some(conditions) = proposal.conditions {
+                order_keys.push((position as u32, conditions.key));
+            }
+            commands.push(std::mem::take(&mut proposal.command));
+        }
+
+        let context = join_context(&order_keys, traced_commands.encode(self.raft_id));
+        PackedEntry { commands, traced_commands, context }
+    }
+
+    /// The wall-clock time for an entry with these commands. It is this node's time, unless a command revokes a token.
+    ///
+    /// Such a command also removes earlier revocations whose tokens have expired, judged by the entry's time. If only
+    /// this node's clock were ahead, it would remove them too early, and the tokens would be valid again. So the time
+    /// of such an entry is capped at the median of the nodes' clocks.
+    fn wall_ms_for_entry(&self, commands: &[Vec<u8>]) -> i64 {
+        let own_ms = jiff::Timestamp::now().as_millisecond();
+        if !commands.iter().any(|command| Command::is_revocation(command)) {
+            return own_ms;
+        }
+
+        let mut clocks_ms = Vec::from_iter(self.transport.peer_clocks_ms().into_values().chain([own_ms]));
+        clocks_ms.sort_unstable();
+        let median_ms = clocks_ms[(clocks_ms.len() - 1) / 2];
+        own_ms.min(median_ms)
     }
 
     /// Checks an order at the last moment: it may have waited in the inbox while this process was frozen.
@@ -422,20 +469,20 @@ impl<O: OlderEntries> Driver<O> {
         change: &MemberChange,
         looked_at: u64,
         waiter: Waiter,
-        waiting: &mut DriverState,
+        state: &mut DriverState,
     ) {
-        let tag = waiting.new_tag();
+        let tag = state.new_tag();
         match self.replica.change_members(&change.to_raft(), looked_at, tag) {
-            Ok(()) => drop(waiting.proposals.insert(tag, (vec![waiter], Instant::now()))),
+            Ok(()) => drop(state.proposals.insert(tag, (vec![waiter], Instant::now()))),
             Err(refused) => drop(waiter.send(Err(refused.into()))),
         }
     }
 
     /// Carries out a turn: passes its messages, writes and entries to their threads, and answers the waiting clients.
-    fn hand_out(&mut self, turn: Turn, waiting: &mut DriverState) {
+    fn hand_out(&mut self, turn: Turn, state: &mut DriverState) {
         if let Some((number, snapshot)) = &turn.install {
             match serde_json::from_slice(snapshot.get_data()) {
-                Ok(name) => waiting.install = Some((*number, name)),
+                Ok(name) => state.install = Some(PendingInstall { write_number: *number, snapshot: name }),
                 // This should not happen: the transport passes a snapshot on only after parsing this name.
                 Err(e) => program::passing!(error, error = %e, "a snapshot's name can't be read"),
             }
@@ -448,59 +495,65 @@ impl<O: OlderEntries> Driver<O> {
         }
 
         if !turn.apply.is_empty() {
-            let entries = turn
-                .apply
-                .into_iter()
-                .map(|committed| {
-                    let proposed = committed.tag.and_then(|tag| waiting.proposals.remove(&tag));
-                    let since = proposed.as_ref().map(|(_, since)| *since);
-                    if let Some(since) = since {
-                        self.telemetry.committed(since.elapsed());
-                        waiting.traced.committed(self.telemetry.traces(), committed.entry.index);
-                    }
-                    ToApply {
-                        entry: committed.entry,
-                        waiters: proposed.map(|(waiters, _)| waiters).unwrap_or_default(),
-                        since,
-                        conf: committed.conf,
-                    }
-                })
-                .collect();
+            let entries =
+                turn.apply.into_iter().map(|committed| self.attach_waiters(committed, state)).collect();
             let _ = self.applier.send(Work::Apply(entries));
         }
         if turn.wants_snapshot {
             let _ = self.applier.send(Work::Snapshot(None));
         }
 
+        // Raft replaced these membership changes with empty entries, so they had no effect.
         for tag in turn.refused {
-            if let Some((waiters, _)) = waiting.proposals.remove(&tag) {
+            if let Some((waiters, _)) = state.proposals.remove(&tag) {
                 fail_waiters(waiters, &NodeError::ChangePending);
             }
         }
 
-        // A read is linearizable only once the machine has applied up to its index.
         for (index, tags) in turn.reads {
-            tags.iter().for_each(|_| self.telemetry.read(ReadOutcome::Served));
-            if index <= waiting.applied {
-                waiting.answer_reads(&tags, Ok(index));
-            } else {
-                waiting.reads_by_index.entry(index).or_default().extend(tags);
-            }
+            self.answer_reads_once_applied(index, tags, state);
         }
         turn.expired_reads.iter().for_each(|_| self.telemetry.read(ReadOutcome::Expired));
-        waiting.answer_reads(&turn.expired_reads, Err(NodeError::NoLeader));
+        state.answer_reads(&turn.expired_reads, Err(NodeError::NoLeader));
 
+        // These proposals will never be committed.
         for tag in turn.lost {
-            if let Some((waiters, _)) = waiting.proposals.remove(&tag) {
+            if let Some((waiters, _)) = state.proposals.remove(&tag) {
                 self.telemetry.proposals_ended(ProposalOutcome::Dropped, waiters.len());
                 fail_waiters(waiters, &NodeError::NotLeader);
             }
         }
+
+        // These proposals may be committed, but this node can't find out.
         for tag in turn.unknown {
-            if let Some((waiters, _)) = waiting.proposals.remove(&tag) {
+            if let Some((waiters, _)) = state.proposals.remove(&tag) {
                 self.telemetry.proposals_ended(ProposalOutcome::Unknown, waiters.len());
                 fail_waiters(waiters, &NodeError::UnknownOutcome);
             }
+        }
+    }
+
+    /// Prepares a committed entry for the applier. If this node proposed the entry, the proposal ends here: its waiters
+    /// go with the entry, and the time to commit is recorded.
+    fn attach_waiters(&self, committed: Committed, state: &mut DriverState) -> ToApply {
+        let Committed { entry, tag, conf } = committed;
+        let Some((waiters, since)) = tag.and_then(|tag| state.proposals.remove(&tag)) else {
+            return ToApply { entry, waiters: Vec::new(), since: None, conf };
+        };
+
+        self.telemetry.committed(since.elapsed());
+        state.traced.committed(self.telemetry.traces(), entry.index);
+        ToApply { entry, waiters, since: Some(since), conf }
+    }
+
+    /// Answers reads that Raft has confirmed at `index`. They are linearizable only once the state machine has applied
+    /// that index, so until then they wait in `reads_by_index`.
+    fn answer_reads_once_applied(&self, index: u64, tags: Vec<Tag>, state: &mut DriverState) {
+        tags.iter().for_each(|_| self.telemetry.read(ReadOutcome::Served));
+        if index <= state.applied {
+            state.answer_reads(&tags, Ok(index));
+        } else {
+            state.reads_by_index.entry(index).or_default().extend(tags);
         }
     }
 
@@ -520,15 +573,19 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// Drops entries that DuckDB or a peer still needed when the snapshot was taken, and no longer needs.
-    fn compact_released_entries(&mut self, waiting: &mut DriverState) {
-        if waiting.compaction_checked_at.elapsed() < COMPACT_INTERVAL {
+    fn compact_released_entries(&mut self, state: &mut DriverState) {
+        if state.compaction_checked_at.elapsed() < COMPACT_INTERVAL {
             return;
         }
-        waiting.compaction_checked_at = Instant::now();
-        let Some((log_begin, snapshot_index)) = self.replica.compactable() else { return };
-        if self.limits.last_unkept(snapshot_index) <= log_begin {
+        state.compaction_checked_at = Instant::now();
+
+        let Some((compacted_index, snapshot_index)) = self.replica.compactable() else { return };
+        // Some entries before the snapshot are always kept for peers that lag. There is nothing to do if only those
+        // are left.
+        if self.limits.last_unkept(snapshot_index) <= compacted_index {
             return;
         }
+
         let upto = self.last_unneeded_index(snapshot_index);
         if let Some(write) = self.replica.compact_behind_snapshot(upto) {
             let _ = self.writer.send(write);
@@ -542,17 +599,17 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// Publishes the replica's status to the metrics, the traces and the rest of the node.
-    fn publish(&mut self, waiting: &mut DriverState) {
-        let standing = self.replica.status();
-        for _ in waiting.elections..self.replica.elections() {
+    fn publish(&mut self, state: &mut DriverState) {
+        let status = self.replica.status();
+        for _ in state.elections..self.replica.elections() {
             self.telemetry.election();
         }
-        waiting.elections = self.replica.elections();
+        state.elections = self.replica.elections();
         let matched = self.replica.progress();
-        self.publisher.publish(&standing, &matched, self.replica.awaited(), waiting.lost_log.clone());
-        if !waiting.traced.is_empty() {
+        self.publisher.publish(&status, &matched, self.replica.awaited(), state.lost_log.clone());
+        if !state.traced.is_empty() {
             let name_of = |peer| self.publisher.name_of(peer);
-            waiting.traced.record_acknowledgements(self.telemetry.traces(), self.raft_id, &matched, name_of);
+            state.traced.record_acknowledgements(self.telemetry.traces(), self.raft_id, &matched, name_of);
         }
     }
 }
@@ -565,6 +622,11 @@ fn fail_waiters(waiters: Vec<Waiter>, error: &NodeError) {
 }
 
 impl DriverState {
+    /// Whether clients' requests should stay in their queue at `now`, so that they share the next entry.
+    fn is_gathering(&self, now: Instant) -> bool {
+        !self.proposals.is_empty() && now < self.gather_until
+    }
+
     fn new_tag(&mut self) -> Tag {
         self.next_tag += 1;
         self.next_tag

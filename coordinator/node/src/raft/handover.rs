@@ -1,13 +1,17 @@
-//! A leader that can't serve transfers leadership: its disk is full or failing, a thread is stalled, it is over its
-//! memory limit, or its state is wrong. So does an *exposed* leader: one that is *open* (its clients need no token)
-//! while most voters require a token.
+//! Decides when a leader transfers leadership by itself, and to whom. It does so in three cases:
+//!
+//! - It is *impaired*: its disk is full or failing, a thread is stalled, or its state has *diverged* (is known to be
+//!   wrong).
+//! - It is over its memory limit.
+//! - It is *exposed*: it is *open*, which means that its clients need no token, while most voters require a token.
 //!
 //! The checks run once a tick. Their result also goes into the pulse, so that no leader transfers leadership to a
 //! node in the same trouble.
 //!
-//! A node is *suspect* if its log lost its last record in a crash. A node whose log is damaged asks to stop voting,
-//! which its pulse shows as `release.request`. A *containment* is a temporary order to a node, for example to avoid
-//! leadership.
+//! Two kinds of node do not accept leadership. One is a *suspect* node, whose log lost its last record in a crash. The
+//! other is a node whose log is damaged. It asks to stop voting, which its pulse shows as `release.request`.
+//!
+//! A *containment* is a temporary order to a node, for example to avoid leadership.
 
 use crate::capacity::{Capacity, DiskLevel};
 use crate::error::NodeError;
@@ -18,6 +22,7 @@ use crate::raft::pulse::{Condition, Pulse, Trouble};
 use crate::raft::self_check::SelfCheck;
 use crate::raft::settings::Settings;
 use api::service::Reason;
+use coordinator_core::members::checks::quorum;
 use coordinator_core::replica::OlderEntries;
 use coordinator_core::stall::Stall;
 use parking_lot::Mutex;
@@ -31,7 +36,7 @@ pub struct Fitness {
     pub capacity: Arc<Capacity>,
     pub writer: Arc<WriterProgress>,
     pub applier: Arc<ApplierProgress>,
-    /// What counts as a stall.
+    /// Decides what counts as a stall, and how long to pause between transfers of leadership.
     pub stall: Stall,
     /// The shortest election timeout of the config.
     pub election_timeout: Duration,
@@ -49,11 +54,11 @@ impl Fitness {
         let busy_for =
             |since: &Mutex<Option<Instant>>| since.lock().map_or(Duration::ZERO, |at| at.elapsed());
         let blockage = self.writer.blockage().map(|obstacle| obstacle.reason);
+        let thread_is_stalled =
+            self.stall.stalled(busy_for(&self.writer.busy_since), busy_for(&self.applier.busy_since));
+        let disk_is_failing = blockage.is_some_and(|reason| reason != Reason::DiskFull);
         let trouble = Trouble {
-            stalled: self
-                .stall
-                .stalled(busy_for(&self.writer.busy_since), busy_for(&self.applier.busy_since))
-                || blockage.is_some_and(|reason| reason != Reason::DiskFull),
+            stalled: thread_is_stalled || disk_is_failing,
             full: self.capacity.disk() != DiskLevel::Open || blockage == Some(Reason::DiskFull),
         };
 
@@ -81,41 +86,52 @@ impl Fitness {
 }
 
 impl<O: OlderEntries> Driver<O> {
-    /// Checks this node's disk, threads, memory and state. A leader that is unfit or exposed transfers leadership.
-    pub(super) fn check_fitness(&mut self, waiting: &mut DriverState) {
-        let previous_trouble = waiting.trouble;
-        (waiting.trouble, waiting.condition) = self.fitness.assess();
-        let trouble = waiting.trouble;
+    /// Checks this node's disk, threads, memory and state. A leader transfers leadership if the result calls for it.
+    pub(super) fn check_fitness(&mut self, state: &mut DriverState) {
+        let previous_trouble = state.trouble;
+        (state.trouble, state.condition) = self.fitness.assess();
 
-        if self.replica.status().role != StateRole::Leader {
+        if self.replica.status().role == StateRole::Leader {
+            let full = self.full_disks_prevent_quorum(state);
+            self.fitness.capacity.set_cluster_full(full);
+            self.hand_over_if_needed(state, previous_trouble);
+        } else {
             self.fitness.capacity.set_cluster_full(false);
-            if std::mem::take(&mut waiting.handing_over) {
-                self.fitness.stall.handed_over(waiting.origin.elapsed());
-            }
-            if trouble.stalled && !waiting.proposals.is_empty() {
-                // A stalled former leader stops waiting for its proposals, because the other nodes may commit them long
-                // before this node can apply them.
-                self.replica.give_up_proposals();
-            }
-            return;
+            self.wind_up_leadership(state);
+        }
+    }
+
+    /// On a node that does not lead, ends what is left from a time when it led.
+    fn wind_up_leadership(&mut self, state: &mut DriverState) {
+        if state.handing_over {
+            state.handing_over = false;
+            self.fitness.stall.handed_over(state.origin.elapsed());
         }
 
-        let full = self.full_disks_prevent_quorum(waiting);
-        self.fitness.capacity.set_cluster_full(full);
+        // A stalled former leader stops waiting for its proposals, because the other nodes may commit them long before
+        // this node can apply them.
+        if state.trouble.stalled && !state.proposals.is_empty() {
+            self.replica.give_up_proposals();
+        }
+    }
 
-        let diverged = waiting.condition.diverged;
-        let memory_over = self.fitness.capacity.memory_needs_relief();
+    /// Transfers leadership if this leader is impaired, over its memory limit or exposed. Does nothing during the pause
+    /// that follows an earlier attempt.
+    fn hand_over_if_needed(&mut self, state: &mut DriverState, previous_trouble: Trouble) {
+        let trouble = state.trouble;
+        let diverged = state.condition.diverged;
         let impaired = trouble != Trouble::default() || diverged;
-        let is_exposed = self.is_exposed(waiting);
+        let memory_over = self.fitness.capacity.memory_needs_relief();
+        let is_exposed = self.is_exposed(state);
         if !impaired && !memory_over && !is_exposed {
             return;
         }
-        let now = waiting.origin.elapsed();
+        let now = state.origin.elapsed();
         if !self.fitness.stall.may_hand_over(now) {
             return;
         }
 
-        let target = self.choose_target(waiting, impaired, memory_over);
+        let target = self.choose_target(state, impaired, memory_over);
 
         if trouble != previous_trouble && trouble != Trouble::default() {
             program::passing!(
@@ -139,75 +155,89 @@ impl<O: OlderEntries> Driver<O> {
             );
             self.fitness.stall.tried(now);
             self.telemetry.forced_handover();
-            waiting.handing_over = true;
+            state.handing_over = true;
         }
     }
 
-    /// Chooses the voter to which an unfit or exposed leader transfers leadership. The leader is `impaired` if it is
-    /// stalled, its disk is full or its state is wrong. `memory_over` says that it is over its memory limit.
-    fn choose_target(&self, waiting: &DriverState, impaired: bool, memory_over: bool) -> Option<u64> {
-        // If no voter is healthy and this leader can't write at all, any voter that still writes its log will do. Such
-        // a voter may refuse new tasks, but it can commit leases and cancellations.
-        let still_writes = |pulse: &Pulse| {
-            accepts_leadership(Some(pulse))
-                && !(pulse.trouble.stalled || pulse.condition.disk_blocked || pulse.condition.diverged)
-        };
-        let last_resort =
-            |id| waiting.condition.disk_blocked && waiting.pulses.get(&id).is_some_and(still_writes);
-        let target =
-            self.successor(waiting, impaired).or_else(|| self.replica.best_transferee(last_resort))?;
+    /// Chooses the voter to which this leader transfers leadership by itself. `memory_over` says that this leader is
+    /// over its memory limit.
+    fn choose_target(&self, state: &DriverState, impaired: bool, memory_over: bool) -> Option<u64> {
+        // A voter that is short of memory is better than this leader only if this leader is impaired.
+        let accept_short_memory = impaired;
+        let target = self.successor(state, accept_short_memory).or_else(|| self.last_resort(state))?;
 
         // An open successor lets anyone send commands. It is acceptable only if this leader is impaired, or if this
         // leader is over its memory limit and is open itself.
         let accepts_open_target = impaired || (memory_over && !self.fitness.requires_token);
-        let target_is_open = waiting.pulses.get(&target).is_some_and(is_open);
+        let target_is_open = state.pulses.get(&target).is_some_and(is_open);
         (accepts_open_target || !target_is_open).then_some(target)
     }
 
-    /// Whether this node takes commands from anyone, though a majority of the voters would not.
-    fn is_exposed(&self, waiting: &DriverState) -> bool {
+    /// If this leader can't write at all, picks a voter that still writes its log, although its disk counts as full.
+    /// Such a voter may refuse new tasks, but it can commit leases and cancellations.
+    fn last_resort(&self, state: &DriverState) -> Option<u64> {
+        if !state.condition.disk_blocked {
+            return None;
+        }
+        let still_writes = |pulse: &Pulse| {
+            accepts_leadership(Some(pulse))
+                && !(pulse.trouble.stalled || pulse.condition.disk_blocked || pulse.condition.diverged)
+        };
+        self.replica.best_transferee(|id| state.pulses.get(&id).is_some_and(still_writes))
+    }
+
+    /// Whether this node is open, although a majority of the voters requires a token.
+    fn is_exposed(&self, state: &DriverState) -> bool {
         if self.fitness.requires_token {
             return false;
         }
 
         let voters = self.replica.conf_state().voters;
-        let is_closed =
-            |id: &&u64| waiting.pulses.get(*id).is_some_and(|pulse| pulse.requires_token == Some(true));
-        voters.iter().filter(is_closed).count() > voters.len() / 2
+        let requires_token =
+            |id: &&u64| state.pulses.get(*id).is_some_and(|pulse| pulse.requires_token == Some(true));
+        voters.iter().filter(requires_token).count() >= quorum(voters.len())
     }
 
-    /// Picks the best successor among the voters that are healthy (`is_healthy`) and whose state has not diverged.
-    ///
-    /// Open voters are considered only if no other voter qualifies. Within each of the two groups, the order is:
+    /// Picks the best successor among the healthy voters. An open voter is picked only if no other voter qualifies.
+    fn successor(&self, state: &DriverState, accept_short_memory: bool) -> Option<u64> {
+        self.successor_among(state, accept_short_memory, |pulse| !is_open(pulse))
+            .or_else(|| self.successor_among(state, accept_short_memory, |_| true))
+    }
+
+    /// Picks a healthy voter for which `is_candidate` holds. The order of preference is:
     ///
     /// 1. voters with enough memory and no containment that avoids leadership;
     /// 2. voters with enough memory;
     /// 3. any voter, but only if `accept_short_memory` is set.
-    fn successor(&self, waiting: &DriverState, accept_short_memory: bool) -> Option<u64> {
-        let best_in_group = |may_be_open: bool| {
-            let best = |suits: &dyn Fn(Condition) -> bool| {
-                self.replica.best_transferee(|id| {
-                    waiting.pulses.get(&id).is_some_and(|pulse| {
-                        is_healthy(Some(pulse))
-                            && !pulse.condition.diverged
-                            && (may_be_open || !is_open(pulse))
-                            && suits(pulse.condition)
-                    })
-                })
-            };
-            best(&|peer| !peer.memory_short && !peer.avoids_leadership)
-                .or_else(|| best(&|peer| !peer.memory_short))
-                .or_else(|| best(&|_| accept_short_memory))
+    fn successor_among(
+        &self,
+        state: &DriverState,
+        accept_short_memory: bool,
+        is_candidate: impl Fn(&Pulse) -> bool,
+    ) -> Option<u64> {
+        let first_choice = |pulse: &Pulse| {
+            is_candidate(pulse) && !pulse.condition.memory_short && !pulse.condition.avoids_leadership
         };
+        let second_choice = |pulse: &Pulse| is_candidate(pulse) && !pulse.condition.memory_short;
+        let third_choice = |pulse: &Pulse| is_candidate(pulse) && accept_short_memory;
 
-        // The first pass leaves out the open voters, and the second includes them.
-        [false, true].into_iter().find_map(best_in_group)
+        self.best_healthy_voter(state, first_choice)
+            .or_else(|| self.best_healthy_voter(state, second_choice))
+            .or_else(|| self.best_healthy_voter(state, third_choice))
+    }
+
+    /// The voter that is furthest along among those that are healthy, have not diverged, and for which `suits` holds.
+    fn best_healthy_voter(&self, state: &DriverState, suits: impl Fn(&Pulse) -> bool) -> Option<u64> {
+        self.replica.best_transferee(|id| {
+            let Some(pulse) = state.pulses.get(&id) else { return false };
+            is_healthy(Some(pulse)) && !pulse.condition.diverged && suits(pulse)
+        })
     }
 
     /// Transfers leadership to `to`, or to the best member if `to` is `None`. Healthy members are preferred. A
     /// member whose log is suspect or damaged is never asked, because it would not accept.
-    pub(super) fn transfer(&mut self, to: Option<u64>, waiting: &DriverState) -> Result<(), NodeError> {
-        let pulse = |id: u64| waiting.pulses.get(&id);
+    pub(super) fn transfer(&mut self, to: Option<u64>, state: &DriverState) -> Result<(), NodeError> {
+        let pulse = |id: u64| state.pulses.get(&id);
         let refused = |why: &str| Err(NodeError::NoSuccessor(why.into()));
         match to.and_then(pulse) {
             Some(pulse) if pulse.suspect => {
@@ -223,7 +253,7 @@ impl<O: OlderEntries> Driver<O> {
 
         let accept_short_memory = true;
         let any_willing_member = || self.replica.best_transferee(|id| accepts_leadership(pulse(id)));
-        match to.or_else(|| self.successor(waiting, accept_short_memory)).or_else(any_willing_member) {
+        match to.or_else(|| self.successor(state, accept_short_memory)).or_else(any_willing_member) {
             Some(target) => self.replica.transfer_to(target).map_err(NodeError::from),
             None if self.replica.status().role != StateRole::Leader => Err(NodeError::NotLeader),
             None => Err(NodeError::NoSuccessor("no other voter has responded recently".into())),
@@ -231,17 +261,17 @@ impl<O: OlderEntries> Driver<O> {
     }
 
     /// Whether so many voters have a full disk that the others make no quorum.
-    fn full_disks_prevent_quorum(&self, waiting: &DriverState) -> bool {
+    fn full_disks_prevent_quorum(&self, state: &DriverState) -> bool {
         let voters = self.replica.conf_state().voters;
         let is_full = |id: &&u64| {
             if **id == self.raft_id {
-                waiting.trouble.full
+                state.trouble.full
             } else {
-                waiting.pulses.get(*id).is_some_and(|pulse| pulse.trouble.full)
+                state.pulses.get(*id).is_some_and(|pulse| pulse.trouble.full)
             }
         };
         let full = voters.iter().filter(is_full).count();
-        full > 0 && voters.len() - full < voters.len() / 2 + 1
+        full > 0 && voters.len() - full < quorum(voters.len())
     }
 }
 

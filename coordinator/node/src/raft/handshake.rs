@@ -180,7 +180,7 @@ pub(super) struct PeerState {
     pub(super) boot_heard_ms: Option<u64>,
     /// What the peer has promised so far. A new process of the peer is refused if it has forgotten any of that.
     pub(super) record: PeerRecord,
-    /// The last committed entry of a refused process, and whether it shows a fork.
+    /// The last committed entry of a refused process, and whether comparing it with this node's log showed a fork.
     pub(super) compared: Option<(LogPosition, bool)>,
     /// The index up to which the peer's log matches this node's, while this node leads.
     pub(super) match_index: Option<u64>,
@@ -221,9 +221,10 @@ impl PeerState {
         let is_new_process = self.boot != Some(boot);
         let acknowledged = if is_new_process { self.match_index.unwrap_or(0) } else { 0 };
 
-        // A refusal of the known process may be a false alarm. A busy node can read a timed-out handshake after newer
-        // handshakes and pulses, and the peer then seems to have lost entries. A process that really was reverted with
-        // its memory looks the same, so both are refused. The healthy peer loses only a call that it had abandoned.
+        // The process that was admitted before can be refused by mistake. If this node is busy, it may read an old,
+        // timed-out handshake after newer handshakes and pulses, and the peer then seems to have lost entries. But a
+        // process whose virtual machine was reverted, memory included, looks the same, so both are refused. That costs a
+        // healthy peer nothing, because it has already given up on that call.
         let may_be_late = !is_new_process;
         self.record.admit(&arrival, acknowledged, own_last_term).map_err(|evidence| Refusal {
             why: format!(

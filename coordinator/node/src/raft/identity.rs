@@ -121,6 +121,7 @@ impl Identity {
             founded: true,
             ..IdentityFile::new(member.node_id.clone(), member.incarnation.clone())
         };
+        // This `Identity` exists only to be saved. The file does not hold the boot nonce, so 0 will do.
         Identity::new(folder, stored, 0, lock).save()
     }
 
@@ -141,6 +142,7 @@ impl Identity {
         let directory_error = |source| DataError::Directory { path: folder.into(), source };
         put_back(&folder.join("quarantine")).map_err(directory_error)?;
         let stored = parse(&path, &std::fs::read(&path).map_err(directory_error)?)?;
+        // A repair is not a start of the node, so it needs no real boot nonce.
         let mut identity = Identity::new(folder, stored, 0, lock);
         identity.finish_renewal()?;
         Ok(identity)
@@ -159,7 +161,7 @@ impl Identity {
         self.stored.boot_counter
     }
 
-    /// The founding record, accepted or founded.
+    /// The founding record that this node has accepted. Other members may not have accepted it yet.
     pub fn founding(&self) -> Option<&Founding> {
         self.stored.founding.as_ref()
     }

@@ -71,7 +71,8 @@ pub enum Input {
     Unreachable(u64),
     /// No connection to or from this member is open, and its address refused a new one.
     Refused(u64),
-    /// A process of this member is being refused. Its last committed entry is to be compared with the log.
+    /// The transport has refused a process of this member, whose last committed entry is given. It asks whether that
+    /// entry shows a fork, when compared with this node's log.
     Compare(u64, LogPosition),
     /// A member reported its status.
     Pulse(u64, Pulse),

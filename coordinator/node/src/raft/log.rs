@@ -1,19 +1,20 @@
 //! The log on disk: raft-engine, opened strictly, and the thread that writes to it.
 //!
-//! The writer takes everything that waits in its queue and makes it durable with one sync, so that many writes share
-//! the cost. Writes are numbered, and the writer reports the highest number that is durable.
+//! The *engine* is the raft-engine library. A *write* (`LogWrite`) is what the replica asks to have stored. The writer
+//! thread joins the queued writes into one *batch*, so that they share the cost of one sync. The engine stores each
+//! batch as one *record* in a log file. Writes are numbered, and the writer reports the highest number that is durable.
 //!
-//! The *engine* is the raft-engine library. The *hard state* is Raft's term, vote and commit index. A *failpoint* is a
-//! place at which a test can crash the process.
+//! The *hard state* is Raft's term, vote and commit index. A *failpoint* is a place at which a test can crash the
+//! process.
 //!
 //! Invariant: what is reported durable was written by `Engine::write(non-empty batch, sync)`; raft-engine's
 //! own `sync()` does nothing. A failed sync ends the process (the engine panics, the profile aborts): after
 //! it the disk's content is unknown.
 //!
-//! Invariant: the only record of a new term or vote is never the log's last record, because a torn last record is
-//! dropped at the next start, and no peer can restore a vote. So the writer appends a second, identical hard state
-//! before the sync. If the last record is bad, at most entries are lost. If the record before it is bad, a valid record
-//! follows, so the log counts as damaged.
+//! Invariant: the only record of a new term or vote is never the log's last record. A bad last record counts as torn,
+//! and is dropped at the next start. Peers can send lost entries again, but no peer can restore a vote. So the writer
+//! repeats the hard state in a second record before the sync. If that copy goes bad, the first record still has the
+//! vote. If the first record goes bad, a valid one follows it, so the log counts as damaged and the node does not vote.
 
 use super::DataError;
 use super::bootstrap::Bootstrap;
@@ -84,7 +85,8 @@ pub fn open_engine(folder: &Path) -> Result<Engine, DataError> {
     let opened = Engine::open_with_file_system(config, Arc::clone(&files));
     files.enforce();
     opened.map_err(|e| {
-        // The engine drops the system's error code.
+        // The engine drops the system's error code, so a lack of descriptors can't be recognized. If the process's
+        // limit is very low, the message names that limit as the likely cause.
         let why = match program::descriptors::limit() {
             limit @ ..64 => {
                 format!("{e}; this process may open only {limit} files: raise that (ulimit -n, LimitNOFILE)")
@@ -159,7 +161,7 @@ impl RaftLog {
         Ok(RaftLog { engine, files: Arc::new(LogFiles::new(folder)), number, needs_check: Arc::default() })
     }
 
-    /// Whether the log has come under suspicion since the last call. The caller should then check every record.
+    /// Whether a read has failed or a file has shrunk since the last call. The caller should then check every record.
     pub fn take_check_request(&self) -> bool {
         self.needs_check.swap(false, Ordering::Relaxed)
     }
@@ -242,8 +244,7 @@ impl RaftLog {
         hard_state: &HardState,
     ) -> Result<(), String> {
         let mut batch = LogBatch::default();
-        let named = WriteGroup::default().add_snapshot_records(snapshot, at, &mut batch);
-        named
+        put_snapshot_keys(snapshot, at, &mut batch)
             .and_then(|()| batch.put_message(GROUP, HARD_STATE_KEY.to_vec(), hard_state))
             .and_then(|()| self.engine.write(&mut batch, true))
             .map(drop)
@@ -311,70 +312,119 @@ fn run_writer(
 ) {
     let engine = &*log.engine;
     let mut left_over: Option<LogWrite> = None;
-    // The term and vote that this thread last wrote twice.
     let mut repeated_term_and_vote = None;
-    loop {
-        let Some(first) = left_over.take().or_else(|| queue.recv().ok()) else { return };
+    while let Some(first) = left_over.take().or_else(|| queue.recv().ok()) {
         *progress.busy_since.lock() = Some(Instant::now());
-
-        // Writes that are already queued share one batch, and so one sync. One that does not fit begins the next.
-        let mut batch = LogBatch::default();
-        let mut group = WriteGroup::default();
-        let mut writes = Vec::new();
-        let mut next = Some(first);
-        while let Some(write) = next.take() {
-            if !group.fits(&write) {
-                left_over = Some(write);
-                break;
-            }
-            group.add(&write, &mut batch, engine);
-            writes.push(write);
-            if batch.approximate_size() < MAX_SYNC_BYTES {
-                next = queue.try_recv().ok();
-            }
-        }
+        let Gathered { writes, batch, contents, did_not_fit } = gather(first, queue, engine);
+        left_over = did_not_fit;
 
         let started = Instant::now();
         if !batch.is_empty() {
-            group.failpoints_before_write();
-            let rebuild_batch = || {
-                let mut rebuilt = LogBatch::default();
-                let mut regrouped = WriteGroup::default();
-                writes.iter().for_each(|write| regrouped.add(write, &mut rebuilt, engine));
-                rebuilt
-            };
+            contents.failpoints_before_write();
+            let must_sync = contents.must_sync;
+            write_and_repeat_vote(
+                engine,
+                batch,
+                &writes,
+                must_sync,
+                &mut repeated_term_and_vote,
+                capacity,
+                progress,
+            );
+            contents.failpoints_after_sync();
 
-            // A new term or vote must not be the log's last record, so a second copy follows and carries the sync.
-            let newest_state = writes.iter().rev().find_map(|write| write.hard_state.as_ref());
-            let state_to_repeat =
-                newest_state.filter(|state| repeated_term_and_vote != Some((state.term, state.vote)));
-            let sync_first_batch = group.must_sync && state_to_repeat.is_none();
-            write_batch(engine, batch, sync_first_batch, rebuild_batch, capacity, progress);
-            if let Some(state) = state_to_repeat {
-                let must_sync = true;
-                let build_copy = || hard_state_alone(state);
-                write_batch(engine, hard_state_alone(state), must_sync, build_copy, capacity, progress);
-                repeated_term_and_vote = Some((state.term, state.vote));
-            }
-            group.failpoints_after_sync();
-
-            if group.compacted {
+            if contents.names_snapshot {
                 purge_old_files(log);
             }
 
-            if group.must_sync {
-                telemetry.log_sync(started.elapsed(), group.entries as u64);
+            if must_sync {
+                telemetry.log_sync(started.elapsed(), contents.entries as u64);
                 telemetry.traces().synced(&writes, started);
                 progress.disk.lock().record_sync(started.elapsed());
                 progress.syncs.fetch_add(1, Ordering::Relaxed);
             }
         }
         *progress.busy_since.lock() = None;
+
         let send = writes.into_iter().flat_map(|write| write.then_send).collect();
-        if !inbox.send(Input::Durable { number: group.number, send }) {
+        if !inbox.send(Input::Durable { number: contents.number, send }) {
             return;
         }
     }
+}
+
+/// Writes that were taken from the queue together.
+#[derive(Default)]
+struct Gathered {
+    writes: Vec<LogWrite>,
+    /// Those writes, encoded for the engine.
+    batch: LogBatch,
+    contents: BatchContents,
+    /// A further write that was taken from the queue, but can't join this batch. It begins the next one.
+    did_not_fit: Option<LogWrite>,
+}
+
+/// Joins `first` and the writes that are already queued behind it into one batch.
+fn gather(first: LogWrite, queue: &Receiver<LogWrite>, engine: &Engine) -> Gathered {
+    let mut gathered = Gathered::default();
+    let mut next = Some(first);
+    while let Some(write) = next.take() {
+        if !gathered.contents.fits(&write) {
+            gathered.did_not_fit = Some(write);
+            break;
+        }
+        gathered.contents.add(&write, &mut gathered.batch, engine);
+        gathered.writes.push(write);
+        if gathered.batch.approximate_size() < MAX_SYNC_BYTES {
+            next = queue.try_recv().ok();
+        }
+    }
+    gathered
+}
+
+/// Writes `batch`, which encodes `writes`. If they have a new term or vote, a second record repeats their hard state,
+/// so that its only copy is not the log's last record (see the module's invariant).
+///
+/// `repeated_term_and_vote` is the term and vote that were last repeated. Any other pair counts as new.
+fn write_and_repeat_vote(
+    engine: &Engine,
+    batch: LogBatch,
+    writes: &[LogWrite],
+    must_sync: bool,
+    repeated_term_and_vote: &mut Option<(u64, u64)>,
+    capacity: &Capacity,
+    progress: &WriterProgress,
+) {
+    let newest_state = writes.iter().rev().find_map(|write| write.hard_state.as_ref());
+    let state_to_repeat =
+        newest_state.filter(|state| *repeated_term_and_vote != Some((state.term, state.vote)));
+
+    // If a second record follows, its sync covers the first record too.
+    let sync_first_record = must_sync && state_to_repeat.is_none();
+    write_batch(engine, batch, sync_first_record, || batch_of(writes, engine), capacity, progress);
+
+    if let Some(state) = state_to_repeat {
+        let sync_copy = true;
+        write_batch(
+            engine,
+            hard_state_alone(state),
+            sync_copy,
+            || hard_state_alone(state),
+            capacity,
+            progress,
+        );
+        *repeated_term_and_vote = Some((state.term, state.vote));
+    }
+}
+
+/// Encodes `writes` as one batch again, for another attempt to write them.
+fn batch_of(writes: &[LogWrite], engine: &Engine) -> LogBatch {
+    let mut batch = LogBatch::default();
+    let mut contents = BatchContents::default();
+    for write in writes {
+        contents.add(write, &mut batch, engine);
+    }
+    batch
 }
 
 /// Lets the engine delete the files without live entries. It may also rewrite the remaining entries of old files.
@@ -389,11 +439,11 @@ fn purge_old_files(log: &RaftLog) {
     coordinator_store::failpoint!("purge_after");
 }
 
-/// Writes a batch, when there is room for it.
+/// Writes a batch as soon as the disk has room for it, and retries until the write succeeds.
 ///
-/// If the disk fills up between the check and the write, the write fails and leaves the engine as it was.
-/// The batch is then built again, and written when there is enough disk space.
-/// The same holds for a quota, a read-only file system and a missing folder, which a restart would not cure.
+/// A write is retried if it meets a full disk, a used-up quota, a read-only file system, a lack of permission or a
+/// missing folder, because a restart would cure none of them. Such a write leaves the engine as it was, but the batch
+/// has to be built again, by `rebuild_batch`. Any other error ends the process.
 fn write_batch(
     engine: &Engine,
     mut batch: LogBatch,
@@ -460,9 +510,9 @@ fn hard_state_alone(state: &HardState) -> LogBatch {
     batch
 }
 
-/// Several writes that become one batch.
+/// A summary of the writes in one batch.
 #[derive(Default)]
-struct WriteGroup {
+struct BatchContents {
     /// The highest number of the writes.
     number: u64,
     /// How many entries the writes hold.
@@ -470,14 +520,15 @@ struct WriteGroup {
     /// The index of the last of those entries.
     last_index: Option<u64>,
     must_sync: bool,
+    /// Whether a write only changes the term or the vote. This selects failpoints, and nothing else.
     changes_term_or_vote: bool,
-    /// Whether a write records a new snapshot, and drops entries before it.
-    compacted: bool,
+    /// Whether a write names a new snapshot, either this node's or a peer's, and drops entries before it.
+    names_snapshot: bool,
     /// Whether a write replaces the whole log with a peer's snapshot.
     installs_snapshot: bool,
 }
 
-impl WriteGroup {
+impl BatchContents {
     /// Whether `write` may join this batch. Its entries must continue the batch's, and a write that replaces the
     /// log needs a batch of its own.
     fn fits(&self, write: &LogWrite) -> bool {
@@ -492,7 +543,7 @@ impl WriteGroup {
         }
     }
 
-    /// Adds `write` to this group, and its records to `batch`.
+    /// Adds `write` to this summary, and encodes it into `batch`.
     fn add(&mut self, write: &LogWrite, batch: &mut LogBatch, engine: &Engine) {
         self.number = self.number.max(write.number);
         self.must_sync |= write.must_sync;
@@ -510,34 +561,37 @@ impl WriteGroup {
         if let Some(snapshot) = &write.install {
             // The existing entries belong to another history, so all are dropped, even those after the snapshot.
             self.installs_snapshot = true;
+            self.names_snapshot = true;
             let metadata = snapshot.get_metadata();
             let end = engine.last_index(GROUP).unwrap_or(0).max(metadata.index) + 1;
             batch.add_command(GROUP, Command::Compact { index: end });
-            self.add_snapshot_records(
-                snapshot,
-                LogPosition { index: metadata.index, term: metadata.term },
-                batch,
-            )?;
+            put_snapshot_keys(snapshot, LogPosition { index: metadata.index, term: metadata.term }, batch)?;
         }
+
         batch.add_entries::<Entries>(GROUP, &write.entries)?;
+
         if let Some(state) = &write.hard_state {
-            // A write that has no entries and still needs a sync changes the term or the vote. A new commit index
-            // alone needs no sync.
+            // A new commit index alone needs no sync. So if a write needs a sync although it has no entries, the
+            // reason must be a new term or vote.
             self.changes_term_or_vote |= write.must_sync && write.entries.is_empty();
             batch.put_message(GROUP, HARD_STATE_KEY.to_vec(), state)?;
         }
+
         if let Some((snapshot, truncated)) = &write.compact {
+            self.names_snapshot = true;
             batch.add_command(GROUP, Command::Compact { index: truncated.index + 1 });
-            self.add_snapshot_records(snapshot, *truncated, batch)?;
+            put_snapshot_keys(snapshot, *truncated, batch)?;
         }
         Ok(())
     }
 
-    /// The failpoint just before this is written.
+    /// Passes the failpoints that come just before the batch is written.
     fn failpoints_before_write(&self) {
         match self {
-            WriteGroup { installs_snapshot: true, .. } => coordinator_store::failpoint!("install_before_log"),
-            WriteGroup { compacted: true, .. } => coordinator_store::failpoint!("naming_before_log"),
+            BatchContents { installs_snapshot: true, .. } => {
+                coordinator_store::failpoint!("install_before_log")
+            }
+            BatchContents { names_snapshot: true, .. } => coordinator_store::failpoint!("naming_before_log"),
             _ => {}
         }
         if self.entries > 0 {
@@ -548,7 +602,7 @@ impl WriteGroup {
         }
     }
 
-    /// The failpoint after this is durable and before it is reported.
+    /// Passes the failpoints that come after the batch is durable, and before the writer reports that.
     fn failpoints_after_sync(&self) {
         if self.entries > 0 {
             coordinator_store::failpoint!("log_after_sync");
@@ -557,24 +611,24 @@ impl WriteGroup {
             coordinator_store::failpoint!("hard_state_after_sync");
         }
         match self {
-            WriteGroup { installs_snapshot: true, .. } => coordinator_store::failpoint!("install_after_log"),
-            WriteGroup { compacted: true, .. } => coordinator_store::failpoint!("naming_after_log"),
+            BatchContents { installs_snapshot: true, .. } => {
+                coordinator_store::failpoint!("install_after_log")
+            }
+            BatchContents { names_snapshot: true, .. } => coordinator_store::failpoint!("naming_after_log"),
             _ => {}
         }
     }
+}
 
-    /// Adds to `batch` the records that name the newest snapshot and the last compacted entry.
-    fn add_snapshot_records(
-        &mut self,
-        snapshot: &Snapshot,
-        truncated: LogPosition,
-        batch: &mut LogBatch,
-    ) -> raft_engine::Result<()> {
-        self.compacted = true;
-        batch.put_message(GROUP, SNAPSHOT_KEY.to_vec(), snapshot)?;
-        let bytes = [truncated.index.to_be_bytes(), truncated.term.to_be_bytes()].concat();
-        batch.put(GROUP, TRUNCATED_KEY.to_vec(), bytes)
-    }
+/// Adds two keys to `batch`: the newest snapshot, and `truncated`, which is the last entry that was compacted away.
+fn put_snapshot_keys(
+    snapshot: &Snapshot,
+    truncated: LogPosition,
+    batch: &mut LogBatch,
+) -> raft_engine::Result<()> {
+    batch.put_message(GROUP, SNAPSHOT_KEY.to_vec(), snapshot)?;
+    let bytes = [truncated.index.to_be_bytes(), truncated.term.to_be_bytes()].concat();
+    batch.put(GROUP, TRUNCATED_KEY.to_vec(), bytes)
 }
 
 fn decode_truncated(bytes: &[u8]) -> Result<LogPosition, String> {

@@ -1,4 +1,4 @@
-//! Checks whether the log is intact, torn at its end, or damaged.
+//! Checks whether the log is whole (intact), torn at its end, or damaged.
 //!
 //! raft-engine's default recovery truncates the last file at its first bad record, which drops all later records,
 //! synced or not. It also checks entry blocks only at the end of each file. So this check runs before the engine opens,
@@ -34,8 +34,8 @@ pub const SUSPECT_MARK: &str = "suspect";
 pub enum LogEnd {
     /// Every record is valid.
     Whole,
-    /// The last record was bad and has been cut. If both kinds of file were torn, this is the one to which
-    /// entries are appended.
+    /// The last record was bad and has been cut. If both a `.raftlog` and a `.rewrite` file were torn, this describes
+    /// the `.raftlog` file, to which entries are appended.
     Torn {
         file: PathBuf,
         /// Where it was cut.

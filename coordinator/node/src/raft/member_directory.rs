@@ -4,6 +4,15 @@
 //! transport and the HTTP side can read it without waiting for the machine. Until the log is replayed, the directory
 //! also uses the *known* members: those that this node saved in `identity.json`, or was given when it joined. Through
 //! them the node reaches peers that have newer entries.
+//!
+//! A member can have several addresses. This node uses the first of these that exists:
+//!
+//! 1. The *detour*: an address at which the member was found after its usual address had failed.
+//! 2. The *configured* address, which this node's config gives together with the member's node id.
+//! 3. The *advertised* address, which the member sent in its newest handshake.
+//! 4. The *recorded* address, which is in the membership, or else among the known members.
+//!
+//! The member's *usual* address is the first that exists apart from the detour.
 
 use crate::raft::identity::{Founding, KnownMembers, Member};
 use coordinator_core::machine::members::{MemberRecord, Membership};
@@ -26,12 +35,22 @@ struct Inner {
     configured: Vec<(String, String)>,
     /// The address that each member advertised in its newest handshake, by Raft id.
     advertised: BTreeMap<u64, String>,
-    /// Every address in this node's config, with or without an id.
+    /// Every address in this node's config, with or without a node id. They are tried in the search for a detour.
     listed: Vec<String>,
     /// By Raft id, the address at which a member was found while its usual address did not lead to it.
     detours: BTreeMap<u64, String>,
     /// This node's last connection to each member, by Raft id.
     last_connections: BTreeMap<u64, Connection>,
+}
+
+impl Inner {
+    /// A member as the membership records it, or else as it is among the known members.
+    fn recorded_member(&self, raft_id: u64) -> Option<Member> {
+        match self.membership.records.get(&raft_id) {
+            Some(record) => Some(member(record)),
+            None => self.known.members.iter().find(|m| m.raft_id() == raft_id).cloned(),
+        }
+    }
 }
 
 /// The addresses of one connection to a member.
@@ -60,7 +79,7 @@ impl MemberDirectory {
         self.inner.write().configured = addresses;
     }
 
-    /// Takes the membership after the log has changed it.
+    /// Replaces the directory's copy of the membership, after the log has changed the membership.
     pub fn set(&self, membership: &Membership) {
         self.inner.write().membership = membership.clone();
     }
@@ -93,9 +112,7 @@ impl MemberDirectory {
 
     /// The node id behind a Raft id.
     pub fn name_of(&self, raft_id: u64) -> Option<String> {
-        let inner = self.inner.read();
-        let known = || inner.known.members.iter().find(|m| m.raft_id() == raft_id).map(|m| m.node_id.clone());
-        inner.membership.records.get(&raft_id).map(|r| r.node_id.clone()).or_else(known)
+        Some(self.inner.read().recorded_member(raft_id)?.node_id)
     }
 
     /// The Raft id under which a node votes or follows.
@@ -108,8 +125,8 @@ impl MemberDirectory {
         self.inner.write().listed = addresses;
     }
 
-    /// Every address at which a member may be found: the one that it advertised, the recorded ones, and all addresses
-    /// of the config.
+    /// The addresses to try in the search for a detour, without duplicates: the member's advertised address, its
+    /// recorded ones, and all addresses in this node's config.
     pub fn candidates(&self, member: &Member) -> Vec<String> {
         let inner = self.inner.read();
         let raft_id = member.raft_id();
@@ -141,12 +158,12 @@ impl MemberDirectory {
             .is_some_and(|last| last.address == address && last.advertised == advertised)
     }
 
-    /// The address that replaces a member's usual one.
+    /// The member's detour, if it has one.
     pub fn detour(&self, raft_id: u64) -> Option<String> {
         self.inner.read().detours.get(&raft_id).cloned()
     }
 
-    /// Replaces a member's usual address, or returns to it.
+    /// Sets a member's detour. With `None`, the member's usual address applies again.
     pub fn set_detour(&self, raft_id: u64, address: Option<String>) {
         let detours = &mut self.inner.write().detours;
         match address {
@@ -155,26 +172,23 @@ impl MemberDirectory {
         };
     }
 
-    /// Where a member is reached.
+    /// The address at which this node calls a member: its detour, or else its usual address.
     pub fn address_of(&self, raft_id: u64) -> Option<String> {
         self.detour(raft_id).or_else(|| self.usual_address(raft_id))
     }
 
-    /// A member's address from this node's config, or else the one that it last advertised, or else the recorded one.
+    /// A member's configured address, or else its advertised one, or else its recorded one.
     pub fn usual_address(&self, raft_id: u64) -> Option<String> {
         let inner = self.inner.read();
-        let known = || {
-            inner
-                .known
-                .members
-                .iter()
-                .find(|m| m.raft_id() == raft_id)
-                .map(|m| (m.node_id.clone(), m.address.clone()))
-        };
-        let record = inner.membership.records.get(&raft_id);
-        let (node_id, recorded) = record.map(|r| (r.node_id.clone(), r.address.clone())).or_else(known)?;
-        let configured = inner.configured.iter().find(|(id, _)| *id == node_id).map(|(_, a)| a.clone());
-        Some(configured.or_else(|| inner.advertised.get(&raft_id).cloned()).unwrap_or(recorded))
+        let recorded = inner.recorded_member(raft_id)?;
+
+        if let Some((_, configured)) = inner.configured.iter().find(|(id, _)| *id == recorded.node_id) {
+            return Some(configured.clone());
+        }
+        if let Some(advertised) = inner.advertised.get(&raft_id) {
+            return Some(advertised.clone());
+        }
+        Some(recorded.address)
     }
 
     /// Why a Raft id was removed from the members, if that is still known.

@@ -7,7 +7,7 @@
 //! - `driver`: the one thread that owns the replica. Everything reaches it by its `inbox`.
 //! - `handover`: a leader transfers leadership if its own threads or disk fail.
 //! - `self_check`: what the owner thread measures of its node. `disk_watch`: whether a write would reach the disk.
-//! - `damage`: a node whose log a check found damaged stops voting if it may.
+//! - `damage`: if a running node's log turns out to be damaged, the node stops voting once the leader permits it.
 //! - `log`: raft-engine, and the writer thread that makes many writes durable with one sync.
 //! - `whole_reads`: makes reading a truncated log file an error.
 //! - `log_end`: decides, before the engine opens, whether the log is intact, torn or damaged.

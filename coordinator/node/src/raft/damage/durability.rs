@@ -1,11 +1,14 @@
 //! Whether a write is durable while a voter's log is lost.
 //!
-//! A voter with a lost log keeps acknowledging entries, because its repair needs a quorum for membership changes
-//! and the lease `recovery`. Raft counts those acknowledgements, so "committed" no longer means "durable".
+//! A log is *lost* if it is damaged or removed, and *intact* otherwise. A voter with a lost log keeps acknowledging
+//! entries, because repairing it takes a quorum: the repair changes the membership and holds the lease `recovery`. Raft
+//! counts those acknowledgements, so a committed entry is not always durable.
 //!
-//! Invariant: a client's write succeeds only once a majority of each set of voters has it in *sound* (intact) logs.
-//! The write is refused if no such majority answers. If the majority is lost after the write was proposed, the
-//! write's outcome is unknown.
+//! During a change of the membership there can be two *sets* of voters, the new and the outgoing one (Raft's joint
+//! consensus). A majority then means a majority of each set.
+//!
+//! Invariant: a client's write succeeds only once a majority of the voters has it in intact logs. The write is refused
+//! if no such majority answers. If the majority is lost after the write was proposed, the write's outcome is unknown.
 
 use crate::error::NodeError;
 use crate::raft::driver::{Driver, DriverState};
@@ -15,17 +18,17 @@ use raft::StateRole;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
-/// What the driver thread tells requests about lost logs.
+/// What the owner thread tells requests about lost logs.
 #[derive(Debug, Default)]
 pub(crate) struct Durability {
     /// Whether any voter's log is lost. While this is false, requests skip `progress`.
     is_impaired: AtomicBool,
-    progress: watch::Sender<SoundProgress>,
+    progress: watch::Sender<DurableProgress>,
 }
 
 /// How far the intact logs have come.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct SoundProgress {
+struct DurableProgress {
     /// The last entry known to be in a majority of intact logs.
     durable_index: u64,
     /// Whether `durable_index` can still grow. It can only on a leader that has a majority of intact logs.
@@ -35,12 +38,16 @@ struct SoundProgress {
 }
 
 impl Durability {
-    /// Why no client's write would be durable now.
+    /// Returns the reason if clients' writes must be refused, because none would be durable.
     pub(crate) fn refusal(&self) -> Option<String> {
-        self.is_impaired.load(Ordering::Acquire).then(|| self.progress.borrow().refusal.clone())?
+        if !self.is_impaired.load(Ordering::Acquire) {
+            return None;
+        }
+        self.progress.borrow().refusal.clone()
     }
 
     /// Waits until the committed entry at `index` is in a majority of intact logs.
+    /// Fails if this node can't get it there.
     pub(crate) async fn confirm(&self, index: u64) -> Result<(), NodeError> {
         if !self.is_impaired.load(Ordering::Acquire) {
             return Ok(());
@@ -53,7 +60,7 @@ impl Durability {
         }
     }
 
-    /// Called when the driver thread ends. Wakes the waiting requests, and clears the refusal, because from then on the
+    /// Called when the owner thread ends. Wakes the waiting requests, and clears the refusal, because from then on the
     /// node's role explains why writes fail.
     pub(crate) fn end(&self) {
         self.progress.send_modify(|progress| {
@@ -65,11 +72,11 @@ impl Durability {
 
 impl<O: OlderEntries> Driver<O> {
     /// Whether this member said in its last pulse, however old, that its log is damaged or removed.
-    pub(super) fn has_lost_log(&self, raft_id: u64, waiting: &DriverState) -> bool {
+    pub(super) fn has_lost_log(&self, raft_id: u64, state: &DriverState) -> bool {
         if raft_id == self.raft_id {
-            waiting.damage.is_some()
+            state.damage.is_some()
         } else {
-            waiting.pulses.get(&raft_id).is_some_and(|pulse| pulse.release.request.is_some())
+            state.pulses.get(&raft_id).is_some_and(|pulse| pulse.release.request.is_some())
         }
     }
 
@@ -80,13 +87,15 @@ impl<O: OlderEntries> Driver<O> {
 
     /// Publishes the durable index. Must run before the turn's committed entries go to the applier, which
     /// answers their clients.
-    pub(in crate::raft) fn publish_durability(&self, waiting: &DriverState) {
+    pub(in crate::raft) fn publish_durability(&self, state: &DriverState) {
         let Durability { is_impaired, progress } = &self.fitness.settings.durability;
         let was_impaired = is_impaired.load(Ordering::Relaxed);
-        let is_lost = |id: &u64| self.has_lost_log(*id, waiting);
-        if !waiting.sets.voters.iter().chain(&waiting.sets.outgoing).any(is_lost) {
+        let mut all_voters = state.sets.voters.iter().chain(&state.sets.outgoing);
+        let any_log_is_lost = all_voters.any(|id| self.has_lost_log(*id, state));
+        if !any_log_is_lost {
             if was_impaired {
-                self.publish_progress(SoundProgress {
+                // Every committed entry counts as durable again. The highest index releases all waiting requests.
+                self.publish_progress(DurableProgress {
                     durable_index: u64::MAX,
                     advances: true,
                     refusal: None,
@@ -97,25 +106,35 @@ impl<O: OlderEntries> Driver<O> {
         }
 
         let sets = self.replica.voter_sets();
-        let standing = self.replica.status();
-        let matched = self.replica.progress();
-        // A lost log counts as empty, whatever its node has acknowledged.
-        let intact_end = |id: u64| {
-            matched.iter().find(|(member, _)| *member == id && !is_lost(&id)).map_or(0, |(_, index)| *index)
-        };
+        let status = self.replica.status();
+        let committed_in_intact_logs = self.index_in_intact_majority(&sets, state).min(status.commit);
 
-        let durable_before = if was_impaired { progress.borrow().durable_index } else { waiting.applied };
-        let refusal = self.lack_of_majority(&sets, waiting);
-        self.publish_progress(SoundProgress {
-            durable_index: majority_index(&sets, intact_end).min(standing.commit).max(durable_before),
-            advances: standing.role == StateRole::Leader && refusal.is_none(),
+        // The durable index never goes back. When the first log is lost, it starts at the applied index, because the
+        // clients of the applied entries have had their answers.
+        let durable_before = if was_impaired { progress.borrow().durable_index } else { state.applied };
+        let refusal = self.lack_of_majority(&sets, state);
+        self.publish_progress(DurableProgress {
+            durable_index: committed_in_intact_logs.max(durable_before),
+            advances: status.role == StateRole::Leader && refusal.is_none(),
             refusal,
         });
         is_impaired.store(true, Ordering::Release);
     }
 
+    /// The highest index that a majority of the voters has in intact logs. Only a leader knows it; others return 0.
+    fn index_in_intact_majority(&self, sets: &VoterSets, state: &DriverState) -> u64 {
+        let matched = self.replica.progress();
+        majority_index(sets, |id| {
+            // A lost log counts as empty, whatever its node has acknowledged.
+            if self.has_lost_log(id, state) {
+                return 0;
+            }
+            matched.iter().find(|(member, _)| *member == id).map_or(0, |(_, index)| *index)
+        })
+    }
+
     /// Wakes the waiting requests if the progress has changed, and logs when a refusal begins or ends.
-    fn publish_progress(&self, latest: SoundProgress) {
+    fn publish_progress(&self, latest: DurableProgress) {
         let progress = &self.fitness.settings.durability.progress;
         if *progress.borrow() == latest {
             return;
@@ -128,38 +147,50 @@ impl<O: OlderEntries> Driver<O> {
         }
     }
 
-    /// Returns why writes must be refused, if a set of voters has no majority that answers, can write and has intact
-    /// logs. The message names each voter of that set that falls short.
-    fn lack_of_majority(&self, sets: &VoterSets, waiting: &DriverState) -> Option<String> {
-        let fault = |id: u64| match id {
-            _ if self.has_lost_log(id, waiting) => Some("has lost its log"),
-            _ if !self.answers(id) => Some("does not answer"),
-            _ if waiting.pulses.get(&id).is_some_and(|pulse| pulse.condition.disk_blocked) => {
-                Some("can't write")
+    /// Returns why writes must be refused, if a set of voters has no majority that can store an entry durably. The
+    /// message names each voter of that set that can't.
+    fn lack_of_majority(&self, sets: &VoterSets, state: &DriverState) -> Option<String> {
+        for set in [&sets.voters, &sets.outgoing] {
+            let able_voters = set.iter().filter(|id| self.why_cannot_store(**id, state).is_none()).count();
+            if set.is_empty() || able_voters >= quorum(set.len()) {
+                continue;
             }
-            _ => None,
-        };
-        let is_short = |set: &&Vec<u64>| {
-            !set.is_empty() && set.iter().filter(|id| fault(**id).is_none()).count() < quorum(set.len())
-        };
-        let short = [&sets.voters, &sets.outgoing].into_iter().find(is_short)?;
-        let mut faults: Vec<_> = short
-            .iter()
-            .filter_map(|id| fault(*id).map(|fault| format!("{} {fault}", self.name(*id))))
-            .collect();
-        faults.sort();
-        Some(format!("no write would be durable on a majority: {}", faults.join(", ")))
+
+            let mut faults = Vec::new();
+            for &id in set {
+                if let Some(fault) = self.why_cannot_store(id, state) {
+                    faults.push(format!("{} {fault}", self.name(id)));
+                }
+            }
+            faults.sort();
+            return Some(format!("no write would be durable on a majority: {}", faults.join(", ")));
+        }
+        None
+    }
+
+    /// Why this voter can't store an entry durably, in words that follow its name. `None` if it can.
+    fn why_cannot_store(&self, raft_id: u64, state: &DriverState) -> Option<&'static str> {
+        if self.has_lost_log(raft_id, state) {
+            Some("has lost its log")
+        } else if !self.answers(raft_id) {
+            Some("does not answer")
+        } else if state.pulses.get(&raft_id).is_some_and(|pulse| pulse.condition.disk_blocked) {
+            Some("can't write")
+        } else {
+            None
+        }
     }
 }
 
-/// The highest index that a majority of each set has, given where each voter's log ends.
+/// The highest index that a majority of each set has, given where each voter's log ends. For example, if three logs end
+/// at 4, 8 and 9, a majority has 8. An empty set is ignored.
 fn majority_index(sets: &VoterSets, end_of: impl Fn(u64) -> u64) -> u64 {
-    let of_set = |set: &Vec<u64>| {
+    let majority_index_of = |set: &Vec<u64>| {
         let mut ends: Vec<u64> = set.iter().copied().map(&end_of).collect();
         ends.sort_unstable();
         ends.into_iter().nth_back(quorum(set.len()) - 1)
     };
-    [&sets.voters, &sets.outgoing].into_iter().filter_map(of_set).min().unwrap_or(0)
+    [&sets.voters, &sets.outgoing].into_iter().filter_map(majority_index_of).min().unwrap_or(0)
 }
 
 #[cfg(test)]

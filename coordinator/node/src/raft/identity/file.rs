@@ -26,7 +26,8 @@ pub(super) struct IdentityFile {
     /// The boot counter of each peer's last process that took part, by Raft id.
     #[serde(default)]
     pub boots: BTreeMap<u64, u64>,
-    /// The nonce of each peer's process in `boots`. A process on an older copy of the data repeats the counter.
+    /// The boot nonce of each process in `boots`. A peer that starts on an older copy of its data can reach the same
+    /// boot counter a second time, but its nonce then differs.
     #[serde(default)]
     pub nonces: BTreeMap<u64, u64>,
     /// The cluster of an earlier incarnation. The node joins that cluster and founds no other.
@@ -43,8 +44,8 @@ impl IdentityFile {
         IdentityFile { version: 1, node_id, incarnation, ..IdentityFile::default() }
     }
 
-    /// The id of the node's cluster and its latest known members, or else its founders. `None` if the node has no
-    /// cluster.
+    /// The id of the node's cluster, and the latest members that the node knows. If it knows none, the founding members
+    /// are returned. `None` if the node has no cluster.
     pub fn home(&self) -> Option<(String, Vec<Member>)> {
         let known = self.known.members.clone();
         match &self.founding {

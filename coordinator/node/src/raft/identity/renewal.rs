@@ -1,4 +1,10 @@
 //! Changes a node's incarnation, in steps that the next start finishes after a crash.
+//!
+//! Such a *renewal* moves the old log and snapshots into quarantine. It happens in two cases:
+//!
+//! - The node *rejoins* its cluster as a new member, with an empty log.
+//! - `coordinator recover-quorum` makes the node the founder of a *recovered* cluster. That command first *stages* a new
+//!   log and snapshot: it writes them to the folder [`STAGE`], from which the renewal puts them in place.
 
 use super::{Founding, Identity, KnownMembers, random_hex};
 use crate::raft::DataError;
@@ -27,13 +33,19 @@ impl Identity {
     /// The new incarnation is saved before the files move. After a crash in between, the next start finds `renewing`
     /// set and moves the remaining files. In the opposite order, the old incarnation could vote with an empty log.
     pub fn renew(&mut self, why: &str) -> Result<(), DataError> {
+        // The new incarnation remembers the cluster's members and id, so that it can ask to join.
         if let Some((_, members)) = self.home() {
             self.stored.known.members = members;
         }
-        let cluster = self.stored.founding.take().map(|f| f.cluster_id);
-        self.stored.rejoins = cluster.or_else(|| self.stored.rejoins.take());
+        if let Some(founding) = self.stored.founding.take() {
+            self.stored.rejoins = Some(founding.cluster_id);
+        }
+
+        // It is not a member yet, and has not exchanged Raft traffic with any peer.
         self.stored.founded = false;
-        (self.stored.boots, self.stored.nonces) = Default::default();
+        self.stored.boots.clear();
+        self.stored.nonces.clear();
+
         self.stored.incarnation = random_hex()?;
         self.stored.renewing = Some(Renewing::Quarantine(why.to_owned()));
         self.save()?;
@@ -63,10 +75,7 @@ impl Identity {
         let stage = self.folder.join(STAGE);
         if let Some(Renewing::Quarantine(why)) = self.stored.renewing.clone() {
             coordinator_store::failpoint!("renewal_before_quarantine");
-            let directory = |source| DataError::Directory { path: self.folder.clone(), source };
-            let [log, snapshots] = VOLUMES.map(|name| own_files(&self.folder.join(name)).map_err(directory));
-            quarantine(&[log?, snapshots?].concat(), &self.folder.join("quarantine"), "raft", &why)
-                .map_err(directory)?;
+            self.quarantine_log_and_snapshots(&why)?;
             point_after_quarantine();
             self.stored.renewing = Some(Renewing::Place);
             self.save()?;
@@ -88,6 +97,16 @@ impl Identity {
         Ok(())
     }
 
+    /// Moves the files of the log and the snapshots into quarantine, and notes `why` there.
+    fn quarantine_log_and_snapshots(&self, why: &str) -> Result<(), DataError> {
+        let directory_error = |source| DataError::Directory { path: self.folder.clone(), source };
+        let [log, snapshots] =
+            VOLUMES.map(|name| own_files(&self.folder.join(name)).map_err(directory_error));
+        quarantine(&[log?, snapshots?].concat(), &self.folder.join("quarantine"), "raft", why)
+            .map_err(directory_error)?;
+        Ok(())
+    }
+
     /// Puts the files from `stage` into the folders of the log and the snapshots (the *volumes*).
     fn place_staged_files(&self, stage: &Path) -> Result<(), DataError> {
         for name in VOLUMES {
@@ -103,12 +122,12 @@ impl Identity {
     }
 }
 
-/// The failpoint after the old state is in quarantine, in a rejoin or a start over.
+/// The failpoint after the old state is in quarantine. It is a function so that `start_over` can share it.
 pub fn point_after_quarantine() {
     coordinator_store::failpoint!("renewal_after_quarantine");
 }
 
-/// The failpoint just before a rejoin or a start over is marked as done.
+/// The failpoint just before a renewal is marked as done. It is a function so that `start_over` can share it.
 pub fn point_before_end() {
     coordinator_store::failpoint!("renewal_before_end");
 }
