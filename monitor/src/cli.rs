@@ -103,8 +103,9 @@ fn run(flags: Flags, config: MonitorConfig, runtime: &tokio::runtime::Runtime) -
             return Ok(());
         };
 
+        let address = service.address()?;
         tracing::info!("watching {nodes}");
-        tracing::info!("cluster view at {scheme}://{}/", service.address()?);
+        tracing::info!("cluster view at {scheme}://{address}/");
         program::systemd::ready();
         service.run(end).await?;
         tracing::info!("ended");

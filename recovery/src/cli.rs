@@ -212,9 +212,10 @@ async fn serve(
         () = signals.until_end(&reload) => return Ok(()),
     };
     let listener = bound.map_err(|source| RecoveryError::Listen { address: listen.clone(), source })?;
-    tracing::info!(address = %listener.local_addr()?, version = api::VERSION, "recovery daemon");
+    let address = listener.local_addr()?;
+    tracing::info!(%address, version = api::VERSION, "recovery daemon");
     let scheme = if tls.is_some() { "https://" } else { "" };
-    driver.start_check_ins(id, format!("{scheme}{}", listener.local_addr()?), !arguments.no_probes);
+    driver.start_check_ins(id, format!("{scheme}{address}"), !arguments.no_probes);
     program::systemd::ready();
 
     let end = CancellationToken::new();

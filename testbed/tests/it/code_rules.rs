@@ -291,3 +291,48 @@ fn the_manual_lists_every_condition() {
         assert!(manual.contains(&format!("`{name}`")), "docs/causes.md lacks the reason {name}");
     }
 }
+
+/// The text between the parentheses of a call, without its string literals. `rest` begins after the opening parenthesis.
+fn arguments_of_call(rest: &str) -> String {
+    let mut arguments = String::new();
+    let mut depth = 1;
+    let mut is_in_string = false;
+    let mut characters = rest.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' if is_in_string => _ = characters.next(),
+            '"' => is_in_string = !is_in_string,
+            _ if is_in_string => {}
+            '(' => depth += 1,
+            ')' if depth == 1 => break,
+            ')' => depth -= 1,
+            _ => {}
+        }
+        if !is_in_string {
+            arguments.push(character);
+        }
+    }
+    arguments
+}
+
+/// A log macro evaluates its arguments only if its level is on. A `?` among them would drop the error at a quieter level.
+#[test]
+fn no_error_is_returned_from_inside_a_log_line() {
+    let macros = ["trace!(", "debug!(", "info!(", "warn!(", "error!(", "passing!(", "diagnosed!("];
+    // In `?field`, the question mark only selects the debug format.
+    let has_try_operator = |arguments: &str| {
+        let mut pairs = arguments.chars().zip(arguments.chars().skip(1));
+        pairs.any(|(before, next)| next == '?' && (before.is_alphanumeric() || before == ')'))
+    };
+
+    let mut found = Vec::new();
+    for file in files().iter().filter(|file| file.ends_with(".rs") && !is_test_file(file)) {
+        let text = Vec::from_iter(code(file).into_iter().map(|(_, line)| line)).join("\n");
+        for (at, name) in macros.iter().flat_map(|name| text.match_indices(name)) {
+            if has_try_operator(&arguments_of_call(&text[at + name.len()..])) {
+                found.push(format!("{file}:{}", text[..at].lines().count()));
+            }
+        }
+    }
+    assert!(found.is_empty(), "evaluate the `?` before the log line in: {found:?}");
+}

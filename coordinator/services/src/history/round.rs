@@ -353,8 +353,9 @@ impl<'a> Round<'a> {
             Err(error) if self.should_skip_file(&error) => {
                 program::passing!(warn, %error, "can't read the database that was set aside");
             }
-            read => {
-                tracing::info!(unreadable = read?.unreadable_rows, "read the database that was set aside")
+            Err(error) => return Err(error),
+            Ok(read) => {
+                tracing::info!(unreadable = read.unreadable_rows, "read the database that was set aside");
             }
         }
         Ok(())
