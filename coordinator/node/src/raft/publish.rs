@@ -14,7 +14,7 @@ const LOST_END: &str = "the log lost its last record in a crash; the node votes 
 /// Why a node that joined is not a member in its own log yet.
 const CATCHING_UP: &str = "catching up with the cluster it joined";
 
-/// What Raft says of itself, published by the owner thread after every turn.
+/// What Raft says of itself. The `Driver` publishes it after every pass of its loop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftView {
     pub role: Role,
@@ -95,7 +95,7 @@ impl Publisher {
         self.directory.address_of(raft_id).unwrap_or_default()
     }
 
-    /// Says why this suspect node does not vote. `awaited` lists the voters whose log ends it waits for.
+    /// Says why this suspect node does not vote. `awaited` lists the voters that have yet to say where their logs end.
     fn explain_suspect_role(&self, awaited: &[u64]) -> String {
         if awaited.is_empty() {
             return LOST_END.to_owned();
@@ -111,8 +111,8 @@ impl Publisher {
 
     /// Publishes the replica's status. Watchers wake only if the role, the leader, its readiness or the term changed.
     ///
-    /// `awaited` lists the voters whose log ends a suspect node waits for. `lost_log` says why a node with a
-    /// damaged log still votes. `matched` has each peer's Raft id and match index, if this node leads.
+    /// `matched` has each peer's Raft id and match index, if this node leads. `awaited` lists the voters that a suspect
+    /// node waits for, to learn where their logs end. `lost_log` says why a node with a damaged log still votes.
     pub fn publish(
         &mut self,
         status: &ReplicaStatus,
@@ -147,7 +147,7 @@ impl Publisher {
         self.election_lines.log_changes(status, leader.as_deref());
 
         self.view.send_if_modified(|view| {
-            // The node was halted during this turn: the halted view stays.
+            // The node may have been halted meanwhile. The replica's role must not overwrite that.
             if matches!(view.role, Role::Failed | Role::Removed) {
                 return false;
             }

@@ -55,7 +55,7 @@ pub struct Trouble {
     pub full: bool,
 }
 
-/// What else decides whether a node should lead, commit or serve reads.
+/// The parts of a node's health, besides [`Trouble`], that decide whether it should lead, commit or serve reads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
     /// The node can't write any entry to its disk.
@@ -73,15 +73,15 @@ pub struct Condition {
 impl Pulse {
     /// The part of a pulse that the replica knows.
     pub(crate) fn of<O: OlderEntries>(replica: &Replica<O>) -> Pulse {
-        let standing = replica.status();
+        let status = replica.status();
         let end = replica.log_end();
         let committed = replica.committed();
 
         Pulse {
-            leads: standing.role == raft::StateRole::Leader,
-            knows_leader: standing.leader != 0,
-            suspect: standing.suspect,
-            term: standing.term,
+            leads: status.role == raft::StateRole::Leader,
+            knows_leader: status.leader != 0,
+            suspect: status.suspect,
+            term: status.term,
             last_index: end.index,
             last_term: end.term,
             verified_index: replica.verified_index(),

@@ -1,9 +1,10 @@
-//! What the owner thread measures about its own node, once a tick.
+//! What the owner thread measures about its own node, once a tick. That is the thread of the `Driver`, which owns the
+//! replica.
 //!
-//! A leader proves that it can commit without writing anything, by a *probe*. A probe notes the last index of the log.
-//! It is complete when that index is applied and a quorum of nodes with working disks ([`super::disk_watch`]) answers
-//! heartbeats. Then the next probe begins. Health checks compute the wait from the probe's start time, so the wait also
-//! grows while this thread is stuck.
+//! A leader proves that it can commit without writing anything, by a *probe*, which is unrelated to the probes that
+//! observers send. A probe notes the last index of the log. It is complete when that index is applied and a quorum of
+//! nodes with working disks ([`super::disk_watch`]) answers heartbeats. Then the next probe begins. Health checks compute
+//! the wait from the probe's start time, so the wait also grows while this thread is stuck.
 //!
 //! A *containment* is a temporary order to a node, for example to lengthen its election timeouts or to avoid
 //! leadership. A *checkpoint* is the checksum of the state at one log index.
@@ -51,27 +52,42 @@ impl SelfCheck {
         (ttl_ms > 0).then_some(Containment { ttl_ms, ..containment })
     }
 
-    /// How long the leader has waited for a commit.
+    /// How long the leader has waited for a commit. One tick is left out, because even a probe that completes at once is
+    /// replaced only at the next tick.
     pub fn commit_wait(&self) -> Duration {
         self.probe.map_or(Duration::ZERO, |(_, since)| since.elapsed().saturating_sub(TICK))
     }
 
-    /// How the node knows that its state is wrong.
+    /// How the node knows that its state is wrong. `None` if nothing says so.
     pub fn divergence(&self) -> Option<String> {
-        let outvoted =
-            self.outvoted_at.map(|index| format!("its state differs from the majority's at index {index}"));
-        outvoted.or_else(|| self.altered.then(|| "records in its memory were altered".into()))
+        if let Some(index) = self.outvoted_at {
+            return Some(format!("its state differs from the majority's at index {index}"));
+        }
+        self.altered.then(|| "records in its memory were altered".into())
     }
 }
 
 impl<O: OlderEntries> Driver<O> {
-    /// Updates the shared [`SelfCheck`]. `due_ticks` is the number of ticks since the last call.
-    pub(super) fn check_self(&mut self, due_ticks: usize, waiting: &mut DriverState) {
+    /// Applies the containment to the replica, and updates the shared [`SelfCheck`]. `due_ticks` is the number of ticks
+    /// since the last call.
+    pub(super) fn check_self(&mut self, due_ticks: usize, state: &mut DriverState) {
         let mut check = self.fitness.check.lock();
+
+        // Without a containment, the timers have their normal length and the node may lead.
         let (timer_factor, avoid_leadership) =
             check.containment().map_or((1, false), |c| (c.timer_factor, c.avoid_leadership));
         self.replica.contain(timer_factor, avoid_leadership);
 
+        self.update_disputed_peers(&mut check);
+        let has_stalled = TICK * due_ticks as u32 > self.fitness.election_timeout;
+        check.stalls += u64::from(has_stalled);
+        self.update_isolation(&mut check, state);
+        self.update_probe(&mut check, state);
+        self.update_outvoted(&mut check, state);
+    }
+
+    /// Records the peers whose logs hold other committed entries, and logs each one that is new.
+    fn update_disputed_peers(&self, check: &mut SelfCheck) {
         let disputed: Vec<_> =
             self.replica.disputed_peers().filter_map(|id| self.publisher.name_of(id)).collect();
         for peer in disputed.iter().filter(|peer| !check.disputed_peers.contains(peer)) {
@@ -83,46 +99,52 @@ impl<O: OlderEntries> Driver<O> {
             );
         }
         check.disputed_peers = disputed;
+    }
 
-        let timeout = self.fitness.election_timeout;
-        check.stalls += u64::from(TICK * due_ticks as u32 > timeout);
-
-        // Silence grows by one tick, however many were due, because a thread that stalled has not listened.
-        // A sole voter needs no peer, so it is never isolated.
-        let is_sole_voter = waiting.sets.voters == [self.raft_id];
-        waiting.silence = if is_sole_voter { None } else { waiting.silence.map(|silence| silence + TICK) };
-        let isolated = waiting.silence.is_some_and(|silence| silence > MIN_ISOLATION.max(2 * timeout));
-        check.isolations += u64::from(isolated && !check.isolated);
-        check.isolated = isolated;
-
-        // Only a leader probes. It begins a new probe if it has none, or if the last one is complete.
-        let standing = self.replica.status();
-        if standing.role != raft::StateRole::Leader {
-            check.probe = None;
-        } else {
-            let needs_new_probe = check
-                .probe
-                .is_none_or(|(index, _)| index <= waiting.applied && self.quorum_can_write(waiting));
-            if needs_new_probe {
-                check.probe = Some((standing.last, Instant::now()));
-            }
+    /// Records whether this node is *isolated*: it has had contact with a peer, but all peers have been silent for long.
+    ///
+    /// `state.silence` is `None` until the first contact. The driver sets it to zero whenever a peer sends something.
+    fn update_isolation(&self, check: &mut SelfCheck, state: &mut DriverState) {
+        if state.sets.voters == [self.raft_id] {
+            // A sole voter needs no peer, so it is never isolated.
+            state.silence = None;
+        } else if let Some(silence) = &mut state.silence {
+            // Add one tick, however many were due, because a thread that stalled has not listened.
+            *silence += TICK;
         }
 
-        self.update_outvoted(&mut check, waiting);
+        let limit = MIN_ISOLATION.max(2 * self.fitness.election_timeout);
+        let isolated = state.silence.is_some_and(|silence| silence > limit);
+        check.isolations += u64::from(isolated && !check.isolated);
+        check.isolated = isolated;
+    }
+
+    /// Begins a probe if this node leads and has none, or if its last one is complete. Only a leader has a probe.
+    fn update_probe(&self, check: &mut SelfCheck, state: &DriverState) {
+        let status = self.replica.status();
+        if status.role != raft::StateRole::Leader {
+            check.probe = None;
+            return;
+        }
+
+        let is_complete = |index: u64| index <= state.applied && self.quorum_can_write(state);
+        if check.probe.is_none_or(|(index, _)| is_complete(index)) {
+            check.probe = Some((status.last, Instant::now()));
+        }
     }
 
     /// Records whether this node is *outvoted*: a majority has another checksum at this node's newest checkpoint. The
     /// first such index is kept until a majority agrees with this node again.
-    fn update_outvoted(&self, check: &mut SelfCheck, waiting: &DriverState) {
-        let Some(own_checkpoint) = waiting.condition.checkpoint else { return };
+    fn update_outvoted(&self, check: &mut SelfCheck, state: &DriverState) {
+        let Some(own_checkpoint) = state.condition.checkpoint else { return };
         let checkpoint_of = |id: &u64| {
             if *id == self.raft_id {
                 Some(own_checkpoint)
             } else {
-                waiting.pulses.get(id)?.condition.checkpoint
+                state.pulses.get(id)?.condition.checkpoint
             }
         };
-        let checkpoints: Vec<_> = waiting.sets.voters.iter().map(checkpoint_of).collect();
+        let checkpoints: Vec<_> = state.sets.voters.iter().map(checkpoint_of).collect();
         let Some(agreed) = majority_checksum(own_checkpoint.index, &checkpoints) else { return };
 
         if agreed == own_checkpoint.checksum {
@@ -134,17 +156,15 @@ impl<O: OlderEntries> Driver<O> {
 
     /// Whether a quorum answers and can write to disk. This leader must be able to write too, because it applies
     /// only what it has written itself.
-    fn quorum_can_write(&self, waiting: &DriverState) -> bool {
+    fn quorum_can_write(&self, state: &DriverState) -> bool {
         let answers_and_writes = |id: &&u64| {
-            let blocked = waiting.pulses.get(id).is_some_and(|pulse| pulse.condition.disk_blocked);
+            let blocked = state.pulses.get(id).is_some_and(|pulse| pulse.condition.disk_blocked);
             **id == self.raft_id || (self.replica.heard_lately(**id) && !blocked)
         };
         let has_quorum = |set: &[u64]| {
             set.is_empty() || set.iter().filter(answers_and_writes).count() >= quorum(set.len())
         };
-        !waiting.condition.disk_blocked
-            && has_quorum(&waiting.sets.voters)
-            && has_quorum(&waiting.sets.outgoing)
+        !state.condition.disk_blocked && has_quorum(&state.sets.voters) && has_quorum(&state.sets.outgoing)
     }
 }
 

@@ -1,10 +1,12 @@
 //! Snapshot files: the state machine saved at one index, so that the log up to that index can be dropped.
 //!
-//! A snapshot is written to a temporary file, synced and renamed. It takes effect once the log *names* it, that is,
-//! records its [`SnapshotName`] in the same batch as the compaction that it allows. Files that the log does not name
-//! are deleted at the next start. A superseded file is deleted once no peer has asked for it for a while.
+//! A [`SnapshotName`] is more than a file name: it also has the snapshot's index, term, length and hash.
 //!
-//! A peer fetches a snapshot in chunks, each with its hash. The chunks are kept in a separate file until the snapshot
+//! A snapshot is written to a temporary `.part` file, synced and renamed. It takes effect once the log *names* it, that
+//! is, records its `SnapshotName` in the same batch as the compaction that it allows. Files that the log does not name
+//! are deleted at the next start. A *sweep* deletes a superseded file once no peer has asked for it for a while.
+//!
+//! A peer fetches a snapshot in chunks, each with its hash. The chunks are kept in a `.fetch` file until the snapshot
 //! is complete, so an interrupted transfer resumes where it stopped.
 //!
 //! Invariant: a snapshot replaces nothing until it has been read to its end, and both the hash in its name and its own
@@ -163,8 +165,10 @@ impl Snapshots {
 
     /// Checks the newest snapshot if `stat` shows that its file was touched, and notes any damage.
     pub fn check_if_touched(&self) {
-        let Some(stamp) = self.newest().map(|name| self.stamp_of(&name)) else { return };
-        if stamp.is_none() || stamp != self.state.lock().stamp {
+        let Some(name) = self.newest() else { return };
+        let stamp = self.stamp_of(&name);
+        let is_untouched = stamp.is_some() && stamp == self.state.lock().stamp;
+        if !is_untouched {
             self.check_newest();
         }
     }
@@ -179,10 +183,13 @@ impl Snapshots {
         let stamp = self.stamp_of(&name);
         let checked = self.check(&name);
         let mut state = self.state.lock();
+        if state.newest.as_ref() != Some(&name) {
+            // The snapshot was superseded during the check, and its file may have been removed.
+            return;
+        }
         match checked {
-            // It was superseded meanwhile, and may have been removed.
-            _ if state.newest.as_ref() != Some(&name) => {}
             Ok(()) => state.stamp = stamp,
+            // A lack of descriptors or memory says nothing about the file.
             Err(SnapshotError::Io { source, .. }) if super::is_shortage(&source) => {}
             Err(error) => {
                 program::passing!(error, %error, "the newest snapshot is damaged or gone; taking a new one from memory");
@@ -223,8 +230,8 @@ impl Snapshots {
         files
     }
 
-    /// Puts a verified snapshot from elsewhere into this folder. A different file of its name gets the suffix
-    /// `.replaced`, once the new one is here.
+    /// Copies the verified snapshot at `from` into this folder, unless the folder has it already. If another file has its
+    /// file name, that file gets the suffix `.replaced` once the copy is complete.
     pub fn take_over(&self, from: &Path, name: &SnapshotName) -> Result<(), SnapshotError> {
         if self.check(name).is_ok() {
             return Ok(());
@@ -248,51 +255,68 @@ impl Snapshots {
     pub fn write(
         &self,
         cut: &Cut,
-        mut next: impl FnMut() -> Option<CutTasks>,
+        next: impl FnMut() -> Option<CutTasks>,
     ) -> Result<SnapshotName, SnapshotError> {
-        let abandoned = |why: String| SnapshotError::Abandoned { index: cut.index(), why };
         let (file, path) = self.unused_file_name(cut.index(), cut.term());
+        let part = path.with_extension("part");
         let error = |source| SnapshotError::Io { path: path.clone(), source };
         create_volume(&self.folder).map_err(error)?;
 
         coordinator_store::failpoint!("snapshot_before_write");
-        let mut out = Hashing::new(File::create(path.with_extension("part")).map_err(error)?);
-        let mut encoder = SnapshotEncoder::new(cut);
-        let write_part_file = || -> Result<SnapshotName, SnapshotError> {
-            loop {
-                let tasks = next().ok_or_else(|| abandoned("another snapshot was started".into()))?;
-                if tasks.is_empty() {
-                    break;
-                }
-                encoder.add(&tasks);
-                out.write_all(&encoder.take()).map_err(error)?;
+        let mut out = Hashing::new(File::create(&part).map_err(error)?);
+        let name = match self.write_part_file(cut, next, &mut out, file, &path) {
+            Ok(name) => name,
+            Err(failure) => {
+                // Failed attempts must not fill the disk.
+                let _ = std::fs::remove_file(&part);
+                return Err(failure);
             }
-            let end = encoder.finish().map_err(|e| {
-                self.state.lock().machine_needs_check = true;
-                abandoned(e.to_string())
-            })?;
-            out.write_all(&end).map_err(error)?;
-            out.inner.sync_all().map_err(error)?;
-
-            let name = SnapshotName {
-                file,
-                index: cut.index(),
-                term: cut.term(),
-                bytes: out.bytes,
-                hash: out.hash(),
-            };
-            if cut.is_migrating() {
-                // The old snapshot and log are deleted once the log names this snapshot, so check that it can be read.
-                read_verified(&path.with_extension("part"), &name)?;
-            }
-            Ok(name)
         };
-        let written = write_part_file();
 
-        // What a failed attempt leaves must not fill the disk.
-        let name = written.inspect_err(|_| drop(std::fs::remove_file(path.with_extension("part"))))?;
-        self.rename_into_place(&path.with_extension("part"), &path)?;
+        self.rename_into_place(&part, &path)?;
         self.set_newest(&name);
+        Ok(name)
+    }
+
+    /// Encodes `cut` into `out`, which is the open `.part` file, and syncs it. `file` and `path` are the file name and the
+    /// path that the complete snapshot will have.
+    fn write_part_file(
+        &self,
+        cut: &Cut,
+        mut next: impl FnMut() -> Option<CutTasks>,
+        out: &mut Hashing<File>,
+        file: String,
+        path: &Path,
+    ) -> Result<SnapshotName, SnapshotError> {
+        let abandoned = |why: String| SnapshotError::Abandoned { index: cut.index(), why };
+        let error = |source| SnapshotError::Io { path: path.to_owned(), source };
+
+        let mut encoder = SnapshotEncoder::new(cut);
+        loop {
+            let tasks = next().ok_or_else(|| abandoned("another snapshot was started".into()))?;
+            if tasks.is_empty() {
+                break;
+            }
+            encoder.add(&tasks);
+            out.write_all(&encoder.take()).map_err(error)?;
+        }
+        let end = match encoder.finish() {
+            Ok(end) => end,
+            Err(why) => {
+                // The records in memory contradict their hashes.
+                self.state.lock().machine_needs_check = true;
+                return Err(abandoned(why.to_string()));
+            }
+        };
+        out.write_all(&end).map_err(error)?;
+        out.inner.sync_all().map_err(error)?;
+
+        let name =
+            SnapshotName { file, index: cut.index(), term: cut.term(), bytes: out.bytes, hash: out.hash() };
+        if cut.is_migrating() {
+            // The old snapshot and log are deleted once the log names this snapshot, so check that it can be read.
+            read_verified(&path.with_extension("part"), &name)?;
+        }
         Ok(name)
     }
 
@@ -349,8 +373,8 @@ impl Snapshots {
         let length = open.metadata()?.len();
         {
             let mut state = self.state.lock();
-            // A peer resumes an interrupted fetch. So if a file that was served lately is requested from byte 0, it may
-            // have failed the peer's verification, and it should be checked.
+            // A peer resumes an interrupted fetch, and starts over only if the file failed its verification. So a second
+            // request that begins at byte 0 suggests that this node's file is damaged.
             let was_served = state.last_served_at.insert(file.to_owned(), Instant::now()).is_some();
             state.snapshot_needs_check |= was_served && from == 0;
         }
@@ -385,10 +409,10 @@ impl Snapshots {
         address: &str,
         name: &SnapshotName,
     ) -> Result<(), SnapshotError> {
-        let failed =
-            |why: String| SnapshotError::Fetch { file: name.file.clone(), address: address.into(), why };
+        let failed = |why: String| fetch_error(name, address, why);
 
-        // The name comes from a peer, and both its file name and its hash become part of a path.
+        // The name comes from a peer, and both its file name and its hash become part of a path. So both are checked, or
+        // they could lead out of the folder.
         let is_plausible = name.bytes <= MAX_BYTES && name.hash.len() == 32 && is_hex(&name.hash);
         let path = match self.path(&name.file) {
             Some(path) if is_plausible => path,
@@ -396,50 +420,66 @@ impl Snapshots {
         };
 
         let part = path.with_extension(format!("{}.fetch", &name.hash[..16]));
+        self.download(http, address, name, &part).await?;
+
         let snapshots = self.clone();
-        let begun = part.clone();
-        // `have` counts the bytes that are on disk.
-        let mut have = blocking(move || snapshots.begin_fetch(&begun)).await.map_err(failed)??;
+        let name = name.clone();
+        blocking(move || snapshots.finish_fetch(&part, &path, &name)).await.map_err(failed)?
+    }
+
+    /// Appends the snapshot's missing chunks to the file `part`.
+    async fn download(
+        &self,
+        http: &PeerHttp,
+        address: &str,
+        name: &SnapshotName,
+        part: &Path,
+    ) -> Result<(), SnapshotError> {
+        let failed = |why: String| fetch_error(name, address, why);
+
+        let snapshots = self.clone();
+        let owned_part = part.to_owned();
+        let begun = blocking(move || snapshots.begin_fetch(&owned_part)).await.map_err(failed)?;
+        let mut bytes_on_disk = begun?;
 
         let mut failures = 0;
-        while have < name.bytes {
-            let route = format!("{}?from={have}", SNAPSHOT_PATH.replace("{file}", &name.file));
+        while bytes_on_disk < name.bytes {
+            let route = format!("{}?from={bytes_on_disk}", SNAPSHOT_PATH.replace("{file}", &name.file));
             match http.chunk(address, &route, CHUNK_BYTES).await {
-                Ok(chunk) if !chunk.is_empty() && have + chunk.len() as u64 <= name.bytes => {
+                Ok(chunk) if !chunk.is_empty() && bytes_on_disk + chunk.len() as u64 <= name.bytes => {
                     failures = 0;
-                    have += chunk.len() as u64;
-                    let part = part.clone();
-                    let error = |source| SnapshotError::Io { path: part.clone(), source };
-                    let to = part.clone();
-                    blocking(move || append(&to, &chunk)).await.map_err(failed)?.map_err(error)?;
+                    bytes_on_disk += chunk.len() as u64;
+                    let owned_part = part.to_owned();
+                    let appended = blocking(move || append(&owned_part, &chunk)).await.map_err(failed)?;
+                    appended.map_err(|source| SnapshotError::Io { path: part.to_owned(), source })?;
                 }
                 Ok(_) => return Err(failed("its length is not the announced one".into())),
                 Err(why) if failures + 1 >= FETCH_ATTEMPTS => {
-                    return Err(failed(format!("{why}; keeping {have} bytes to resume from")));
+                    return Err(failed(format!("{why}; keeping {bytes_on_disk} bytes to resume from")));
                 }
                 Err(why) => {
-                    tracing::debug!(file = %name.file, have, why, "a chunk did not arrive; requesting it again");
+                    tracing::debug!(file = %name.file, have = bytes_on_disk, why, "a chunk did not arrive; requesting it again");
+                    // The pause doubles with each failure in a row.
                     tokio::time::sleep(Duration::from_millis(50 << failures)).await;
                     failures += 1;
                 }
             }
         }
+        Ok(())
+    }
 
-        // Verify and sync the file before it gets its final name.
-        let snapshots = self.clone();
-        let name = name.clone();
-        blocking(move || {
-            let verified = read_verified(&part, &name).map(drop);
-            if let Err(error) = verified {
-                let _ = std::fs::remove_file(&part);
-                return Err(error);
-            }
-            let synced = File::open(&part).and_then(|file| file.sync_all());
-            synced.map_err(|source| SnapshotError::Io { path: part.clone(), source })?;
-            snapshots.rename_into_place(&part, &path)
-        })
-        .await
-        .map_err(failed)?
+    /// Verifies and syncs the downloaded file `part`, and renames it to `path`. A file that fails the verification is
+    /// deleted, so that the next fetch starts over.
+    fn finish_fetch(&self, part: &Path, path: &Path, name: &SnapshotName) -> Result<(), SnapshotError> {
+        let verified = read_verified(part, name).map(drop);
+        if let Err(error) = verified {
+            let _ = std::fs::remove_file(part);
+            return Err(error);
+        }
+
+        let synced = File::open(part).and_then(|file| file.sync_all());
+        synced.map_err(|source| SnapshotError::Io { path: part.to_owned(), source })?;
+        self.rename_into_place(part, path)
     }
 
     /// Returns how many bytes of this transfer are on disk already, after cutting off an incomplete last chunk.
@@ -452,18 +492,23 @@ impl Snapshots {
         }
         let file = File::options().create(true).append(true).open(part).map_err(error)?;
         let length = file.metadata().map_err(error)?.len();
-        let whole = length - length % CHUNK_BYTES;
-        file.set_len(whole).map_err(error)?;
-        Ok(whole)
+        let complete_bytes = length - length % CHUNK_BYTES;
+        file.set_len(complete_bytes).map_err(error)?;
+        Ok(complete_bytes)
     }
 
-    /// Removes what the named snapshot supersedes, except what a peer is fetching.
+    /// Removes the snapshots that are older than `named`, the one that the log names. A snapshot stays if a peer is
+    /// fetching it or an older one, or if a check found it damaged.
     pub fn sweep(&self, named: &SnapshotName) -> std::io::Result<()> {
-        let oldest_fetched = (self.fetched_index().unwrap_or(u64::MAX), 0);
-        let oldest_needed = sort_key(&named.file).unwrap_or_default().min(oldest_fetched);
+        let mut oldest_needed = sort_key(&named.file).unwrap_or_default();
+        if let Some(fetched_index) = self.fetched_index() {
+            // This is the lowest sort key at that index, so every snapshot of the index stays.
+            oldest_needed = oldest_needed.min((fetched_index, 0));
+        }
+
         let damaged = self.damaged().map(|name| name.file);
         let superseded = |file: &str| {
-            sort_key(file).is_some_and(|order| order < oldest_needed) && damaged.as_deref() != Some(file)
+            sort_key(file).is_some_and(|key| key < oldest_needed) && damaged.as_deref() != Some(file)
         };
         self.files_where(superseded).iter().try_for_each(std::fs::remove_file)
     }
@@ -505,6 +550,11 @@ fn append(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     File::options().append(true).open(path)?.write_all(bytes)
 }
 
+fn fetch_error(name: &SnapshotName, address: &str, why: String) -> SnapshotError {
+    SnapshotError::Fetch { file: name.file.clone(), address: address.into(), why }
+}
+
+/// Runs `work` on a thread that may block. Fails only if the work panicked or was cancelled.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
     tokio::task::spawn_blocking(work).await.map_err(|e| e.to_string())
 }

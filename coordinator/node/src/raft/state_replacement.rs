@@ -17,31 +17,22 @@ impl RaftLog {
     /// node has committed are compared, because uncommitted entries of a deposed leader may rightly differ. A log that
     /// still has entry 1 is compared from there, and a compacted log from the first of the points that it contains.
     pub fn departs_from(&self, points: &[(u64, u128)]) -> Result<Option<String>, String> {
+        // The members don't matter here, so no founding members are passed.
         let RecoveredLog { hard_state, truncated, last, .. } = self.recovered(ConfState::default())?;
         let committed = hard_state.commit.min(last.index);
 
-        let beginning = (0, 0);
-        let points: Vec<_> = std::iter::once(beginning).chain(points.iter().copied()).collect();
+        // Each stretch between two neighbouring points is compared. The first stretch begins before entry 1, where every
+        // log's chain is 0.
+        let before_first_entry = (0, 0);
+        let points: Vec<_> = std::iter::once(before_first_entry).chain(points.iter().copied()).collect();
         for pair in points.windows(2) {
-            let [(from, chain_at_from), (to, chain_at_to)] = [pair[0], pair[1]];
+            let (from, chain_at_from) = pair[0];
+            let (to, chain_at_to) = pair[1];
             if from < truncated.index || to > committed {
                 continue;
             }
 
-            let mut index = from;
-            let mut hash = chain_at_from;
-            while index < to {
-                let page = self.fetch(index + 1, to + 1, PAGE_BYTES)?;
-                if page.first().is_none_or(|entry| entry.index != index + 1) {
-                    return Err(format!("entry {} of the log is missing", index + 1));
-                }
-                for entry in page {
-                    hash = chain(hash, entry.index, entry.term, &entry.data);
-                    index = entry.index;
-                }
-            }
-
-            if hash != chain_at_to {
+            if self.extend_chain(chain_at_from, from, to)? != chain_at_to {
                 return Ok(Some(format!(
                     "entries {} to {to} differ from the majority's: their log chain does not match",
                     from + 1
@@ -51,56 +42,57 @@ impl RaftLog {
         Ok(None)
     }
 
+    /// Computes the log chain at index `to`, from the chain at index `from` and this log's entries in between.
+    fn extend_chain(&self, chain_at_from: u128, from: u64, to: u64) -> Result<u128, String> {
+        let mut index = from;
+        let mut hash = chain_at_from;
+        while index < to {
+            let page = self.fetch(index + 1, to + 1, PAGE_BYTES)?;
+            if page.first().is_none_or(|entry| entry.index != index + 1) {
+                return Err(format!("entry {} of the log is missing", index + 1));
+            }
+            for entry in page {
+                hash = chain(hash, entry.index, entry.term, &entry.data);
+                index = entry.index;
+            }
+        }
+        Ok(hash)
+    }
+
     fn term_of(&self, index: u64) -> Result<u64, String> {
         self.entry(index)?.map(|entry| entry.term).ok_or_else(|| format!("entry {index} is missing"))
     }
 
     /// Makes the log begin with `snapshot`, in one synced batch.
     ///
-    /// Entries up to the snapshot are dropped, because they can't all be trusted and would be sent to peers that lack
-    /// them. Later entries stay, unless they follow an uncommitted entry of a deposed leader. The term and vote stay,
-    /// unless the snapshot has a higher term.
+    /// Entries up to the snapshot are dropped. [`RaftLog::departs_from`] can verify only some of them, and this node would
+    /// otherwise send them to peers that lack them. Later entries stay, unless they follow an uncommitted entry of a
+    /// deposed leader. The term and vote stay, unless the snapshot has a higher term.
     pub fn replace_state(&self, snapshot: &Snapshot) -> Result<(), String> {
         let index = snapshot.get_metadata().index;
         let term = snapshot.get_metadata().term;
-        let RecoveredLog { mut hard_state, truncated, last, snapshot: named, .. } =
-            self.recovered(ConfState::default())?;
-        if named.is_some_and(|named| named.data == snapshot.data) {
+        // The members don't matter here, so no founding members are passed.
+        let stored = self.recovered(ConfState::default())?;
+        if stored.snapshot.as_ref().is_some_and(|current| current.data == snapshot.data) {
+            // An earlier attempt has already recorded this snapshot.
             return Ok(());
         }
-        if index < truncated.index {
+        if index < stored.truncated.index {
             return Err(format!(
                 "the state is at index {index}, but the log begins after {}",
-                truncated.index
+                stored.truncated.index
             ));
         }
 
         let mut batch = LogBatch::default();
         let failed = |e: raft_engine::Error| format!("recording the new state: {e}");
-
-        // An uncommitted entry with another term at the snapshot's index comes from a deposed leader. The majority
-        // has replaced it, so the entries after it must go too.
-        let is_superseded = index > hard_state.commit
-            && index > truncated.index
-            && index <= last.index
-            && self.term_of(index)? != term;
-        let drops_every_entry = index > last.index || is_superseded;
-        if drops_every_entry {
-            if last.index > truncated.index {
-                batch.add_command(GROUP, Command::Compact { index: last.index + 1 });
-            }
-        } else if index > truncated.index {
-            let own_term = self.term_of(index)?;
-            if own_term != term {
-                return Err(format!(
-                    "entry {index} of the log has term {own_term}, but term {term} in the new state"
-                ));
-            }
-            batch.add_command(GROUP, Command::Compact { index: index + 1 });
+        if let Some(last_dropped) = self.last_entry_to_drop(&stored, index, term)? {
+            batch.add_command(GROUP, Command::Compact { index: last_dropped + 1 });
         }
-
         let truncation_point = [index.to_be_bytes(), term.to_be_bytes()].concat();
         batch.put(GROUP, TRUNCATED_KEY.to_vec(), truncation_point).map_err(failed)?;
+
+        let mut hard_state = stored.hard_state;
         if hard_state.term < term {
             // The snapshot's term is new to this node, so the node has not voted in it.
             hard_state.term = term;
@@ -110,6 +102,38 @@ impl RaftLog {
         batch.put_message(GROUP, HARD_STATE_KEY.to_vec(), &hard_state).map_err(failed)?;
         batch.put_message(GROUP, SNAPSHOT_KEY.to_vec(), snapshot).map_err(failed)?;
         self.engine.write(&mut batch, true).map_err(failed).map(drop)
+    }
+
+    /// The index up to which entries must be dropped for a snapshot at `index` and `term`. `None` if there is nothing to
+    /// drop. Fails if the snapshot contradicts a committed entry.
+    fn last_entry_to_drop(
+        &self,
+        stored: &RecoveredLog,
+        index: u64,
+        term: u64,
+    ) -> Result<Option<u64>, String> {
+        let last_index = stored.last.index;
+        if index > last_index {
+            // The snapshot covers the whole log.
+            let has_entries = last_index > stored.truncated.index;
+            return Ok(has_entries.then_some(last_index));
+        }
+        if index == stored.truncated.index {
+            // The log already begins right after the snapshot.
+            return Ok(None);
+        }
+
+        // The log has an entry at the snapshot's index.
+        let own_term = self.term_of(index)?;
+        if own_term == term {
+            Ok(Some(index))
+        } else if index > stored.hard_state.commit {
+            // That entry is uncommitted, and comes from a deposed leader. The majority has replaced it, so the entries
+            // after it must go too.
+            Ok(Some(last_index))
+        } else {
+            Err(format!("entry {index} of the log has term {own_term}, but term {term} in the new state"))
+        }
     }
 }
 

@@ -30,7 +30,7 @@ pub enum Base {
 /// Why the files don't hold the whole state.
 #[derive(Debug, thiserror::Error)]
 pub enum Incomplete {
-    /// The log is intact, so the state of other nodes can take the snapshot's place.
+    /// The snapshot can't be read. The log is intact, so a state from other nodes can take the snapshot's place.
     #[error("{0}; the log before it is gone")]
     Snapshot(SnapshotError),
     /// The log itself is unreadable or lacks entries.
@@ -38,8 +38,8 @@ pub enum Incomplete {
     Log(String),
 }
 
-/// Returns an error message if the node had a log and has none. A snapshot proves that the node had a log, and so does
-/// an earlier contact with a peer (`has_participated`).
+/// Returns an error message if the node's log has disappeared. A missing log counts only if the node is known to have had
+/// one: a snapshot proves that, and so does an earlier contact with a peer (`has_participated`).
 pub fn lost_log(data_dir: &Path, has_participated: bool) -> Option<String> {
     let folder = data_dir.join("raft");
     let had_one = has_participated || !Snapshots::new(data_dir).complete_files().is_empty();

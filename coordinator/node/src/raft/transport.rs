@@ -14,7 +14,11 @@
 //!
 //! The set of peers follows the membership in the log ([`Transport::follow_roster`]): a connection begins when a member
 //! is added, and ends when it is removed. A process that calls after its removal, or from a data directory that was
-//! rolled back, is told so in the response to its handshake ([`RefusalEffect`]).
+//! rolled back, is told so in the response to its handshake. That conclusion is the peer's *verdict*
+//! ([`RefusalEffect`]).
+//!
+//! A *boot* is the pair of boot counter and nonce, which identifies one process of a node. The *owner thread* is the
+//! thread of the `Driver`, which owns the replica. It calls the transport to send, and receives through its [`Inbox`].
 
 mod admission;
 
@@ -22,7 +26,7 @@ use crate::raft::dial::{self, Greeting};
 use crate::raft::frames::{
     Frames, KIND_ECHO, KIND_GOODBYE, KIND_MESSAGES, KIND_PULSE, frame, invalid, pack, unpack,
 };
-use crate::raft::handshake::{HANDSHAKE, PeerHealth, PeerState, VERDICT};
+use crate::raft::handshake::{HANDSHAKE, Handshake, PeerHealth, PeerState, VERDICT};
 use crate::raft::identity::Member;
 use crate::raft::inbox::{Inbox, Input};
 use crate::raft::member_directory::MemberDirectory;
@@ -42,6 +46,7 @@ use coordinator_config::access::peers::CHALLENGE;
 use coordinator_core::awake::Awake;
 use coordinator_core::members::admission::{PeerRecord, shows_participation};
 use coordinator_telemetry::{Direction, Telemetry};
+use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use listener::connections::ConnectionPermit;
 use parking_lot::{Mutex, RwLock};
@@ -61,12 +66,14 @@ pub use crate::raft::handshake::RefusalEffect;
 pub const CONNECT_PATH: &str = "/raft/connect";
 const PROTOCOL: &str = "holdfast-raft-1";
 const PULSE_EVERY: Duration = Duration::from_millis(100);
-/// A longer pause between two echoes interrupts the link: TCP waits 200 ms before it sends a lost packet again.
+/// A longer pause between two echoes counts as an interruption of the link. It suggests a lost packet, which TCP sends
+/// again after 200 ms.
 const INTERRUPTION_MS: u64 = 280;
-/// The first pause between attempts to connect; it doubles with each failure.
+/// The first pause between attempts to connect. It doubles with each failure, up to `MAX_RECONNECT_PAUSE`.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
-/// The first pause after an established connection broke. It is short because a refused connection shows that the
-/// peer has exited, and starts the failover.
+const MAX_RECONNECT_PAUSE: Duration = Duration::from_millis(500);
+/// The first pause after an established connection broke. If the peer has exited, the next attempt is refused, and that
+/// refusal starts the failover. So a short pause makes the failover fast.
 const PAUSE_AFTER_BREAK: Duration = Duration::from_millis(1);
 /// A connection that is silent for this long is closed.
 const SILENCE_LIMIT: Duration = Duration::from_secs(3);
@@ -84,7 +91,7 @@ pub struct LocalPeer {
     pub boot_counter: u64,
     /// A random number that is unique to this start.
     pub boot_nonce: u64,
-    /// This node's status until the owner thread has had a turn. The first handshake may come before that.
+    /// This node's status until the owner thread first calls [`Transport::set_pulse`]. A handshake may need it earlier.
     pub first_pulse: Pulse,
 }
 
@@ -101,7 +108,15 @@ struct Peer {
     end: CancellationToken,
 }
 
-/// Receives what handshakes reveal, and remembers the peers' processes across restarts.
+/// How an attempt to connect to a peer and send to it has ended.
+struct EndedAttempt {
+    /// How long the connection lasted. `None` if no connection was made.
+    connected_for: Option<Duration>,
+    /// `None` if the connection ended because the queue was closed.
+    error: Option<std::io::Error>,
+}
+
+/// The transport's callbacks into the node. They pass on the peers' verdicts, and keep the peers' boots on disk.
 pub trait Listener: Send + Sync {
     /// Reports that a peer has refused this node for good.
     fn on_refusal(&self, verdict: RefusalEffect, why: String);
@@ -248,8 +263,9 @@ impl Transport {
                 self.inbox.send(Input::Unreachable(to));
                 continue;
             };
-            let lost = !peer.state.lock().connected || !peer.queue.put(message);
-            if lost {
+            let is_connected = peer.state.lock().connected;
+            let was_queued = is_connected && peer.queue.put(message);
+            if !was_queued {
                 self.inbox.send(Input::Unreachable(to));
             }
         }
@@ -300,7 +316,7 @@ impl Transport {
             .map(|p| self.status_of(p))
             .collect();
         // A node's reachable incarnation is sorted first, so that `dedup_by` keeps it.
-        all.sort_by(|a, b| (&a.node_id, b.reachable).cmp(&(&b.node_id, a.reachable)));
+        all.sort_by_key(|status| (status.node_id.clone(), !status.reachable));
         all.dedup_by(|a, b| a.node_id == b.node_id);
         all
     }
@@ -356,8 +372,8 @@ impl Transport {
             match_index: state.match_index,
             clock_offset_ms: state.clock.offset_us().map(|us| (us as f64 / 1e3).round() as i64),
             error: state.error.clone(),
-            goodbye: state.goodbye_received.map(|(boot, at)| Goodbye {
-                boot_nonce: format!("{boot:016x}"),
+            goodbye: state.goodbye_received.map(|(boot_nonce, at)| Goodbye {
+                boot_nonce: format!("{boot_nonce:016x}"),
                 ago_ms: at.elapsed().as_millis() as u64,
             }),
         }
@@ -394,22 +410,8 @@ impl Transport {
         &self.http
     }
 
-    /// Answers a peer's upgrade.
+    /// Answers a peer's request to upgrade its connection. If the peer is admitted, a new task receives its frames.
     pub fn accept(self: &Arc<Self>, mut request: Request<Body>) -> Response<Body> {
-        let refuse = |status: StatusCode, why: String, verdict: Option<RefusalEffect>| {
-            let mut problem = api::Problem::new(api::ErrorCode::InvalidState, why);
-            problem.status = status.as_u16();
-            let body = serde_json::to_vec(&problem).unwrap_or_default();
-            let mut response = Response::new(Body::from(body));
-            *response.status_mut() = status;
-            let kind = header::HeaderValue::from_static(listener::answer::PROBLEM_JSON);
-            response.headers_mut().insert(header::CONTENT_TYPE, kind);
-            if let Some(verdict) = verdict {
-                response.headers_mut().insert(VERDICT, header::HeaderValue::from_static(verdict.as_str()));
-            }
-            response
-        };
-
         let asks_for_upgrade = request.headers().get(header::UPGRADE).is_some_and(|v| v == PROTOCOL);
         if !asks_for_upgrade {
             return refuse(
@@ -439,17 +441,7 @@ impl Transport {
         let transport = self.clone();
         tokio::spawn(async move {
             let Ok(upgraded) = upgrade.await else { return };
-            let connection = transport.connection_count.fetch_add(1, Ordering::Relaxed);
-            tracing::debug!(peer = %handshake.node_id, connection, "a peer connected");
-            let end = peer.end.clone();
-            let served = transport.receive(&peer, handshake.boot(), TokioIo::new(upgraded));
-            tokio::select! { _ = end.cancelled() => {}, result = served => {
-                if let Err(why) = &result && why.kind() == std::io::ErrorKind::InvalidData {
-                    program::passing!(warn, peer = %handshake.node_id, %why, "a peer's connection was closed");
-                }
-                tracing::debug!(peer = %handshake.node_id, connection, ?result, "a peer's connection ended");
-            }}
-            peer.state.lock().boot_heard_ms = None;
+            transport.serve_connection(&peer, &handshake, upgraded).await;
             drop(permit);
         });
 
@@ -464,8 +456,27 @@ impl Transport {
         response
     }
 
-    /// Handles a peer's frames until the peer disconnects or falls silent. `boot` is the boot counter and nonce of the
-    /// process that connected.
+    /// Receives on a connection that a peer has opened, until that connection ends or the peer is removed.
+    async fn serve_connection(&self, peer: &Peer, handshake: &Handshake, upgraded: Upgraded) {
+        let connection = self.connection_count.fetch_add(1, Ordering::Relaxed);
+        tracing::debug!(peer = %handshake.node_id, connection, "a peer connected");
+
+        let receiving = self.receive(peer, handshake.boot(), TokioIo::new(upgraded));
+        tokio::select! {
+            _ = peer.end.cancelled() => {}
+            result = receiving => {
+                if let Err(why) = &result && why.kind() == std::io::ErrorKind::InvalidData {
+                    program::passing!(warn, peer = %handshake.node_id, %why, "a peer's connection was closed");
+                }
+                tracing::debug!(peer = %handshake.node_id, connection, ?result, "a peer's connection ended");
+            }
+        }
+
+        // `None` records that the peer has no connection to this node, so its process may have exited.
+        peer.state.lock().boot_heard_ms = None;
+    }
+
+    /// Handles a peer's frames until the peer disconnects or falls silent. `boot` identifies the process that connected.
     async fn receive<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         peer: &Peer,
@@ -540,95 +551,122 @@ impl Transport {
             };
 
             // Only one snapshot is fetched at a time.
-            if self.fetching.swap(true, Ordering::AcqRel) {
-                continue;
+            let was_fetching = self.fetching.swap(true, Ordering::AcqRel);
+            if !was_fetching {
+                self.spawn_snapshot_fetch(peer, name, message);
             }
-
-            let inbox = self.inbox.clone();
-            let snapshots = self.snapshots.clone();
-            let fetching = self.fetching.clone();
-            let address = self.address_of(peer);
-            let http = self.http.clone();
-            let telemetry = self.telemetry.clone();
-            tokio::spawn(async move {
-                let fetched = snapshots.fetch(&http, &address, &name).await;
-                telemetry.snapshot_fetched(fetched.is_ok());
-                let failing = Reason::CannotFetch.about("snapshot");
-                match fetched {
-                    Ok(()) => {
-                        failing.clear();
-                        inbox.peer(vec![message]);
-                    }
-                    // The leader sends it again when it hears nothing.
-                    Err(error) => failing.recur(
-                        Duration::from_secs(30),
-                        format!("can't fetch a snapshot from {address}: {error}"),
-                        "Fix what the error names. The node can't catch up without the snapshot.",
-                    ),
-                }
-                fetching.store(false, Ordering::Release);
-            });
         }
     }
 
-    /// Keeps one connection to a peer, for as long as the node runs.
+    /// Fetches the snapshot that `message` announces, and then passes the message to the replica. Clears `fetching` at
+    /// the end.
+    fn spawn_snapshot_fetch(&self, peer: &Peer, name: SnapshotName, message: Message) {
+        let inbox = self.inbox.clone();
+        let snapshots = self.snapshots.clone();
+        let fetching = self.fetching.clone();
+        let address = self.address_of(peer);
+        let http = self.http.clone();
+        let telemetry = self.telemetry.clone();
+        tokio::spawn(async move {
+            let fetched = snapshots.fetch(&http, &address, &name).await;
+            telemetry.snapshot_fetched(fetched.is_ok());
+            let condition = Reason::CannotFetch.about("snapshot");
+            match fetched {
+                Ok(()) => {
+                    condition.clear();
+                    inbox.peer(vec![message]);
+                }
+                // The message is dropped. The leader gets no answer to it, and announces a snapshot again.
+                Err(error) => condition.recur(
+                    Duration::from_secs(30),
+                    format!("can't fetch a snapshot from {address}: {error}"),
+                    "Fix what the error names. The node can't catch up without the snapshot.",
+                ),
+            }
+            fetching.store(false, Ordering::Release);
+        });
+    }
+
+    /// Keeps one connection to a peer, until the peer is removed or the transport ends.
     async fn keep_connected(self: Arc<Self>, peer: Arc<Peer>, mut queue: Queue) {
         let mut pause = RECONNECT_PAUSE;
         let mut failed_attempts: u32 = 0;
         loop {
-            let attempt = async {
-                let stream = timeout(self.connect_timeout, self.connect(&peer)).await?;
-                let connected_at = Instant::now();
-                failed_attempts = 0;
-                {
-                    let mut state = peer.state.lock();
-                    state.connected = true;
-                    state.error = None;
-                    state.fault = None;
-                }
-                tracing::info!(peer = %peer.member.node_id, address = %self.address_of(&peer), "connected to a peer");
-                let result = self.send_until_broken(&peer, stream, &mut queue).await;
-                let was_established = connected_at.elapsed() > PULSE_EVERY;
-                pause = if was_established { PAUSE_AFTER_BREAK } else { RECONNECT_PAUSE };
-                result
+            let EndedAttempt { connected_for, error } = tokio::select! {
+                _ = peer.end.cancelled() => return,
+                ended = self.connect_and_send(&peer, &mut queue) => ended,
             };
-            let result = tokio::select! { _ = peer.end.cancelled() => return, result = attempt => result };
-            let refused = result.as_ref().is_err_and(|e| e.kind() == std::io::ErrorKind::ConnectionRefused);
-            // A refused connection tells the replica that the peer has exited, but only if the peer's own connection to
-            // this node has ended too. Otherwise the peer is alive, perhaps behind a firewall.
-            if refused && peer.state.lock().boot_heard_ms.is_none() {
-                self.inbox.send(Input::Refused(peer.raft_id));
-            }
 
-            let error: Option<std::io::Error> = result.err();
-            let why = error.as_ref().map_or_else(|| "closed".to_owned(), ToString::to_string);
-            let why = program::without_manual_link(&why).to_owned();
-            let was_connected = std::mem::take(&mut peer.state.lock().connected);
-            if was_connected {
-                program::passing!(warn, peer = %peer.member.node_id, why, "lost the connection to a peer");
-                self.inbox.send(Input::Unreachable(peer.raft_id));
+            if let Some(connected_for) = connected_for {
+                failed_attempts = 0;
+                let was_established = connected_for > PULSE_EVERY;
+                pause = if was_established { PAUSE_AFTER_BREAK } else { RECONNECT_PAUSE };
             } else {
                 failed_attempts = failed_attempts.saturating_add(1);
-                if failed_attempts == self.retry_limit.max(1) {
-                    let address = self.address_of(&peer);
-                    program::diagnosed!("unreachable", warn, peer = %peer.member.node_id, address, attempts = failed_attempts, why, "a peer is unreachable; still retrying");
-                }
             }
-            {
-                let mut state = peer.state.lock();
-                state.error = Some(why);
-                state.fault = error.as_ref().and_then(dial::fault_of);
-            }
+            self.report_if_exited(&peer, error.as_ref());
+            self.record_disconnection(&peer, error.as_ref(), failed_attempts);
 
             // Drop the messages that were queued for the broken connection. Raft repeats those that matter.
             while queue.try_next().is_some() {}
             tokio::select! { _ = peer.end.cancelled() => return, () = tokio::time::sleep(pause) => {} }
-            pause = (pause * 2).min(Duration::from_millis(500));
+            pause = (pause * 2).min(MAX_RECONNECT_PAUSE);
         }
     }
 
+    /// Makes one attempt to connect to the peer, and sends on that connection until it ends.
+    async fn connect_and_send(&self, peer: &Peer, queue: &mut Queue) -> EndedAttempt {
+        let stream = match timeout(self.connect_timeout, self.connect(peer)).await {
+            Ok(stream) => stream,
+            Err(error) => return EndedAttempt { connected_for: None, error: Some(error) },
+        };
+
+        let connected_at = Instant::now();
+        {
+            let mut state = peer.state.lock();
+            state.connected = true;
+            state.error = None;
+            state.fault = None;
+        }
+        tracing::info!(peer = %peer.member.node_id, address = %self.address_of(peer), "connected to a peer");
+
+        let error = self.send_until_broken(peer, stream, queue).await.err();
+        EndedAttempt { connected_for: Some(connected_at.elapsed()), error }
+    }
+
+    /// Tells the replica if `error` shows that the peer has exited.
+    ///
+    /// A refused connection alone does not show that, because a firewall may refuse it too. The connection that the peer
+    /// opened to this node must also have ended.
+    fn report_if_exited(&self, peer: &Peer, error: Option<&std::io::Error>) {
+        let was_refused = error.is_some_and(|e| e.kind() == std::io::ErrorKind::ConnectionRefused);
+        if was_refused && peer.state.lock().boot_heard_ms.is_none() {
+            self.inbox.send(Input::Refused(peer.raft_id));
+        }
+    }
+
+    /// Marks the peer as disconnected, and records why. A lost connection is logged and reported to the replica. A series
+    /// of failed attempts is logged once, when it reaches `retry_limit`.
+    fn record_disconnection(&self, peer: &Peer, error: Option<&std::io::Error>, failed_attempts: u32) {
+        let why = error.map_or_else(|| "closed".to_owned(), ToString::to_string);
+        let why = program::without_manual_link(&why).to_owned();
+
+        let was_connected = std::mem::take(&mut peer.state.lock().connected);
+        if was_connected {
+            program::passing!(warn, peer = %peer.member.node_id, why, "lost the connection to a peer");
+            self.inbox.send(Input::Unreachable(peer.raft_id));
+        } else if failed_attempts == self.retry_limit.max(1) {
+            let address = self.address_of(peer);
+            program::diagnosed!("unreachable", warn, peer = %peer.member.node_id, address, attempts = failed_attempts, why, "a peer is unreachable; still retrying");
+        }
+
+        let mut state = peer.state.lock();
+        state.error = Some(why);
+        state.fault = error.and_then(dial::fault_of);
+    }
+
     /// Connects and shakes hands.
-    async fn connect(&self, peer: &Peer) -> std::io::Result<TokioIo<hyper::upgrade::Upgraded>> {
+    async fn connect(&self, peer: &Peer) -> std::io::Result<TokioIo<Upgraded>> {
         let address = self.address_of(peer);
         let last_term = self.pulse.read().last_term;
         let own_handshake = self.handshake();
@@ -678,7 +716,8 @@ impl Transport {
         last_term: u64,
     ) -> std::io::Error {
         let status = response.status();
-        // `dial` answers a challenge if it can, so this node has no cluster secret.
+        // `dial` answers every challenge if this node has a cluster secret. So a challenge that gets here shows that this
+        // node has none.
         let lacks_secret = status == StatusCode::UNAUTHORIZED && response.headers().contains_key(CHALLENGE);
         let verdict =
             response.headers().get(VERDICT).and_then(|v| v.to_str().ok()).and_then(RefusalEffect::parse);
@@ -714,7 +753,7 @@ impl Transport {
     ) -> std::io::Result<()> {
         let (reader, mut writer) = tokio::io::split(stream);
         let mut echoes = Frames::new(reader);
-        let origin = Instant::now();
+        let connected_at = Instant::now();
         let mut pulse_timer = tokio::time::interval(PULSE_EVERY);
         pulse_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
         let mut last_echo_ms = self.now_ms();
@@ -722,7 +761,7 @@ impl Transport {
         let detour = self.directory.detour(peer.raft_id);
         let mut said_goodbye = false;
 
-        // Followers exchange no messages until an election. Their counters must exist by then.
+        // Count zero messages, so that this peer's counters exist. Two followers exchange no messages until an election.
         self.telemetry.peer_message(&peer.member.node_id, Direction::Sent, 0, 0);
         loop {
             tokio::select! {
@@ -742,14 +781,12 @@ impl Transport {
                     if self.now_ms().saturating_sub(last_echo_ms) > SILENCE_LIMIT.as_millis() as u64 {
                         return Err(std::io::Error::new(std::io::ErrorKind::TimedOut, "no echo"));
                     }
-                    // A detour is another address, which is used while the peer's usual one does not answer.
+                    // A detour is another address, which is used while the peer's usual one does not answer. If this
+                    // connection took a detour that has ended, close it, so that the next one takes the current address.
                     if detour.as_ref().is_some_and(|detour| *detour != self.address_of(peer)) {
                         return Err(std::io::Error::other("its usual address answers again"));
                     }
-                    let sent = origin.elapsed().as_nanos() as u64;
-                    let fetching = self.fetching.load(Ordering::Acquire);
-                    let pulse = Pulse { fetching, ..self.pulse.read().clone() };
-                    let payload = pulse.encode(sent).map_err(invalid)?;
+                    let payload = self.encode_pulse(connected_at)?;
                     timeout(SILENCE_LIMIT, writer.write_all(&frame(KIND_PULSE, &payload))).await?;
                 }
                 echo = echoes.next() => {
@@ -757,20 +794,60 @@ impl Transport {
                     if kind != KIND_ECHO {
                         return Err(invalid(format!("unexpected frame kind {kind}")));
                     }
-                    let (sent, peer_clock_us): (u64, i64) = postcard::from_bytes(&payload).map_err(invalid)?;
-                    let pause_ms = self.now_ms().saturating_sub(last_echo_ms);
-                    last_echo_ms += pause_ms;
-                    let rtt = origin.elapsed().saturating_sub(Duration::from_nanos(sent));
-                    let mut state = peer.state.lock();
-                    let sent_us = now_us() - i64::try_from(rtt.as_micros()).unwrap_or(0);
-                    state.clock.sample(sent_us, peer_clock_us, rtt);
-                    state.last_clock = Some((Instant::now(), peer_clock_us / 1000));
-                    state.last_heard_ms = Some(last_echo_ms);
-                    state.interruptions += u64::from(pause_ms > INTERRUPTION_MS);
+                    last_echo_ms = self.record_echo(peer, &payload, connected_at, last_echo_ms)?;
                 }
             }
         }
     }
+
+    /// Encodes this node's pulse. Its timestamp is the age of the connection in nanoseconds, which the echo returns.
+    fn encode_pulse(&self, connected_at: Instant) -> std::io::Result<Vec<u8>> {
+        let timestamp_ns = connected_at.elapsed().as_nanos() as u64;
+        let fetching = self.fetching.load(Ordering::Acquire);
+        let pulse = Pulse { fetching, ..self.pulse.read().clone() };
+        pulse.encode(timestamp_ns).map_err(invalid)
+    }
+
+    /// Records what an echo reveals: the round trip, the peer's wall clock, and whether the link was interrupted since the
+    /// previous echo. Returns when the echo arrived, by [`Transport::now_ms`].
+    fn record_echo(
+        &self,
+        peer: &Peer,
+        payload: &[u8],
+        connected_at: Instant,
+        previous_echo_ms: u64,
+    ) -> std::io::Result<u64> {
+        let (pulse_timestamp_ns, peer_clock_us): (u64, i64) =
+            postcard::from_bytes(payload).map_err(invalid)?;
+        let arrived_ms = self.now_ms();
+        let was_interrupted = arrived_ms.saturating_sub(previous_echo_ms) > INTERRUPTION_MS;
+        let rtt = connected_at.elapsed().saturating_sub(Duration::from_nanos(pulse_timestamp_ns));
+
+        let mut state = peer.state.lock();
+        // The pulse was sent one round trip ago. This is that moment on this node's wall clock.
+        let sent_us = now_us() - i64::try_from(rtt.as_micros()).unwrap_or(0);
+        state.clock.sample(sent_us, peer_clock_us, rtt);
+        state.last_clock = Some((Instant::now(), peer_clock_us / 1000));
+        state.last_heard_ms = Some(arrived_ms);
+        state.interruptions += u64::from(was_interrupted);
+        Ok(arrived_ms)
+    }
+}
+
+/// The response that refuses a peer's request to upgrade its connection.
+fn refuse(status: StatusCode, why: String, verdict: Option<RefusalEffect>) -> Response<Body> {
+    let mut problem = api::Problem::new(api::ErrorCode::InvalidState, why);
+    problem.status = status.as_u16();
+    let body = serde_json::to_vec(&problem).unwrap_or_default();
+
+    let mut response = Response::new(Body::from(body));
+    *response.status_mut() = status;
+    let content_type = header::HeaderValue::from_static(listener::answer::PROBLEM_JSON);
+    response.headers_mut().insert(header::CONTENT_TYPE, content_type);
+    if let Some(verdict) = verdict {
+        response.headers_mut().insert(VERDICT, header::HeaderValue::from_static(verdict.as_str()));
+    }
+    response
 }
 
 /// The wall clock, Unix microseconds.

@@ -1,5 +1,10 @@
 //! Decides which peers may connect. Builds this node's handshake, checks a peer's handshake, and records what the
 //! peer said in it.
+//!
+//! This node keeps a *record* of each peer: which of its processes last took part in Raft, and how far that process had
+//! synced its log. A handshake that falls behind the record shows that the peer's data directory was *rolled back* to
+//! an older copy. A refusal may carry a *verdict*, which tells the peer what it must conclude about itself. Two logs
+//! have *forked* if their committed entries differ.
 
 use super::{Peer, Transport};
 use crate::raft::handshake::{HANDSHAKE, Handshake, Refusal, RefusalEffect};
@@ -70,10 +75,12 @@ impl Transport {
             .into());
         }
 
-        // The handshake is checked against the peer's record if the peer called, or if its process is new to this
-        // node. It is not checked if a known process answered this node's call: that answer may be older than the
-        // status messages (pulses) that the process has sent on its own connection.
-        if caller == Caller::Peer || peer.state.lock().boot != Some(handshake.boot()) {
+        // The peer's answer to this node's call can be overtaken by the pulses on the peer's own connection. Those pulses
+        // advance the record, so the answer would look rolled back. Such an answer is therefore not checked against the
+        // record, if it comes from a process that was admitted before.
+        let is_answer_of_known_process =
+            caller == Caller::ThisNode && peer.state.lock().boot == Some(handshake.boot());
+        if !is_answer_of_known_process {
             let own_last_term = self.pulse.read().last_term;
             let admitted = peer.state.lock().admit(&handshake, own_last_term, self.now_ms());
             admitted.map_err(|refusal| self.check_for_fork(&peer, &handshake, refusal))?;
@@ -83,46 +90,52 @@ impl Transport {
         Ok((raft_id, handshake))
     }
 
-    /// Decides whether a peer that was refused as rolled back is on the other side of a fork.
+    /// Returns `refusal`, with the verdict changed to `Forked` if the peer only seems rolled back.
     ///
-    /// A process that looks outdated may be the original node, which was replaced by a copy of its data directory
-    /// that lacks its last writes. To find out, the owner thread compares the peer's last committed entry with this
-    /// node's log. The peer's first call only starts that comparison, and gets a refusal without a verdict. Its
-    /// next call with the same entry gets the verdict.
+    /// For example, a node's data directory is copied, and the node commits more entries. Then the copy takes the node's
+    /// place, and the cluster commits other entries at those indexes. When the original returns, it looks outdated, but
+    /// it may be the only holder of its last entries.
     ///
-    /// A handshake that was merely delayed is not followed by a call with the same entry. So `may_be_late`, which
-    /// keeps the refusal from the operator, stays as it is in the first refusal and is cleared in all others.
+    /// Only the owner thread (the `Driver`) can tell, by comparing the peer's last committed entry with this node's log.
+    /// So the verdict takes two calls from the peer. The first call starts the comparison, and is refused without a
+    /// verdict. The next call with the same entry gets the verdict.
+    ///
+    /// Operators are not told of a refusal with `may_be_late`, because the handshake may merely have been delayed. Only
+    /// the refusal of the first call keeps that mark. A second call with the same entry rules out a delay.
     fn check_for_fork(&self, peer: &Peer, handshake: &Handshake, refusal: Refusal) -> Refusal {
-        let committed = if refusal.verdict.is_some() { handshake.committed } else { None };
-        let Some((index, term)) = committed else {
-            return Refusal { may_be_late: false, ..refusal };
+        let is_rolled_back = refusal.verdict == Some(RefusalEffect::RolledBack);
+        let entry = match handshake.committed {
+            Some((index, term)) if is_rolled_back => LogPosition { index, term },
+            // The refusal has another reason, or the peer's release does not send its last committed entry.
+            _ => return Refusal { may_be_late: false, ..refusal },
         };
 
-        let entry = LogPosition { index, term };
-        let is_fork = match peer.state.lock().compared {
-            Some((compared_entry, is_fork)) if compared_entry == entry => Some(is_fork),
-            _ => None,
-        };
-        match is_fork {
-            Some(false) => Refusal { may_be_late: false, ..refusal },
-            Some(true) => Refusal {
-                why: format!(
-                    "a copy of {} has taken its place, and the committed entries up to index {index} differ",
-                    handshake.node_id
-                ),
-                verdict: Some(RefusalEffect::Forked),
-                is_twin: false,
-                may_be_late: false,
-            },
+        let last_comparison = peer.state.lock().compared;
+        let is_fork = match last_comparison {
+            Some((compared_entry, is_fork)) if compared_entry == entry => is_fork,
             // The owner thread has not compared this entry yet.
-            None => {
+            _ => {
                 self.inbox.send(Input::Compare(peer.raft_id, entry));
-                Refusal { verdict: None, ..refusal }
+                return Refusal { verdict: None, ..refusal };
             }
+        };
+        if !is_fork {
+            return Refusal { may_be_late: false, ..refusal };
+        }
+
+        Refusal {
+            why: format!(
+                "a copy of {} has taken its place, and the committed entries up to index {} differ",
+                handshake.node_id, entry.index
+            ),
+            verdict: Some(RefusalEffect::Forked),
+            is_twin: false,
+            may_be_late: false,
         }
     }
 
-    /// Records the owner thread's answer to [`Input::Compare`].
+    /// Records whether `entry`, the last committed entry of a refused peer, shows a fork from this node's log. The
+    /// `Driver` calls this in answer to [`Input::Compare`].
     pub fn set_compared(&self, raft_id: u64, entry: LogPosition, is_fork: bool) {
         if let Some(peer) = self.peer(raft_id) {
             peer.state.lock().compared = Some((entry, is_fork));
