@@ -60,7 +60,8 @@ struct Plan {
     /// The nodes that agreed on the state, with its index and checksum.
     majority: MajorityState,
     /// Why the log can't be kept, so that the node must become a new incarnation. `None` if the log can stay.
-    new_incarnation: Option<String>,
+    #[serde(rename = "new_incarnation")]
+    new_incarnation_reason: Option<String>,
     /// The database is intact and stays.
     #[serde(default)]
     keep_database: bool,
@@ -132,16 +133,16 @@ fn discard_fetched(data_dir: &Path) {
     }
 }
 
-/// Whether `--force-sync` (`flag`) is a request that has not been carried out yet. After one start without the
-/// flag, the flag counts as a new request again.
-pub fn asked_by_flag(data_dir: &Path, flag: bool) -> Result<bool, String> {
+/// Whether `--force-sync` is a request that has not been carried out yet. `is_flag_set` says whether it is on the command
+/// line. After one start without the flag, the flag counts as a new request again.
+pub fn asked_by_flag(data_dir: &Path, is_flag_set: bool) -> Result<bool, String> {
     let done: Option<SyncSummary> = read(data_dir, "done.json")?;
     let Some(SyncSummary { flag: true, at, .. }) = done else {
         // The flag has not caused a synchronisation yet.
-        return Ok(flag);
+        return Ok(is_flag_set);
     };
 
-    if flag {
+    if is_flag_set {
         program::passing!(warn, %at, "--force-sync has already been done and is not repeated; remove it from the command line");
     } else {
         remove(data_dir, "done.json")?;
@@ -164,7 +165,8 @@ pub async fn sync_state(
     );
     node.set_reads_blocked(Some("its state is being replaced with the majority's (force_sync)".into()));
     if node.view().role == Role::Leader {
-        // A state that may be wrong must not lead. Without another leader there is no majority.
+        // A node whose state may be wrong must not lead. A failed transfer is ignored: if no other node can lead, the
+        // peers have no majority either, and `prepare` reports that.
         let _ = node.transfer(None).await;
     }
 
@@ -277,7 +279,7 @@ async fn attempt(
         version: PLAN_VERSION,
         snapshot: name,
         source,
-        new_incarnation: damaged.or(fork),
+        new_incarnation_reason: damaged.or(fork),
         automatic: !request.by_hand,
         majority: agreed,
         keep_database: request.keep_database,

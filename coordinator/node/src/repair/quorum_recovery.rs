@@ -80,6 +80,7 @@ pub struct ExaminedSurvivor {
 /// change in the directory is finished or undone.
 pub fn examine(data_dir: &Path) -> Result<ExaminedSurvivor, RecoverError> {
     let unusable = |why: String| RecoverError::Unusable { path: data_dir.into(), why };
+    // If this runs as root, the files that it creates must still belong to the node's user.
     program::owner::create_for_owner_of(|| Some(data_dir.to_owned()));
     let identity = Identity::open_for_repair(data_dir)?;
     let founding = match identity.founding() {
@@ -99,19 +100,10 @@ pub fn examine(data_dir: &Path) -> Result<ExaminedSurvivor, RecoverError> {
     let recovered = log.recovered(founding.membership().conf_state()).map_err(unusable)?;
     let machine = stored_state::replay(data_dir, &founding, &log, &recovered).map_err(unusable)?;
 
-    let known = &identity.known().members;
-    let last_members = if known.is_empty() { &founding.members } else { known };
-    let mut members: Vec<String> =
-        last_members.iter().map(|m| format!("{}={}", m.node_id, m.address)).collect();
-    members.sort();
-    let own_address = known
-        .iter()
-        .chain(&founding.members)
-        .find(|m| m.node_id == identity.node_id())
-        .map(|m| m.address.clone())
-        .ok_or_else(|| unusable("does not know its own address".into()))?;
-    let founder =
-        Member { node_id: identity.node_id().into(), incarnation: random_hex()?, address: own_address };
+    let members = last_known_members(&identity, &founding);
+    let address =
+        own_address(&identity, &founding).ok_or_else(|| unusable("does not know its own address".into()))?;
+    let founder = Member { node_id: identity.node_id().into(), incarnation: random_hex()?, address };
 
     let survivor = Survivor {
         data_dir: data_dir.into(),
@@ -127,20 +119,41 @@ pub fn examine(data_dir: &Path) -> Result<ExaminedSurvivor, RecoverError> {
     Ok(ExaminedSurvivor { survivor, identity, machine, founder })
 }
 
+/// The members that the survivor last knew, each as `id=host:port`. If it recorded none, these are the founders.
+fn last_known_members(identity: &Identity, founding: &Founding) -> Vec<String> {
+    let known = &identity.known().members;
+    let last_members = if known.is_empty() { &founding.members } else { known };
+    let mut members: Vec<String> =
+        last_members.iter().map(|m| format!("{}={}", m.node_id, m.address)).collect();
+    members.sort();
+    members
+}
+
+/// The survivor's address among the members that it last knew, or else among the founders.
+fn own_address(identity: &Identity, founding: &Founding) -> Option<String> {
+    let known = &identity.known().members;
+    let member = known.iter().chain(&founding.members).find(|m| m.node_id == identity.node_id())?;
+    Some(member.address.clone())
+}
+
 /// The position of the survivor whose log is the most up to date, by Raft's rule for elections. In a tie, the higher
 /// commit index wins, and then the earlier position.
 pub fn best(survivors: &[ExaminedSurvivor]) -> Option<usize> {
-    let end = |e: &ExaminedSurvivor| (e.survivor.last_term, e.survivor.last_index, e.survivor.commit_index);
-    (0..survivors.len()).max_by_key(|at| (end(&survivors[*at]), std::cmp::Reverse(*at)))
+    (0..survivors.len()).max_by_key(|&position| {
+        let survivor = &survivors[position].survivor;
+        (survivor.last_term, survivor.last_index, survivor.commit_index, std::cmp::Reverse(position))
+    })
 }
 
-/// Founds a new cluster of one from this survivor; returns its id. It begins in maintenance if
-/// `others_may_run`.
+/// Creates a new cluster whose only member is this survivor, and returns the cluster's id. The cluster begins in
+/// maintenance if `others_may_run`, that is, if the lost nodes may still be running.
 pub fn found(examined: ExaminedSurvivor, others_may_run: bool) -> Result<String, RecoverError> {
     let ExaminedSurvivor { survivor, mut identity, mut machine, founder } = examined;
     let data_dir = survivor.data_dir;
     let unusable = |why: String| RecoverError::Unusable { path: data_dir.clone(), why };
+    // If this runs as root, the files that it creates must still belong to the node's user.
     program::owner::create_for_owner_of(|| Some(data_dir.clone()));
+
     let cluster_id = random_hex()?;
     let founding = Founding {
         cluster_id: cluster_id.clone(),
@@ -149,6 +162,7 @@ pub fn found(examined: ExaminedSurvivor, others_may_run: bool) -> Result<String,
         restored_from: Some(survivor.cluster_id),
     };
 
+    // Turn the survivor's state into the first state of the new cluster.
     machine.skip_tokens(SKIPPED_TOKENS);
     machine.skip_lost_numbers(jiff::Timestamp::now().as_millisecond());
     if others_may_run {
@@ -160,27 +174,12 @@ pub fn found(examined: ExaminedSurvivor, others_may_run: bool) -> Result<String,
     let version = machine.version();
     machine.found(members.clone(), version);
 
-    // The operator starts the new cluster, not a recovery daemon.
+    // Mark the node as stopped on purpose, so that no recovery daemon starts the new cluster before the operator does.
     StopMark::leave(&data_dir).map_err(|e| unusable(e.to_string()))?;
 
-    let stage = data_dir.join(STAGE);
-    if stage.exists() {
-        // An interrupted attempt has left this folder behind.
-        std::fs::remove_dir_all(&stage).map_err(|e| unusable(e.to_string()))?;
-    }
-    let name = Snapshots::new(&stage).write_machine(&mut machine).map_err(|e| unusable(e.to_string()))?;
-    let snapshot = snapshot_message(&name, members.conf_state());
-    let hard_state = HardState {
-        // The new cluster begins in the term after that of the survivor's last entry.
-        term: survivor.last_term + 1,
-        commit: survivor.last_index,
-        ..HardState::default()
-    };
-    let at = LogPosition { index: survivor.last_index, term: survivor.last_term };
-    coordinator_store::failpoint!("recover_before_log");
-    let log = RaftLog::open(&stage.join("raft"))?;
-    log.begin_at(&snapshot, at, &hard_state).map_err(unusable)?;
-    drop(log);
+    // Write the new files beside the old ones. The change of identity then puts them in the old ones' place.
+    let last_entry = LogPosition { index: survivor.last_index, term: survivor.last_term };
+    stage_snapshot_and_log(&data_dir, &mut machine, members.conf_state(), last_entry)?;
     coordinator_store::failpoint!("recover_before_identity");
     identity.begin_recovered(
         &founder.incarnation,
@@ -188,6 +187,36 @@ pub fn found(examined: ExaminedSurvivor, others_may_run: bool) -> Result<String,
         "a new cluster was created from this node (recover-quorum)",
     )?;
     Ok(cluster_id)
+}
+
+/// Writes a snapshot of `machine`, and an empty log that begins with it, into the subfolder [`STAGE`]. `last_entry` is the
+/// end of the survivor's old log.
+fn stage_snapshot_and_log(
+    data_dir: &Path,
+    machine: &mut Machine,
+    conf_state: ConfState,
+    last_entry: LogPosition,
+) -> Result<(), RecoverError> {
+    let unusable = |why: String| RecoverError::Unusable { path: data_dir.into(), why };
+    let stage = data_dir.join(STAGE);
+    if stage.exists() {
+        // An interrupted attempt has left this folder behind.
+        std::fs::remove_dir_all(&stage).map_err(|e| unusable(e.to_string()))?;
+    }
+
+    let name = Snapshots::new(&stage).write_machine(machine).map_err(|e| unusable(e.to_string()))?;
+    let snapshot = snapshot_message(&name, conf_state);
+
+    let hard_state = HardState {
+        // The new cluster begins in the term after that of the survivor's last entry.
+        term: last_entry.term + 1,
+        commit: last_entry.index,
+        ..HardState::default()
+    };
+    coordinator_store::failpoint!("recover_before_log");
+    let log = RaftLog::open(&stage.join("raft"))?;
+    log.begin_at(&snapshot, last_entry, &hard_state).map_err(unusable)?;
+    Ok(())
 }
 
 fn snapshot_message(name: &SnapshotName, conf_state: ConfState) -> Snapshot {

@@ -1,4 +1,7 @@
 //! The second step of a forced synchronisation: at the next start, the fetched state replaces the old state.
+//!
+//! If the node can keep its log, the fetched snapshot is *swapped* in: it becomes the snapshot that the log begins with.
+//! Otherwise the node gives up its log, and joins again as a new incarnation, without the fetched snapshot.
 
 use super::{PLAN_VERSION, Plan, SyncSummary, discard_fetched, folder, read, remove, write};
 use crate::node::ForkMark;
@@ -34,9 +37,18 @@ pub fn give_up(data_dir: &Path, why: &str) {
     discard_fetched(data_dir);
 }
 
-/// Carries out the stored plan, if any. The log and the database must not be open. `flag` says whether
+/// Whether the log's files allow the node to keep its log.
+enum LogState {
+    Intact,
+    /// The log's last record was cut short, so the node must catch up before it can synchronise.
+    Torn,
+    /// The node must become a new incarnation.
+    Unusable,
+}
+
+/// Carries out the stored plan, if any. The log and the database must not be open. `is_flag_set` says whether
 /// `--force-sync` is on the command line.
-pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<SyncOutcome, String> {
+pub fn finish(config: &Config, identity: &mut Identity, is_flag_set: bool) -> Result<SyncOutcome, String> {
     let data_dir = &config.data_dir;
     let Some(mut plan) = read::<Plan>(data_dir, "plan.json")? else {
         discard_fetched(data_dir);
@@ -49,72 +61,52 @@ pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<Sy
         ));
     }
 
-    let own_snapshots = Snapshots::new(data_dir);
     let fetched = Snapshots::new(&folder(data_dir));
-    let name = plan.snapshot.clone();
-    let Some(fetched_file) = fetched.path(&name.file) else {
-        return Err(format!("the plan names `{}`, which is not a snapshot", name.file));
+    let Some(fetched_file) = fetched.path(&plan.snapshot.file) else {
+        return Err(format!("the plan names `{}`, which is not a snapshot", plan.snapshot.file));
     };
 
-    // The log stays only if it is intact and agrees with the majority's. It may have changed since the plan was saved.
-    let outcome = match &plan.new_incarnation {
-        Some(_) => SyncOutcome::NewIncarnation,
-        // The node's vote was lost with its log, so it must not vote under its old name.
-        None if lost_log(data_dir, identity.has_participated()).is_some() => SyncOutcome::NewIncarnation,
-        None => match log_end::check_read_only(&data_dir.join("raft")).map_err(|e| e.to_string())? {
-            LogEnd::Whole => swap(data_dir, &plan, &fetched_file, identity)?,
-            LogEnd::Damaged { .. } => SyncOutcome::NewIncarnation,
-            LogEnd::Torn { .. } => {
-                program::passing!(
-                    warn,
-                    "the end of the log was torn in the meantime; the node catches up first, then request the synchronisation again"
-                );
-                remove(data_dir, "plan.json")?;
-                discard_fetched(data_dir);
-                return Ok(SyncOutcome::Nothing);
-            }
-        },
+    // Swap the fetched snapshot in, if the log can stay.
+    let log_state = examine_log(data_dir, &plan, identity)?;
+    let outcome = match log_state {
+        LogState::Intact => swap_unless_forked(data_dir, &plan, &fetched_file, identity)?,
+        LogState::Unusable => SyncOutcome::NewIncarnation,
+        LogState::Torn => {
+            program::passing!(
+                warn,
+                "the end of the log was torn in the meantime; the node catches up first, then request the synchronisation again"
+            );
+            remove_plan(data_dir)?;
+            return Ok(SyncOutcome::Nothing);
+        }
     };
 
+    // Move what is replaced into quarantine.
     let needs_new_incarnation = outcome == SyncOutcome::NewIncarnation;
-    if needs_new_incarnation && plan.new_incarnation.is_none() {
-        // Save the decision first. After a crash, the next start must not put the fetched state under the new
-        // incarnation's empty log.
-        plan.new_incarnation = Some("its log differs from the majority's".into());
-        write(data_dir, "plan.json", &plan)?;
+    if needs_new_incarnation {
+        save_need_for_new_incarnation(data_dir, &mut plan)?;
     }
-
-    // Choose the files for quarantine. A new incarnation gives up the database even if the plan says to keep it,
-    // because the database was written from the discarded log. The node fetches the history from its peers again.
-    let mut to_quarantine = if plan.keep_database && !needs_new_incarnation {
-        Vec::new()
-    } else {
-        coordinator_store::files_of(&config.db_path())
-    };
-    if !needs_new_incarnation {
-        to_quarantine.extend(own_snapshots.files_where(|file| file != name.file));
-    }
-    let root = data_dir.join("quarantine");
-    let why = format!("replaced by the state from {} at index {}: {}", plan.source, name.index, plan.why);
-    let moved =
-        quarantine(&to_quarantine, &root, "force-sync", &why).map_err(|e| format!("quarantine: {e}"))?;
-    let quarantined = moved.map(|path| path.display().to_string());
+    let quarantined = quarantine_old_state(config, &plan, outcome)?;
     if needs_new_incarnation {
         // Renewing the identity also moves the log and the snapshots into quarantine.
         identity.renew(&plan.why).map_err(|e| e.to_string())?;
     }
 
     // The plan is removed last, so that the next start resumes it after a crash.
-    let source = plan.source.clone();
-    let at = jiff::Timestamp::now();
+    let summary = SyncSummary {
+        flag: is_flag_set,
+        snapshot_index: plan.snapshot.index,
+        source: plan.source.clone(),
+        quarantined,
+        at: jiff::Timestamp::now(),
+    };
     coordinator_store::failpoint!("sync_before_done");
-    write(data_dir, "done.json", &SyncSummary { flag, snapshot_index: name.index, source, quarantined, at })?;
+    write(data_dir, "done.json", &summary)?;
     coordinator_store::failpoint!("sync_after_done");
-    remove(data_dir, "plan.json")?;
-    discard_fetched(data_dir);
+    remove_plan(data_dir)?;
     tracing::info!(
         source = %plan.source,
-        index = name.index,
+        index = plan.snapshot.index,
         agreed = ?plan.majority.nodes,
         new_incarnation = needs_new_incarnation,
         "replaced the state with the majority's; the old state is in quarantine"
@@ -122,11 +114,72 @@ pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<Sy
     Ok(outcome)
 }
 
+/// Checks the log's files again, because they may have changed since the plan was saved. Changes nothing.
+fn examine_log(data_dir: &Path, plan: &Plan, identity: &Identity) -> Result<LogState, String> {
+    if plan.new_incarnation_reason.is_some() {
+        return Ok(LogState::Unusable);
+    }
+    if lost_log(data_dir, identity.has_participated()).is_some() {
+        // The node's vote was lost with its log, so it must not vote under its old Raft id.
+        return Ok(LogState::Unusable);
+    }
+
+    Ok(match log_end::check_read_only(&data_dir.join("raft")).map_err(|e| e.to_string())? {
+        LogEnd::Whole => LogState::Intact,
+        LogEnd::Torn { .. } => LogState::Torn,
+        LogEnd::Damaged { .. } => LogState::Unusable,
+    })
+}
+
+/// Records in the plan that the node must become a new incarnation, unless the plan says so already.
+///
+/// This must precede the renewal of the identity. If the node crashed between the renewal and the removal of the plan,
+/// the next start would otherwise find nothing wrong with the new, empty log, and would swap the fetched snapshot in.
+fn save_need_for_new_incarnation(data_dir: &Path, plan: &mut Plan) -> Result<(), String> {
+    if plan.new_incarnation_reason.is_some() {
+        return Ok(());
+    }
+    // The next start checks only that there is a reason, so this text also serves for a lost or damaged log.
+    plan.new_incarnation_reason = Some("its log differs from the majority's".into());
+    write(data_dir, "plan.json", &*plan)
+}
+
+/// Moves the database into quarantine, unless it can stay. After a swap, the old snapshots go with it. Returns the folder
+/// in quarantine, if anything was moved.
+fn quarantine_old_state(
+    config: &Config,
+    plan: &Plan,
+    outcome: SyncOutcome,
+) -> Result<Option<String>, String> {
+    let was_swapped = outcome == SyncOutcome::Swapped;
+
+    // A new incarnation gives up the database even if the plan says to keep it, because the database was written from the
+    // discarded log. The node fetches the history from its peers again.
+    let keeps_database = plan.keep_database && was_swapped;
+    let mut files = if keeps_database { Vec::new() } else { coordinator_store::files_of(&config.db_path()) };
+    if was_swapped {
+        files.extend(Snapshots::new(&config.data_dir).files_where(|file| file != plan.snapshot.file));
+    }
+
+    let root = config.data_dir.join("quarantine");
+    let why =
+        format!("replaced by the state from {} at index {}: {}", plan.source, plan.snapshot.index, plan.why);
+    let moved = quarantine(&files, &root, "force-sync", &why).map_err(|e| format!("quarantine: {e}"))?;
+    Ok(moved.map(|path| path.display().to_string()))
+}
+
+/// Deletes the plan, and the snapshots that were fetched for it.
+fn remove_plan(data_dir: &Path) -> Result<(), String> {
+    remove(data_dir, "plan.json")?;
+    discard_fetched(data_dir);
+    Ok(())
+}
+
 /// Moves the fetched snapshot into the data directory, and records it in the log.
 ///
 /// If the log differs from the majority's, nothing is replaced. For an operator's request, the result is then
 /// [`SyncOutcome::NewIncarnation`]. For an automatic request, the node is marked as forked and the call fails.
-fn swap(
+fn swap_unless_forked(
     data_dir: &Path,
     plan: &Plan,
     fetched_file: &Path,
@@ -197,7 +250,7 @@ mod tests {
             snapshot: serde_json::from_value(name).unwrap(),
             source: "n2".into(),
             majority: MajorityState { nodes: vec![], index: 7, checksum: "0".into(), log_chain: "0".into() },
-            new_incarnation: new_incarnation.map(str::to_owned),
+            new_incarnation_reason: new_incarnation.map(str::to_owned),
             keep_database,
             automatic: false,
             why: "a test".into(),
@@ -269,7 +322,7 @@ mod tests {
         assert!(why.contains("quarantine"), "{why}");
         assert_eq!(identity.incarnation(), old);
         let plan: Plan = read(data_dir, "plan.json").unwrap().unwrap();
-        assert!(plan.new_incarnation.is_some(), "{plan:?}");
+        assert!(plan.new_incarnation_reason.is_some(), "{plan:?}");
         std::fs::remove_file(data_dir.join("quarantine")).unwrap();
         assert_eq!(finish(&config, &mut identity, false), Ok(SyncOutcome::NewIncarnation));
         assert_eq!(databases_in_quarantine(data_dir), 1);
