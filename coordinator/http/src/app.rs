@@ -88,7 +88,7 @@ pub struct Parts {
     pub drill: AnnouncedDrill,
     /// This node's own crashes.
     pub crash_log: Arc<CrashLog>,
-    /// Refuses a late repair call from a sender that has lost the right to repair.
+    /// Refuses a repair request that arrives after its sender has lost the right to repair.
     pub(crate) fence: Fence,
     pub health: Arc<NodeHealth>,
     /// Answers the peers' requests for this node's history.
@@ -124,7 +124,7 @@ pub struct Parts {
     pub(crate) own_names: Arc<Names>,
     /// Why `/metrics` is not served, though it should be.
     pub metrics_warning: OnceLock<String>,
-    /// Where the requests that move pieces are served.
+    /// The runtime that serves uploads and downloads of pieces.
     pub(crate) piece_threads: tokio::runtime::Handle,
     /// A permit for each database query that may wait or run.
     pub(crate) store_queries: Arc<Semaphore>,
@@ -202,7 +202,8 @@ impl App {
         );
 
         let piece_threads = coordinator_node::threads::pieces()?;
-        // Connections of its own, so that no other call to a peer depends on the threads that move pieces.
+        // The piece cache gets its own client, so that no other call to a peer shares a connection that the piece threads
+        // drive.
         let outbound = access.outbound().map_err(|e| format!("can't create the client for pieces: {e}"))?;
         let piece_cache = Arc::new(PieceCache::new(
             node.clone(),
@@ -351,6 +352,7 @@ impl App {
         task_log::proposed(request_id::current().as_deref(), &ids, applied.index);
         match applied.reply {
             Reply::Refused { code, detail, .. } => {
+                // Only a leader's proposal gets this far, so the leader's address is this node's own.
                 let names_leader = matches!(code, ErrorCode::Overloaded | ErrorCode::Maintenance);
                 Err(ApiError::new(code, detail).with_leader(names_leader.then(|| self.config.address())))
             }

@@ -59,8 +59,8 @@ pub struct Entrance {
 }
 
 impl Entrance {
-    /// Reads the keys, and which tokens and logins have ended. It changes no file, because the data directory is not
-    /// locked yet.
+    /// Reads the keys, the revoked tokens and the saved changes to logins. It changes no file, because the data directory
+    /// is not locked yet.
     pub fn new(live: Live, boot_nonce: u64) -> Result<Arc<Entrance>, String> {
         let config = live.config();
         let access = Access::from_config(&config).map_err(|e| e.to_string())?;

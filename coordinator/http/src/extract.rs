@@ -6,7 +6,7 @@
 //! - [`Params`]: the query; an unknown or ill-typed parameter is 422.
 //! - [`Id`]: the one parameter of a path, which must be a [`api::name`].
 //!
-//! The content type is checked before, by [`crate::layers::guard`], also for requests that are forwarded.
+//! These extractors don't check the content type. [`crate::layers::guard`] has done that, also for forwarded requests.
 
 use super::problem::ApiError;
 use api::ErrorCode;

@@ -1,5 +1,5 @@
-//! What a node says about itself before it has opened its data. It answers as a node does whose Raft is not
-//! running yet.
+//! What a node says about itself before it has opened its data. The answers look like those of a running node that has
+//! not started Raft yet.
 
 use super::Entrance;
 use crate::routes::health::health_response;

@@ -5,6 +5,15 @@
 //!
 //! A client identifies itself with a token. A peer sends a *proof* that it knows the cluster secret, and gets such a
 //! proof back with the response.
+//!
+//! The check also helps to warn operators before a token expires. The node *publishes* a token's expiry as one of its
+//! checks, in one of two ways:
+//!
+//! - A program that calls regularly, such as a worker, has its token published under the program's name.
+//! - Any other token is noted among the *tokens in use* ([`Access::note_use`]). The node publishes those of them that
+//!   expire first, as "a client's" tokens.
+//!
+//! A token of the first kind is excluded from the tokens in use, so that operators are not warned twice.
 
 use crate::extract::wrong_worker_error;
 use crate::problem::ApiError;
@@ -26,11 +35,11 @@ use program::condition::Reason;
 use std::future::Future;
 use std::time::Duration;
 
-/// How long a token counts as in use after a worker's heartbeat.
+/// How long the expiry of a worker's token stays published after a heartbeat.
 const WORKER_TOKEN_KEPT: Duration = Duration::from_secs(30);
-/// How long a token counts as in use after a scrape.
+/// How long the expiry of Prometheus's token stays published after a scrape.
 const SCRAPE_TOKEN_KEPT: Duration = Duration::from_secs(75);
-/// How the `User-Agent` of an observer begins. The monitor and the daemons announce their own tokens' expiry.
+/// How the `User-Agent` of an observer begins. The monitor and the daemons publish their own tokens' expiry.
 const OBSERVER_USER_AGENT: &str = "holdfast-monitor/";
 
 /// [`check_then_serve`] as a middleware.
@@ -64,7 +73,7 @@ pub async fn check_scrape(State(access): State<Access>, request: Request, next: 
     match caller_from_token(&access, request.headers()) {
         Ok(caller) if VIEW.allows(caller.role) => {
             if listener::scrapes::is_scrape(request.headers()) {
-                announce_expiry(&access, request.headers(), "Prometheus's", SCRAPE_TOKEN_KEPT);
+                publish_program_expiry(&access, request.headers(), "Prometheus's", SCRAPE_TOKEN_KEPT);
             }
             next.run(request).await
         }
@@ -96,15 +105,14 @@ async fn admit(access: &Access, request: &mut Request) -> Result<Option<String>,
     };
 
     let mut answer_proof = None;
-    let caller = match row.allowed {
-        RouteAccess::Anybody => Caller::anybody(),
+    let caller = if must_be_peer(access, row, request.headers()) {
         // The peer check is boxed, so that its large future does not enlarge the future of every request.
-        RouteAccess::Peers => Box::pin(verify_peer(access, request, &mut answer_proof)).await?,
-        RouteAccess::Roles(_) if request.headers().contains_key(PROOF) && !access.peers_are_open() => {
-            Box::pin(verify_peer(access, request, &mut answer_proof)).await?
-        }
-        RouteAccess::Roles(_) => caller_from_token(access, request.headers())
-            .inspect_err(|_| report_refused_program(row, request))?,
+        answer_proof = Box::pin(verify_peer(access, request)).await?;
+        Caller::peer()
+    } else if matches!(row.allowed, RouteAccess::Anybody) {
+        Caller::anybody()
+    } else {
+        caller_from_token(access, request.headers()).inspect_err(|_| report_refused_program(row, request))?
     };
 
     check_role(row, &caller)?;
@@ -112,38 +120,58 @@ async fn admit(access: &Access, request: &mut Request) -> Result<Option<String>,
         Box::pin(check_worker_in_path(request, &caller)).await?;
     }
 
-    // Workers and daemons call these two routes regularly. A daemon announces its token's expiry itself, so its
-    // token only has to leave the list of clients' tokens.
-    match row.path {
-        "/api/workers/{id}/heartbeat" => {
-            announce_expiry(access, request.headers(), "a worker's", WORKER_TOKEN_KEPT)
-        }
-        "/api/admin/check_in" => drop(claim_program_token(access, request.headers())),
-        _ => {}
-    }
-
+    track_program_token(access, row, request.headers());
     request.extensions_mut().insert(caller);
     Ok(answer_proof)
 }
 
-/// Returns the token of a calling program, or `None` for a person's login. Also takes the token off the list of
-/// clients' tokens, because its expiry is announced under the program's name.
+/// Whether the caller must prove that it is a peer, instead of showing a token.
+fn must_be_peer(access: &Access, row: &Endpoint, headers: &HeaderMap) -> bool {
+    match row.allowed {
+        RouteAccess::Anybody => false,
+        RouteAccess::Peers => true,
+        // A peer may send its proof in place of a token. But if this node accepts anyone as a peer, the proof is ignored,
+        // or any client could avoid the token check by sending one.
+        RouteAccess::Roles(_) => headers.contains_key(PROOF) && !access.peers_are_open(),
+    }
+}
+
+/// Handles the token's expiry on the two routes that workers and daemons call regularly.
+fn track_program_token(access: &Access, row: &Endpoint, headers: &HeaderMap) {
+    if row.path == "/api/workers/{id}/heartbeat" {
+        publish_program_expiry(access, headers, "a worker's", WORKER_TOKEN_KEPT);
+    } else if row.path == "/api/admin/check_in"
+        && let Some(credential) = valid_credential(access, headers)
+    {
+        // A daemon publishes its token's expiry itself, so the token is only excluded from the tokens in use.
+        access.mark_checked_elsewhere(&credential);
+    }
+}
+
+/// Publishes the expiry of a calling program's token for the duration `kept`. `whose` names the program.
+fn publish_program_expiry(access: &Access, headers: &HeaderMap, whose: &str, kept: Duration) {
+    if let Some(credential) = claim_program_token(access, headers) {
+        publish_expiry(&credential, whose, "", kept);
+    }
+}
+
+/// Excludes the request's token from the tokens in use, and returns it so that its expiry can be published under a
+/// program's name. A person's login is excluded too, but is not returned, because it belongs to no program.
 pub(crate) fn claim_program_token(access: &Access, headers: &HeaderMap) -> Option<Credential> {
-    let credential = access.credential(bearer_token(headers.get(header::AUTHORIZATION)?)?).ok()??;
+    let credential = valid_credential(access, headers)?;
     access.mark_checked_elsewhere(&credential);
     (!credential.is_login()).then_some(credential)
+}
+
+/// The request's token, if it has a valid one.
+fn valid_credential(access: &Access, headers: &HeaderMap) -> Option<Credential> {
+    let token = bearer_token(headers.get(header::AUTHORIZATION)?)?;
+    access.credential(token).ok().flatten()
 }
 
 fn bearer_token(value: &HeaderValue) -> Option<&str> {
     let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
-}
-
-/// Announces when the token of a regular caller, such as a worker, expires. The announcement lasts for `kept`.
-fn announce_expiry(access: &Access, headers: &HeaderMap, whose: &str, kept: Duration) {
-    if let Some(credential) = claim_program_token(access, headers) {
-        publish_expiry(&credential, whose, "", kept);
-    }
 }
 
 /// Raises a condition if the refused caller is a worker or a daemon, which can't report anything without a token.
@@ -164,7 +192,8 @@ fn report_refused_program(row: &Endpoint, request: &Request) {
     );
 }
 
-/// Checks the token and its role. That is enough for a route that is open to roles, if the request has no peer's proof.
+/// Checks the token and its role. This can replace [`check`] only if the route is open to roles, and the request carries
+/// no peer's proof.
 pub(crate) fn check_token(access: &Access, row: &Endpoint, headers: &HeaderMap) -> Result<(), Box<Response>> {
     check_role(row, &caller_from_token(access, headers)?)
 }
@@ -185,7 +214,7 @@ fn check_role(row: &Endpoint, caller: &Caller) -> Result<(), Box<Response>> {
     Ok(())
 }
 
-/// The caller that the token names; anonymous if no token is required.
+/// The caller that the token names; anonymous if no token is required. Notes a client's token among the tokens in use.
 pub(crate) fn caller_from_token(access: &Access, headers: &HeaderMap) -> Result<Caller, Box<Response>> {
     if !access.requires_token() {
         return Ok(Caller::anybody());
@@ -208,8 +237,8 @@ pub(crate) fn caller_from_token(access: &Access, headers: &HeaderMap) -> Result<
     })?;
     let Some(credential) = credential else { return Ok(Caller::anybody()) };
 
-    // Note the use of a client's token, so that its expiry is announced. Two callers are left out: an observer
-    // announces its own token, and the leader announces a worker's token when it gets a heartbeat.
+    // The tokens of workers and observers are published elsewhere: a worker's by the leader when it gets a heartbeat, and
+    // an observer's by that observer.
     if credential.caller.role != api::access::Role::Worker
         && !listener::scrapes::is_from(OBSERVER_USER_AGENT, headers)
     {
@@ -223,19 +252,15 @@ pub(crate) fn current_token_error(access: &Access, headers: &HeaderMap) -> Optio
     access.credential(bearer_token(headers.get(header::AUTHORIZATION)?)?).err()
 }
 
-/// Verifies a peer's certificate and its proof of the cluster secret, as far as this node requires them. After a
-/// valid proof, sets `answer_proof` to the proof that the response must carry.
-async fn verify_peer(
-    access: &Access,
-    request: &mut Request,
-    answer_proof: &mut Option<String>,
-) -> Result<Caller, Box<Response>> {
+/// Verifies a peer's certificate and its proof of the cluster secret, as far as this node requires them. Returns the
+/// proof that the response must carry, or `None` if the cluster has no secret.
+async fn verify_peer(access: &Access, request: &mut Request) -> Result<Option<String>, Box<Response>> {
     if access.wants_certificates() && request.extensions().get::<CertifiedPeer>().is_none() {
         let why = "only nodes may call this: present a certificate that `ca_path` has signed";
         return Err(refuse(ErrorCode::Unauthorized, why.to_owned()));
     }
 
-    let Some(secret) = access.secret() else { return Ok(Caller::peer()) };
+    let Some(secret) = access.secret() else { return Ok(None) };
     let Some(header) = request.headers().get(PROOF).and_then(|v| v.to_str().ok()) else {
         return Err(challenge(
             access,
@@ -252,8 +277,7 @@ async fn verify_peer(
     match secret.verify(&header, request.method().as_str(), path, &[&bytes, handshake]) {
         Ok(proof) => {
             *request.body_mut() = Body::from(bytes);
-            *answer_proof = Some(proof);
-            Ok(Caller::peer())
+            Ok(Some(proof))
         }
         Err(why) => Err(challenge(access, why)),
     }

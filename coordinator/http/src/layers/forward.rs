@@ -31,7 +31,7 @@ use listener::connections::RemoteAddress;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// How long the leader may take, beyond what the longest lease call waits.
+/// How long the leader may take to answer. A worker's long poll for a lease waits on purpose, so the limit exceeds that.
 const ANSWER_LIMIT: Duration = Duration::from_millis(api::worker::MAX_LEASE_WAIT_MS + 15_000);
 
 /// How long a request waits for a leader while there is none, or while leadership is transferred.
@@ -81,7 +81,29 @@ pub enum ForwardDecision {
     Refuse(ApiError),
 }
 
-/// Decides who answers. `leader` is the leader's address if it is known.
+/// The kind of a [`ForwardDecision`], which says where an answer came from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Handling {
+    /// This node leads, as far as it knows.
+    ServedHere,
+    /// The answer is the leader's, or an error on the way to the leader.
+    Forwarded,
+    /// This node could neither serve the request nor forward it.
+    RefusedHere,
+}
+
+impl ForwardDecision {
+    fn handling(&self) -> Handling {
+        match self {
+            ForwardDecision::Serve => Handling::ServedHere,
+            ForwardDecision::Forward(_) => Handling::Forwarded,
+            ForwardDecision::Refuse(_) => Handling::RefusedHere,
+        }
+    }
+}
+
+/// Decides who answers. `leader` is the leader's address if it is known. `forwarded` says whether another node has
+/// forwarded the request to this one.
 pub fn decide(
     role: Role,
     role_detail: Option<&str>,
@@ -126,8 +148,8 @@ pub fn configure_client(builder: reqwest::ClientBuilder) -> reqwest::ClientBuild
 pub async fn to_leader(app: &App, mut request: Request, next: Next) -> ApiResult<Response> {
     let body = take_body(&mut request).await?;
 
-    // A stray whose writes are blocked refuses the request. Any other answer would be about the wrong cluster, and
-    // would keep the client from trying another node.
+    // A node is fenced if it has created a second cluster by mistake. It refuses the request, because any other answer
+    // would be about the wrong cluster, and would keep the client from trying another node.
     if let Some(fence) = app.node.fenced() {
         if is_submission(request.method(), request.uri()) {
             app.submissions.failed(fence.reason, &fence.detail);
@@ -146,6 +168,7 @@ pub async fn to_leader(app: &App, mut request: Request, next: Next) -> ApiResult
     if answer.status() == StatusCode::SERVICE_UNAVAILABLE {
         note_refused_submission(app, &buffered);
     }
+    // This node may have lost leadership meanwhile. The request then goes to the next leader, unless it has made its hop.
     if buffered.was_forwarded || !says_no_leader(&answer) {
         return Ok(answer);
     }
@@ -173,21 +196,30 @@ pub(crate) async fn after_answer(
 
 /// Records who sent a submission that the leader refused, so that a flood can be traced to its source.
 fn note_refused_submission(app: &App, request: &BufferedRequest) {
-    let submitter = || {
-        let named = REQUEST_HEADERS.iter().zip(&request.headers);
-        let headers: HeaderMap =
-            named.filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect();
-        let caller =
-            app.access.tokens().and_then(|_| super::access::caller_from_token(&app.access, &headers).ok());
-        let mut name = caller.map_or("a client".into(), |caller| caller.subject);
-        name.extend(request.client.map(|address| format!(" on {address}")));
-        let program = headers.get(header::USER_AGENT).and_then(|value| value.to_str().ok());
-        name.extend(program.map(|program| format!(", using {program}")));
-        api::name::one_line(&name, 200)
-    };
     if is_submission(&request.method, &request.uri) {
-        app.admission.note_refusal(submitter, request.body.len());
+        app.admission.note_refusal(|| describe_submitter(app, request), request.body.len());
     }
+}
+
+/// Names the sender of a request, as in "alice on 10.0.0.7, using curl/8.5". Unknown parts are left out.
+fn describe_submitter(app: &App, request: &BufferedRequest) -> String {
+    let mut headers = HeaderMap::new();
+    for (name, value) in REQUEST_HEADERS.iter().zip(&request.headers) {
+        if let Some(value) = value {
+            headers.insert(name.clone(), value.clone());
+        }
+    }
+
+    let caller = if app.access.tokens().is_some() {
+        super::access::caller_from_token(&app.access, &headers).ok()
+    } else {
+        None
+    };
+    let mut name = caller.map_or("a client".into(), |caller| caller.subject);
+    name.extend(request.client.map(|address| format!(" on {address}")));
+    let program = headers.get(header::USER_AGENT).and_then(|value| value.to_str().ok());
+    name.extend(program.map(|program| format!(", using {program}")));
+    api::name::one_line(&name, 200)
 }
 
 async fn serve_here(app: &App, request: Request, next: Next) -> Response {
@@ -205,8 +237,10 @@ fn with_served_by(app: &App, mut response: Response) -> Response {
 
 /// Offers the request to the leader until a leader answers or [`LEADER_WAIT`] has passed.
 ///
-/// `unserved` lets this node serve the request itself if it becomes the leader. If this node has already tried that,
-/// `unserved` is `None` and `last_refusal` is the refusal that resulted.
+/// This node may itself be the leader, but it can run the request's handler only once. So the caller passes one of two:
+///
+/// - `unserved`, the request with its handler, if this node has not served the request yet.
+/// - `last_refusal`, if this node has served the request, and answered that it had lost leadership.
 async fn offer_to_leader(
     app: &App,
     buffered: BufferedRequest,
@@ -220,10 +254,9 @@ async fn offer_to_leader(
         let view = app.node.view();
         let leader = app.leader_address_of(&view);
         let decision = decide(view.role, view.role_detail.as_deref(), leader, buffered.was_forwarded);
-        let refused_here = matches!(decision, ForwardDecision::Refuse(_));
-        let sent_to_leader = matches!(decision, ForwardDecision::Forward(_));
+        let handling = decision.handling();
 
-        let mut answer = match (decision, last_refusal.take()) {
+        let answer = match (decision, last_refusal.take()) {
             (ForwardDecision::Serve, earlier_refusal) => match unserved.take() {
                 Some((request, next)) => serve_here(app, request, next).await,
                 // This node has refused the request because it does not lead, but its view does not show that yet.
@@ -233,23 +266,21 @@ async fn offer_to_leader(
             (ForwardDecision::Refuse(problem), _) => problem.into_response(),
         };
 
-        // If this node knows no leader and has lost its quorum, say so when the wait is over. A client that asks for a
-        // ticket has other nodes to try, so that client is told at once.
-        let mut is_wait_over = Instant::now() >= deadline;
-        let should_check_quorum = is_wait_over || buffered.uri.path() == api::order::LEADER_TICKET_PATH;
-        if should_check_quorum
-            && refused_here
-            && says_no_leader(&answer)
-            && let Some(refusal) = directions::refusal_without_quorum(app)
-        {
-            answer = refusal;
-            is_wait_over = true;
-        }
+        let is_wait_over = Instant::now() >= deadline;
+        let quorum_refusal = if handling == Handling::RefusedHere && says_no_leader(&answer) {
+            refusal_for_lost_quorum(app, &buffered, is_wait_over)
+        } else {
+            None
+        };
 
-        // If no leader took the request, nothing was done, so it can wait for one. Any other answer is final.
-        if buffered.was_forwarded || !says_no_leader(&answer) || is_wait_over {
+        // If no leader took the request, nothing was done, so it can wait for one. Any other answer is final. A forwarded
+        // request never waits here, because the node that forwarded it does the waiting.
+        let may_wait = !buffered.was_forwarded && !is_wait_over && quorum_refusal.is_none();
+        let tries_again = may_wait && says_no_leader(&answer);
+        if !tries_again {
+            let answer = quorum_refusal.unwrap_or(answer);
             if !buffered.was_forwarded && is_submission(&buffered.method, &buffered.uri) {
-                count_submission(app, &answer, sent_to_leader, refused_here);
+                count_submission(app, &answer, handling);
             }
             return Ok(answer);
         }
@@ -260,17 +291,34 @@ async fn offer_to_leader(
     }
 }
 
-/// Counts a submission that succeeded, or that failed without an answer from a leader. A leader counts its own refusals.
-fn count_submission(app: &App, answer: &Response, sent_to_leader: bool, refused_here: bool) {
-    match answer.extensions().get::<ApiError>().map(|ApiError(problem)| (problem.code, &problem.detail)) {
-        Some((ErrorCode::NoLeader, why)) => app.submissions.failed(Reason::NoLeader, why),
-        Some((ErrorCode::UnknownOutcome, why)) if sent_to_leader => {
-            app.submissions.failed(Reason::Other, why)
+/// The refusal that replaces "no leader" if this node has lost its quorum.
+///
+/// Most clients get it only when their wait for a leader is over. A client that asks for a ticket has other nodes to try,
+/// so that client is told at once.
+fn refusal_for_lost_quorum(app: &App, buffered: &BufferedRequest, is_wait_over: bool) -> Option<Response> {
+    let asks_for_ticket = buffered.uri.path() == api::order::LEADER_TICKET_PATH;
+    if is_wait_over || asks_for_ticket { directions::refusal_without_quorum(app) } else { None }
+}
+
+/// Counts a submission that succeeded, or that failed without an answer from a leader.
+fn count_submission(app: &App, answer: &Response, handling: Handling) {
+    let Some(ApiError(problem)) = answer.extensions().get::<ApiError>() else {
+        if answer.status().is_success() {
+            app.submissions.succeeded();
         }
-        Some((_, why)) if refused_here => app.submissions.failed(Reason::NotMember, why),
-        None if answer.status().is_success() => app.submissions.succeeded(),
-        _ => {}
-    }
+        return;
+    };
+
+    let reason = match (problem.code, handling) {
+        (ErrorCode::NoLeader, _) => Reason::NoLeader,
+        // The request was sent to the leader, but no answer came back.
+        (ErrorCode::UnknownOutcome, Handling::Forwarded) => Reason::Other,
+        // This node knows no leader because it takes no part in the cluster (see `decide`).
+        (_, Handling::RefusedHere) => Reason::NotMember,
+        // A leader has refused the submission, and counts that itself.
+        _ => return,
+    };
+    app.submissions.failed(reason, &problem.detail);
 }
 
 fn no_leader() -> ApiError {
@@ -335,7 +383,7 @@ impl BufferedRequest {
 async fn forward(app: &App, buffered: &BufferedRequest, leader: &str) -> Response {
     tokio::select! {
         answer = send(app, buffered, leader) => answer.unwrap_or_else(IntoResponse::into_response),
-        next = until_superseded(app, leader) => silent_leader_error(leader, &next).into_response(),
+        new_leader = until_superseded(app, leader) => silent_leader_error(leader, &new_leader).into_response(),
         () = watch_for_slow_answer(app, buffered) => {
             let why = format!("the leader at {leader} did not answer in time");
             ApiError::new(ErrorCode::UnknownOutcome, why).into_response()
@@ -343,8 +391,10 @@ async fn forward(app: &App, buffered: &BufferedRequest, leader: &str) -> Respons
     }
 }
 
-/// Notes trouble if the leader is slow to answer a probe or a submission. For a probe, it then returns, which ends the
-/// wait. For any other request, it never returns.
+/// Tells this node's probe service if the leader is slow to answer a probe or a submission.
+///
+/// Returning makes `forward` give up the request. That is right only for a probe, which has failed if it is slow. Any
+/// other request may still succeed, so for those this function never returns.
 async fn watch_for_slow_answer(app: &App, buffered: &BufferedRequest) {
     let is_probe = buffered.uri.path() == api::probe::PATH;
     if is_probe || is_submission(&buffered.method, &buffered.uri) {
@@ -364,13 +414,14 @@ async fn until_superseded(app: &App, leader: &str) -> String {
     let mut new_leader_seen_at = None;
     loop {
         let view = views.borrow_and_update().clone();
-        if let Some(next) = app.leader_address_of(&view).filter(|current| current != leader) {
+        if let Some(new_leader) = app.leader_address_of(&view).filter(|current| current != leader) {
             let seen_at: &Instant = new_leader_seen_at.get_or_insert_with(Instant::now);
             if is_silent(leader, &app.node.peers(), seen_at.elapsed(), limit) {
-                return next;
+                return new_leader;
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         } else if views.changed().await.is_err() {
+            // The view will never change again, so no other leader can appear.
             return std::future::pending().await;
         }
     }
@@ -401,11 +452,11 @@ async fn send(app: &App, buffered: &BufferedRequest, leader: &str) -> ApiResult<
 
     // If this node traces the request, its span is the parent of the leader's. Otherwise the client's span is.
     let span = otlp::context::child("forward", otlp::SpanKind::Client);
-    let mut trace = buffered.trace.clone();
+    let [mut traceparent, tracestate] = buffered.trace.clone();
     if let Some(span) = &span {
-        trace[0] = HeaderValue::from_str(&span.context().traceparent()).ok();
+        traceparent = HeaderValue::from_str(&span.context().traceparent()).ok();
     }
-    for (name, value) in TRACE_HEADERS.into_iter().zip(trace) {
+    for (name, value) in TRACE_HEADERS.into_iter().zip([traceparent, tracestate]) {
         if let Some(value) = value {
             outgoing = outgoing.header(name, value);
         }
@@ -474,13 +525,13 @@ fn send_error(error: &reqwest::Error, leader: &str) -> ApiError {
     problem.with_leader(Some(leader.to_owned()))
 }
 
-/// The error for a request that `leader` has not answered, while the node at `next` has taken over.
-fn silent_leader_error(leader: &str, next: &str) -> ApiError {
+/// The error for a request that `leader` has not answered, while the node at `new_leader` has taken over.
+fn silent_leader_error(leader: &str, new_leader: &str) -> ApiError {
     ApiError::new(
         ErrorCode::UnknownOutcome,
-        format!("the leader at {leader} has not responded since the request was sent, and the node at {next} leads now: it may have happened or not"),
+        format!("the leader at {leader} has not responded since the request was sent, and the node at {new_leader} leads now: it may have happened or not"),
     )
-    .with_leader(Some(next.to_owned()))
+    .with_leader(Some(new_leader.to_owned()))
 }
 
 #[cfg(test)]
@@ -491,7 +542,8 @@ mod tests {
     use tokio::net::TcpListener;
 
     fn client() -> reqwest::Result<reqwest::Client> {
-        coordinator_config::access::outbound::NodeClient::new(None, tune).map(|client| client.get())
+        coordinator_config::access::outbound::NodeClient::new(None, configure_client)
+            .map(|client| client.get())
     }
 
     fn code(verdict: ForwardDecision) -> ErrorCode {

@@ -61,7 +61,7 @@ pub async fn around_leader_route(State(app): State<App>, request: Request, next:
             refuse_as_overloaded(&app, &request)
         }
     });
-    // Abort the work if the connection closes, as happens to a request that is not spawned.
+    // If the connection closes, this future is dropped. The spawned work must then end too, as any other request's does.
     AbortOnDropHandle::new(work).await.unwrap_or_else(|error| {
         ApiError::new(ErrorCode::UnknownOutcome, format!("the request was aborted: {error}")).into_response()
     })
