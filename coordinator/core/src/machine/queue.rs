@@ -7,8 +7,12 @@
 //!   such task.
 //! - A [`Lane`] has the tasks of one run within a class, ordered by priority and then by submission. Each run has its
 //!   own lane, because runs take turns. It is unrelated to a project's lanes of serial tests.
-//! - A *delayed* task waits for its retry time. It joins its class once the log time has reached that time.
-//! - A task is *ready*, or *due*, if it waits only for a worker.
+//! - A *delayed* task waits for its retry time. It is *promoted*, which moves it into its class, once the machine's log
+//!   time has reached that time.
+//! - The machine's log time advances only when an entry is applied, so a query can be made at a later time. A delayed
+//!   task whose retry time has come by then is *unpromoted*.
+//! - A task is *ready*, or *due*, if it waits only for a worker. So the ready tasks are those in the classes, and the
+//!   unpromoted ones.
 //!
 //! Invariant: a pending task is either in its class or among the delayed tasks, never in both. Tasks in other states
 //! are in neither.
@@ -62,7 +66,8 @@ impl Demand {
     }
 }
 
-/// A group of ready tasks with the same demand and terms, which at least one of the workers in `tried` could not start.
+/// A group of ready tasks with the same demand and terms, which at least one of the workers in `tried` could not run
+/// at all ([`Terms::not_run`]).
 pub(crate) struct NotStarted {
     pub(crate) demand: Arc<Demand>,
     pub(crate) tried: Vec<Arc<str>>,
@@ -77,26 +82,30 @@ pub(crate) type Place = (Reverse<u8>, u64);
 struct Class {
     /// Tasks in memory with this demand, in whatever state.
     tasks: u64,
-    /// The ready tasks, by terms and then by run number. No inner map or set is empty.
-    ready: BTreeMap<Terms, BTreeMap<u64, BTreeSet<Place>>>,
+    /// The tasks that are in this class, by terms and then by run number. No inner map or set is empty.
+    by_terms: BTreeMap<Terms, BTreeMap<u64, BTreeSet<Place>>>,
 }
 
 impl Class {
     fn insert(&mut self, terms: Terms, run: u64, place: Place) {
-        self.ready.entry(terms).or_default().entry(run).or_default().insert(place);
+        self.by_terms.entry(terms).or_default().entry(run).or_default().insert(place);
     }
 
     fn remove(&mut self, terms: &Terms, run: u64, place: Place) {
-        let Some(runs) = self.ready.get_mut(terms) else { return };
-        if let Some(ready) = runs.get_mut(&run) {
-            ready.remove(&place);
-            if ready.is_empty() {
+        let Some(runs) = self.by_terms.get_mut(terms) else { return };
+        if let Some(places) = runs.get_mut(&run) {
+            places.remove(&place);
+            if places.is_empty() {
                 runs.remove(&run);
             }
         }
         if runs.is_empty() {
-            self.ready.remove(terms);
+            self.by_terms.remove(terms);
         }
+    }
+
+    fn count_ready(&self) -> u64 {
+        self.by_terms.values().flat_map(BTreeMap::values).map(|places| places.len() as u64).sum()
     }
 }
 
@@ -116,7 +125,7 @@ pub(crate) struct Queue {
     delayed: BTreeMap<(u64, u64), DelayedTask>,
     /// An index of the tasks that are in their classes, by the log time at which each became ready and its sequence
     /// number.
-    waiting: BTreeSet<(u64, u64)>,
+    in_classes: BTreeSet<(u64, u64)>,
 }
 
 impl Queue {
@@ -158,18 +167,17 @@ impl Queue {
             self.delayed.insert((task.ready_at_ms, spec.seq), delayed_task);
         } else if let Some(class) = self.classes.get_mut(&*spec.demand) {
             class.insert(terms, spec.run, (Reverse(spec.priority), spec.seq));
-            self.waiting.insert((task.ready_at_ms, spec.seq));
+            self.in_classes.insert((task.ready_at_ms, spec.seq));
         }
     }
 
     /// Takes a pending task out, wherever it waits.
     pub(crate) fn remove(&mut self, task: &Task) {
         let spec = &task.spec;
-        if self.delayed.remove(&(task.ready_at_ms, spec.seq)).is_none()
-            && let Some(class) = self.classes.get_mut(&*spec.demand)
-        {
+        let was_delayed = self.delayed.remove(&(task.ready_at_ms, spec.seq)).is_some();
+        if !was_delayed && let Some(class) = self.classes.get_mut(&*spec.demand) {
             class.remove(&task.terms(), spec.run, (Reverse(spec.priority), spec.seq));
-            self.waiting.remove(&(task.ready_at_ms, spec.seq));
+            self.in_classes.remove(&(task.ready_at_ms, spec.seq));
         }
     }
 
@@ -183,25 +191,31 @@ impl Queue {
             let DelayedTask { demand, priority, run, terms } = entry.remove();
             if let Some(class) = self.classes.get_mut(&*demand) {
                 class.insert(terms, run, (Reverse(priority), seq));
-                self.waiting.insert((ready_at_ms, seq));
+                self.in_classes.insert((ready_at_ms, seq));
             }
         }
     }
 
-    /// The log time at which the longest current wait began; none if no task is due.
+    /// The delayed tasks whose retry time has come at `now_log_ms`, each with its key in `delayed`.
+    fn unpromoted(&self, now_log_ms: u64) -> impl Iterator<Item = (&(u64, u64), &DelayedTask)> {
+        self.delayed.range(..=(now_log_ms, u64::MAX))
+    }
+
+    /// The earliest log time at which one of the ready tasks became ready. `None` if no task is ready.
     pub(crate) fn waits_since_ms(&self, now_log_ms: u64) -> Option<u64> {
-        let since = self.waiting.first().map(|(since, _)| *since);
-        since.into_iter().chain(self.next_ready_at_ms().filter(|at| *at <= now_log_ms)).min()
+        let first_in_class_ms = self.in_classes.first().map(|(ready_at_ms, _)| *ready_at_ms);
+        let first_unpromoted_ms = self.next_ready_at_ms().filter(|ready_at_ms| *ready_at_ms <= now_log_ms);
+        [first_in_class_ms, first_unpromoted_ms].into_iter().flatten().min()
     }
 
-    /// How many tasks wait for a worker.
+    /// How many tasks wait for a worker, not counting the unpromoted ones.
     pub(crate) fn waiting_len(&self) -> u64 {
-        self.waiting.len() as u64
+        self.in_classes.len() as u64
     }
 
-    /// How many tasks wait for their retry time.
+    /// How many tasks still wait for their retry time.
     pub(crate) fn not_due(&self, now_log_ms: u64) -> u64 {
-        (self.delayed.len() - self.delayed.range(..=(now_log_ms, u64::MAX)).count()) as u64
+        (self.delayed.len() - self.unpromoted(now_log_ms).count()) as u64
     }
 
     /// The earliest retry time among the delayed tasks.
@@ -209,63 +223,66 @@ impl Queue {
         self.delayed.first_key_value().map(|((at, _), _)| *at)
     }
 
-    /// Counts the due tasks per demand. Examines at most `limit` classes, and at most `limit` delayed tasks.
+    /// Counts the ready tasks per demand. Examines at most `limit` classes, and at most `limit` unpromoted tasks.
     pub(crate) fn due_by_demand(&self, now_log_ms: u64, limit: usize) -> BTreeMap<Arc<Demand>, u64> {
-        let count = |class: &Class| {
-            class.ready.values().flat_map(BTreeMap::values).map(|lane| lane.len() as u64).sum()
-        };
-        let ready = self.classes.iter().filter(|(_, class)| !class.ready.is_empty()).take(limit);
-        let mut due: BTreeMap<_, u64> =
-            ready.map(|(demand, class)| (Arc::clone(demand), count(class))).collect();
-        for (_, task) in self.delayed.range(..=(now_log_ms, u64::MAX)).take(limit) {
-            *due.entry(Arc::clone(&task.demand)).or_default() += 1;
+        let mut counts: BTreeMap<Arc<Demand>, u64> = BTreeMap::new();
+        let non_empty_classes = self.classes.iter().filter(|(_, class)| !class.by_terms.is_empty());
+        for (demand, class) in non_empty_classes.take(limit) {
+            counts.insert(Arc::clone(demand), class.count_ready());
         }
-        due
+        for (_, task) in self.unpromoted(now_log_ms).take(limit) {
+            *counts.entry(Arc::clone(&task.demand)).or_default() += 1;
+        }
+        counts
     }
 
-    /// The ready tasks that a worker could not start.
+    /// The tasks in the classes that a worker could not run at all.
     pub(crate) fn not_started(&self) -> impl Iterator<Item = NotStarted> {
         self.classes.iter().flat_map(|(demand, class)| {
-            class.ready.iter().filter(|(terms, _)| terms.not_run).map(|(terms, runs)| NotStarted {
+            class.by_terms.iter().filter(|(terms, _)| terms.not_run).map(|(terms, runs)| NotStarted {
                 demand: Arc::clone(demand),
                 tried: terms.tried.clone(),
-                tasks: runs.values().map(|lane| lane.len() as u64).sum(),
+                tasks: runs.values().map(|places| places.len() as u64).sum(),
             })
         })
     }
 
-    /// The classes that have something ready at `now_log_ms`.
+    /// All tasks that are ready at `now_log_ms`, grouped by demand and terms.
     pub(crate) fn ready(&self, now_log_ms: u64) -> Vec<ReadyClass<'_>> {
-        // Delayed tasks whose retry time has come since the last entry are ready too, but not yet in their classes.
-        let mut due: BTreeMap<(&Demand, &Terms), BTreeMap<u64, Vec<Place>>> = BTreeMap::new();
-        for ((_, seq), task) in self.delayed.range(..=(now_log_ms, u64::MAX)) {
-            let of_class = due.entry((&task.demand, &task.terms)).or_default();
-            of_class.entry(task.run).or_default().push((Reverse(task.priority), *seq));
+        // Group the unpromoted tasks as the classes group theirs: by demand and terms, and then by run.
+        let mut unpromoted: BTreeMap<(&Demand, &Terms), BTreeMap<u64, Vec<Place>>> = BTreeMap::new();
+        for ((_, seq), task) in self.unpromoted(now_log_ms) {
+            let by_run = unpromoted.entry((&task.demand, &task.terms)).or_default();
+            by_run.entry(task.run).or_default().push((Reverse(task.priority), *seq));
         }
 
+        // List the tasks in the classes, and take the matching groups out of `unpromoted` to join them.
         let mut classes = Vec::new();
         for (demand, class) in &self.classes {
-            for (terms, runs) in &class.ready {
-                let mut due_by_run = due.remove(&(&**demand, terms)).unwrap_or_default();
-                let mut lanes = Vec::with_capacity(runs.len() + due_by_run.len());
-                for (run, ready) in runs {
-                    lanes.push(Lane::new(*run, ready.iter(), due_by_run.remove(run).unwrap_or_default()));
+            for (terms, runs) in &class.by_terms {
+                let mut unpromoted_by_run = unpromoted.remove(&(&**demand, terms)).unwrap_or_default();
+                let mut lanes = Vec::with_capacity(runs.len() + unpromoted_by_run.len());
+                for (run, in_class) in runs {
+                    let unpromoted_of_run = unpromoted_by_run.remove(run).unwrap_or_default();
+                    lanes.push(Lane::new(*run, in_class.iter(), unpromoted_of_run));
                 }
-                lanes.extend(due_by_run.into_iter().map(|(run, due)| Lane::new(run, Iter::default(), due)));
+                for (run, places) in unpromoted_by_run {
+                    lanes.push(Lane::only_unpromoted(run, places));
+                }
                 classes.push(ReadyClass { demand, terms, lanes });
             }
         }
 
-        // What is left of `due` belongs to classes that have no other ready task.
-        classes.extend(due.into_iter().map(|((demand, terms), runs)| {
-            let lanes = runs.into_iter().map(|(run, due)| Lane::new(run, Iter::default(), due)).collect();
-            ReadyClass { demand, terms, lanes }
-        }));
+        // The remaining groups matched no task in a class.
+        for ((demand, terms), by_run) in unpromoted {
+            let lanes = by_run.into_iter().map(|(run, places)| Lane::only_unpromoted(run, places)).collect();
+            classes.push(ReadyClass { demand, terms, lanes });
+        }
         classes
     }
 }
 
-/// The ready tasks of one class.
+/// The ready tasks that have the same demand and the same terms.
 pub struct ReadyClass<'a> {
     /// What every task of the class asks for.
     pub demand: &'a Demand,
@@ -278,7 +295,7 @@ pub struct ReadyClass<'a> {
 impl ReadyClass<'_> {
     /// How many tasks it has.
     pub fn tasks(&self) -> u64 {
-        self.lanes.iter().map(|lane| (lane.ready.len() + lane.due.len()) as u64).sum()
+        self.lanes.iter().map(|lane| (lane.in_class.len() + lane.unpromoted.len()) as u64).sum()
     }
 }
 
@@ -287,15 +304,19 @@ impl ReadyClass<'_> {
 pub struct Lane<'a> {
     /// The run's number; 0 for none.
     pub run: u64,
-    ready: Peekable<Iter<'a, Place>>,
-    /// The delayed tasks that are due, in reverse order, so that `pop` gives the next one.
-    due: Vec<Place>,
+    in_class: Peekable<Iter<'a, Place>>,
+    /// Sorted in reverse order, so that `pop` gives the next task.
+    unpromoted: Vec<Place>,
 }
 
 impl<'a> Lane<'a> {
-    fn new(run: u64, ready: Iter<'a, Place>, mut due: Vec<Place>) -> Self {
-        due.sort_unstable_by(|a, b| b.cmp(a));
-        Lane { run, ready: ready.peekable(), due }
+    fn new(run: u64, in_class: Iter<'a, Place>, mut unpromoted: Vec<Place>) -> Self {
+        unpromoted.sort_unstable_by(|a, b| b.cmp(a));
+        Lane { run, in_class: in_class.peekable(), unpromoted }
+    }
+
+    fn only_unpromoted(run: u64, unpromoted: Vec<Place>) -> Self {
+        Lane::new(run, Iter::default(), unpromoted)
     }
 }
 
@@ -304,10 +325,10 @@ impl Iterator for Lane<'_> {
 
     fn next(&mut self) -> Option<(u8, u64)> {
         // Merge the two sorted lists: take the task with the smaller sort key.
-        let place = match (self.ready.peek(), self.due.last()) {
-            (Some(ready), Some(due)) if due < *ready => self.due.pop(),
-            (Some(_), _) => self.ready.next().copied(),
-            (None, _) => self.due.pop(),
+        let place = match (self.in_class.peek(), self.unpromoted.last()) {
+            (Some(in_class), Some(unpromoted)) if unpromoted < *in_class => self.unpromoted.pop(),
+            (Some(_), _) => self.in_class.next().copied(),
+            (None, _) => self.unpromoted.pop(),
         };
         place.map(|(Reverse(priority), seq)| (priority, seq))
     }

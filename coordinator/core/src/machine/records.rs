@@ -1,4 +1,8 @@
-//! The machine's records as a snapshot holds them.
+//! The machine's records as a snapshot holds them, and the [`Builder`] that makes a machine from them.
+//!
+//! A record is read as an [`Item`], and written as an [`ItemRef`], which borrows from the machine to avoid copies. In
+//! the same way, a task is read as a [`TaskBody`] and written as a [`TaskRef`]. A *body* is the stored part of a task
+//! or worker. It leaves out what can be computed again, such as hashes.
 //!
 //! The records are encoded with postcard, so the order of fields and of [`Item`]'s variants is the format. Changing
 //! that order requires a new [`super::snapshot::SNAPSHOT_VERSION`].
@@ -243,9 +247,10 @@ impl TaskBody {
         let mut not_run_on: Vec<Arc<str>> = self.not_run_on.into_iter().map(Arc::from).collect();
         let of_attempts = self.attempts.iter_mut().map(|attempt| &mut attempt.worker_id);
         for worker_id in of_attempts.chain(&mut lost_workers).chain(&mut not_run_on) {
-            match worker_ids.get(worker_id) {
-                Some(shared) => *worker_id = Arc::clone(shared),
-                None => drop(worker_ids.insert(Arc::clone(worker_id))),
+            if let Some(shared) = worker_ids.get(worker_id) {
+                *worker_id = Arc::clone(shared);
+            } else {
+                worker_ids.insert(Arc::clone(worker_id));
             }
         }
         self.attempts.shrink_to_fit();
@@ -280,45 +285,74 @@ impl TaskBody {
     }
 
     /// Describes the first inconsistency in this record, if it has one.
-    fn fault(&self, bounds: &Bounds) -> Option<String> {
+    fn inconsistency(&self, bounds: &Bounds) -> Option<&'static str> {
+        if self.seq == 0 || self.seq > bounds.last_seq {
+            return Some("its number was never assigned");
+        }
+        if self.demand as usize >= bounds.demands {
+            return Some("its demand is missing");
+        }
+        if let Some(why) = self.inconsistency_of_lease() {
+            return Some(why);
+        }
+        if let Some(why) = self.inconsistency_of_attempts(bounds.last_token) {
+            return Some(why);
+        }
+        if self.state.is_final() != self.ended_wall_ms.is_some() {
+            return Some("its end does not match its state");
+        }
+        if self.run > bounds.last_run {
+            return Some("its run was never started");
+        }
+        None
+    }
+
+    /// Checks the state against the last attempt. A task is leased exactly if that attempt has no outcome. A leased
+    /// task is `Running` exactly if that attempt was delivered to its worker.
+    fn inconsistency_of_lease(&self) -> Option<&'static str> {
+        let last = self.attempts.last();
+
         let is_leased = matches!(self.state, TaskState::Assigned | TaskState::Running);
-        let (last, earlier) = match self.attempts.split_last() {
-            Some((last, earlier)) => (Some(last), earlier),
-            None => (None, [].as_slice()),
-        };
         let has_open_attempt = last.is_some_and(|attempt| attempt.outcome.is_none());
-        let delivered = last.is_some_and(|attempt| attempt.delivered);
-        let last_attempt_number = last.map_or(0, |attempt| attempt.attempt);
-        let attempts_are_in_order = self.attempts.windows(2).all(|pair| {
+        if is_leased != has_open_attempt {
+            return Some("its state does not match its last attempt");
+        }
+
+        let is_running = self.state == TaskState::Running;
+        let is_delivered = last.is_some_and(|attempt| attempt.delivered);
+        if is_leased && is_running != is_delivered {
+            return Some("its state does not match its delivery");
+        }
+        None
+    }
+
+    /// Checks the list of attempts, and the counts of them.
+    fn inconsistency_of_attempts(&self, last_token: u64) -> Option<&'static str> {
+        if let Some((_last, earlier)) = self.attempts.split_last()
+            && earlier.iter().any(|attempt| attempt.outcome.is_none())
+        {
+            return Some("an attempt before the last one has no outcome");
+        }
+
+        // The oldest attempts may have been dropped, so the numbers need not start at 1.
+        let last_attempt_number = self.attempts.last().map_or(0, |attempt| attempt.attempt);
+        let are_in_order = self.attempts.windows(2).all(|pair| {
             pair[0].attempt.checked_add(1) == Some(pair[1].attempt) && pair[0].token < pair[1].token
         });
+        if last_attempt_number != self.attempt || !are_in_order {
+            return Some("its attempts are out of order");
+        }
 
-        let fault = if self.seq == 0 || self.seq > bounds.last_seq {
-            "its number was never assigned"
-        } else if self.demand as usize >= bounds.demands {
-            "its demand is missing"
-        } else if is_leased != has_open_attempt {
-            "its state does not match its last attempt"
-        } else if is_leased && (self.state == TaskState::Running) != delivered {
-            "its state does not match its delivery"
-        } else if earlier.iter().any(|attempt| attempt.outcome.is_none()) {
-            "an attempt before the last one has no outcome"
-        } else if last_attempt_number != self.attempt || !attempts_are_in_order {
-            "its attempts are out of order"
-        } else if self.attempt >= ATTEMPT_BOUND {
-            "it has more attempts than a task can have"
-        } else if self.uncounted > self.attempt {
-            "more of its attempts don't count than it has"
-        } else if self.attempts.iter().any(|a| a.token == 0 || a.token > bounds.last_token) {
-            "a token was never issued"
-        } else if self.state.is_final() != self.ended_wall_ms.is_some() {
-            "its end does not match its state"
-        } else if self.run > bounds.last_run {
-            "its run was never started"
-        } else {
-            return None;
-        };
-        Some(format!("task `{}`: {fault}", self.id))
+        if self.attempt >= ATTEMPT_BOUND {
+            return Some("it has more attempts than a task can have");
+        }
+        if self.uncounted > self.attempt {
+            return Some("more of its attempts don't count than it has");
+        }
+        if self.attempts.iter().any(|attempt| attempt.token == 0 || attempt.token > last_token) {
+            return Some("a token was never issued");
+        }
+        None
     }
 }
 
@@ -335,8 +369,11 @@ pub(crate) struct Builder {
     machine: Machine,
     /// The checksum that the head states, which the records must match.
     checksum: u128,
+    /// The demands read so far. Tasks refer to them by position.
     demands: Vec<Demand>,
+    /// One copy of each worker id, which the tasks share.
     worker_ids: BTreeSet<Arc<str>>,
+    /// The number of tasks read so far.
     tasks: u64,
 }
 
@@ -382,7 +419,7 @@ impl Builder {
         })
     }
 
-    pub(crate) fn worker(&mut self, worker: WorkerBody) -> Result<(), String> {
+    pub(crate) fn add_worker(&mut self, worker: WorkerBody) -> Result<(), String> {
         let worker = worker.into_worker();
         self.worker_ids.insert(Arc::clone(&worker.id));
         match self.machine.workers.insert(Arc::clone(&worker.id), worker) {
@@ -391,7 +428,7 @@ impl Builder {
         }
     }
 
-    pub(crate) fn run(&mut self, run: Run) -> Result<(), String> {
+    pub(crate) fn add_run(&mut self, run: Run) -> Result<(), String> {
         let number = run.number;
         let runs = &mut self.machine.runs;
         if number == 0 || number > runs.last {
@@ -404,45 +441,48 @@ impl Builder {
         Ok(())
     }
 
-    pub(crate) fn holds(&mut self, holds: Holds) {
+    pub(crate) fn set_holds(&mut self, holds: Holds) {
         self.machine.holds = holds;
     }
 
-    pub(crate) fn revocations(&mut self, by_id: BTreeMap<String, Revoked>) {
+    pub(crate) fn set_revocations(&mut self, by_id: BTreeMap<String, Revoked>) {
         self.machine.revocations = Revocations::of(by_id);
     }
 
-    pub(crate) fn demand(&mut self, demand: Demand) {
+    pub(crate) fn add_demand(&mut self, demand: Demand) {
         self.demands.push(demand);
     }
 
-    pub(crate) fn task(&mut self, task: TaskBody) -> Result<(), String> {
+    pub(crate) fn add_task(&mut self, task: TaskBody) -> Result<(), String> {
         let bounds = Bounds {
             last_seq: self.machine.last_seq,
             last_token: self.machine.last_token,
             last_run: self.machine.runs.last,
             demands: self.demands.len(),
         };
-        if let Some(fault) = task.fault(&bounds) {
-            return Err(fault);
+        if let Some(why) = task.inconsistency(&bounds) {
+            return Err(format!("task `{}`: {why}", task.id));
         }
         let demand = self.demands[task.demand as usize].clone();
         self.tasks += 1;
-        self.machine.restore(task, demand, &mut self.worker_ids)
+        self.machine.add_task_from_snapshot(task, demand, &mut self.worker_ids)
     }
 
-    /// Returns the machine if no task is missing and its records match the snapshot's checksum.
+    /// Returns the machine if no task is missing and its records match the snapshot's checksum. `tasks` is the count
+    /// in the end record. `is_format1` says that the snapshot has the old format, which has a different checksum.
     pub(crate) fn finish(mut self, tasks: u64, is_format1: bool) -> Result<Machine, SnapshotError> {
         let inconsistent = |why: String| Err(SnapshotError::Inconsistent(why));
         if tasks != self.tasks {
             return inconsistent(format!("it holds {} tasks, but should hold {tasks}", self.tasks));
         }
-        if let Some(fault) = self.machine.runs.fault() {
-            return inconsistent(fault);
+        if let Some(why) = self.machine.runs.inconsistency() {
+            return inconsistent(why);
         }
 
         self.machine.records_hash = self.machine.sum_of_records();
+        // The machine counts as migrating until a snapshot of the current format has replaced this one.
         self.machine.migrating = is_format1;
+
         let checksum = if is_format1 { self.machine.format1_checksum() } else { self.machine.checksum() };
         if checksum != self.checksum {
             return inconsistent("its records do not match its checksum".into());
@@ -453,7 +493,7 @@ impl Builder {
 
 impl Machine {
     /// Adds a task from a snapshot to the machine, and restores its lease or its entry in the queue.
-    fn restore(
+    fn add_task_from_snapshot(
         &mut self,
         task: TaskBody,
         demand: Demand,

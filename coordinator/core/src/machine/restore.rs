@@ -5,16 +5,20 @@
 //!
 //! - Every lease ends. Its task is queued again, which costs no retry.
 //! - Runs continue without their clients, and workers must register again.
-//! - The token counter jumps far beyond any token that the old cluster may have issued since the backup.
+//! - Fencing tokens and run numbers skip those that the old cluster may have issued since the backup.
 //!
 //! The new cluster starts in maintenance, and assigns nothing until an operator turns maintenance off. If the old
 //! cluster is still alive, every waiting task would otherwise run twice.
 //!
-//! Run numbers jump too, by an amount that depends on the wall clock, so that two restores of one backup use different
-//! numbers. Hosts that restore separately would each read a different time. So this jump happens only when the
-//! maintenance ends, and uses the time in that log entry. No run can start before then.
+//! The numbers are skipped in two steps:
 //!
-//! `Machine::records_hash` is the sum of the hashes of all records, and is part of the machine's checksum.
+//! 1. The restore itself advances the token counter by a fixed amount ([`Machine::prepare_restored_state`]).
+//! 2. When the maintenance ends, tokens and run numbers advance to values that are derived from the wall clock
+//!    ([`Machine::skip_lost_numbers`]). So two restores of one backup use different numbers.
+//!
+//! The second step can't be part of the restore. Each host may restore the backup by itself, and all must reach the
+//! same state, but each would read a different time. The log entry that ends the maintenance gives all of them the same
+//! time. No run can start before that entry.
 
 use super::Machine;
 use super::attempts::AttemptEnd;
@@ -22,14 +26,14 @@ use super::members::Membership;
 use crate::command::Stamp;
 use api::task::AttemptOutcome;
 
-/// How far the tokens jump: more than a cluster gives out in its life.
+/// How many tokens a restore skips: more than a cluster gives out in its life.
 const TOKEN_JUMP: u64 = 1 << 40;
 /// Tokens stay below this.
 const TOKEN_BOUND: u64 = 1 << 61;
 /// After a restore, run numbers continue from the number of seconds since this Unix time, the start of 2026. That is
 /// above the old cluster's numbers, if it started less than one run per second.
 const RUN_EPOCH_SECONDS: u64 = 1_767_225_600;
-/// How far run numbers jump if they have already reached the number of seconds since [`RUN_EPOCH_SECONDS`].
+/// How many run numbers are skipped if the number that is derived from the clock is not above the last run number.
 const RUN_JUMP: u64 = 1_000_000;
 /// After a restore, tokens continue from at least the Unix time in milliseconds times this factor. The product is small
 /// enough for JSON readers to keep it exact.
@@ -53,7 +57,8 @@ impl Machine {
             return Err("its token counter is at its limit: it was restored too often".into());
         }
 
-        // The attempts end as handed back, which costs their tasks no retry.
+        // The attempts end as handed back, which costs their tasks no retry. No entry is being applied, so nothing
+        // receives the effects.
         let at = Stamp { log_ms: self.log_ms, wall_ms };
         let leased_seqs: Vec<u64> = self.leases.values().copied().collect();
         for seq in leased_seqs {
@@ -62,13 +67,17 @@ impl Machine {
             self.end_attempt(seq, end, at, &mut Vec::new());
         }
 
+        // Forget the workers and the named leases. `records_hash`, a part of the machine's checksum, is the sum of the
+        // hashes of all records. So each removed record is subtracted from it.
         for worker in std::mem::take(&mut self.workers).into_values() {
             self.records_hash = self.records_hash.wrapping_sub(worker.hash);
         }
         for (name, lease) in std::mem::take(&mut self.named) {
             self.records_hash = self.records_hash.wrapping_sub(lease.compute_hash(&name));
         }
-        // A hold takes a worker out of service. Keep the operators' holds, which are those without trials.
+
+        // Workers that an operator took out of service stay out of service. The automatic holds, which are those with
+        // trials, are dropped (see `worker_holds`).
         self.holds.by_worker.retain(|_, hold| hold.trials.is_none());
         self.leave_runs_unattended();
 
@@ -79,14 +88,15 @@ impl Machine {
         Ok(())
     }
 
-    /// Skips the run numbers and tokens that a lost cluster may have given out, including an earlier restore of the
-    /// same backup.
+    /// Skips the run numbers and tokens that the old cluster may have given out, or an earlier restore of the same
+    /// backup.
     pub fn skip_lost_numbers(&mut self, wall_ms: i64) {
         let wall_ms = u64::try_from(wall_ms).unwrap_or(0);
 
         let run_by_clock = (wall_ms / 1000).saturating_sub(RUN_EPOCH_SECONDS);
         self.runs.last = if run_by_clock > self.runs.last { run_by_clock } else { self.runs.last + RUN_JUMP };
 
+        // The cap leaves room for further tokens even if the clock is far ahead.
         let token_by_clock = wall_ms.saturating_mul(TOKENS_PER_MS).min(TOKEN_BOUND / 2);
         self.last_token = self.last_token.max(token_by_clock);
     }

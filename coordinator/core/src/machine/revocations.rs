@@ -5,8 +5,8 @@
 //!
 //! Invariants:
 //! - A revocation is never removed to make room, because its token would be valid again.
-//! - A cluster that has never revoked a token has the same checksum and snapshot as under a program version without
-//!   revocations.
+//! - Revocations add nothing to the checksum or the snapshot until a token is revoked. So a cluster that revokes none
+//!   stays compatible with the releases that had no revocations.
 
 use super::checksum::Canon;
 use super::effect::{Effect, EventKind};
@@ -118,6 +118,7 @@ impl Machine {
         // Requests share the current value, so the change is made on a copy, without the expired entries.
         let mut by_id = self.revocations.by_id.clone();
         by_id.retain(|_, revoked| {
+            // If the token had already expired when it was revoked, the day counts from the revocation.
             let kept_from_ms = revoked.expires_wall_ms.max(revoked.revoked_wall_ms);
             kept_from_ms.saturating_add(KEPT_AFTER_EXPIRY_MS) > at.wall_ms
         });

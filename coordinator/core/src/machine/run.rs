@@ -253,7 +253,7 @@ impl Runs {
     }
 
     /// Describes the first run whose counts disagree with its open tasks. Used to validate a snapshot.
-    pub(crate) fn fault(&self) -> Option<String> {
+    pub(crate) fn inconsistency(&self) -> Option<String> {
         let indexed = |run: &Run| self.open_task_seqs(run.number).count() as u64;
         let counted = |run: &Run| u64::from(run.tasks.waiting) + u64::from(run.tasks.running);
         let wrong = self.all().find(|run| indexed(run) != counted(run));

@@ -3,21 +3,24 @@
 //! A run's record counts its tasks by state and its tests by outcome, so that listing runs reads no task. The record
 //! stays in memory after its tasks are evicted. The results of the single tests are in DuckDB.
 //!
-//! A task is *open* until it has ended. A run is *unattended* if it needs no signs of life from a client, *closed* if
-//! it takes no further tasks, and *over* once it is finished or cancelled and has no open task.
+//! A task is *open* until it has ended. These words describe a run:
+//!
+//! - *Unattended*: it needs no signs of life from a client.
+//! - *Closed*: it takes no further tasks, although it may still be running.
+//! - *Ended*: it is finished or cancelled. A cancelled run may still have open tasks.
+//! - *Over*: it has ended and has no open task.
 //!
 //! A run ends in one of three ways:
-//! - Its client ends it. If the client gives no reason, the run takes no further tasks, and is finished once its open
-//!   tasks have ended. If the client gives a reason, the run and its open tasks are cancelled, a bounded number of
-//!   tasks per command.
-//! - Its client is silent for longer than the run's grace period. The run is then cancelled, or finished if all its
-//!   tests have an outcome.
-//! - It is unattended, and has had no open task for [`IDLE_MS`]. The run is then finished.
+//! - Its client closes it. If the client gives no reason, the run is finished once its open tasks have ended. If the
+//!   client gives a reason, the run and its open tasks are cancelled, a bounded number of tasks per command.
+//! - It is *abandoned*: its client is silent for longer than the run's grace period. The run is then cancelled, or
+//!   finished if all its tests have an outcome.
+//! - It is *idle*: it is unattended, and has had no open task for [`IDLE_MS`]. The run is then finished.
 //!
 //! The leader detects the last two cases ([`Machine::overdue_runs`]). Its command carries the time of the last sign of
 //! life that it saw, so the command does nothing if a newer sign of life has arrived meanwhile.
 //!
-//! A run that its client did not end resumes when the client starts it again, for example after the client was killed.
+//! A run that ended without being closed resumes when its client starts it again, for example after a crash.
 //! A run also resumes when a user requeues one of its tasks. A batch of tests can't be requeued, because its results
 //! were already counted, and the tests that it left out may have run in another batch.
 //!
@@ -65,8 +68,8 @@ impl Machine {
                 return refused(ErrorCode::InvalidState, detail);
             }
 
-            // Resume a run that ended without its client asking for that. For a run that is still running, the request
-            // is a sign of life.
+            // A run that is over but was never closed was ended by the leader, so its client may resume it. For a run
+            // that is still running, the request is a sign of life.
             if run.is_over() && !run.closed {
                 let closed = false;
                 self.reopen_run(number, closed, spec.grace_ms, at, effects);
@@ -78,7 +81,11 @@ impl Machine {
             }
             return self.run_reply(number);
         }
+        self.create_run(spec, at, effects)
+    }
 
+    /// Creates a run with the next number, unless the cluster is in maintenance or has too many unfinished runs.
+    fn create_run(&mut self, spec: &RunSpec, at: Stamp, effects: &mut Vec<Effect>) -> Reply {
         if self.maintenance {
             return refused(
                 ErrorCode::Maintenance,
@@ -113,9 +120,15 @@ impl Machine {
         self.run_reply(number)
     }
 
-    /// Cancels the run if `cancelled_because` is given, and otherwise finishes it if no task is open. `silent_since_ms`
-    /// is given if the leader ends a silent run: it is the last sign of life that the leader saw. Without it, the run
-    /// is also closed.
+    /// Applies [`Command::EndRun`], which has three uses:
+    ///
+    /// - The client closes its run. It gives no `silent_since_ms`.
+    /// - The leader ends an abandoned or idle run. `silent_since_ms` is the last sign of life that the leader saw. This
+    ///   does not close the run, so its client can resume it.
+    /// - The leader repeats the command for a run that is cancelled already, to cancel more of its open tasks.
+    ///
+    /// In the first two cases, the run is cancelled if `cancelled_because` is given. Otherwise it is finished, provided
+    /// that no task is open.
     pub(super) fn end_run(
         &mut self,
         number: u64,
@@ -131,13 +144,14 @@ impl Machine {
         }
 
         if run.state == RunState::Running {
-            let is_done = run.open_tasks() == 0;
-            if silent_since_ms.is_none() {
+            let has_open_tasks = run.open_tasks() > 0;
+            let is_from_client = silent_since_ms.is_none();
+            if is_from_client {
                 self.change_run(number, |run| run.closed = true);
             }
             if cancelled_because.is_some() {
                 self.mark_run_ended(number, RunState::Cancelled, cancelled_because, at, effects);
-            } else if is_done {
+            } else if !has_open_tasks {
                 self.mark_run_ended(number, RunState::Finished, None, at, effects);
             }
         }
@@ -193,7 +207,8 @@ impl Machine {
         }
     }
 
-    /// A requeued task resumes its run, which is unattended from then on.
+    /// Resumes an ended run because one of its tasks was requeued. No client is waiting for the run, so it becomes
+    /// unattended. It is also closed, so that it finishes as soon as its open tasks have ended.
     pub(super) fn resume_run(&mut self, number: u64, at: Stamp, effects: &mut Vec<Effect>) {
         if self.runs.get(number).is_some_and(|run| run.state != RunState::Running) {
             let closed = true;
@@ -225,7 +240,7 @@ impl Machine {
         });
     }
 
-    /// Adds the verdicts of a batch of tests that has ended.
+    /// Adds the test outcomes of a batch that has ended.
     pub(super) fn count_tests(&mut self, number: u64, tally: TestTally, effects: &mut Vec<Effect>) {
         if self.runs.get(number).is_none() {
             return;
@@ -248,9 +263,9 @@ impl Machine {
 
     /// Updates a run after one of its tasks was submitted or has ended:
     ///
-    /// - A run that has ended is stored once its last open task is gone.
-    /// - A closed run is finished once its last open task is gone.
-    /// - For any other unattended run, the change is a sign of life.
+    /// - A cancelled run may have lost its last open task. It is then over, and [`Machine::store_run`] stores it.
+    /// - A closed run is finished once it has no open task.
+    /// - For any other run that is unattended, the change is a sign of life.
     pub(super) fn update_run_after_task_change(&mut self, number: u64, at: Stamp, effects: &mut Vec<Effect>) {
         let Some(run) = self.runs.get(number) else { return };
         if run.state != RunState::Running {
@@ -274,12 +289,13 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) {
         self.change_run(number, |run| {
-            // A run that finished without its client ending it is dated to its last sign of life.
-            let idle = !run.closed && state == RunState::Finished;
+            // The leader finishes an abandoned or idle run only after a wait. That wait is not part of the run, so the
+            // end that users see is the run's last sign of life.
+            let is_finished_by_leader = !run.closed && state == RunState::Finished;
             run.state = state;
             run.reason = reason.map(str::to_owned);
             run.ended_log_ms = at.log_ms;
-            run.ended_wall_ms = Some(if idle { run.alive_wall_ms } else { at.wall_ms });
+            run.ended_wall_ms = Some(if is_finished_by_leader { run.alive_wall_ms } else { at.wall_ms });
         });
         let detail = reason.map_or_else(|| self.summary_of_run(number), str::to_owned);
         let kind =
@@ -355,7 +371,7 @@ impl Machine {
         }
     }
 
-    /// Evicts the oldest ended runs beyond the limit `finished_runs`. They stay in DuckDB.
+    /// Evicts the oldest runs that are over, beyond the limit `finished_runs`. They stay in DuckDB.
     fn evict_surplus_runs(&mut self) {
         for _ in 0..MAX_EVICTED {
             if self.runs.over.len() as u64 <= self.limits.finished_runs {
@@ -441,7 +457,7 @@ impl Machine {
         RunPage { runs, next }
     }
 
-    /// How many runs have not ended.
+    /// How many runs are not over.
     pub fn running_runs(&self) -> u64 {
         self.runs.unfinished_len()
     }
@@ -486,32 +502,39 @@ impl Machine {
 /// Returns the command that ends `run` if it is partly cancelled, abandoned by its client, or idle. The run must not
 /// be over.
 fn end_if_overdue(run: &Run, now_log_ms: u64, listening_ms: u64) -> Option<Command> {
-    // Some of the run's tasks are still to be cancelled.
+    // Some of the run's tasks are still to be cancelled. The run has its reason already, so the command needs none.
     if run.state == RunState::Cancelled {
         return Some(Command::EndRun { run: run.number, cancelled_because: None, silent_since_ms: None });
     }
 
     let silent_ms = now_log_ms.saturating_sub(run.alive_log_ms);
-    // A client that has ended its run need not respond any more.
+    // A client that has closed its run need not respond any more.
     let grace_ms = if run.closed { None } else { run.grace_ms };
-    let is_overdue = match grace_ms {
-        // The client was silent for the whole grace period while this leader was listening.
-        Some(grace_ms) => silent_ms > grace_ms && listening_ms > grace_ms,
-        // No client is expected, and the run is idle.
-        None => silent_ms >= IDLE_MS && run.open_tasks() == 0,
+    let silent_since_ms = Some(run.alive_log_ms);
+
+    // No client is expected, so the run is finished once it is idle.
+    let Some(grace_ms) = grace_ms else {
+        let is_idle = silent_ms >= IDLE_MS && run.open_tasks() == 0;
+        return is_idle.then_some(Command::EndRun {
+            run: run.number,
+            cancelled_because: None,
+            silent_since_ms,
+        });
     };
-    if !is_overdue {
+
+    // The client must have been silent for the whole grace period while this leader was listening.
+    let is_abandoned = silent_ms > grace_ms && listening_ms > grace_ms;
+    if !is_abandoned {
         return None;
     }
 
-    // An abandoned run that is incomplete is cancelled. Any other run is finished.
-    let cancelled_because = match grace_ms {
-        Some(grace_ms) if !run.is_complete() => {
-            let why = "its client did not respond for";
-            let seconds = grace_ms.div_ceil(1000);
-            Some(format!("{why} {seconds} s (grace_seconds of the run)"))
-        }
-        _ => None,
+    // An abandoned run is finished if all its tests have an outcome, and cancelled otherwise.
+    let cancelled_because = if run.is_complete() {
+        None
+    } else {
+        let why = "its client did not respond for";
+        let seconds = grace_ms.div_ceil(1000);
+        Some(format!("{why} {seconds} s (grace_seconds of the run)"))
     };
-    Some(Command::EndRun { run: run.number, cancelled_because, silent_since_ms: Some(run.alive_log_ms) })
+    Some(Command::EndRun { run: run.number, cancelled_because, silent_since_ms })
 }

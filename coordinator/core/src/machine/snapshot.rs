@@ -16,8 +16,8 @@
 //! of every number. Finally it compares the stored checksum with the checksum of the decoded records. Hostile bytes
 //! cause a [`SnapshotError`], never a panic.
 //!
-//! The *head* is the record with the machine's counters and settings. A *demand* is what a task requires of a worker:
-//! its type, labels and resources.
+//! The *head*, which error messages call the header, is the record with the machine's counters and settings. A *demand*
+//! is what a task requires of a worker: its type, labels and resources.
 
 use super::Machine;
 use super::cut::{Cut, CutSum, CutTasks};
@@ -194,6 +194,7 @@ impl SnapshotEncoder {
 impl Machine {
     /// Encodes the whole machine in one call.
     pub fn encode_snapshot(&self) -> Vec<u8> {
+        // A cut's id serves only to read its tasks in steps. This function reads them directly, so any id will do.
         let mut encoder = SnapshotEncoder::new(&self.cut_of(0));
         for task in self.tasks.all() {
             encoder.add(&CutTasks(vec![task.clone()]));
@@ -259,21 +260,21 @@ fn add_record(builder: &mut Option<Builder>, item: Item) -> Result<(), String> {
         }
         (Some(_), Item::Head(_)) => Err("it has two headers".into()),
         (None, _) => Err("it does not begin with its header".into()),
-        (Some(builder), Item::Worker(worker)) => builder.worker(worker),
-        (Some(builder), Item::Run(run)) => builder.run(*run),
+        (Some(builder), Item::Worker(worker)) => builder.add_worker(worker),
+        (Some(builder), Item::Run(run)) => builder.add_run(*run),
         (Some(builder), Item::Demand(demand)) => {
-            builder.demand(demand);
+            builder.add_demand(demand);
             Ok(())
         }
         (Some(builder), Item::Holds(holds)) => {
-            builder.holds(holds);
+            builder.set_holds(holds);
             Ok(())
         }
         (Some(builder), Item::Revocations(by_id)) => {
-            builder.revocations(by_id);
+            builder.set_revocations(by_id);
             Ok(())
         }
-        (Some(builder), Item::Task(task)) => builder.task(task),
+        (Some(builder), Item::Task(task)) => builder.add_task(task),
         (Some(_), Item::End { .. }) => Ok(()),
     }
 }

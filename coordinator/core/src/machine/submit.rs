@@ -5,6 +5,9 @@
 //!
 //! A task's *body* is everything that was submitted except its id. Its `seq` is its number in the order of submission.
 //! Run number 0 means that the task belongs to no run.
+//!
+//! Here, a *retry* is a user's request to put a failed or cancelled task back into the queue. That is also called
+//! requeuing or reopening the task.
 
 use super::attempts::AttemptEnd;
 use super::effect::{Effect, EventKind};
@@ -187,7 +190,7 @@ impl Machine {
         let seqs: Vec<u64> = fitting.by_ref().take(limit).collect();
         let more = fitting.next().is_some();
 
-        // Tasks match the filter, but the queue has room for none of them.
+        // Tasks match the filter, and the caller asked for at least one. If none was taken, the queue has no room.
         if seqs.is_empty() && more && filter.limit > 0 {
             let detail = format!(
                 "the limit of {} unfinished tasks is reached (setting unfinished_tasks)",

@@ -1,7 +1,8 @@
-//! The input to the leader's review in `work_health`: how the last attempts ended, and what each worker is doing.
+//! What the leader needs to judge the workers and the queue (see `work_health`): how the last attempts ended, and what
+//! each worker is doing. Two further queries describe a long queue to operators.
 //!
-//! An [`Ending`] records how one attempt ended. A worker's [`Form`] sums up its recent results. A [`Survey`] is a
-//! copy of both, and of the queue's totals, that the leader can examine without the machine's lock.
+//! An [`Ending`] records how one attempt ended. A worker's [`Form`], as in "good form", sums up its recent results. A
+//! [`Survey`] is a copy of both, and of the queue's totals, that the leader can examine without the machine's lock.
 //!
 //! A task's *demand* is what it requires of a worker: its type, labels and resources. A worker's *peers* are the other
 //! workers. All times are log times.
@@ -28,12 +29,16 @@ const MAX_ENDINGS: usize = 1_024;
 const MAX_DEMANDS: usize = 200;
 /// A run with fewer shell tasks is too small to compare workers within it.
 const SMALLEST_COMPARED_RUN: u32 = 10;
-/// After this many failures in a row, a worker becomes the scheduler's last choice.
+/// After this many failures in a row, a worker *yields* to its peers: it becomes the scheduler's last choice.
 const FAILURES_BEFORE_YIELDING: u32 = 5;
-/// The worker stays the last choice until this many further attempts have ended in the cluster.
+/// The worker yields until this many further attempts have ended in the cluster.
 const YIELD_FOR_ENDINGS: u64 = 16;
 /// How many of the newest waiting tasks [`Machine::largest_waiting_group`] examines.
 const GROUPED_TASKS: usize = 500;
+/// Two configs count as similar if they begin with the same letters. At most this many letters are compared, and only
+/// within this many bytes.
+const COMPARED_CONFIG_LETTERS: usize = 48;
+const COMPARED_CONFIG_BYTES: usize = 128;
 
 /// What the end of an attempt says about its worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,19 +53,32 @@ pub(crate) enum Grade {
 }
 
 impl Grade {
-    /// Grades an attempt. A batch passes only if its tests do. A failure counts as a timeout if the attempt
-    /// `is_overdue`. Returns `None` if the attempt says nothing about the worker.
+    /// Grades an attempt. Returns `None` if the attempt says nothing about the worker.
+    ///
+    /// `tests` is given for a batch of tests. `is_overdue` says that the attempt has reached its time limit. A worker
+    /// reports such an attempt as failed, but it is graded as a timeout.
     pub(super) fn of(outcome: AttemptOutcome, tests: Option<TestTally>, is_overdue: bool) -> Option<Grade> {
-        match (outcome, tests) {
-            (AttemptOutcome::Completed, Some(tests)) if tests.failed > 0 || tests.errors > 0 => {
-                Some(Grade::Failed)
-            }
-            (AttemptOutcome::Completed, Some(tests)) => (tests.passed > 0).then_some(Grade::Passed),
-            (AttemptOutcome::Completed, None) => Some(Grade::Passed),
-            (AttemptOutcome::Failed, _) if !is_overdue => Some(Grade::Failed),
-            (AttemptOutcome::Failed | AttemptOutcome::TimedOut, _) => Some(Grade::TimedOut),
-            (AttemptOutcome::LeaseExpired, _) => Some(Grade::Lost),
-            _ => None,
+        match outcome {
+            AttemptOutcome::Completed => match tests {
+                Some(tests) => Grade::of_tests(tests),
+                None => Some(Grade::Passed),
+            },
+            AttemptOutcome::Failed if is_overdue => Some(Grade::TimedOut),
+            AttemptOutcome::Failed => Some(Grade::Failed),
+            AttemptOutcome::TimedOut => Some(Grade::TimedOut),
+            AttemptOutcome::LeaseExpired => Some(Grade::Lost),
+            AttemptOutcome::Cancelled | AttemptOutcome::HandedBack | AttemptOutcome::NotRun => None,
+        }
+    }
+
+    /// Grades a completed batch by its tests. Returns `None` if, for example, all of them were skipped.
+    fn of_tests(tests: TestTally) -> Option<Grade> {
+        if tests.failed > 0 || tests.errors > 0 {
+            Some(Grade::Failed)
+        } else if tests.passed > 0 {
+            Some(Grade::Passed)
+        } else {
+            None
         }
     }
 }
@@ -97,10 +115,11 @@ pub(crate) struct Form {
     pub(crate) former: Option<Arc<WorkerSpec>>,
 }
 
-/// A task, and the group of tasks whose results are compared with its result.
+/// A task, and which other tasks its result is compared with.
 pub(crate) struct ComparedTask {
     pub(crate) spec: Arc<Spec>,
-    /// The run whose tasks form the group. If it is 0, the group is all tasks with the same demand.
+    /// The task is compared with the tasks of this run. If this is 0, it is compared with all tasks that have the same
+    /// demand.
     pub(crate) run: u64,
 }
 
@@ -172,6 +191,19 @@ impl Survey {
     }
 }
 
+/// What similar waiting tasks have in common. See [`Machine::likeness_of`].
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Likeness {
+    run: u64,
+    config_letters: Vec<u8>,
+}
+
+/// Waiting tasks that have the same [`Likeness`].
+struct WaitingGroup<'a> {
+    count: usize,
+    example: &'a Spec,
+}
+
 impl Machine {
     pub(super) fn record_ending(&mut self, ending: Ending) {
         self.endings.total += 1;
@@ -202,7 +234,7 @@ impl Machine {
         let new_endings = total.saturating_sub(endings_seen) as usize;
         let first_new = recent.len().saturating_sub(new_endings);
         let with_task = |ending: &Ending| {
-            (ending.clone(), self.tasks.get(ending.seq).map(|task| self.with_comparison_group(task)))
+            (ending.clone(), self.tasks.get(ending.seq).map(|task| self.compared_task(task)))
         };
         let newest = self.tasks.get(self.last_seq).filter(|task| task.state == TaskState::Pending);
         Survey {
@@ -229,7 +261,7 @@ impl Machine {
         let running = |(_, seq): &(u64, u64)| {
             let task = self.tasks.get(*seq)?;
             Some(RunningAttempt {
-                task: self.with_comparison_group(task),
+                task: self.compared_task(task),
                 assigned_ms: task.running_attempt()?.assigned_log_ms,
             })
         };
@@ -243,20 +275,25 @@ impl Machine {
             is_full: worker.free_slots() == 0,
             oldest: worker.leases.first().and_then(running),
             newest: worker.leases.last().and_then(running),
+            // The machine does not know this. The leader fills it in with `Survey::note_preparing`.
             preparing_ms: 0,
         }
     }
 
-    /// A batch of tests, or a task of a large run, is compared within its run. Any other task is compared by
-    /// demand.
-    fn with_comparison_group(&self, task: &Task) -> ComparedTask {
-        let spec = Arc::clone(&task.spec);
-        let is_large = self.runs.get(spec.run).is_some_and(|run| {
+    fn compared_task(&self, task: &Task) -> ComparedTask {
+        ComparedTask { spec: Arc::clone(&task.spec), run: self.run_for_comparison(&task.spec) }
+    }
+
+    /// The value of [`ComparedTask::run`]. A batch of tests, or a task of a large run, is compared within its run. Any
+    /// other task is compared by demand, and gets 0.
+    fn run_for_comparison(&self, spec: &Spec) -> u64 {
+        let is_of_large_run = self.runs.get(spec.run).is_some_and(|run| {
             let RunTasks { waiting, running, completed, failed, cancelled } = run.tasks;
-            [waiting, running, completed, failed, cancelled].into_iter().fold(0, u32::saturating_add)
-                >= SMALLEST_COMPARED_RUN
+            let all_tasks =
+                [waiting, running, completed, failed, cancelled].into_iter().fold(0, u32::saturating_add);
+            all_tasks >= SMALLEST_COMPARED_RUN
         });
-        ComparedTask { run: if is_large || spec.is_batch_of_run() { spec.run } else { 0 }, spec }
+        if is_of_large_run || spec.is_batch_of_run() { spec.run } else { 0 }
     }
 
     /// Says who started the runs that have the most waiting tasks.
@@ -274,23 +311,30 @@ impl Machine {
         Some(format!("{tasks} in {runs} run{} started by {by}", if runs == 1 { "" } else { "s" }))
     }
 
-    /// Describes the largest group among the newest waiting tasks. It quotes neither a config nor a run's name, which
-    /// may hold secrets.
+    /// Tasks that are compared within a run are similar if they belong to the same run. Other tasks are similar if
+    /// their configs begin with the same letters. Digits are ignored, so `sleep 1` is similar to `sleep 20`.
+    fn likeness_of(&self, spec: &Spec) -> Likeness {
+        let run = self.run_for_comparison(spec);
+        if run != 0 {
+            return Likeness { run, config_letters: Vec::new() };
+        }
+        let letters = spec.config.bytes().take(COMPARED_CONFIG_BYTES).filter(u8::is_ascii_alphabetic);
+        Likeness { run, config_letters: letters.take(COMPARED_CONFIG_LETTERS).collect() }
+    }
+
+    /// Describes the largest group of similar tasks among the newest waiting ones. It quotes neither a config nor a
+    /// run's name, which may hold secrets.
     pub fn largest_waiting_group(&self) -> Option<String> {
         let pending = self.tasks.in_state(TaskState::Pending);
 
-        // Tasks are grouped by the run in which they are compared. Those without one are grouped by the first
-        // letters of their config, so that configs that differ only in numbers fall together.
-        let mut groups: BTreeMap<(u64, Vec<u8>), (usize, &Spec)> = BTreeMap::new();
+        let mut groups: BTreeMap<Likeness, WaitingGroup<'_>> = BTreeMap::new();
         for task in pending.iter().rev().take(GROUPED_TASKS).filter_map(|seq| self.tasks.get(*seq)) {
-            let run = self.with_comparison_group(task).run;
-            let letters = task.spec.config.bytes().take(128).filter(u8::is_ascii_alphabetic).take(48);
-            let shape = if run == 0 { letters.collect() } else { Vec::new() };
-            let (count, _example) = groups.entry((run, shape)).or_insert((0, &task.spec));
-            *count += 1;
+            let likeness = self.likeness_of(&task.spec);
+            let group = groups.entry(likeness).or_insert(WaitingGroup { count: 0, example: &task.spec });
+            group.count += 1;
         }
 
-        let (count, example) = groups.into_values().max_by_key(|(count, _)| *count)?;
+        let WaitingGroup { count, example } = groups.into_values().max_by_key(|group| group.count)?;
         let mut text = format!(
             "{count} of the newest {} waiting tasks are like task {}",
             pending.len().min(GROUPED_TASKS),

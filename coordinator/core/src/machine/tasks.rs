@@ -188,8 +188,8 @@ pub(crate) struct Task {
     pub(crate) state: TaskState,
     /// The number of attempts made so far.
     pub(crate) attempt: u32,
-    /// Attempts that don't count against `max_retries`: those before the last retry by hand, and
-    /// those that ended without a verdict on the task.
+    /// The number of attempts that don't count against `max_retries`: those before the last retry by hand, and those
+    /// that say nothing about the task, for example because their worker was lost.
     pub(crate) uncounted: u32,
     /// The workers that were lost while they ran it, since the last retry by hand.
     pub(crate) lost_workers: Vec<Arc<str>>,
@@ -236,7 +236,7 @@ impl Task {
         self.attempts.last().filter(|a| a.outcome.is_none())
     }
 
-    /// Whether nothing else may run on its worker meanwhile.
+    /// Whether the task must be the only task on its worker.
     pub(crate) fn must_run_alone(&self) -> bool {
         self.lost_workers.len() >= LOST_BEFORE_ALONE
     }
@@ -330,7 +330,7 @@ impl Task {
     }
 }
 
-/// Milliseconds as the wire's seconds.
+/// Converts milliseconds to the seconds that the API uses.
 pub(crate) fn seconds(ms: u64) -> f64 {
     ms as f64 / 1000.0
 }
@@ -581,7 +581,7 @@ mod tests {
     fn no_table_of_ids_is_large() {
         let mut ids = Ids::default();
         (0..100_000).for_each(|seq| ids.insert(&format!("run-7/{seq}"), seq));
-        let largest = ids.0.iter().map(HashTable::len).max().unwrap();
+        let largest = ids.tables.iter().map(HashTable::len).max().unwrap();
         assert!(largest < 600, "{largest} of 100,000 ids are in one table");
         assert!(ids.candidates("run-7/7").eq([7]) && ids.candidates("run-7/x").next().is_none());
         // As if two ids had the same hash.

@@ -69,7 +69,7 @@ impl<'a> Pending<'a> {
         self.machine.queue.ready(now_log_ms)
     }
 
-    /// Log time since which a task waits for a worker.
+    /// The log time at which the task became ready, and so began to wait for a worker.
     pub fn ready_at_ms(&self, seq: u64) -> u64 {
         self.machine.tasks.get(seq).map_or(0, |task| task.ready_at_ms)
     }
@@ -498,7 +498,8 @@ pub struct StateSummary {
     pub held_back: bool,
     /// The number of unfinished tasks, which the setting `unfinished_tasks` limits.
     pub unfinished_tasks: u64,
-    /// Whether a task or a run was ever accepted, or a client's lease, a setting or maintenance mode is in force.
+    /// Whether clients have stored anything: the cluster has ever accepted a task or a run, or it has a client's named
+    /// lease, a changed setting, or maintenance mode turned on.
     pub held_client_data: bool,
     /// The newest checkpoint.
     pub checkpoint: Option<super::Checkpoint>,

@@ -1,22 +1,27 @@
-//! Throttling of workers that can't start tasks which other workers can.
+//! Throttling of workers that can't run tasks which other workers can.
 //!
 //! A host that lacks a program, a directory or disk space fails its tasks within milliseconds. Its worker asks for
 //! more tasks sooner than all others, and would fail most of a run. So a worker reports "could not run the task"
-//! separately from "the task failed", and four rules follow:
+//! separately from "the task failed". In this module, a worker *has run* a task if it could start it, whether the task
+//! then passed or failed. The rules are:
 //!
 //! - A task that a worker could not run is *passed on* to another worker at once, and uses up no retry. After
 //!   [`MAX_TRIED`] workers, or when no other worker is left, the task is to blame and the attempt counts as an
 //!   ordinary failure.
-//! - A lost worker still counts as another worker, because a firewall may hide the only workers that have what the
-//!   task needs. The task waits until the lost worker is forgotten (setting `lost_worker_ms`), or until the
-//!   scheduler stops waiting for other workers.
-//! - A retry goes to another worker first ([`Terms::tried`]).
+//! - The task is passed on even if the only workers left are lost. A firewall may have cut off exactly the workers that
+//!   have what the task needs, and they may come back. The task waits until they are forgotten (setting
+//!   `lost_worker_ms`), or until the scheduler stops waiting for other workers.
+//! - A retry goes to another worker first ([`super::queue::Terms::tried`]).
 //! - A worker is *throttled* once [`THROTTLED_AFTER`] of its attempts in a row were passed on, and another worker has
-//!   run one of these tasks. A throttled worker has the status `Held`. It gets one task per [`PROBE_INTERVAL_MS`],
-//!   and becomes active again as soon as it manages to run one.
+//!   run one of these tasks. A throttled worker has the status `Held`. It gets one task, a *probe*, per
+//!   [`PROBE_INTERVAL_MS`], and becomes active again as soon as it has run one.
 //!
 //! A *hold* (see `worker_holds`) also gives a worker the status `Held`, but follows other rules. A worker's status is
-//! in its field `standing`. A task's *demand* is what it requires of a worker.
+//! in its field `standing`.
+//!
+//! A task's *demand* is what it requires of a worker. In the names of functions, `could_run` means only that a worker
+//! meets the demand. `would_take` means that it is also not *limited* to other tasks. The worker of a CI job, for
+//! example, is limited to the tasks that require one of its labels.
 //!
 //! Invariant: a worker is throttled only after another worker has run a task that it could not. So a task that no
 //! worker can run throttles no worker.
@@ -66,11 +71,11 @@ impl Machine {
         workers.any(|w| w.standing == WorkerStatus::Active && !tried.contains(&w.id) && w.could_run(demand))
     }
 
-    /// Like [`Machine::another_could_run`], but leaves out the workers that are *limited* to other tasks. The
-    /// worker of a CI job, for example, takes only the tasks that require one of its labels.
+    /// Whether an active worker that is not among `tried` would take a task with this demand.
     ///
-    /// Only the scheduler calls this. `apply` counts limited workers too, so it may pass a task on although no
-    /// other worker will take it. The scheduler then gives the task at once to a worker that has already tried it.
+    /// Only the scheduler calls this. `apply` uses [`Machine::another_could_run`], which counts limited workers too. So
+    /// `apply` may pass a task on although no other worker would take it. The scheduler then finds nobody to wait for,
+    /// and gives the task at once to a worker that has already tried it.
     pub(crate) fn another_would_take(&self, demand: &Demand, tried: &[Arc<str>]) -> bool {
         self.has_untried_worker(WorkerStatus::Active, demand, tried)
     }
@@ -103,17 +108,19 @@ impl Machine {
     }
 
     /// Finds who could try the task after `worker_id` could not run it.
-    ///
-    /// Nobody may if this worker has been unable to run the task before, or if [`MAX_TRIED`] workers have tried it.
-    /// Neither limit applies if the worker's status is `Held`, because it got the task only as a trial.
     fn next_try(&self, task: &Task, worker_id: &Arc<str>) -> NextTry {
-        let is_held = self.workers.get(worker_id).is_some_and(|worker| worker.standing == WorkerStatus::Held);
         let mut tried = task.not_run_on.clone();
-        if !is_held && (tried.contains(worker_id) || tried.len() + 1 >= MAX_TRIED) {
+        let is_repeat = tried.contains(worker_id);
+        tried.push(Arc::clone(worker_id));
+
+        // The task is to blame if it has come back to a worker that could not run it, or if too many have tried it.
+        // But a worker with the status `Held` got the task only as a test of the worker, so it can't put the blame on
+        // the task in these ways.
+        let is_held = self.workers.get(worker_id).is_some_and(|worker| worker.standing == WorkerStatus::Held);
+        if !is_held && (is_repeat || tried.len() >= MAX_TRIED) {
             return NextTry::Nobody;
         }
 
-        tried.push(Arc::clone(worker_id));
         if self.another_could_run(&task.spec.demand, &tried) {
             NextTry::ActiveWorker
         } else if self.lost_worker_would_take(&task.spec.demand, &tried) {
@@ -123,15 +130,17 @@ impl Machine {
         }
     }
 
-    /// Describes all active workers if none of them can start its tasks while other workers are lost. Otherwise the
-    /// list is empty.
+    /// Detects that the capable workers seem to be lost, and that the *stand-ins*, the workers that are still active,
+    /// can't run the tasks. Describes the active workers if some worker is lost and every active one keeps being unable
+    /// to run its tasks. Otherwise the list is empty.
     ///
-    /// These workers are reported but not throttled. Until another worker has run one of the tasks, the tasks may
+    /// The stand-ins are reported but not throttled. Until another worker has run one of the tasks, the tasks may
     /// be to blame.
     pub fn failing_stand_ins(&self) -> Vec<BadWorker> {
         let active = || self.workers.values().filter(|worker| worker.standing == WorkerStatus::Active);
-        let all_fail = active().all(|worker| worker.not_run.in_a_row >= THROTTLED_AFTER);
-        if !all_fail || !self.workers.values().any(|worker| worker.standing == WorkerStatus::Lost) {
+        let all_active_fail = active().all(|worker| worker.not_run.in_a_row >= THROTTLED_AFTER);
+        let any_is_lost = || self.workers.values().any(|worker| worker.standing == WorkerStatus::Lost);
+        if !all_active_fail || !any_is_lost() {
             return Vec::new();
         }
 
@@ -161,28 +170,39 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) {
         match outcome {
-            // The trials of a worker with a hold are judged in `worker_holds`.
-            AttemptOutcome::NotRun if self.hold_of(worker_id).is_some() => {}
-            AttemptOutcome::NotRun => self.change_worker(worker_id, |worker| {
-                if let Some(why) = passed_on_because {
-                    worker.not_run.why = why[..why.floor_char_boundary(MAX_WHY_BYTES)].to_owned();
-                    worker.not_run.in_a_row = worker.not_run.in_a_row.saturating_add(1);
-                }
-                // The wait for a throttled worker's next task starts again.
-                if worker.standing == WorkerStatus::Held {
-                    worker.changed_log_ms = at.log_ms;
-                }
-            }),
+            AttemptOutcome::NotRun => self.note_not_run(worker_id, passed_on_because, at),
             AttemptOutcome::Completed | AttemptOutcome::Failed => {
                 self.clear_not_run(worker_id, at, effects);
 
-                // The task can be run, so the workers that could not run it are at fault.
-                for other in unable_workers.iter().filter(|other| ***other != *worker_id) {
-                    self.throttle_if_due(other, at, effects);
+                // This worker has run the task, so the workers that could not run it are at fault.
+                for other in unable_workers {
+                    let other_id: &str = other;
+                    if other_id != worker_id {
+                        self.throttle_if_due(other_id, at, effects);
+                    }
                 }
             }
             _ => {}
         }
+    }
+
+    /// Records that the worker could not run a task. That counts against the worker only if the task is passed on.
+    fn note_not_run(&mut self, worker_id: &str, passed_on_because: Option<&str>, at: Stamp) {
+        // A worker with a hold is judged in `worker_holds`.
+        if self.hold_of(worker_id).is_some() {
+            return;
+        }
+
+        self.change_worker(worker_id, |worker| {
+            if let Some(why) = passed_on_because {
+                worker.not_run.why = why[..why.floor_char_boundary(MAX_WHY_BYTES)].to_owned();
+                worker.not_run.in_a_row = worker.not_run.in_a_row.saturating_add(1);
+            }
+            // The wait for a throttled worker's next probe starts again.
+            if worker.standing == WorkerStatus::Held {
+                worker.changed_log_ms = at.log_ms;
+            }
+        });
     }
 
     /// Resets the worker's count of attempts that it could not run, and ends its throttling.
@@ -201,12 +221,14 @@ impl Machine {
     /// Throttles an active worker that could not run [`THROTTLED_AFTER`] attempts in a row, unless automatic holds are
     /// off.
     fn throttle_if_due(&mut self, worker_id: &str, at: Stamp, effects: &mut Vec<Effect>) {
-        let should_throttle = |worker: &&Worker| {
-            !self.holds.automatic_off
-                && worker.standing == WorkerStatus::Active
-                && worker.not_run.in_a_row >= THROTTLED_AFTER
-        };
-        let Some(worker) = self.workers.get(worker_id).filter(should_throttle) else { return };
+        let Some(worker) = self.workers.get(worker_id) else { return };
+        let should_throttle = !self.holds.automatic_off
+            && worker.standing == WorkerStatus::Active
+            && worker.not_run.in_a_row >= THROTTLED_AFTER;
+        if !should_throttle {
+            return;
+        }
+
         let why = worker.not_run.why.clone();
         self.set_standing(worker_id, WorkerStatus::Held, at, effects);
         effects.push(event(EventKind::WorkerHeld, worker_id, why, at));

@@ -134,7 +134,7 @@ impl Worker {
         have.saturating_sub(self.taken.get(name).copied().unwrap_or(0))
     }
 
-    /// Whether the worker's types, labels and total resources meet the demand. Resources that are in use count too.
+    /// Whether the worker's types, labels and resources would meet the demand if the worker were idle.
     pub fn could_run(&self, demand: &Demand) -> bool {
         self.spec.could_run(demand)
     }
@@ -170,9 +170,39 @@ impl Worker {
         }
     }
 
-    /// As the wire shows it.
+    /// Returns the worker as the API shows it.
     pub fn record(&self) -> WorkerRecord {
         self.view().record()
+    }
+
+    /// Carries over to this new record what outlasts a registration, from the `previous` record with the same id.
+    fn carry_over(&mut self, previous: Worker) {
+        // Attempts already share this copy of the id.
+        self.id = previous.id;
+        self.taken = previous.taken;
+        self.leases = previous.leases;
+        self.alone = previous.alone;
+        self.form = previous.form;
+
+        // If tasks find no worker later, the leader can then say that this worker used to meet their demand.
+        let offer_changed = previous.spec.labels != self.spec.labels
+            || previous.spec.resources != self.spec.resources
+            || previous.spec.types != self.spec.types;
+        if offer_changed {
+            self.form.former = Some(Arc::clone(&previous.spec));
+        }
+
+        // The same process still can't run what it could not run before. A new process gets a fresh start.
+        let is_same_process = self.spec.instance.is_some() && self.spec.instance == previous.spec.instance;
+        if is_same_process {
+            self.not_run = previous.not_run;
+            if previous.standing == WorkerStatus::Held {
+                self.standing = WorkerStatus::Held;
+                self.changed_log_ms = previous.changed_log_ms;
+            }
+            // Nothing outside this branch has changed a value that the hash covers.
+            self.hash = self.compute_hash();
+        }
     }
 
     /// Records a new lease, and reserves the resources of its task.
@@ -201,7 +231,7 @@ impl Worker {
         }
     }
 
-    /// Leases are hashed with their tasks, not here.
+    /// Hashes the record without its leases, which are hashed with their tasks.
     pub(crate) fn compute_hash(&self) -> u128 {
         let mut canon = Canon::new(2);
         canon.text(&self.id).texts(&self.spec.labels).amounts(&self.spec.resources);
@@ -274,8 +304,9 @@ impl Machine {
         }
         self.remember_registration(spec, at.log_ms);
 
-        // A worker that sends an `instance` id keeps its leases when it registers again. A worker without one is
-        // assumed to have restarted, and loses them, except in log entries of the old format 1.
+        // A worker that sends an `instance` keeps its leases, because the check above has shown that they belong to
+        // this process. Without an `instance`, the worker is assumed to have restarted, and loses its leases. Log
+        // entries of the old format 1 predate that rule.
         if spec.instance.is_none() && !self.format1_rules {
             self.lose_leases(id, "was restarted", at, effects);
         }
@@ -294,26 +325,7 @@ impl Machine {
         let is_new = previous.is_none();
         if let Some(previous) = previous {
             self.records_hash = self.records_hash.wrapping_sub(previous.hash);
-            worker.id = previous.id;
-            worker.taken = previous.taken;
-            worker.leases = previous.leases;
-            worker.alone = previous.alone;
-            worker.form = previous.form;
-            let offer_changed = previous.spec.labels != spec.labels
-                || previous.spec.resources != spec.resources
-                || previous.spec.types != spec.types;
-            if offer_changed {
-                worker.form.former = Some(Arc::clone(&previous.spec));
-            }
-            if spec.instance.is_some() && spec.instance == previous.spec.instance {
-                // This is the same process, so it still can't run what it could not run before.
-                worker.not_run = previous.not_run;
-                if previous.standing == WorkerStatus::Held {
-                    worker.standing = previous.standing;
-                    worker.changed_log_ms = previous.changed_log_ms;
-                }
-                worker.hash = worker.compute_hash();
-            }
+            worker.carry_over(previous);
         }
 
         self.records_hash = self.records_hash.wrapping_add(worker.hash);
@@ -335,14 +347,22 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) -> Reply {
         let Some(worker) = self.workers.get(id) else { return unknown_worker(id) };
+
         // Only the tokens of this worker's own leases count.
-        let leases = hand_back.iter().filter_map(|token| Some((*token, *self.leases.get(token)?)));
-        let handed: Vec<_> = leases.filter(|lease| worker.leases.contains(lease)).collect();
+        let mut handed_back_seqs = Vec::new();
+        for token in hand_back {
+            if let Some(&seq) = self.leases.get(token)
+                && worker.leases.contains(&(*token, seq))
+            {
+                handed_back_seqs.push(seq);
+            }
+        }
+
         if matches!(worker.standing, WorkerStatus::Active | WorkerStatus::Held) {
             self.set_standing(id, WorkerStatus::Draining, at, effects);
             effects.push(event(EventKind::WorkerDraining, id, String::new(), at));
         }
-        for (_, seq) in handed {
+        for seq in handed_back_seqs {
             let error = format!("worker `{id}` stopped and returned it");
             let end = AttemptEnd::unreported(AttemptOutcome::HandedBack, Some(error), at);
             self.end_attempt(seq, end, at, effects);
@@ -360,7 +380,9 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) -> Reply {
         let Some(worker) = self.workers.get(id) else { return unknown_worker(id) };
-        if worker.standing.is_gone() || worker.spec.instance.as_deref() != instance {
+        // Another process may have registered under the id since the leader proposed this command.
+        let is_other_process = worker.spec.instance.as_deref() != instance;
+        if worker.standing.is_gone() || is_other_process {
             return Reply::Done;
         }
 
