@@ -1,11 +1,17 @@
 //! The node's HTTP API: the `route_table`, the handlers in `routes`, and the `layers` around them.
 //!
-//! A request passes, in this order: its clock, the guard (host, origin, content type), the access check, forwarding
-//! to the leader if only the leader can answer, and its handler. `shortcut` takes a small submission through the
-//! same steps without the router. Every error leaves as a `problem` document.
+//! A request passes these steps in order:
 //!
-//! Invariant: status, health, report, logs and metrics are answered from what this node knows, and
-//! never wait for consensus. They have to answer when it is stuck.
+//! 1. A timer starts, for the metrics.
+//! 2. The *guard* checks the request's host, origin and content type.
+//! 3. The *access check* decides whether the caller may use the route.
+//! 4. If only the leader can answer, any other node forwards the request to the leader.
+//! 5. The handler runs. The module `problem` turns an error into the response.
+//!
+//! The module `shortcut` takes a small submission through the same steps without the router.
+//!
+//! Invariant: status, health, report, logs and metrics are answered from what this node knows, and never wait for
+//! consensus. They have to answer even when consensus is stuck.
 
 mod app;
 mod entrance;
@@ -34,35 +40,34 @@ use listener::routes::Routes;
 use problem::ApiError;
 use route_table::{Endpoint, RouteAccess, table};
 
-/// The routes of the table that `is_wanted` chooses.
-fn router_for(is_wanted: impl Fn(&Endpoint) -> bool) -> Router<App> {
-    let rows = table().endpoints().iter().filter(|row| is_wanted(row));
-    rows.fold(Router::new(), |router, row| router.route(row.path, row.handler.clone()))
-}
-
-/// The API and the peers' paths, as one port serves them.
+/// Builds all that the node's main port serves: the API for clients, and the routes for peers.
 pub fn served(app: App) -> Routes {
-    // Let the node ask for the database's health. The reference is weak, so the node does not keep the checks alive.
+    // Give the node a way to ask for the database's health. The reference is weak, so that the node does not keep
+    // `app.health` alive.
     let health = std::sync::Arc::downgrade(&app.health);
     app.node.set_database_health(move || Some(health.upgrade()?.database()));
 
-    // Each of the four groups of routes has its own layers.
-    let is_for_peers = |row: &Endpoint| row.allowed == RouteAccess::Peers;
-    let local_layer = from_fn_with_state(app.clone(), layers::around_local_route);
+    // The routes fall into four groups, and each group has its own layers. First, those that only the leader answers.
     let leader_routes =
         router_for(|row| row.leader_only).layer(from_fn_with_state(app.clone(), layers::around_leader_route));
-    let local_routes = router_for(|row| !row.leader_only && !is_for_peers(row) && !row.moves_pieces)
-        .layer(local_layer.clone());
-    let pieces = router_for(|row| row.moves_pieces)
+
+    // The routes for clients that every node answers itself.
+    let local_layer = from_fn_with_state(app.clone(), layers::around_local_route);
+    let local_routes = router_for(is_local_route).layer(local_layer.clone());
+
+    // The routes that transfer pieces of a project's files, for clients and peers alike.
+    let piece_routes = router_for(|row| row.moves_pieces)
         .layer(from_fn_with_state(app.clone(), layers::pieces::on_own_threads));
-    let peers = router_for(|row| is_for_peers(row) && !row.moves_pieces)
+
+    // The other routes for peers. The layer that is added last runs first, so the guard precedes the access check.
+    let peer_routes = router_for(is_peer_route)
         .layer(from_fn_with_state(app.access.clone(), access::check))
         .layer(from_fn_with_state(app.clone(), guard::middleware));
 
     let router = leader_routes
         .merge(local_routes)
-        .merge(pieces)
-        .merge(peers)
+        .merge(piece_routes)
+        .merge(peer_routes)
         .fallback(unknown_endpoint.layer(local_layer.clone()))
         .method_not_allowed_fallback(method_not_allowed.layer(local_layer))
         .with_state(app.clone());
@@ -72,7 +77,21 @@ pub fn served(app: App) -> Routes {
     routes
 }
 
-/// What `prometheus_port` serves, behind the API's guard and tokens.
+/// Builds a router from the rows of the route table that `is_wanted` chooses.
+fn router_for(is_wanted: impl Fn(&Endpoint) -> bool) -> Router<App> {
+    let rows = table().endpoints().iter().filter(|row| is_wanted(row));
+    rows.fold(Router::new(), |router, row| router.route(row.path, row.handler.clone()))
+}
+
+fn is_local_route(row: &Endpoint) -> bool {
+    !row.leader_only && row.allowed != RouteAccess::Peers && !row.moves_pieces
+}
+
+fn is_peer_route(row: &Endpoint) -> bool {
+    row.allowed == RouteAccess::Peers && !row.moves_pieces
+}
+
+/// Builds what `prometheus_port` serves. Like an API request, a scrape must pass the guard and an access check.
 pub fn served_metrics(app: &App) -> Routes {
     routes::metrics::router(app.telemetry.clone())
         .layer(from_fn_with_state(app.access.clone(), access::check_scrape))

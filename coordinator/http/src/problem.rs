@@ -105,7 +105,8 @@ pub fn proposal_error(error: &NodeError, leader: Option<String>) -> ApiError {
     ApiError::new(code, detail).with_leader(leader)
 }
 
-/// What a failed read means to the client: nothing happened, whatever went wrong.
+/// Converts the error of a failed read into the error for the client. A read changes nothing, so its outcome is never
+/// reported as unknown.
 pub fn read_error(error: &NodeError, leader: Option<String>) -> ApiError {
     match error {
         NodeError::UnknownOutcome | NodeError::NotDurable | NodeError::NotLeader => ApiError::new(

@@ -29,8 +29,8 @@ pub const MAX_TIMEOUT_SECONDS: f64 = 7.0 * 86_400.0;
 /// The longest first back-off.
 pub const MAX_BACKOFF_SECONDS: f64 = 86_400.0;
 pub const MAX_RETRIES: u32 = 1000;
-/// The deepest nesting of a task's config and result. A parser that reads them inside a larger document may
-/// accept no more than 128 levels.
+/// The deepest nesting of a task's config and result. Some JSON parsers stop at 128 levels, so this leaves room for
+/// the document that contains the config or result.
 pub const MAX_DEPTH: usize = 100;
 /// The longest error text of an attempt.
 pub const MAX_ERROR_BYTES: usize = 1024 * 1024;
@@ -172,6 +172,7 @@ fn truncate_collection_errors(not_collected: Vec<NotCollected>) -> Vec<(String, 
     let all = not_collected.len();
     let mut bytes = 0;
     let fits = |one: &NotCollected| {
+        // Even an error without text takes memory, so each error counts with a minimum size.
         bytes += (one.place.len() + one.message.len()).max(size_of::<NotCollected>());
         bytes <= MAX_NOT_COLLECTED_BYTES
     };
@@ -447,6 +448,8 @@ fn check_tests(path: impl Display, config: &str, faults: &mut Faults) {
         let bad = [TestOutcome::Failed, TestOutcome::Error].map(TestOutcome::as_str).join(" or ");
         faults.add(format!("{path}.again"), format!("must be {bad}: others do not run again"));
     }
+
+    // The verdicts may take half of a result. The other half is for the tests' output.
     let bytes: usize = batch.tests.iter().map(|test| test.len() + VERDICT_BYTES).sum();
     if bytes > MAX_BATCH_RESULT_BYTES / 2 {
         let why = format!(

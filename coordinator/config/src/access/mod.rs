@@ -1,4 +1,4 @@
-//! Who may speak to this node: people and programs by tokens, peers by a proof or a certificate.
+//! Decides who may call this node. People and programs show a token, and peers show a proof or a certificate.
 //!
 //! - [`settings`]: validates the config's access settings, and reads the secrets that they name.
 //! - [`token`]: signed tokens that name a role, and perhaps the one worker they are for.
@@ -11,8 +11,12 @@
 //! - [`outbound`]: sends requests to other nodes.
 //! - [`peers`]: nodes prove to each other that they know the cluster secret.
 //!
-//! A *keyring* is a list of secrets: the first one signs, and all of them are accepted. To *publish* an expiry means to
-//! add it to the node's checks (`program::checks`), so that observers can warn of it.
+//! A *keyring* is a list of secrets: the first one signs, and all of them are accepted. A node has one keyring for
+//! tokens, and one with the *cluster secrets*, which peers use for their proofs. A *credential* is the content of a
+//! verified token.
+//!
+//! To *publish* an expiry means to add it to the node's checks (`program::checks`), so that observers can warn of it.
+//! The entry *lapses*, which removes it, unless it is published again in time.
 //!
 //! The route table in `coordinator/http` declares what each role may do.
 //!
@@ -63,10 +67,10 @@ type IsRevoked = dyn Fn(&str) -> bool + Send + Sync;
 #[derive(Clone, Default)]
 pub struct Access {
     /// The secrets that sign and verify tokens; `None` if callers need no token.
-    tokens: Option<Arc<TokenSecrets>>,
+    token_secrets: Option<Arc<TokenSecrets>>,
     logins: Option<Arc<Logins>>,
     /// The secrets with which peers prove their membership.
-    secret: Option<Arc<ClusterSecrets>>,
+    cluster_secrets: Option<Arc<ClusterSecrets>>,
     tls: Option<Arc<Tls>>,
     /// Whether a peer must present a certificate of the cluster's authority.
     certified_peers: bool,
@@ -77,13 +81,13 @@ pub struct Access {
 }
 
 impl Access {
-    /// What the config asks for; reads its secret files.
+    /// Creates the access rules that the config describes, and reads the secret files that it names.
     pub fn from_config(config: &Config) -> Result<Access, AccessError> {
         let settings = settings::Settings::read(config)?;
         Ok(Access {
-            tokens: settings.token_keys.map(secrets::for_tokens),
+            token_secrets: settings.token_keys.map(secrets::for_tokens),
             logins: config.enable_auth.then(|| Arc::new(Logins::new(settings.users))),
-            secret: settings.cluster_keys.map(secrets::for_peers).transpose()?,
+            cluster_secrets: settings.cluster_keys.map(secrets::for_peers).transpose()?,
             tls: Tls::from_config(config)?,
             certified_peers: config.enable_tls && config.ca_path.is_some(),
             is_revoked: None,
@@ -91,29 +95,29 @@ impl Access {
         })
     }
 
-    /// Also refuses the tokens whose id `is_revoked`.
+    /// Makes these rules refuse revoked tokens. `is_revoked` is called with a token's id.
     pub fn with_revocations(self, is_revoked: impl Fn(&str) -> bool + Send + Sync + 'static) -> Access {
         Access { is_revoked: Some(Arc::new(is_revoked)), ..self }
     }
 
-    /// Rereads the keyrings until it is aborted.
+    /// Rereads the keyrings whenever their files change. Runs until its task is aborted.
     pub async fn watch_keyrings(self) {
         tokio::join!(
-            secrets::watch(self.tokens.as_deref(), "token"),
-            secrets::watch(self.secret.as_deref(), "cluster")
+            secrets::watch(self.token_secrets.as_deref(), "token"),
+            secrets::watch(self.cluster_secrets.as_deref(), "cluster")
         );
     }
 
     /// Whether the cluster secrets can change while the node runs.
     pub fn rereads_cluster_secrets(&self) -> bool {
-        self.secret.as_ref().is_some_and(|secrets| secrets.keyring().file().is_some())
+        self.cluster_secrets.as_ref().is_some_and(|secrets| secrets.keyring().file().is_some())
     }
 
     /// The ids of the keys in force.
     pub fn key_ids(&self) -> KeyIds {
         KeyIds {
-            token: self.tokens.as_ref().map(|secrets| secrets.ids()).unwrap_or_default(),
-            cluster: self.secret.as_ref().map(|secrets| secrets.ids()).unwrap_or_default(),
+            token: self.token_secrets.as_ref().map(|secrets| secrets.ids()).unwrap_or_default(),
+            cluster: self.cluster_secrets.as_ref().map(|secrets| secrets.ids()).unwrap_or_default(),
             ..self.tls.as_ref().map(|tls| tls.key_ids()).unwrap_or_default()
         }
     }
@@ -122,43 +126,41 @@ impl Access {
     ///
     /// Returns `None` if a restart is harmless, or if a secret comes from a pipe and so can't be read again.
     pub fn drift(&self, config: &Config) -> Option<Drift> {
-        if !config.secret_files().into_iter().filter_map(|(_, file)| file).all(can_be_reread) {
+        let mut secret_files = config.secret_files().into_iter().filter_map(|(_, file)| file);
+        if !secret_files.all(can_be_reread) {
             return None;
         }
-        let next = match settings::Settings::read(config) {
-            Ok(settings) => settings,
-            Err(error) => return Some(Drift::Broken(error.to_string())),
-        };
 
-        // A keyring that stays in the same file is reread while the node runs, so a restart changes nothing about it.
-        let is_reread = |old: &Keyring, new: &Keyring| old.file().is_some() && old.file() == new.file();
-        // The tokens that the old keyring has signed must stay valid.
-        let keeps_tokens = |old: &Keyring, new: &Keyring| is_reread(old, new) || new.accepts(old);
-        // Running peers still have the old keyring, and each side must accept the other side's proofs.
-        let fits_peers =
-            |old: &Keyring, new: &Keyring| is_reread(old, new) || old.accepts(new) && new.accepts(old);
-        let old_token_keys = self.tokens.as_ref().map(|secrets| secrets.keyring());
-        let old_cluster_keys = self.secret.as_ref().map(|secrets| secrets.keyring());
+        match settings::Settings::read(config) {
+            Ok(next) => self.harmful_change(&next).map(|change| Drift::Harmful(change.into())),
+            Err(error) => Some(Drift::Broken(error.to_string())),
+        }
+    }
 
-        let harm = if old_token_keys.is_some() && next.token_keys.is_none() {
-            "authentication off (`enable_auth`)"
-        } else if let (Some(old), Some(new)) = (&old_token_keys, &next.token_keys)
-            && !keeps_tokens(old, new)
+    /// Describes the harm of a restart with the settings `next`, if there is any. The text completes the sentence "The
+    /// node would start with ...".
+    fn harmful_change(&self, next: &settings::Settings) -> Option<&'static str> {
+        let old_token_keys = self.token_secrets.as_ref().map(|secrets| secrets.keyring());
+        let old_cluster_keys = self.cluster_secrets.as_ref().map(|secrets| secrets.keyring());
+
+        if let Some(old) = &old_token_keys {
+            let Some(new) = &next.token_keys else { return Some("authentication off (`enable_auth`)") };
+            if !keeps_tokens_valid(old, new) {
+                return Some("another `jwt_secret`, and refuse every token");
+            }
+        }
+
+        if let Some(old) = &old_cluster_keys
+            && !next.cluster_keys.as_ref().is_some_and(|new| works_with_running_peers(old, new))
         {
-            "another `jwt_secret`, and refuse every token"
-        } else if let Some(old) = &old_cluster_keys
-            && !next.cluster_keys.as_ref().is_some_and(|new| fits_peers(old, new))
-        {
-            "another cluster secret, and its running peers would refuse it"
-        } else {
-            return None;
-        };
-        Some(Drift::Harmful(harm.into()))
+            return Some("another cluster secret, and its running peers would refuse it");
+        }
+        None
     }
 
     /// Whether callers have to show a token.
     pub fn requires_token(&self) -> bool {
-        self.tokens.is_some()
+        self.token_secrets.is_some()
     }
 
     /// Verifies a token and returns its contents, or `None` if this node requires no token.
@@ -201,29 +203,19 @@ impl Access {
         let mut in_use = self.in_use.lock().by_expiry(Instant::now());
         in_use.retain(|credential| !self.is_revoked(credential));
 
-        // List at most one short-lived token. The expiry of such a token opens no incident, so these tokens must not
-        // crowd out the long-lived ones, whose expiry does.
-        let first_short = in_use.iter().find(|credential| is_short(credential));
-        let long = in_use.iter().filter(|credential| !is_short(credential));
-        let lapses_after = 3 * program::checks::INTERVAL;
-        for credential in first_short.into_iter().chain(long).take(MAX_PUBLISHED_TOKENS) {
-            let if_unneeded = format!(
-                " If it is no longer needed, run `holdfast token revoke --id {}` on any machine, as an admin.",
-                program::shell_word(&credential.id)
-            );
-            if is_short(credential) {
-                let (name, end_s, remedy) = expiry_of(credential, "a client's short-lived", &if_unneeded);
-                program::checks::publish_planned_expiry(&name, end_s, &remedy, lapses_after);
-            } else {
-                publish_expiry(credential, "a client's", &if_unneeded, lapses_after);
-            }
+        // A short-lived token was issued for two weeks or less. It is meant to expire, so its expiry opens no incident.
+        // Publish at most one such token, so that they don't crowd out the long-lived ones, whose expiry matters.
+        let first_short_lived = in_use.iter().find(|credential| is_short(credential));
+        let long_lived = in_use.iter().filter(|credential| !is_short(credential));
+        for credential in first_short_lived.into_iter().chain(long_lived).take(MAX_PUBLISHED_TOKENS) {
+            publish_client_expiry(credential);
         }
     }
 
     /// The signer and verifier of tokens, if tokens are required. Unlike [`Access::credential`], it ignores
     /// revocations.
     pub fn tokens(&self) -> Option<Arc<Tokens>> {
-        self.tokens.as_ref().map(|secrets| secrets.built.read().clone())
+        self.token_secrets.as_ref().map(|secrets| secrets.built.read().clone())
     }
 
     /// The users, if there is a login.
@@ -233,7 +225,7 @@ impl Access {
 
     /// The cluster secret, if peers must prove that they know it.
     pub fn secret(&self) -> Option<&Arc<PeerSecret>> {
-        self.secret.as_ref().map(|secrets| &secrets.built)
+        self.cluster_secrets.as_ref().map(|secrets| &secrets.built)
     }
 
     /// The certificate, if TLS is served.
@@ -254,7 +246,40 @@ impl Access {
 
     /// Whether anyone is accepted as a peer, because neither a cluster secret nor a certificate is required.
     pub fn peers_are_open(&self) -> bool {
-        self.secret.is_none() && !self.certified_peers
+        self.cluster_secrets.is_none() && !self.certified_peers
+    }
+}
+
+/// Whether the tokens that the `old` keyring has signed stay valid after a restart with `new`.
+fn keeps_tokens_valid(old: &Keyring, new: &Keyring) -> bool {
+    is_same_file(old, new) || new.accepts(old)
+}
+
+/// Whether a node that restarts with `new` can work with peers that still have `old`. Each side must accept the other
+/// side's proofs.
+fn works_with_running_peers(old: &Keyring, new: &Keyring) -> bool {
+    is_same_file(old, new) || (old.accepts(new) && new.accepts(old))
+}
+
+/// Whether both keyrings come from the same file. The running node rereads that file anyway, so a restart changes
+/// nothing about the keyring.
+fn is_same_file(old: &Keyring, new: &Keyring) -> bool {
+    old.file().is_some() && old.file() == new.file()
+}
+
+/// Publishes the expiry of a client's token. That of a short-lived token is marked as planned, so it opens no incident.
+fn publish_client_expiry(credential: &Credential) {
+    let lapses_after = 3 * program::checks::INTERVAL;
+    let if_unneeded = format!(
+        " If it is no longer needed, run `holdfast token revoke --id {}` on any machine, as an admin.",
+        program::shell_word(&credential.id)
+    );
+
+    if is_short(credential) {
+        let expiry = expiry_of(credential, "a client's short-lived", &if_unneeded);
+        program::checks::publish_planned_expiry(&expiry.name, expiry.end_s, &expiry.remedy, lapses_after);
+    } else {
+        publish_expiry(credential, "a client's", &if_unneeded, lapses_after);
     }
 }
 
@@ -262,12 +287,21 @@ impl Access {
 ///
 /// `whose` begins the token's name, as in "a client's". `more_advice` is appended to the advice to replace the token.
 pub fn publish_expiry(credential: &Credential, whose: &str, more_advice: &str, lapses_after: Duration) {
-    let (name, end_s, remedy) = expiry_of(credential, whose, more_advice);
-    program::checks::publish_expiry(&name, end_s, &remedy, lapses_after);
+    let expiry = expiry_of(credential, whose, more_advice);
+    program::checks::publish_expiry(&expiry.name, expiry.end_s, &expiry.remedy, lapses_after);
 }
 
-/// A token's name in checks, its end in Unix seconds, and how to replace it.
-fn expiry_of(credential: &Credential, whose: &str, more_advice: &str) -> (String, i64, String) {
+/// What the node's checks say about the expiry of one token.
+struct TokenExpiry {
+    /// The token's name for an operator, such as "a client's token (subject ci)".
+    name: String,
+    /// When the token expires, in Unix seconds.
+    end_s: i64,
+    /// How to replace the token.
+    remedy: String,
+}
+
+fn expiry_of(credential: &Credential, whose: &str, more_advice: &str) -> TokenExpiry {
     let Caller { subject, role, worker_id } = &credential.caller;
     let subject = program::shell_word(subject);
     let worker =
@@ -278,7 +312,7 @@ fn expiry_of(credential: &Credential, whose: &str, more_advice: &str) -> (String
         "Replace it with one from `holdfast token --role {role} --subject {subject}{worker} --config NODE_CONFIG`, run on a node's host. If holdfast site issued it, apply the site instead.{more_advice}"
     );
     let end_s = i64::try_from(credential.expires_s).unwrap_or(i64::MAX);
-    (name, end_s, remedy)
+    TokenExpiry { name, end_s, remedy }
 }
 
 /// Describes the settings in which members can differ and still work together, for observers to compare.

@@ -67,7 +67,7 @@ impl From<reqwest::Error> for PeerError {
     }
 }
 
-/// An HTTP client to other nodes that takes up a renewed certificate by itself.
+/// An HTTP client to other nodes that switches to this node's new certificate after a renewal.
 pub struct NodeClient {
     tls: Option<Arc<Tls>>,
     /// Sets the timeouts and other options of each client that is built.
@@ -83,7 +83,7 @@ struct BuiltClient {
 }
 
 impl NodeClient {
-    /// A client; `tune` sets its limits.
+    /// Creates a client. `tune` sets its timeouts and other options.
     pub fn new(
         tls: Option<Arc<Tls>>,
         tune: fn(reqwest::ClientBuilder) -> reqwest::ClientBuilder,
@@ -154,9 +154,10 @@ impl std::fmt::Debug for Outbound {
 }
 
 impl Outbound {
-    /// With this node's certificate and secret, if it has them.
+    /// Creates a client that uses this node's certificate and cluster secret, if the node has them.
     pub fn new(tls: Option<Arc<Tls>>, secret: Option<Arc<PeerSecret>>) -> reqwest::Result<Outbound> {
         let client = NodeClient::new(tls.clone(), |builder| {
+            // The name lookup times out first, so that a name server that hangs is not mistaken for a firewall.
             let resolver = client::names::resolver(Duration::from_millis(1_900));
             builder.dns_resolver(resolver).connect_timeout(Duration::from_secs(2)).tcp_nodelay(true)
         })?;
@@ -260,6 +261,7 @@ impl Outbound {
         // Read to its end, so that the connection can be used again.
         client::body::excerpt(first).await;
 
+        // A proof covers the body and the handshake header of a Raft connection. This request has no such header.
         let (proof, nonce) = secret
             .prove(&challenge, method.as_str(), path, &[body.map(|body| body.bytes).unwrap_or_default(), b""])
             .map_err(|e| PeerError::Own(e.to_string()))?;

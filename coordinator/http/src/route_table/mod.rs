@@ -20,7 +20,7 @@ use std::sync::LazyLock;
 /// Who may call a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RouteAccess {
-    /// Any caller, without a token: probes, the login and this description.
+    /// Any caller, without a token: for probes, the login and the API's description.
     Anybody,
     /// These roles.
     Roles(&'static [Role]),
@@ -169,7 +169,8 @@ impl Table {
         }
     }
 
-    /// Returns a route's path as a static string, or `None` if no row has that path.
+    /// Returns the table's own copy of a path such as `/api/tasks/{id}`, which outlives the request and so can label a
+    /// metric. Returns `None` if no row has that path.
     pub fn template(&self, path: &str) -> Option<&'static str> {
         self.by_path.get_key_value(path).map(|(path, _)| *path)
     }

@@ -1,7 +1,11 @@
 //! The API as a page for people: `GET /api/docs` on every node, and `docs/api.md`.
 //!
 //! Both are generated from the route table and the schemas of the OpenAPI document, so they describe exactly the routes
-//! that clients can call.
+//! that clients can call. The page is written as Markdown, which `/api/docs` converts to HTML. The code reads the
+//! OpenAPI document as plain JSON, so a missing key yields `null`.
+//!
+//! The page ends with a section that describes every type to which the page links. To find those types, the functions
+//! pass along a set, `linked_types`. Whenever [`link_type`] makes a link, it adds the type's name to that set.
 
 use super::openapi::document;
 use super::{Body, Content, Endpoint, RouteAccess, table};
@@ -9,7 +13,7 @@ use api::ErrorCode;
 use axum::http::header;
 use axum::response::{Html, IntoResponse};
 use pulldown_cmark::{CowStr, Event, Options, Parser, Tag, TagEnd};
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::sync::LazyLock;
@@ -49,7 +53,7 @@ other codes.
 |---|---|---|---|
 ";
 
-/// Codes that some rows list although any endpoint can return them.
+/// Codes that any endpoint can return. Some rows of the route table list them, but an endpoint's section omits them.
 const GENERAL_ERRORS: [ErrorCode; 2] = [ErrorCode::Validation, ErrorCode::Overloaded];
 
 /// The HTML before the page's content.
@@ -71,57 +75,60 @@ pub(crate) async fn show() -> impl IntoResponse {
 /// The text of `docs/api.md`.
 fn markdown() -> String {
     let document = serde_json::to_value(document()).unwrap_or_default();
-    let mut page = INTRODUCTION.to_owned();
-    let mut types = BTreeSet::from(["Problem".to_owned()]);
+    let groups = endpoint_groups(&document);
 
-    // The table of contents links to the tags that have routes for clients.
-    let rows = || table().endpoints().iter().filter(|row| row.allowed != RouteAccess::Peers);
-    let tags = document["tags"].as_array().into_iter().flatten();
-    let tags: Vec<(&str, &str)> = tags
-        .filter_map(|tag| Some((tag["name"].as_str()?, tag["description"].as_str()?)))
-        .filter(|(name, _)| rows().any(|row| row.tag == *name))
-        .collect();
-    let contents: Vec<String> =
-        tags.iter().map(|(name, _)| format!("[{}](#{name}-endpoints)", capitalised(name))).collect();
-    let _ = write!(page, "\n[Errors](#errors) · {} · [Types](#types)\n", contents.join(" · "));
+    let mut page = INTRODUCTION.to_owned();
+    write_contents(&mut page, &groups);
     page += READ_OPTIONS;
     write_error_codes(&mut page);
 
-    // Write a section for each tag, and collect the types that its endpoints name.
-    for (name, about) in tags {
-        // Some types have the name of a tag, and need the plain anchor.
-        let _ = write!(page, "\n## {} endpoints\n\n{about}\n", capitalised(name));
-        for row in rows().filter(|row| row.tag == name) {
-            write_endpoint(
-                &mut page,
-                row,
-                &document["paths"][row.path][row.method.to_lowercase()],
-                &mut types,
-            );
+    // The section on errors has already linked to `Problem`.
+    let mut linked_types = BTreeSet::from(["Problem".to_owned()]);
+    for group in &groups {
+        // The word "endpoints" keeps the heading's anchor apart from that of a type with the same name, such as `Work`.
+        let _ = write!(page, "\n## {} endpoints\n\n{}\n", capitalised(group.tag), group.description);
+        for row in client_rows().filter(|row| row.tag == group.tag) {
+            let operation = &document["paths"][row.path][row.method.to_lowercase()];
+            write_endpoint(&mut page, row, operation, &mut linked_types);
         }
     }
 
-    write_types(&mut page, &document["components"]["schemas"], types);
+    write_types(&mut page, &document["components"]["schemas"], linked_types);
     page
 }
 
-/// Writes the section on types. It has `types`, and every type that they name directly or indirectly.
-fn write_types(page: &mut String, schemas: &Value, mut types: BTreeSet<String>) {
-    page.push_str("\n## Types\n");
+/// The rows of the route table that the page shows. The routes for peers are left out.
+fn client_rows() -> impl Iterator<Item = &'static Endpoint> {
+    table().endpoints().iter().filter(|row| row.allowed != RouteAccess::Peers)
+}
 
-    let mut written = BTreeSet::new();
-    // A type's fields may name further types. Describe each type into a scratch string until no new name appears, and
-    // only then write all types in alphabetical order.
-    while let Some(name) = types.difference(&written).next().cloned() {
-        let mut text = String::new();
-        write_type(&mut text, &schemas[&name], schemas, &mut types);
-        written.insert(name);
-    }
+/// The endpoints that share an OpenAPI tag, such as `tasks`. Each group is one section of the page.
+struct EndpointGroup<'a> {
+    tag: &'a str,
+    description: &'a str,
+}
 
-    for name in &written {
-        let _ = write!(page, "\n### {name}\n");
-        write_type(page, &schemas[name], schemas, &mut types);
+/// The groups that have endpoints for clients, in the order of the OpenAPI document.
+fn endpoint_groups(document: &Value) -> Vec<EndpointGroup<'_>> {
+    let mut groups = Vec::new();
+    for entry in items_of(&document["tags"]) {
+        if let Some(tag) = entry["name"].as_str()
+            && let Some(description) = entry["description"].as_str()
+            && client_rows().any(|row| row.tag == tag)
+        {
+            groups.push(EndpointGroup { tag, description });
+        }
     }
+    groups
+}
+
+/// Writes the table of contents, which is one line of links.
+fn write_contents(page: &mut String, groups: &[EndpointGroup<'_>]) {
+    let links: Vec<String> = groups
+        .iter()
+        .map(|group| format!("[{}](#{}-endpoints)", capitalised(group.tag), group.tag))
+        .collect();
+    let _ = write!(page, "\n[Errors](#errors) · {} · [Types](#types)\n", links.join(" · "));
 }
 
 fn write_error_codes(page: &mut String) {
@@ -134,39 +141,69 @@ fn write_error_codes(page: &mut String) {
     }
 }
 
-/// Writes the section of one endpoint, and adds the types that it names to `types`.
-fn write_endpoint(page: &mut String, row: &Endpoint, operation: &Value, types: &mut BTreeSet<String>) {
-    let who = operation["description"].as_str().unwrap_or_default();
-    let parameters = operation["parameters"].as_array().into_iter().flatten().filter(|p| p["in"] != "path");
-    let (read_options, query): (Vec<&Value>, Vec<&Value>) =
-        parameters.partition(|p| READ_PARAMETERS.contains(&p["name"].as_str().unwrap_or_default()));
+/// Writes the section of one endpoint. `operation` is the endpoint's entry in the OpenAPI document.
+fn write_endpoint(page: &mut String, row: &Endpoint, operation: &Value, linked_types: &mut BTreeSet<String>) {
+    // The heading shows the path's parameters, and the read options have their own section. The rest get a table.
+    let parameters = items_of(&operation["parameters"]).iter().filter(|parameter| parameter["in"] != "path");
+    let (read_options, other_parameters): (Vec<&Value>, Vec<&Value>) =
+        parameters.partition(|parameter| is_read_option(parameter));
+
+    // An operation's description says who may call it.
+    let callers = operation["description"].as_str().unwrap_or_default();
     let options = if read_options.is_empty() { "" } else { " Takes the [read options](#read-options)." };
-    let _ = write!(page, "\n### {} {}\n\n{} {who}{options}\n", row.method, row.path, row.summary);
+    let _ = write!(page, "\n### {} {}\n\n{} {callers}{options}\n", row.method, row.path, row.summary);
 
-    if !query.is_empty() {
-        page.push_str("\n| parameter | type | meaning |\n|---|---|---|\n");
-        for parameter in query {
-            let place = if parameter["in"] == "header" { " (header)" } else { "" };
-            let name = parameter["name"].as_str().unwrap_or_default();
-            let kind = type_of(&parameter["schema"], types);
-            let _ =
-                writeln!(page, "| `{name}`{place} | {kind} | {} |", table_cell(&parameter["description"]));
-        }
-    }
-
-    let body = &operation["requestBody"];
-    if let Some(Body { content, required }) = row.body
-        && referenced_name(&body["content"]["application/json"]["schema"]) != Some("Nothing")
-    {
-        let optional = if required { "" } else { ", optional" };
-        let _ = write!(page, "\nBody{optional}: {}\n", content_type_name(content, body, types));
-    }
+    write_parameters(page, &other_parameters, linked_types);
+    write_request_body(page, row, &operation["requestBody"], linked_types);
     page.push('\n');
-    for (status, what, content) in &row.answers {
-        let answer = &operation["responses"][status.to_string()];
-        let _ = writeln!(page, "- **{status}** {what} {}", content_type_name(*content, answer, types));
+    write_responses(page, row, &operation["responses"], linked_types);
+    write_specific_errors(page, row);
+}
+
+fn is_read_option(parameter: &Value) -> bool {
+    READ_PARAMETERS.contains(&parameter["name"].as_str().unwrap_or_default())
+}
+
+fn write_parameters(page: &mut String, parameters: &[&Value], linked_types: &mut BTreeSet<String>) {
+    if parameters.is_empty() {
+        return;
     }
 
+    page.push_str("\n| parameter | type | meaning |\n|---|---|---|\n");
+    for parameter in parameters {
+        let header_note = if parameter["in"] == "header" { " (header)" } else { "" };
+        let name = parameter["name"].as_str().unwrap_or_default();
+        let type_text = render_type(&parameter["schema"], linked_types);
+        let meaning = table_cell(&parameter["description"]);
+        let _ = writeln!(page, "| `{name}`{header_note} | {type_text} | {meaning} |");
+    }
+}
+
+fn write_request_body(page: &mut String, row: &Endpoint, body: &Value, linked_types: &mut BTreeSet<String>) {
+    let Some(Body { content, required }) = row.body else { return };
+    // The type `Nothing` is an object without fields, so the caller has nothing to send.
+    if referenced_name(json_schema_of(body)) == Some("Nothing") {
+        return;
+    }
+
+    let optional = if required { "" } else { ", optional" };
+    let _ = write!(page, "\nBody{optional}: {}\n", render_content(content, body, linked_types));
+}
+
+fn write_responses(
+    page: &mut String,
+    row: &Endpoint,
+    responses: &Value,
+    linked_types: &mut BTreeSet<String>,
+) {
+    for (status, meaning, content) in &row.answers {
+        let type_text = render_content(*content, &responses[status.to_string()], linked_types);
+        let _ = writeln!(page, "- **{status}** {meaning} {type_text}");
+    }
+}
+
+/// Lists the endpoint's error codes in alphabetical order, without the [`GENERAL_ERRORS`].
+fn write_specific_errors(page: &mut String, row: &Endpoint) {
     let specific = row.errors.iter().filter(|code| !GENERAL_ERRORS.contains(code));
     let errors: BTreeSet<String> = specific.map(|code| format!("`{code}`")).collect();
     if !errors.is_empty() {
@@ -174,24 +211,35 @@ fn write_endpoint(page: &mut String, row: &Endpoint, operation: &Value, types: &
     }
 }
 
-/// Names the type of a request body or a response.
-fn content_type_name(content: Content, described: &Value, types: &mut BTreeSet<String>) -> String {
-    match content {
-        Content::Empty => String::new(),
-        Content::Json(_) => type_of(&described["content"]["application/json"]["schema"], types),
-        Content::AnyJson => "JSON".into(),
-        Content::Other(kind) => format!("`{kind}`"),
+/// Writes the section on types. It has `linked_types`, and every type to which those link, directly or indirectly.
+fn write_types(page: &mut String, schemas: &Value, mut linked_types: BTreeSet<String>) {
+    page.push_str("\n## Types\n");
+
+    // Writing a type may link to further types, but the section must be in alphabetical order. So first find all
+    // types: write each one into a string that is thrown away, until no new name appears.
+    let mut visited = BTreeSet::new();
+    while let Some(name) = linked_types.difference(&visited).next().cloned() {
+        let mut discarded = String::new();
+        write_type(&mut discarded, &schemas[&name], schemas, &mut linked_types);
+        visited.insert(name);
+    }
+
+    for name in &visited {
+        let _ = write!(page, "\n### {name}\n");
+        write_type(page, &schemas[name], schemas, &mut linked_types);
     }
 }
 
-/// Writes a type's description and its values or fields, and adds the types that it names to `types`.
-fn write_type(page: &mut String, schema: &Value, schemas: &Value, types: &mut BTreeSet<String>) {
-    let about = schema["description"].as_str().unwrap_or_default().replace("[`", "`").replace("`]", "`");
-    if !about.is_empty() && !only_names_an_endpoint(&about) {
-        let _ = write!(page, "\n{about}\n");
+/// Writes a type's description, and its values or fields.
+fn write_type(page: &mut String, schema: &Value, schemas: &Value, linked_types: &mut BTreeSet<String>) {
+    let description = without_rustdoc_links(schema["description"].as_str().unwrap_or_default());
+    if !description.is_empty() && !only_names_an_endpoint(&description) {
+        let _ = write!(page, "\n{description}\n");
     }
+
     if let Some(values) = schema["enum"].as_array() {
-        let values: Vec<String> = values.iter().filter_map(|v| Some(format!("`{}`", v.as_str()?))).collect();
+        let values: Vec<String> =
+            values.iter().filter_map(Value::as_str).map(|value| format!("`{value}`")).collect();
         let _ = write!(page, "\nOne of {}.\n", values.join(", "));
     }
 
@@ -199,29 +247,114 @@ fn write_type(page: &mut String, schema: &Value, schemas: &Value, types: &mut BT
     if !fields.is_empty() {
         page.push_str("\n| field | type | meaning |\n|---|---|---|\n");
     }
-    for (name, field, required) in fields {
-        let about = table_cell(&field["description"]);
-        let about = if about.is_empty() { table_cell(&field["oneOf"][0]["description"]) } else { about };
-        let optional = if required { "" } else { ", optional" };
-        let _ = writeln!(page, "| `{name}` | {}{optional} | {about} |", type_of(field, types));
+    for field in fields {
+        let meaning = meaning_of_field(field.schema);
+        let optional = if field.is_required { "" } else { ", optional" };
+        let type_text = render_type(field.schema, linked_types);
+        let _ = writeln!(page, "| `{}` | {type_text}{optional} | {meaning} |", field.name);
     }
 }
 
-/// Whether a type's description only says where it is used, which the endpoint's section already shows.
-fn only_names_an_endpoint(about: &str) -> bool {
-    let rest = about.strip_prefix("Answer to ").unwrap_or(about);
+/// Whether a type's description only names its endpoint, which the endpoint's section already shows. Such a
+/// description is one code span and a full stop, perhaps after the words "Answer to".
+fn only_names_an_endpoint(description: &str) -> bool {
+    let rest = description.strip_prefix("Answer to ").unwrap_or(description);
     rest.starts_with('`') && rest.ends_with("`.") && rest.matches('`').count() == 2
 }
 
-/// Each field's name, its schema, and whether it is required. The fields of included types come first.
-fn fields_of<'a>(schema: &'a Value, schemas: &'a Value) -> Vec<(&'a str, &'a Value, bool)> {
+/// One field of a JSON object.
+struct Field<'a> {
+    name: &'a str,
+    schema: &'a Value,
+    is_required: bool,
+}
+
+/// The fields of a type, including those that it gets through `#[serde(flatten)]`.
+fn fields_of<'a>(schema: &'a Value, schemas: &'a Value) -> Vec<Field<'a>> {
+    // A type with a flattened field is an `allOf`: the flattened types, and then an object with its own fields.
     if let Some(parts) = schema["allOf"].as_array() {
         return parts.iter().flat_map(|part| fields_of(resolve_reference(part, schemas), schemas)).collect();
     }
-    let required = schema["required"].as_array();
-    let is_required = |name: &str| required.is_some_and(|all| all.iter().any(|one| one == name));
-    let all = schema["properties"].as_object().into_iter().flat_map(Map::iter);
-    all.map(|(name, field)| (name.as_str(), field, is_required(name))).collect()
+
+    let Some(properties) = schema["properties"].as_object() else { return Vec::new() };
+    let required_names = items_of(&schema["required"]);
+    let mut fields = Vec::new();
+    for (name, field_schema) in properties {
+        let name = name.as_str();
+        let is_required = required_names.iter().any(|required| required.as_str() == Some(name));
+        fields.push(Field { name, schema: field_schema, is_required });
+    }
+    fields
+}
+
+/// A field's description, as a table cell. An optional field of a named type is a `oneOf` of that type and null, and
+/// has its description in the first of the two.
+fn meaning_of_field(schema: &Value) -> String {
+    let meaning = table_cell(&schema["description"]);
+    if meaning.is_empty() { table_cell(&schema["oneOf"][0]["description"]) } else { meaning }
+}
+
+/// Renders the type of a request body or a response. `entry` describes that body or response in the OpenAPI document.
+fn render_content(content: Content, entry: &Value, linked_types: &mut BTreeSet<String>) -> String {
+    match content {
+        Content::Empty => String::new(),
+        Content::Json(_) => render_type(json_schema_of(entry), linked_types),
+        Content::AnyJson => "JSON".into(),
+        Content::Other(media_type) => format!("`{media_type}`"),
+    }
+}
+
+/// Renders a type in a few words, such as "list of text". A named type becomes a link.
+fn render_type(schema: &Value, linked_types: &mut BTreeSet<String>) -> String {
+    if let Some(name) = referenced_name(schema) {
+        return link_type(name, linked_types);
+    }
+
+    // A type that may be null has "null" among its alternatives or in a list of JSON types. The page omits that.
+    if let Some(alternatives) = schema["oneOf"].as_array() {
+        let not_null = alternatives.iter().filter(|alternative| alternative["type"] != "null");
+        let texts: Vec<String> = not_null.map(|alternative| render_type(alternative, linked_types)).collect();
+        return texts.join(" or ");
+    }
+    let json_type = match &schema["type"] {
+        Value::Array(json_types) => json_types.iter().find(|json_type| *json_type != "null"),
+        json_type => Some(json_type),
+    };
+
+    match json_type.and_then(Value::as_str) {
+        Some("string") if schema["format"] == "date-time" => "time".into(),
+        Some("string") => "text".into(),
+        Some("boolean") => "boolean".into(),
+        Some("array") => format!("list of {}", render_type(&schema["items"], linked_types)),
+        Some("object") if schema["additionalProperties"].is_object() => {
+            format!("object of {}", render_type(&schema["additionalProperties"], linked_types))
+        }
+        Some(other) => other.into(),
+        None => "any JSON".into(),
+    }
+}
+
+/// Returns a link to a named type, and adds the type to `linked_types`, so that the page will describe it.
+fn link_type(name: &str, linked_types: &mut BTreeSet<String>) -> String {
+    // The section on errors already describes the error codes.
+    if name == "ErrorCode" {
+        return "[error code](#errors)".into();
+    }
+    linked_types.insert(name.to_owned());
+    format!("[{name}](#{})", name.to_lowercase())
+}
+
+/// The items of a JSON array. Any other value has none.
+fn items_of(value: &Value) -> &[Value] {
+    match value {
+        Value::Array(items) => items.as_slice(),
+        _ => &[],
+    }
+}
+
+/// The schema in the OpenAPI entry of a JSON request body or response.
+fn json_schema_of(entry: &Value) -> &Value {
+    &entry["content"]["application/json"]["schema"]
 }
 
 /// The name of the type that a `$ref` schema refers to.
@@ -229,49 +362,20 @@ fn referenced_name(schema: &Value) -> Option<&str> {
     schema["$ref"].as_str()?.rsplit('/').next()
 }
 
+/// The schema that a `$ref` refers to. Any other schema is returned as it is.
 fn resolve_reference<'a>(schema: &'a Value, schemas: &'a Value) -> &'a Value {
     referenced_name(schema).map_or(schema, |name| &schemas[name])
 }
 
-/// A type in a few words; a named one as a link to its description.
-fn type_of(schema: &Value, types: &mut BTreeSet<String>) -> String {
-    if let Some(name) = referenced_name(schema) {
-        if name == "ErrorCode" {
-            return "[error code](#errors)".into();
-        }
-        types.insert(name.to_owned());
-        return format!("[{name}](#{})", name.to_lowercase());
-    }
-    if let Some(forms) = schema["oneOf"].as_array() {
-        let forms = forms.iter().filter(|form| form["type"] != "null");
-        return forms.map(|form| type_of(form, types)).collect::<Vec<_>>().join(" or ");
-    }
-
-    let kind = match &schema["type"] {
-        Value::Array(kinds) => kinds.iter().find(|kind| *kind != "null"),
-        kind => Some(kind),
-    };
-    match kind.and_then(Value::as_str) {
-        Some("string") if schema["format"] == "date-time" => "time".into(),
-        Some("string") => "text".into(),
-        Some("boolean") => "boolean".into(),
-        Some("array") => format!("list of {}", type_of(&schema["items"], types)),
-        Some("object") if schema["additionalProperties"].is_object() => {
-            format!("object of {}", type_of(&schema["additionalProperties"], types))
-        }
-        Some(other) => other.into(),
-        None => "any JSON".into(),
-    }
+/// Turns a description into a cell of a Markdown table, which must be one line and have no bare `|`.
+fn table_cell(description: &Value) -> String {
+    without_rustdoc_links(description.as_str().unwrap_or_default()).replace('\n', " ").replace('|', "\\|")
 }
 
-/// A description as it fits into a cell.
-fn table_cell(text: &Value) -> String {
-    text.as_str()
-        .unwrap_or_default()
-        .replace("[`", "`")
-        .replace("`]", "`")
-        .replace('\n', " ")
-        .replace('|', "\\|")
+/// Removes the brackets of links to Rust items. Descriptions come from doc comments, and only rustdoc can resolve
+/// such links.
+fn without_rustdoc_links(description: &str) -> String {
+    description.replace("[`", "`").replace("`]", "`")
 }
 
 fn capitalised(name: &str) -> String {
@@ -283,19 +387,16 @@ fn capitalised(name: &str) -> String {
 /// all three.
 fn html(markdown: &str) -> String {
     let mut events: Vec<Event> = Parser::new_ext(markdown, Options::ENABLE_TABLES).collect();
-    let mut start = 0;
-    for at in 0..events.len() {
-        match &events[at] {
-            Event::Start(Tag::Heading { .. }) => start = at,
+
+    // A heading's id belongs in its start event, but depends on the text that follows. So set the id at the end event.
+    let mut heading_start = 0;
+    for position in 0..events.len() {
+        match &events[position] {
+            Event::Start(Tag::Heading { .. }) => heading_start = position,
             Event::End(TagEnd::Heading(_)) => {
-                let text: String = events[start..at]
-                    .iter()
-                    .filter_map(
-                        |event| if let Event::Text(text) = event { Some(text.as_ref()) } else { None },
-                    )
-                    .collect();
-                if let Event::Start(Tag::Heading { id, .. }) = &mut events[start] {
-                    *id = Some(CowStr::from(anchor(&text)));
+                let heading = plain_text(&events[heading_start..position]);
+                if let Event::Start(Tag::Heading { id, .. }) = &mut events[heading_start] {
+                    *id = Some(CowStr::from(anchor(&heading)));
                 }
             }
             _ => {}
@@ -305,6 +406,17 @@ fn html(markdown: &str) -> String {
     let mut page = String::with_capacity(2 * markdown.len());
     pulldown_cmark::html::push_html(&mut page, events.into_iter());
     page
+}
+
+/// Joins the text in these Markdown events, without any markup.
+fn plain_text(events: &[Event<'_>]) -> String {
+    let mut text = String::new();
+    for event in events {
+        if let Event::Text(part) = event {
+            text.push_str(part);
+        }
+    }
+    text
 }
 
 /// The id of a heading, such as `read-options` for "Read options".

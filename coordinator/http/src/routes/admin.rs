@@ -3,8 +3,12 @@
 //! A recovery daemon sends the *epoch* of its `recovery` lease with a call. The *fence* refuses an outdated epoch, so a
 //! daemon that has lost the lease can't act.
 //!
-//! Long work runs as a separate operation, whatever happens to the connection. The call waits for it for at
-//! most 300 s; then it answers that the operation is still running, and where to find its outcome.
+//! A node whose log has *forked* has committed entries that differ from a peer's. It may hold the only copy of some
+//! writes, so no daemon may replace its data.
+//!
+//! Long work runs as an *operation*: a background task that `/api/health/operations` lists, and that goes on if the
+//! caller disconnects. The call waits for at most 300 s. Then it answers that the operation is still running, and says
+//! where the outcome will appear.
 
 use crate::App;
 use crate::extract::OptionalJson;
@@ -27,7 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinError;
 
-/// How long a call waits for what it began.
+/// How long a call waits for the operation that it has started.
 const WAIT_LIMIT: Duration = Duration::from_secs(300);
 
 /// The epoch of a call whose body has no field for one. Nodes of earlier releases ignore the query.
@@ -47,41 +51,43 @@ impl Fencing {
 }
 
 impl App {
-    /// Checks a call that destroys no data against the epoch fence.
+    /// Checks a call that destroys no data against the fence.
     pub(super) async fn admit(&self, call: &AdminCall) -> ApiResult<()> {
         let destructive = false;
-        self.check_call(call, destructive).await
+        self.check_fence(call, destructive).await
     }
 
-    /// Checks a destructive call, which needs an epoch unless an operator makes it by hand.
+    /// Checks a call that destroys data. Unless an operator makes the call by hand, it needs an epoch, and it is
+    /// refused if this node's log has forked.
     pub(super) async fn admit_destructive(&self, call: &AdminCall) -> ApiResult<()> {
-        let destructive = true;
-        self.check_call(call, destructive).await
-    }
-
-    /// Checks an admin call against the fence. While this node's data is kept because of a fork, a destructive call is
-    /// refused unless an operator makes it by hand.
-    async fn check_call(&self, call: &AdminCall, destructive: bool) -> ApiResult<()> {
         if let Some(why) = self.node.fork_explanation()
-            && destructive
             && !call.by_hand
         {
             return Err(ApiError::new(ErrorCode::InvalidState, why));
         }
+
+        let destructive = true;
+        self.check_fence(call, destructive).await
+    }
+
+    async fn check_fence(&self, call: &AdminCall, destructive: bool) -> ApiResult<()> {
         self.fence
             .admit_current(&self.node, call, destructive)
             .await
             .map_err(|(code, why)| ApiError::new(code, why))
     }
 
-    /// Refuses a repair that restarts the process, if the node would not come back.
+    /// Refuses a repair that restarts the process, if the node would not start again.
     pub(super) async fn admit_restart(&self) -> ApiResult<()> {
-        let refuse = |why| Err(ApiError::new(ErrorCode::InvalidState, format!("{why}; nothing was done")));
-        self.start_watch.obstacle().await.map_or(Ok(()), refuse)
+        match self.start_watch.obstacle().await {
+            Some(why) => Err(ApiError::new(ErrorCode::InvalidState, format!("{why}; nothing was done"))),
+            None => Ok(()),
+        }
     }
 }
 
-/// Refuses an operation while another of its kind is running.
+/// Converts the result of an attempt to begin an operation. The attempt fails if another operation of the same kind is
+/// running, and its error then names that operation.
 fn refuse_if_running(attempt: Result<Operation, String>) -> ApiResult<Operation> {
     attempt.map_err(|running| {
         let why = format!("`{running}` is already running; see /api/health/operations");
@@ -90,21 +96,22 @@ fn refuse_if_running(attempt: Result<Operation, String>) -> ApiResult<Operation>
 }
 
 /// Spawns the work of the operation `id`, and waits up to [`WAIT_LIMIT`] for it. The work continues even if the caller
-/// disconnects. `outcome` tells the caller where to find the result later.
+/// disconnects. `outcome_hint` is a phrase that tells a caller who has waited in vain where the outcome will appear.
 async fn wait_within_limit<T: IntoResponse + Send + 'static>(
     id: String,
-    outcome: &str,
+    outcome_hint: &str,
     work: impl Future<Output = ApiResult<T>> + Send + 'static,
 ) -> ApiResult<Response> {
     let Ok(ended) = tokio::time::timeout(WAIT_LIMIT, tokio::spawn(work)).await else {
         let waited_s = WAIT_LIMIT.as_secs();
         let why =
-            format!("`{id}` is still running after {waited_s} s, see /api/health/operations; {outcome}");
+            format!("`{id}` is still running after {waited_s} s, see /api/health/operations; {outcome_hint}");
         return Ok(([(api::STILL_RUNNING, id)], ApiError::new(ErrorCode::Unavailable, why)).into_response());
     };
     ended.map_err(aborted)?.map(IntoResponse::into_response)
 }
 
+/// Runs `work` on a thread that may block. Fails only if `work` panics or is aborted.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> ApiResult<T> {
     tokio::task::spawn_blocking(work).await.map_err(aborted)
 }
@@ -123,14 +130,18 @@ pub(crate) async fn verify(
     let operation = refuse_if_running(operations.begin_alone_cancellable("verify", "waiting for its turn"))?;
     let id = operation.id();
     if app.node.view().role == Role::Leader {
-        // Adds one more index at which all nodes can compare checksums. Verifying does not depend on it.
+        // A checkpoint is an index at which all nodes can compare their checksums. The verification works without a new
+        // one, so a failure is ignored.
         let _ = app.node.propose(coordinator_core::command::Command::Checkpoint).await;
     }
 
     let integrity = app.integrity.clone();
     let work = async move {
-        let checked = blocking(move || (integrity.verify(&operation), operation.token().is_cancelled()));
-        let (parts, cancelled) = checked.await?;
+        let check = move || {
+            let parts = integrity.verify(&operation);
+            (parts, operation.token().is_cancelled())
+        };
+        let (parts, cancelled) = blocking(check).await?;
         if cancelled {
             return Err(ApiError::new(ErrorCode::InvalidState, "the verification was cancelled"));
         }
@@ -139,8 +150,9 @@ pub(crate) async fn verify(
             parts,
         }))
     };
-    let outcome = "its findings will be in /api/health/log, /api/health/state_checksum and /api/health/db";
-    wait_within_limit(id, outcome, work).await
+    let outcome_hint =
+        "its findings will be in /api/health/log, /api/health/state_checksum and /api/health/db";
+    wait_within_limit(id, outcome_hint, work).await
 }
 
 /// Takes a snapshot, and truncates the log.
@@ -165,6 +177,7 @@ pub(crate) async fn rebuild_db(
     OptionalJson(call): OptionalJson<AdminCall>,
 ) -> ApiResult<Response> {
     app.admit_destructive(&call).await?;
+    // After a fork, `admit_destructive` still admits an operator's call. A rebuild is refused even then.
     if let Some(why) = app.node.fork_explanation() {
         return Err(ApiError::new(ErrorCode::InvalidState, why));
     }
@@ -184,7 +197,7 @@ pub(crate) async fn rebuild_db(
     wait_within_limit(id, "its outcome will be in /api/health/db", work).await
 }
 
-/// Adds finished tasks from the source that the call names to the history.
+/// Imports finished tasks into the history, from the folder of the quarantine that the call names.
 pub(crate) async fn import_history(
     State(app): State<App>,
     OptionalJson(call): OptionalJson<ImportHistory>,
@@ -192,11 +205,14 @@ pub(crate) async fn import_history(
     let operation =
         refuse_if_running(app.node.operation_book().begin_alone_cancellable("import_history", "opening it"))?;
     let id = operation.id();
-    let work = async move { Ok(Json(blocking(move || app.keeper.import(&call.from, &operation)).await??)) };
+    let work = async move {
+        let imported = blocking(move || app.keeper.import(&call.from, &operation)).await?;
+        Ok(Json(imported?))
+    };
     wait_within_limit(id, "its outcome will be in /api/health/db", work).await
 }
 
-/// Gives up the finished tasks that the history lacks.
+/// Gives up the finished tasks that the history lacks, so that the history counts as complete again.
 pub(crate) async fn accept_history_loss(
     State(app): State<App>,
     OptionalJson(call): OptionalJson<AdminCall>,
@@ -205,8 +221,8 @@ pub(crate) async fn accept_history_loss(
     Ok(Json(blocking(move || app.keeper.accept_loss()).await??))
 }
 
-/// Answers at once. In the background, the node fetches and verifies the state of the majority, then restarts
-/// with it.
+/// Replaces this node's state with the majority's. The call answers at once. In the background, the node fetches and
+/// verifies that state, and then restarts with it.
 pub(crate) async fn force_sync(
     State(app): State<App>,
     OptionalJson(call): OptionalJson<AdminCall>,
@@ -225,15 +241,18 @@ pub(crate) async fn force_sync(
     let started = ForceSyncStarted { operation: operation.id() };
     let request = Request { why, keep_database: false, by_hand };
     tokio::spawn(async move {
+        // If this node's state differs from its peers', save the differences before the state is replaced.
         if app.node.self_check().divergence().is_some() {
             operation.set_detail("saving which records differ");
             app.comparisons.compare_with_peer().await;
         }
+        // The caller already has its answer, and `sync_state` logs a failure itself.
         drop(sync_state(&app.node, &app.config, &request, operation).await);
     });
     Ok((StatusCode::ACCEPTED, Json(started)))
 }
 
+/// Frees disk space and other resources. The answer lists the steps that were taken.
 pub(crate) async fn cleanup_resources(
     State(app): State<App>,
     OptionalJson(call): OptionalJson<AdminCall>,
@@ -241,17 +260,18 @@ pub(crate) async fn cleanup_resources(
     app.admit(&call).await?;
     // Raise the limit on open files first, even if an earlier clean-up still runs, because every other step opens
     // files.
-    let steps = raise_descriptor_limit().into_iter().collect();
+    let steps_taken = raise_descriptor_limit().into_iter().collect();
     let operation =
         refuse_if_running(app.node.operation_book().begin_alone("cleanup_resources", "taking a snapshot"))?;
     let id = operation.id();
     let clean_up = Arc::clone(&app.clean_up);
-    let work = async move { clean_up.run(operation, steps, call.by_hand).await.map(Json).map_err(aborted) };
+    let work =
+        async move { clean_up.run(operation, steps_taken, call.by_hand).await.map(Json).map_err(aborted) };
     wait_within_limit(id, "the node's log will say what was done", work).await
 }
 
-/// Cancels the operation that the call names, or else all that can be cancelled. The answer also lists those that go
-/// on.
+/// Cancels the operation that the call names, or else all that can be cancelled. In the answer, `left` lists
+/// the operations that can't be cancelled and so keep running.
 pub(crate) async fn cancel_operations(
     State(app): State<App>,
     OptionalJson(call): OptionalJson<AdminCall>,
@@ -268,7 +288,7 @@ pub(crate) async fn cancel_operations(
     Ok(Json(Cancelled { cancelled, left }))
 }
 
-/// Transfers this node's leadership. It is never forwarded, which would depose another leader.
+/// Transfers this node's leadership. The call is never forwarded, because it would then make another node step down.
 pub(crate) async fn step_down(
     State(app): State<App>,
     OptionalJson(call): OptionalJson<AdminCall>,

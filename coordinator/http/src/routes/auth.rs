@@ -1,4 +1,6 @@
-//! Issues a token for a name and its password, says whom a token names, and lists the node's keys.
+//! The routes that issue a token for a name and its password, say whom a token names, and list the node's keys.
+//!
+//! A *key* is a secret or a certificate. Only the ids of keys are ever shown.
 
 use crate::extract::JsonBody;
 use crate::problem::{ApiError, ApiResult};
@@ -67,25 +69,39 @@ pub(crate) async fn keys(
     State(app): State<App>,
     headers: axum::http::HeaderMap,
 ) -> ApiResult<Json<NodeKeys>> {
-    let live = app.live.clone();
-    let loaded = tokio::task::spawn_blocking(move || live.next_access()).await;
-    let mut next_start = match loaded.map_err(|e| ApiError::new(ErrorCode::Internal, e.to_string()))? {
-        Ok(Some(next)) => {
-            // Note the changed passwords as a restart would, so that the caller's token is judged as it would be then.
-            if let (Some(next_users), Some(users)) = (next.logins(), app.access.logins()) {
-                next_users.detect_changes_since(users);
-            }
-            NextStart {
-                fault: next.tls().and_then(|tls| tls.objection()),
-                keys: Some(next.key_ids()),
-                refuses_caller: crate::layers::access::caller_from_token(&next, &headers).is_err(),
-            }
-        }
+    let live_config = app.live.clone();
+    let next_access = tokio::task::spawn_blocking(move || live_config.next_access())
+        .await
+        .map_err(|e| ApiError::new(ErrorCode::Internal, e.to_string()))?;
+
+    let mut next_start = match next_access {
+        Ok(Some(next)) => describe_next_start(&app.access, &next, &headers),
+        // A key comes from a file that can be read only once, such as a pipe. So the next keys are unknown.
         Ok(None) => NextStart::default(),
         Err(error) => NextStart { fault: Some(error.to_string()), ..NextStart::default() },
     };
-    next_start.fault = app.start_watch.find_fault().await.or(next_start.fault);
+
+    // A fault in the config, or a missing program, stops the start altogether. So it is shown in place of any other.
+    if let Some(fault) = app.start_watch.find_fault().await {
+        next_start.fault = Some(fault);
+    }
     Ok(Json(NodeKeys { current: app.access.key_ids(), next_start }))
+}
+
+/// Describes a restart that replaces the `running` access rules with `next`. `headers` has the caller's token.
+fn describe_next_start(running: &Access, next: &Access, headers: &axum::http::HeaderMap) -> NextStart {
+    // A restart ends the logins of users whose password has changed. Tell `next` about those changes, so that it judges
+    // the caller's token as the restarted node would.
+    if let (Some(next_logins), Some(running_logins)) = (next.logins(), running.logins()) {
+        next_logins.detect_changes_since(running_logins);
+    }
+
+    let why_peers_reject_certificate = next.tls().and_then(|tls| tls.objection());
+    NextStart {
+        fault: why_peers_reject_certificate,
+        keys: Some(next.key_ids()),
+        refuses_caller: crate::layers::access::caller_from_token(next, headers).is_err(),
+    }
 }
 
 fn login_refusal(error: &LoginError) -> Response {

@@ -1,7 +1,15 @@
 //! `GET /api/backup`: a consistent archive, put together and then streamed, while the cluster serves.
 //!
-//! A node whose history is incomplete passes the request to a peer, or else waits while it copies the missing history.
-//! If neither helps, it sends a partial archive, which never counts as the last backup.
+//! The archive holds the state machine and the history of finished tasks. It is put together in a temporary folder,
+//! the [`Stage`].
+//!
+//! A node has a *gap* while its history may lack finished tasks. Such a node passes the request to a peer, or else
+//! waits while it copies the missing history. If neither helps, it sends a *partial* archive.
+//!
+//! Each node remembers the time of the *last backup*, so that an alert can warn when that is too long ago. A complete
+//! archive counts as the last backup once it is sent. But a caller may promise a *receipt*: a second request, which
+//! says that it has stored and verified the archive. The archive then counts only when the receipt arrives. A partial
+//! archive never counts.
 
 use crate::App;
 use crate::extract::{JsonBody, Params};
@@ -26,8 +34,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio_stream::wrappers::ReceiverStream;
 
-/// The kind of a backup's operation.
-const KIND: &str = "backup";
+/// The kind under which `/api/health/operations` lists a running backup.
+const OPERATION_KIND: &str = "backup";
 /// The most backups that this node serves at once. One more is allowed if it is `state_only`.
 const MAX_BACKUPS: usize = 2;
 /// How often an archive is begun again because the database was rebuilt.
@@ -71,9 +79,8 @@ pub(crate) async fn receipt(
 ) -> ApiResult<Json<BackupReceipt>> {
     // Cap the time at the present, because a future time would silence the alert about old backups until then.
     let created_at = receipt.created_at.min(Timestamp::now());
-    let token = crate::layers::access::claim_program_token(&app.access, &headers);
-    let token_expires_at = token.and_then(|token| Timestamp::from_second(token.expires_s.cast_signed()).ok());
-    let verified = Some(last::Verified { created_at, token_expires_at });
+    let verified = Some(last::Verified { created_at, token_expires_at: claim_token_expiry(&app, &headers) });
+
     let recorded = tokio::task::spawn_blocking(move || {
         last::record(&app.config.data_dir, created_at, verified, &app.telemetry)
     });
@@ -81,6 +88,15 @@ pub(crate) async fn receipt(
         .await
         .map_err(|e| ApiError::new(ErrorCode::Internal, format!("the receipt was not recorded: {e}")))?;
     Ok(Json(BackupReceipt { created_at }))
+}
+
+/// Returns when the calling program's token expires, or `None` for a person's login or a call without a token.
+///
+/// The node sees a backup job's token only during a backup, so it stores the expiry to warn of it in between. Claiming
+/// the token keeps the node from also warning of it as an ordinary client's token.
+fn claim_token_expiry(app: &App, headers: &HeaderMap) -> Option<Timestamp> {
+    let token = crate::layers::access::claim_program_token(&app.access, headers)?;
+    Timestamp::from_second(token.expires_s.cast_signed()).ok()
 }
 
 /// Records the last backup that a peer reports.
@@ -104,22 +120,27 @@ pub(crate) async fn backup(
 ) -> ApiResult<Response> {
     app.catch_up(query.consistency, query.min_index).await?;
 
-    if app.node.operation_book().count(KIND) >= MAX_BACKUPS + usize::from(query.state_only) {
+    let limit = if query.state_only { MAX_BACKUPS + 1 } else { MAX_BACKUPS };
+    if app.node.operation_book().count(OPERATION_KIND) >= limit {
         let why = "this node is already sending other backups; try again later, or ask another node";
         return Err(ApiError::new(ErrorCode::Overloaded, why));
     }
 
-    let operation = Arc::new(app.node.operation_book().begin_cancellable(KIND, "building the archive"));
-    // If the caller goes away, this future is dropped, and the guard stops the export.
+    let operation =
+        Arc::new(app.node.operation_book().begin_cancellable(OPERATION_KIND, "building the archive"));
+
+    // If the caller disconnects, this future is dropped, and the guard cancels the operation. Once there is an answer,
+    // the guard is disarmed, because the operation must go on while the archive is streamed.
     let guard = operation.token().clone().drop_guard();
     let answer = operation.token().run_until_cancelled(obtain_archive(&app, query, &relay, &operation)).await;
     guard.disarm();
+
     answer
         .unwrap_or_else(|| Err(ApiError::new(ErrorCode::Unavailable, "the backup was cancelled")))
         .inspect_err(|_| app.telemetry.backup_failed())
 }
 
-/// Gets the most complete archive that is to be had.
+/// Answers with the most complete archive that this node can build or get from a peer.
 async fn obtain_archive(
     app: &App,
     query: BackupQuery,
@@ -149,12 +170,15 @@ async fn obtain_archive(
     }
 }
 
-/// The archive of a peer with a complete history, unless the caller asked for this node's own state.
+/// Returns the answer of the first peer that can send a complete archive. Asks no peer unless the read is linearizable,
+/// because the other kinds of read ask for this node's own state.
 async fn ask_peers(app: &App, query: BackupQuery, relay: &Relay, operation: &Operation) -> Option<Response> {
     if query.consistency != Consistency::Linearizable {
         return None;
     }
     for peer in relay.peers(app).await {
+        // While the peer builds its archive, show its progress. `mirror_progress` returns only if this node has stopped
+        // taking part in the cluster, and the wait for the peer then ends too.
         let answer = tokio::select! {
             answer = relay.ask(app, &peer) => answer,
             () = mirror_progress(app, &peer, operation) => None,
@@ -172,14 +196,14 @@ async fn mirror_progress(app: &App, peer: &MemberStatus, operation: &Operation) 
         tokio::time::sleep(POLL_INTERVAL).await;
         if let Ok(Operations { operations }) =
             transport.http().get(&peer.address, "/api/health/operations").await
-            && let Some(theirs) = operations.iter().rfind(|theirs| theirs.kind == KIND)
+            && let Some(theirs) = operations.iter().rfind(|theirs| theirs.kind == OPERATION_KIND)
         {
             operation.set_detail(format!("from {}: {}", peer.node_id, theirs.detail));
         }
     }
 }
 
-/// Waits while this node copies the history that it lacks, and makes progress.
+/// Waits while this node copies the history that it lacks. Gives up if the gap stays the same for [`STALL_LIMIT`].
 async fn wait_for_copy(app: &App, operation: &Operation) {
     let mut last_gap = None;
     let mut progressed_at = Instant::now();
@@ -195,14 +219,20 @@ async fn wait_for_copy(app: &App, operation: &Operation) {
     }
 }
 
-/// Builds the archive here. The outer error is a refusal to begin.
+/// Builds the archive on this node. The outer error ends the request: the disk has no room, or the task was aborted.
+/// After the inner error, the caller may try again or ask a peer.
 async fn build(
     app: &App,
     query: BackupQuery,
     operation: &Arc<Operation>,
 ) -> ApiResult<Result<Stage, BackupError>> {
     let contents = if query.state_only {
-        app.node.capacity().admit_copy(0).map_err(|error| crate::problem::proposal_error(&error, None))?;
+        // The database is not copied, so only the disk's usual reserve must be free.
+        let database_bytes = 0;
+        app.node
+            .capacity()
+            .admit_copy(database_bytes)
+            .map_err(|error| crate::problem::proposal_error(&error, None))?;
         Contents::StateOnly
     } else {
         app.admit_copy()?;
@@ -212,6 +242,7 @@ async fn build(
     let app = app.clone();
     let operation = Arc::clone(operation);
     let made = tokio::task::spawn_blocking(move || {
+        // For a linearizable read, a majority has confirmed that this node has every acknowledged write.
         let is_confirmed = query.consistency == Consistency::Linearizable;
         let scratch = app.config.data_dir.join("tmp");
         Stage::make(&app.node, is_confirmed, &app.store, &scratch, contents, &operation)
@@ -231,11 +262,13 @@ fn send(app: &App, query: BackupQuery, stage: Stage, operation: Arc<Operation>) 
     let data_dir = app.config.data_dir.clone();
     let on_end = move |is_sent: bool| {
         if !is_sent {
-            return telemetry.backup_failed();
+            telemetry.backup_failed();
+            return;
         }
         telemetry.backup_sent();
         if counts_when_sent {
-            last::record(&data_dir, created_at, None, &telemetry);
+            let verified = None;
+            last::record(&data_dir, created_at, verified, &telemetry);
         }
     };
 

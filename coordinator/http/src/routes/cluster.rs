@@ -1,4 +1,7 @@
-//! Members, leadership, and whether a node can be spared.
+//! The routes that list, add and remove members, transfer leadership, and say whether the cluster can lose a node.
+//!
+//! To a new leader, a member seems to lack the whole log until that member has answered once. So a handler that judges
+//! the members' progress first waits briefly for those answers, with `await_first_answers`.
 
 use super::admin::Fencing;
 use super::peers::membership_problem;
@@ -17,7 +20,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use coordinator_config::access::comparison::{self, Difference};
 use coordinator_config::access::outbound::PeerError;
-use coordinator_core::members::checks;
+use coordinator_core::members::{MemberStatus, checks};
 use coordinator_node::members::join::JoinOptions;
 use coordinator_node::raft::bootstrap::{IDENTITY_PATH, IdentityCard};
 use coordinator_node::raft::join::JoinRequest;
@@ -29,8 +32,10 @@ use std::time::{Duration, Instant};
 
 /// How long a node may take to say who it is.
 const IDENTITY_LIMIT: Duration = Duration::from_secs(3);
-/// How long a transfer waits for a voter that is silent: it may have just started.
-const SUCCESSOR_LIMIT: Duration = Duration::from_secs(1);
+/// How long a transfer waits for a voter that can take over. A silent voter may have only just started.
+const SUCCESSOR_WAIT: Duration = Duration::from_secs(1);
+/// A voter that has been silent for this long can't take over.
+const SUCCESSOR_SILENCE_LIMIT: Duration = Duration::from_secs(1);
 /// How long a transfer waits for a voter to report its access rules.
 const COMPARISON_LIMIT: Duration = Duration::from_millis(500);
 
@@ -67,6 +72,7 @@ fn all_members(app: &App) -> Vec<Member> {
             voter: m.voter,
             leader: m.voter && leader.as_ref() == Some(&m.node_id),
             reachable: m.reachable,
+            // `u64::MAX` means that this node has no link to the member.
             last_contact_ms: (m.silent_ms != u64::MAX).then_some(m.silent_ms),
             lag_entries: m.lag_entries,
             takes_place_of: if m.voter { None } else { m.replaces.and_then(node_id_of) },
@@ -83,55 +89,75 @@ pub(crate) async fn add(
 ) -> ApiResult<(StatusCode, Json<MemberChanged>)> {
     app.node.await_first_answers().await;
     let changed = add_member(&app, body, None).await?;
-    Ok((if changed.index.is_some() { StatusCode::CREATED } else { StatusCode::OK }, Json(changed)))
+    let status = if changed.index.is_some() { StatusCode::CREATED } else { StatusCode::OK };
+    Ok((status, Json(changed)))
 }
 
-/// Adds the node at an address. With `raft_id`, any other node at that address is refused.
-pub(super) async fn add_member(app: &App, body: AddMember, raft_id: Option<u64>) -> ApiResult<MemberChanged> {
-    let unidentified = |why: String| {
-        let detail = format!(
-            "the node at {} did not identify itself ({why}): start it with a config whose `peers` name members of this cluster, then try again",
-            body.address
-        );
-        ApiError::new(ErrorCode::InvalidState, detail)
-    };
+/// Adds the node at `body.address`. If `expected_raft_id` is set, the node at that address must have this id.
+///
+/// The answer has an index only if the membership has changed, and not if the node was already a member.
+pub(super) async fn add_member(
+    app: &App,
+    body: AddMember,
+    expected_raft_id: Option<u64>,
+) -> ApiResult<MemberChanged> {
     if let Some(why) = fault_of_address(&body.address) {
         let detail = format!("`address` is `{}`, but must be host:port: {why}", body.address);
         return Err(ApiError::new(ErrorCode::Validation, detail));
     }
 
-    let peers = app.node.outbound().map_err(|why| ApiError::new(ErrorCode::Internal, why))?;
-    let ask_identity = async {
-        let answer = peers.get(&body.address, IDENTITY_PATH, Some(IDENTITY_LIMIT)).await?;
-        Ok::<_, PeerError>(client::body::json::<IdentityCard>(answer.error_for_status()?).await?)
-    };
-    let card = ask_identity.await.map_err(|e| unidentified(e.to_string()))?;
-
-    if raft_id.is_some_and(|id| id != coordinator_core::members::raft_id(&card.node_id, &card.incarnation)) {
+    let identity = fetch_identity(app, &body.address).await?;
+    if let Some(expected) = expected_raft_id
+        && expected != coordinator_core::members::raft_id(&identity.node_id, &identity.incarnation)
+    {
         let why = format!("the node at {} is not the member that was named; nothing was done", body.address);
         return Err(ApiError::new(ErrorCode::InvalidState, why));
     }
+    refuse_node_of_other_cluster(app, &identity, &body.address)?;
+
+    let index_before = app.node.membership().changed_index;
+    let options = JoinOptions { replaces: body.replaces, learner: body.learner };
+    let added = app.node.add_member(&JoinRequest::of(&identity), &options).await;
+    added.map_err(|e| membership_error(app, &e))?;
+    let index_after = app.node.membership().changed_index;
+
+    let index = (index_after != index_before).then_some(index_after);
+    Ok(MemberChanged { node_id: identity.node_id, index })
+}
+
+/// Asks the node at `address` who it is.
+async fn fetch_identity(app: &App, address: &str) -> ApiResult<IdentityCard> {
+    let outbound = app.node.outbound().map_err(|why| ApiError::new(ErrorCode::Internal, why))?;
+    let request = async {
+        let answer = outbound.get(address, IDENTITY_PATH, Some(IDENTITY_LIMIT)).await?;
+        Ok::<_, PeerError>(client::body::json::<IdentityCard>(answer.error_for_status()?).await?)
+    };
+
+    let identity = request.await;
+    identity.map_err(|why| {
+        let detail = format!(
+            "the node at {address} did not identify itself ({why}): start it with a config whose `peers` name members of this cluster, then try again"
+        );
+        ApiError::new(ErrorCode::InvalidState, detail)
+    })
+}
+
+/// Refuses a node that already belongs to another cluster. A node without a founding record belongs to none.
+fn refuse_node_of_other_cluster(app: &App, identity: &IdentityCard, address: &str) -> ApiResult<()> {
     let own_cluster = app.node.cluster_id();
-    if let Some(founding) = &card.founding
+    if let Some(founding) = &identity.founding
         && Some(&founding.cluster_id) != own_cluster.as_ref()
     {
         let why = format!(
-            "node {} at {} belongs to cluster {}: start it with an empty data directory to let it join this one",
-            card.node_id, body.address, founding.cluster_id
+            "node {} at {address} belongs to cluster {}: start it with an empty data directory to let it join this one",
+            identity.node_id, founding.cluster_id
         );
         return Err(ApiError::new(ErrorCode::InvalidState, why));
     }
-
-    // The answer has an index only if the membership changed, and not if the node was a member already.
-    let before = app.node.membership().changed_index;
-    let terms = JoinOptions { replaces: body.replaces, learner: body.learner };
-    let taken = app.node.add_member(&JoinRequest::of(&card), &terms).await;
-    taken.map_err(|e| membership_error(app, &e))?;
-    let after = app.node.membership().changed_index;
-    Ok(MemberChanged { node_id: card.node_id, index: (after != before).then_some(after) })
+    Ok(())
 }
 
-/// Removes a member. A leader transfers leadership first.
+/// Removes a member. If that member is the leader, it transfers leadership first.
 pub(crate) async fn remove(State(app): State<App>, Id(node_id): Id) -> ApiResult<Json<MemberChanged>> {
     app.node.await_first_answers().await;
     let index = app.node.remove_member(&node_id).await.map_err(|e| membership_error(&app, &e))?;
@@ -146,7 +172,8 @@ pub struct NamedMember {
     node: String,
 }
 
-/// Removes the member that the query names. A path can't hold every node id, because clients resolve `..` in it.
+/// Removes the member that the query names. This is for a node id such as `..`, which an HTTP client would remove from
+/// a path.
 pub(crate) async fn remove_named(
     state: State<App>,
     Params(query): Params<NamedMember>,
@@ -176,8 +203,9 @@ pub(crate) async fn rejoin(
 
     let begun = app.node.rejoin("an operator or the recovery daemon requested the rejoin");
     let operation = begun.map_err(|e| membership_error(&app, &e))?;
-    // Earlier findings describe the log and the state that now go into quarantine, so they no longer apply.
-    [Part::Log, Part::Machine].into_iter().for_each(|part| app.integrity.forget(part));
+    // The rejoin moves the log and the state into quarantine, so forget what the integrity checks found in them.
+    app.integrity.forget(Part::Log);
+    app.integrity.forget(Part::Machine);
     Ok((StatusCode::ACCEPTED, Json(RejoinStarted { node_id: body.node_id, operation })))
 }
 
@@ -222,31 +250,46 @@ pub(crate) async fn transfer(
     transfer_to(&app, body.to.as_deref()).await
 }
 
-/// Refuses a transfer if every voter that could become the leader lacks a protection that this node has, such as
-/// requiring tokens or certificates.
+/// Refuses a transfer if every voter that could become the leader is known to be *weaker* than this node. A voter is
+/// weaker if it lacks a protection that this node has, such as requiring tokens or certificates.
 async fn refuse_weaker_successor(app: &App, to: Option<&str>) -> ApiResult<()> {
     if !app.access.requires_token() && !app.access.wants_certificates() {
         return Ok(());
     }
 
-    let mut candidates = app.node.member_standings();
-    candidates.retain(|it| it.voter && !it.own && it.reachable && to.is_none_or(|to| to == it.node_id));
-    let weaknesses = candidates.iter().map(|voter| async {
-        let found = comparison::compare(&app.access, &app.config, &voter.address, COMPARISON_LIMIT).await?;
-        let weakness = found.into_iter().find(Difference::is_weaker_peer)?;
-        Some(format!("{} {weakness}", voter.node_id))
-    });
-    // The result is `None` as soon as one voter has no known weakness, and the transfer is then allowed.
-    let weaknesses: Option<Vec<String>> = join_all(weaknesses).await.into_iter().collect();
-    let Some(first) = weaknesses.as_ref().and_then(|all| all.first()) else { return Ok(()) };
+    let mut candidates = successor_candidates(app, to);
+    candidates.retain(|voter| voter.reachable);
+    let weaknesses = join_all(candidates.iter().map(|voter| find_weakness(app, voter))).await;
+
+    // One candidate without a known weakness is enough.
+    if weaknesses.iter().any(Option::is_none) {
+        return Ok(());
+    }
+    // If no candidate is reachable, leave the decision to `transfer_to`.
+    let Some(Some(weakness)) = weaknesses.first() else { return Ok(()) };
 
     // Allow a transfer without a named target if this node is about to turn a protection off too. A rolling restart
     // that turns it off on every node has to move leadership before it restarts the last node.
     if to.is_none() && is_giving_up_protection(app).await {
         return Ok(());
     }
-    let why = format!("{} remains the leader, because {first}", app.node.node_id());
+    let why = format!("{} remains the leader, because {weakness}", app.node.node_id());
     Err(ApiError::new(ErrorCode::InvalidState, why))
+}
+
+/// The other voters to which a transfer may go: only `to` if the caller has named it, and otherwise all of them.
+fn successor_candidates(app: &App, to: Option<&str>) -> Vec<MemberStatus> {
+    let mut members = app.node.member_standings();
+    members.retain(|member| member.voter && !member.own && to.is_none_or(|to| to == member.node_id));
+    members
+}
+
+/// Describes a protection that this node has and `voter` lacks. Returns `None` if there is none, or if the voter does
+/// not report its access rules in time.
+async fn find_weakness(app: &App, voter: &MemberStatus) -> Option<String> {
+    let differences = comparison::compare(&app.access, &app.config, &voter.address, COMPARISON_LIMIT).await?;
+    let weakness = differences.into_iter().find(Difference::is_weaker_peer)?;
+    Some(format!("{} {weakness}", voter.node_id))
 }
 
 /// Whether this node's next start would lack a protection that it has now.
@@ -276,35 +319,43 @@ pub(super) async fn transfer_to(app: &App, to: Option<&str>) -> ApiResult<Json<L
     Ok(Json(Leadership { leader: view.leader, term: view.term }))
 }
 
-/// Waits for a voter that could take over: one that responds and has an undamaged log. Otherwise refuses the transfer.
+/// Waits until a candidate can take over. Fails after [`SUCCESSOR_WAIT`], or if this node's term as the leader ends.
 async fn await_successor(app: &App, to: Option<&str>) -> ApiResult<()> {
     let began = Instant::now();
     let term = app.node.term();
     while app.node.leads() && app.node.term() == term {
-        let mut candidates = app.node.member_standings();
-        candidates.retain(|it| it.voter && !it.own && to.is_none_or(|to| to == it.node_id));
-        let has_successor = candidates
-            .iter()
-            .any(|it| it.reachable && !it.damaged && u128::from(it.silent_ms) < SUCCESSOR_LIMIT.as_millis());
-        if has_successor {
+        let candidates = successor_candidates(app, to);
+        if candidates.iter().any(can_take_over) {
             return Ok(());
         }
-
-        if began.elapsed() >= SUCCESSOR_LIMIT {
-            let fault = |damaged| if damaged { "has a damaged log" } else { "does not respond" };
-            let faults: Vec<String> =
-                candidates.iter().map(|it| format!("{} {}", it.node_id, fault(it.damaged))).collect();
-            let why = format!(
-                "{}, so {} remains the leader. Start or repair that node first, or choose a voter that \
-                 `holdfast members` shows as reachable",
-                faults.join(" and "),
-                app.node.node_id()
-            );
-            return Err(ApiError::new(ErrorCode::InvalidState, why));
+        if began.elapsed() >= SUCCESSOR_WAIT {
+            return Err(no_successor(app, &candidates));
         }
-        tokio::time::sleep(SUCCESSOR_LIMIT / 20).await;
+        tokio::time::sleep(SUCCESSOR_WAIT / 20).await;
     }
     Err(problem::proposal_error(&NodeError::NotLeader, app.leader_address()))
+}
+
+/// Whether the voter responds and has an undamaged log.
+fn can_take_over(voter: &MemberStatus) -> bool {
+    voter.reachable && !voter.damaged && u128::from(voter.silent_ms) < SUCCESSOR_SILENCE_LIMIT.as_millis()
+}
+
+/// The error that says why none of the candidates can take over.
+fn no_successor(app: &App, candidates: &[MemberStatus]) -> ApiError {
+    let mut faults = Vec::new();
+    for voter in candidates {
+        let fault = if voter.damaged { "has a damaged log" } else { "does not respond" };
+        faults.push(format!("{} {fault}", voter.node_id));
+    }
+
+    let why = format!(
+        "{}, so {} remains the leader. Start or repair that node first, or choose a voter that \
+         `holdfast members` shows as reachable",
+        faults.join(" and "),
+        app.node.node_id()
+    );
+    ApiError::new(ErrorCode::InvalidState, why)
 }
 
 /// Query of `can_lose`.
@@ -320,7 +371,7 @@ pub(crate) async fn can_lose(
     Params(query): Params<WithoutNode>,
 ) -> ApiResult<Json<CanLose>> {
     app.node.await_first_answers().await;
-    // A node that wrongly believes it leads must not say which nodes can be spared.
+    // A deposed leader has an outdated view of the members. A linearizable read keeps it from answering with that view.
     app.catch_up(crate::read::Consistency::Linearizable, None).await?;
     let members = app.node.standings_as_leader().map_err(|e| membership_error(&app, &e.into()))?;
     let mut verdict = checks::can_lose(&members, &query.node).ok_or_else(|| unknown_member(&query.node))?;

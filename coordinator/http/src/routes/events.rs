@@ -1,11 +1,14 @@
 //! `GET /api/events`: what happens in the cluster, as it happens.
 //!
-//! Every node reports the events that it sees itself, without forwarding or waiting for consensus. The stream begins
-//! with the oldest stored event, or after the event that `since` or `Last-Event-ID` names. A client that accepts
-//! `application/json` but no stream gets one document.
+//! Every node reports the events that it sees itself, without forwarding or waiting for consensus. It keeps only its
+//! latest events, and a restart loses them. A client that has missed events for either reason is told of a *gap*.
 //!
-//! A stream ends after an hour, when its token is no longer valid, and when the node stops. A browser's
-//! `EventSource` and any careful client then come back with the last id they have.
+//! The answer is normally a stream of server-sent events. A client that accepts only JSON gets a *document* instead:
+//! one list of the events so far. Both begin with the oldest kept event, or after the event that `since` or
+//! `Last-Event-ID` names.
+//!
+//! A stream ends after an hour, when its token becomes invalid, or when the node stops. A browser's `EventSource` then
+//! reconnects with the id of the last event that it has received, and other clients should do the same.
 
 use crate::App;
 use crate::extract::Params;
@@ -27,15 +30,15 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The longest stream.
+/// How long a stream lasts at most.
 const STREAM_LIMIT: Duration = Duration::from_secs(3600);
 /// How often a stream's token is checked.
 const TOKEN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two keep-alive messages of a quiet stream.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
-/// After how long a client whose stream ended should come again.
-const RETRY: Duration = Duration::from_secs(2);
-/// How many of the node's stored events a stream reads at once.
+/// How long a client should wait before it reconnects.
+const RECONNECT_DELAY: Duration = Duration::from_secs(2);
+/// How many of the node's kept events a stream reads at once.
 const BATCH_EVENTS: usize = 64;
 /// The number of events in one document if the request has no `limit`.
 const LIMIT_DEFAULT: usize = 200;
@@ -71,7 +74,7 @@ pub(crate) async fn events(
         return Ok(Json(document(events, since, limit)).into_response());
     }
 
-    let Some(place) = events.take_listener_slot() else {
+    let Some(slot) = events.take_listener_slot() else {
         let why = format!("the limit of {MAX_LISTENERS} open event streams is reached; try again later");
         return Err(ApiError::new(ErrorCode::Overloaded, why));
     };
@@ -82,7 +85,7 @@ pub(crate) async fn events(
         }
     };
 
-    let sse = Sse::new(stream(events.clone(), since, place).take_until(until_token_is_invalid))
+    let sse = Sse::new(stream(events.clone(), since, slot).take_until(until_token_is_invalid))
         .keep_alive(KeepAlive::new().interval(KEEP_ALIVE));
     let mut response = sse.into_response();
     // A proxy that buffers the stream would hold the events back.
@@ -92,11 +95,20 @@ pub(crate) async fn events(
 
 /// Where the client starts reading. `Last-Event-ID` overrides `since`, because a client that reconnects repeats its
 /// first request, and adds this header to say how far it got.
-fn start_position(events: &Events, since: Option<&str>, last: Option<&HeaderValue>) -> ApiResult<Since> {
-    if let Some(last) = last.filter(|value| !value.is_empty()) {
-        // An id that this process did not issue is no error: the reader is told of a gap, and gets the kept events.
-        return Ok(last.to_str().ok().and_then(|id| events.since(id)).unwrap_or(Since::OtherRun));
+fn start_position(
+    events: &Events,
+    since: Option<&str>,
+    last_event_id: Option<&HeaderValue>,
+) -> ApiResult<Since> {
+    if let Some(value) = last_event_id
+        && !value.is_empty()
+    {
+        // An unknown id is no error, because the node may have restarted since it issued the id. With `OtherRun`, the
+        // client is told of a gap, and gets all kept events.
+        let position = value.to_str().ok().and_then(|id| events.since(id));
+        return Ok(position.unwrap_or(Since::OtherRun));
     }
+
     match since {
         None => Ok(Since::Kept),
         Some("now") => Ok(Since::Now),
@@ -107,17 +119,22 @@ fn start_position(events: &Events, since: Option<&str>, last: Option<&HeaderValu
     }
 }
 
-/// Whether JSON is accepted and a stream is not named.
+/// Whether the client accepts JSON and does not ask for a stream.
 fn wants_document(headers: &HeaderMap) -> bool {
-    let accepted = |kind: &str| {
-        headers.get_all(header::ACCEPT).iter().any(|value| {
-            let listed = value.to_str().unwrap_or("").split(',');
-            listed
-                .filter_map(|part| part.split(';').next())
-                .any(|name| name.trim().eq_ignore_ascii_case(kind))
-        })
-    };
-    accepted("application/json") && !accepted("text/event-stream")
+    lists_media_type(headers, "application/json") && !lists_media_type(headers, "text/event-stream")
+}
+
+/// Whether an `Accept` header, such as `text/html, application/json;q=0.9`, names this type. Wildcards don't count.
+fn lists_media_type(headers: &HeaderMap, media_type: &str) -> bool {
+    for value in headers.get_all(header::ACCEPT) {
+        for entry in value.to_str().unwrap_or("").split(',') {
+            let without_parameters = entry.split(';').next().unwrap_or(entry);
+            if without_parameters.trim().eq_ignore_ascii_case(media_type) {
+                return true;
+            }
+        }
+    }
+    false
 }
 
 fn document(events: &Events, since: Since, limit: usize) -> EventList {
@@ -139,19 +156,15 @@ struct Listener {
     unsent: VecDeque<Event>,
     ends_at: Instant,
     /// Counts this stream against [`MAX_LISTENERS`] until it is dropped.
-    _place: ListenerSlot,
+    _slot: ListenerSlot,
 }
 
-fn stream(
-    events: Events,
-    since: Since,
-    place: ListenerSlot,
-) -> impl Stream<Item = Result<Event, Infallible>> {
+fn stream(events: Events, since: Since, slot: ListenerSlot) -> impl Stream<Item = Result<Event, Infallible>> {
     let wake = events.subscribe();
-    // Its first bytes tell the client that it is connected, and when to come again.
-    let unsent = VecDeque::from([Event::default().retry(RETRY)]);
+    // Send the reconnection delay at once. It also shows the client that it is connected, even if no event follows.
+    let unsent = VecDeque::from([Event::default().retry(RECONNECT_DELAY)]);
     let ends_at = Instant::now() + STREAM_LIMIT;
-    let listener = Listener { events, since, wake, unsent, ends_at, _place: place };
+    let listener = Listener { events, since, wake, unsent, ends_at, _slot: slot };
     futures_util::stream::unfold(listener, |mut listener| async move {
         let event = listener.next().await?;
         Some((Ok(event), listener))
@@ -159,13 +172,15 @@ fn stream(
 }
 
 impl Listener {
-    /// The next event; none if the stream ends.
+    /// Waits for the next event. Returns `None` if the stream has to end.
     async fn next(&mut self) -> Option<Event> {
         let closed = self.events.closed().clone();
         loop {
             if let Some(event) = self.unsent.pop_front() {
                 return Some(event);
             }
+
+            // Reset the signal before reading, so that an event which arrives after the read ends the wait below.
             self.wake.mark_unchanged();
             let read = self.events.read(self.since, BATCH_EVENTS);
             self.enqueue(&read);
@@ -193,7 +208,7 @@ impl Listener {
 
 fn to_sse_event(event: &Arc<ClusterEvent>) -> Event {
     let named = Event::default().event(&event.kind).id(&event.id);
-    // A struct of strings and numbers has no failure to serialise.
+    // Serialising can't fail, because the event has only strings and numbers.
     named.data(serde_json::to_string(event.as_ref()).unwrap_or_default())
 }
 

@@ -17,31 +17,45 @@ pub(crate) async fn overall(State(app): State<App>) -> Response {
     health_response(health::overall(&app.health.vitals()))
 }
 
-/// The liveness probe. A supervisor kills a node that fails it, so a node that must not be killed is *spared*.
+/// The liveness probe, which fails if one of the node's threads is stuck.
+///
+/// A supervisor kills a node that fails this probe. If that would do harm, the node is *spared*: it passes the probe
+/// although it is stuck.
 pub(crate) async fn live(State(app): State<App>) -> Response {
-    let live = health::live(&app.health.vitals());
-    let why_spared = if live.status == HealthStatus::Failing { app.why_spared() } else { None };
-    health_response(match why_spared {
-        Some(why) => health::pass_liveness_despite_stall(live, &why),
-        None => live,
-    })
+    let liveness = health::live(&app.health.vitals());
+    if liveness.status == HealthStatus::Failing
+        && let Some(why) = app.why_spared()
+    {
+        return health_response(health::pass_liveness_despite_stall(liveness, &why));
+    }
+    health_response(liveness)
 }
 
 impl App {
-    /// Why no supervisor may kill this node now. Anybody may read the reason, so it has no names or paths.
+    /// Why no supervisor may kill this node now, or `None` if one may. Anybody can read the reason, so it has no names
+    /// or paths.
     pub fn why_spared(&self) -> Option<String> {
         let in_maintenance =
             self.node.refuses().is_some_and(|obstacle| obstacle.reason == Reason::Maintenance);
-        health::restart::why_cluster_needs_node(&self.node.member_standings())
-            .or_else(|| self.start_watch.warning().map(|_| "it would not start again".into()))
-            .or_else(|| {
-                health::restart::blocking_hold(
-                    &self.daemons.holds(),
-                    self.node.node_id(),
-                    jiff::Timestamp::now(),
-                )
-            })
-            .or_else(|| in_maintenance.then(|| "the cluster is in maintenance".into()))
+
+        // The other voters would have no quorum without this node.
+        if let Some(why) = health::restart::why_cluster_needs_node(&self.node.member_standings()) {
+            return Some(why);
+        }
+
+        // The warning itself is not passed on, because it names the node and may name files.
+        if self.start_watch.warning().is_some() {
+            return Some("it would not start again".into());
+        }
+
+        // An operator has paused repairs, or has taken over the repair of this node.
+        let holds = self.daemons.holds();
+        if let Some(why) = health::restart::blocking_hold(&holds, self.node.node_id(), jiff::Timestamp::now())
+        {
+            return Some(why);
+        }
+
+        in_maintenance.then(|| "the cluster is in maintenance".into())
     }
 }
 
@@ -82,9 +96,10 @@ pub(crate) async fn state_checksum(
     Params(query): Params<ChecksumQuery>,
 ) -> ApiResult<Json<StateChecksum>> {
     let mut checksums = app.health.state_checksum();
-    let Some(index) = query.index.filter(|index| *index != checksums.applied_index) else {
+    let index = query.index.unwrap_or(checksums.applied_index);
+    if index == checksums.applied_index {
         return Ok(Json(checksums));
-    };
+    }
 
     let Some(checkpoint) = checksums.checkpoints.iter().find(|c| c.index == index).cloned() else {
         let known: Vec<String> = checksums.checkpoints.iter().map(|c| c.index.to_string()).collect();

@@ -65,8 +65,8 @@ pub(crate) async fn missing(
 ) -> ApiResult<Json<MissingPieces>> {
     let tree = piece_id(&id, "the id in the path")?;
 
-    // Only a long list needs a slot. A client that just asks whether a worker waits for a piece sends a short list, and
-    // must not queue behind long ones.
+    // Only a long list needs a slot. A client also calls this route with a short list, just to learn whether a worker is
+    // waiting for pieces. Such a call must not queue behind long lists.
     let is_short = request.body().size_hint().upper().is_some_and(|bytes| bytes <= LARGE_BYTES);
     let _slot = if is_short { None } else { Some(app.piece_cache.list_slot().await?) };
 
@@ -146,7 +146,8 @@ fn send(piece: Outgoing) -> Response {
         }
         Outgoing::Relayed { packed, slot } => {
             let bytes = packed.len() as u64;
-            // In chunks, so that the slot is held until the connection has taken nearly all of the piece.
+            // The piece is in memory, but is still sent in chunks. That keeps the slot taken until the connection has
+            // accepted nearly all of the piece.
             let chunks = ReaderStream::with_capacity(std::io::Cursor::new(packed), CHUNK_BYTES);
             stream(chunks, bytes, Some(slot))
         }

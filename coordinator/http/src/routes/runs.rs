@@ -1,9 +1,11 @@
 //! Routes that start, end and query runs and their tests. A client *attends* its run to show that it is still there.
 //!
-//! A run's record comes from the state machine, and its tests come from DuckDB. Only the leader knows which tests are
-//! running at the moment, because the workers report that to the leader.
+//! Runs are kept in two places. *Memory* means the state machine, which has the records of the recent runs. The *store*
+//! is the node's database, which has the runs' tests, and also the records of runs that have left memory. Only the
+//! leader knows which tests are running at the moment, because the workers report that to the leader.
 //!
-//! A path names a run either by its number or by the id that its client chose. A *verdict* is one test's result.
+//! A path refers to a run either by its number or by the id that its client chose. `run_ref` is that part of the path,
+//! and `run` is always a number. A *verdict* is one test's result.
 
 use super::tasks::{Nothing, invalid, page_limit, unexpected};
 use crate::extract::{Id, JsonBody, OptionalJson, Params};
@@ -52,10 +54,10 @@ pub(crate) async fn start(
 
 pub(crate) async fn attend(
     State(app): State<App>,
-    Id(name): Id,
+    Id(run_ref): Id,
     OptionalJson(Nothing {}): OptionalJson<Nothing>,
 ) -> ApiResult<Json<RunStanding>> {
-    let run = require_number_in_memory(&app, &name).await?;
+    let run = require_number_in_memory(&app, &run_ref).await?;
     let AppliedCommand { index, reply } = app.propose(Command::AttendRun { run }).await?;
     let Reply::Run { state, .. } = reply else { return Err(unexpected(&reply)) };
     Ok(Json(RunStanding { state, index }))
@@ -64,20 +66,20 @@ pub(crate) async fn attend(
 /// Ends a run. The run counts as cancelled if the body gives a reason for that.
 pub(crate) async fn end(
     State(app): State<App>,
-    Id(name): Id,
+    Id(run_ref): Id,
     OptionalJson(body): OptionalJson<EndRun>,
 ) -> ApiResult<Json<RunStanding>> {
-    let run = require_number_in_memory(&app, &name).await?;
+    let run = require_number_in_memory(&app, &run_ref).await?;
     end_run(&app, run, body.cancelled_because).await.map(Json)
 }
 
 /// Cancels a run, and fails if it has already finished.
 pub(crate) async fn cancel(
     State(app): State<App>,
-    Id(name): Id,
+    Id(run_ref): Id,
     OptionalJson(body): OptionalJson<EndRun>,
 ) -> ApiResult<Json<RunStanding>> {
-    let run = require_number_in_memory(&app, &name).await?;
+    let run = require_number_in_memory(&app, &run_ref).await?;
     let why = body.cancelled_because.unwrap_or_else(|| "cancelled by hand".to_owned());
     let standing = end_run(&app, run, Some(why)).await?;
     if standing.state == RunState::Finished {
@@ -86,18 +88,24 @@ pub(crate) async fn cancel(
     Ok(Json(standing))
 }
 
+/// Ends a run, or cancels it if `cancelled_because` is set.
+///
+/// One command cancels only a limited number of tasks, so a cancellation is proposed again until none is left. If this
+/// node fails meanwhile, the next leader cancels the rest.
 async fn end_run(app: &App, run: u64, cancelled_because: Option<String>) -> ApiResult<RunStanding> {
     let mut cancelled_because = cancelled_because.map(|why| one_line(&why, MAX_REASON_CHARS));
     let is_cancellation = cancelled_because.is_some();
     loop {
+        // Only the first command needs the reason. It marks the run as cancelled, and later ones only cancel tasks.
         let command =
             Command::EndRun { run, cancelled_because: cancelled_because.take(), silent_since_ms: None };
         let AppliedCommand { index, reply } = app.propose(command).await?;
         let Reply::Run { state, open_tasks, .. } = reply else { return Err(unexpected(&reply)) };
+        // Wake the workers whose tasks the command has cancelled, if any.
         app.dispatch.run_cancelled();
-        // One entry cancels a limited number of tasks, so propose again while a cancelled run has open tasks. If this
-        // node fails meanwhile, the next leader cancels the rest.
-        if !is_cancellation || state != RunState::Cancelled || open_tasks == 0 {
+
+        let has_more_to_cancel = is_cancellation && state == RunState::Cancelled && open_tasks > 0;
+        if !has_more_to_cancel {
             return Ok(RunStanding { state, index });
         }
     }
@@ -106,12 +114,11 @@ async fn end_run(app: &App, run: u64, cancelled_because: Option<String>) -> ApiR
 /// Retries all failed and cancelled tasks of a run. A test suite is refused.
 pub(crate) async fn retry(
     State(app): State<App>,
-    Id(name): Id,
+    Id(run_ref): Id,
     OptionalJson(Nothing {}): OptionalJson<Nothing>,
 ) -> ApiResult<Json<Retried>> {
-    let run = require_number_in_memory(&app, &name).await?;
-    let with_origin = false;
-    let has_tests = app.node.machine().run(run).is_some_and(|run| run.record(with_origin).spec.tests > 0);
+    let run = require_number_in_memory(&app, &run_ref).await?;
+    let has_tests = brief_record_in_memory(&app, run).is_some_and(|record| record.spec.tests > 0);
     if has_tests {
         let why = format!(
             "run {run} is a test suite, whose verdicts stand; to run its tests again: holdfast runs retry {run}"
@@ -121,6 +128,7 @@ pub(crate) async fn retry(
 
     let mut all = Retried { retried: 0, more: false, index: 0 };
     for state in [TaskState::Failed, TaskState::Cancelled] {
+        // One command retries at most `RETRY_MAX` tasks.
         loop {
             let filter = RetryFilter { state, kind: None, worker: None, limit: RETRY_MAX, run: Some(run) };
             let AppliedCommand { index, reply } = app.propose(Command::RetryMany { filter }).await?;
@@ -150,6 +158,7 @@ pub struct ListQuery {
     min_index: Option<u64>,
 }
 
+/// Lists one page of runs, the newest first.
 pub(crate) async fn list(
     State(app): State<App>,
     Params(query): Params<ListQuery>,
@@ -160,27 +169,38 @@ pub(crate) async fn list(
     let ListQuery { before, state, name, project, .. } = query;
     let filter = RunFilter { before, state, name, project, limit };
     let page = app.node.machine().runs(&filter);
-    // Only a search by name also reads the store, and only if no further page of runs is in memory.
-    if filter.name.is_none() || page.next.is_some() {
+
+    // A plain list shows only the runs in memory. A search by name continues in the store, once it has reached the last
+    // page of the runs in memory.
+    let continues_in_store = filter.name.is_some() && page.next.is_none();
+    if !continues_in_store {
         return Ok(json(page, None));
     }
 
-    let answer = app
-        .read_history(&relay, WhileMigrating::Answer, add_stored_runs(&app, filter, page.runs.clone()), json)
-        .await;
-    // The runs in memory are still found while no database is available.
-    Ok(answer.unwrap_or_else(|ApiError(problem)| {
-        json(page, Some(&format!("the history is partial: {}", problem.detail)))
-    }))
+    let merged_page = add_stored_runs(&app, filter, page.runs.clone());
+    let answer = app.read_history(&relay, WhileMigrating::Answer, merged_page, json).await;
+    match answer {
+        Ok(response) => Ok(response),
+        // No store is available, so answer with the runs in memory, and mark the answer as partial.
+        Err(ApiError(problem)) => {
+            Ok(json(page, Some(&format!("the history is partial: {}", problem.detail))))
+        }
+    }
 }
 
-/// Adds the runs that have left memory.
+/// Makes one page from `runs`, which are in memory, and the matching runs that are only in the store.
 async fn add_stored_runs(app: &App, filter: RunFilter, mut runs: Vec<RunRecord>) -> ApiResult<RunPage> {
+    // Ask for one run more than the page holds, to learn whether another page follows.
     let limit = filter.limit;
     let stored = app.ask_store(move |store| store.runs(&RunFilter { limit: limit + 1, ..filter })).await?;
-    runs.extend(stored.into_iter().filter(|run| app.node.machine().run(run.run).is_none()));
-    runs.sort_by_key(|run| std::cmp::Reverse(run.run));
-    runs.dedup_by_key(|run| run.run);
+
+    // For a run that is in both places, the record in memory counts, because the store may be behind.
+    runs.extend(stored.into_iter().filter(|record| app.node.machine().run(record.run).is_none()));
+    runs.sort_by_key(|record| std::cmp::Reverse(record.run));
+    // A run appears twice if it left memory while the store was queried.
+    runs.dedup_by_key(|record| record.run);
+
+    // If another page follows, it continues from the last run of this page.
     let next = (runs.len() > limit).then(|| runs[limit - 1].run);
     runs.truncate(limit);
     Ok(RunPage { runs, next })
@@ -188,15 +208,13 @@ async fn add_stored_runs(app: &App, filter: RunFilter, mut runs: Vec<RunRecord>)
 
 pub(crate) async fn show(
     State(app): State<App>,
-    Id(name): Id,
+    Id(run_ref): Id,
     Params(query): Params<Freshness>,
     relay: Relay,
 ) -> ApiResult<Response> {
     let index = app.catch_up(query.consistency, query.min_index).await?;
-    let number = number_in_memory(&app, &name);
-    let with_origin = true;
-    if let Some(record) =
-        number.and_then(|run| app.node.machine().run(run).map(|run| run.record(with_origin)))
+    if let Some(run) = number_in_memory(&app, &run_ref)
+        && let Some(record) = full_record_in_memory(&app, run)
     {
         return Ok(json(record, None));
     }
@@ -204,51 +222,63 @@ pub(crate) async fn show(
     // The run has left memory, or it never existed.
     let stored = async {
         app.store_caught_up(index).await?;
-        let number = stored_number(&app, &name).await?;
+        let number = stored_number(&app, &run_ref).await?;
         let record = app.ask_store(move |store| store.run(number)).await?;
-        record.ok_or_else(|| unknown_run(&name))
+        record.ok_or_else(|| unknown_run(&run_ref))
     };
     app.read_history(&relay, WhileMigrating::Refuse, stored, json).await
 }
 
-/// The number of the run that `name` means, after this node has caught up. Fails unless the run is in memory.
-async fn require_number_in_memory(app: &App, name: &str) -> ApiResult<u64> {
-    app.catch_up(Consistency::Linearizable, None).await?;
-    number_in_memory(app, name).ok_or_else(|| unknown_run(name))
+/// The record of a run in memory, with all its fields.
+fn full_record_in_memory(app: &App, run: u64) -> Option<RunRecord> {
+    let with_origin = true;
+    app.node.machine().run(run).map(|found| found.record(with_origin))
 }
 
-/// The number of the run in memory that has `name` as its number or, failing that, as its client's id.
-fn number_in_memory(app: &App, name: &str) -> Option<u64> {
+/// The record of a run in memory, without the field `spec.origin`, which can be large.
+fn brief_record_in_memory(app: &App, run: u64) -> Option<RunRecord> {
+    let with_origin = false;
+    app.node.machine().run(run).map(|found| found.record(with_origin))
+}
+
+/// Catches up with the leader, and returns the run's number. Fails unless the run is in memory.
+async fn require_number_in_memory(app: &App, run_ref: &str) -> ApiResult<u64> {
+    app.catch_up(Consistency::Linearizable, None).await?;
+    number_in_memory(app, run_ref).ok_or_else(|| unknown_run(run_ref))
+}
+
+/// Finds a run in memory, and returns its number. Tries `run_ref` first as a number, and then as a client's id.
+fn number_in_memory(app: &App, run_ref: &str) -> Option<u64> {
     let machine = app.node.machine();
-    let number = name.parse().ok().filter(|number| machine.run(*number).is_some());
-    number.or_else(|| machine.run_of_id(name))
+    let number = run_ref.parse().ok().filter(|number| machine.run(*number).is_some());
+    number.or_else(|| machine.run_of_id(run_ref))
 }
 
 /// The number of a run in memory or in the store.
-async fn number_in_memory_or_store(app: &App, name: &str) -> ApiResult<u64> {
-    match number_in_memory(app, name) {
+async fn number_in_memory_or_store(app: &App, run_ref: &str) -> ApiResult<u64> {
+    match number_in_memory(app, run_ref) {
         Some(run) => Ok(run),
-        None => stored_number(app, name).await,
+        None => stored_number(app, run_ref).await,
     }
 }
 
-/// Reads `name` as a number if it is one, and otherwise looks it up in the store as a client's id.
-async fn stored_number(app: &App, name: &str) -> ApiResult<u64> {
-    if let Ok(number) = name.parse() {
+/// Looks up a client's id in the store. If `run_ref` is a number, returns it without checking that the run exists.
+async fn stored_number(app: &App, run_ref: &str) -> ApiResult<u64> {
+    if let Ok(number) = run_ref.parse() {
         return Ok(number);
     }
-    let id = name.to_owned();
-    app.ask_store(move |store| store.run_of_id(&id)).await?.ok_or_else(|| unknown_run(name))
+    let id = run_ref.to_owned();
+    app.ask_store(move |store| store.run_of_id(&id)).await?.ok_or_else(|| unknown_run(run_ref))
 }
 
-/// Whether to answer a query about this run while the database is being migrated. A run that is still in memory is
+/// Whether to answer a query about this run while the store is being migrated. A run that is still in memory is
 /// answered, because the `holdfast` command that started the run needs to read its tests.
-fn while_migrating(app: &App, name: &str) -> WhileMigrating {
-    if number_in_memory(app, name).is_some() { WhileMigrating::Answer } else { WhileMigrating::Refuse }
+fn while_migrating(app: &App, run_ref: &str) -> WhileMigrating {
+    if number_in_memory(app, run_ref).is_some() { WhileMigrating::Answer } else { WhileMigrating::Refuse }
 }
 
-fn unknown_run(name: &str) -> ApiError {
-    ApiError::new(ErrorCode::UnknownRun, format!("there is no run `{name}`"))
+fn unknown_run(run_ref: &str) -> ApiError {
+    ApiError::new(ErrorCode::UnknownRun, format!("there is no run `{run_ref}`"))
 }
 
 /// How the tests of a run ended that are asked for.
@@ -317,7 +347,7 @@ pub struct TestsQuery {
 /// Lists one page of a run's tests.
 pub(crate) async fn tests(
     State(app): State<App>,
-    Id(name): Id,
+    Id(run_ref): Id,
     Params(query): Params<TestsQuery>,
     relay: Relay,
 ) -> ApiResult<Response> {
@@ -325,7 +355,7 @@ pub(crate) async fn tests(
     let index = app.index_for_store(query.consistency, query.min_index).await?;
     let stored = async {
         app.store_caught_up(index).await?;
-        let run = number_in_memory_or_store(&app, &name).await?;
+        let run = number_in_memory_or_store(&app, &run_ref).await?;
         let filter = TestFilter {
             run,
             wanted: query.outcome.map(OutcomeFilter::from),
@@ -344,34 +374,35 @@ pub(crate) async fn tests(
         let page = app.ask_store(move |store| store.run_tests(&filter)).await?;
 
         // An empty page may mean that no test matches, or that the run does not exist.
-        let is_known = page.total > 0 || number_in_memory(&app, &name).is_some();
+        let is_known = page.total > 0 || number_in_memory(&app, &run_ref).is_some();
         if !is_known && app.ask_store(move |store| store.run(run)).await?.is_none() {
-            return Err(unknown_run(&name));
+            return Err(unknown_run(&run_ref));
         }
-        VerdictAnswer::check(&app, run, page).await
+        VerdictAnswer::checked(&app, run, page).await
     };
-    app.read_history(&relay, while_migrating(&app, &name), stored, VerdictAnswer::render).await
+    app.read_history(&relay, while_migrating(&app, &run_ref), stored, VerdictAnswer::render).await
 }
 
 /// An answer that is made from the verdicts of one run.
 struct VerdictAnswer<T> {
     answer: T,
-    /// Says how many verdicts are gone, if any are.
+    /// A sentence that says how many of the run's verdicts the store has. Set only if some are missing.
     shortfall: Option<String>,
 }
 
 impl<T: Serialize> VerdictAnswer<T> {
-    /// Notes a shortfall if the run has ended and the database has fewer verdicts than the run counted.
-    async fn check(app: &App, run: u64, answer: T) -> ApiResult<VerdictAnswer<T>> {
-        // The stored record comes first, because the counts in memory may be ahead of the database.
+    /// Wraps `answer`. Notes a shortfall if the run has ended, and the store has fewer verdicts than the run's record
+    /// counts.
+    async fn checked(app: &App, run: u64, answer: T) -> ApiResult<VerdictAnswer<T>> {
+        // Prefer the stored record. The counts in memory may include verdicts that have not reached the store yet.
         let stored = app.ask_store(move |store| store.run(run)).await?;
-        let with_origin = false;
-        let record = stored.or_else(|| app.node.machine().run(run).map(|run| run.record(with_origin)));
+        let record = stored.or_else(|| brief_record_in_memory(app, run));
         let counted = match record {
             Some(record) if record.state != RunState::Running => u64::from(record.outcomes.ended()),
             _ => return Ok(VerdictAnswer { answer, shortfall: None }),
         };
 
+        // The record counts each test once, so leave out the verdicts of reruns.
         let found = app.ask_store(move |store| store.first_verdicts(run)).await?;
         let shortfall = (found < counted).then(|| {
             format!(
@@ -390,20 +421,21 @@ impl<T: Serialize> VerdictAnswer<T> {
     }
 }
 
+/// Lists what each worker did for a run.
 pub(crate) async fn workers(
     State(app): State<App>,
-    Id(name): Id,
+    Id(run_ref): Id,
     Params(query): Params<Freshness>,
     relay: Relay,
 ) -> ApiResult<Response> {
     let index = app.index_for_store(query.consistency, query.min_index).await?;
     let stored = async {
         app.store_caught_up(index).await?;
-        let run = number_in_memory_or_store(&app, &name).await?;
+        let run = number_in_memory_or_store(&app, &run_ref).await?;
         let workers = app.ask_store(move |store| store.run_workers(run, PAGE_MAX)).await?;
-        VerdictAnswer::check(&app, run, RunWorkers { workers }).await
+        VerdictAnswer::checked(&app, run, RunWorkers { workers }).await
     };
-    app.read_history(&relay, while_migrating(&app, &name), stored, VerdictAnswer::render).await
+    app.read_history(&relay, while_migrating(&app, &run_ref), stored, VerdictAnswer::render).await
 }
 
 /// Query of `tests`.
@@ -419,6 +451,7 @@ pub struct FindQuery {
     min_index: Option<u64>,
 }
 
+/// Searches the tests of all runs by name.
 pub(crate) async fn find(
     State(app): State<App>,
     Params(query): Params<FindQuery>,
@@ -504,8 +537,8 @@ pub(crate) async fn history(
 }
 
 /// Lists the run's batches that are running at the moment.
-pub(crate) async fn running(State(app): State<App>, Id(name): Id) -> ApiResult<Json<RunningBatches>> {
-    let run = require_number_in_memory(&app, &name).await?;
+pub(crate) async fn running(State(app): State<App>, Id(run_ref): Id) -> ApiResult<Json<RunningBatches>> {
+    let run = require_number_in_memory(&app, &run_ref).await?;
     let running = app.node.machine().running_of(run);
     let batch = |task: RunningTask| RunningBatch {
         task_id: task.spec.id.to_string(),
@@ -526,8 +559,10 @@ fn count_tests(config: &str) -> u32 {
     serde_json::from_str::<Batch>(config).map_or(0, |batch| batch.tests.len() as u32)
 }
 
-/// How a task's result changes the test counts of its run. Returns `None` unless the task is a batch of tests in a
-/// run and the result has verdicts. Fails if a batch's result is too large or malformed.
+/// Works out how a task's result changes the test counts of its run.
+///
+/// Returns `None` if there is no result, or if the task is not a batch of tests in a run. Fails if a batch's result is
+/// too large or malformed.
 pub(crate) async fn tally(app: &App, task_id: &str, result: Option<&str>) -> ApiResult<Option<TestTally>> {
     let Some(result) = result else { return Ok(None) };
     let mut spec = app.node.machine().spec(task_id);
@@ -549,6 +584,9 @@ pub(crate) async fn tally(app: &App, task_id: &str, result: Option<&str>) -> Api
     if let Some(verdicts) = Verdicts::read(&batch.config, result) {
         return Ok(Some(verdicts.tally()));
     }
+
+    // Either the batch's config or its result can't be parsed. Parse the result alone to find out which, because only a
+    // malformed result is the worker's fault.
     match serde_json::from_str::<BatchResult>(result) {
         Ok(_) => Ok(None),
         Err(error) => Err(ApiError::new(

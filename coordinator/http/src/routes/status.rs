@@ -59,7 +59,7 @@ fn facts(app: &App, backlog: &Backlog, drift: Drift) -> NodeFacts {
     facts.changes = app.changes.report();
     facts.bound();
 
-    // The daemons' facts are added after `bound`, because their size was already limited when they arrived.
+    // `bound` has limited the size of the node's own facts. The daemons' facts were already limited when they arrived.
     facts.daemons = app.daemons.facts();
     facts
 }

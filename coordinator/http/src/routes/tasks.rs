@@ -1,4 +1,11 @@
-//! Tasks: submit, list, show, cancel, retry, and the result of an attempt.
+//! The routes that submit, list, show, cancel and retry tasks, and that accept the result of an attempt.
+//!
+//! A submission or a retry may carry an idempotency *key*. A *repeated* request, which has the key of an earlier one,
+//! changes nothing and gets the first request's reply. [`idempotency`] has the details.
+//!
+//! The node generates an id for a task that has none. If the request has a key, the id derives from a random *salt*,
+//! which is stored with the key. A repeated request draws a new salt, so it first generates ids that no task has. Its
+//! write then returns the first request's salt, `original_salt`, and the handler generates the ids again from that.
 
 use crate::extract::{Id, JsonBody, OptionalJson, Params, check_may_act_as};
 use crate::history_read::{WhileMigrating, json};
@@ -34,7 +41,7 @@ pub(crate) async fn submit(
     let mut task_id = spec.task_id.clone();
 
     let written = app.write(key, KeyedWrite::Submit { tasks: vec![spec] }).await?;
-    // A repeated request must get the id that was generated for the first request, from that request's salt.
+    // If the request is repeated, answer with the id that was generated for the first request.
     if !has_chosen_id && written.original_salt.is_some() {
         let mut next_id = idempotency::id_generator(written.original_salt);
         task_id = next_id();
@@ -76,7 +83,7 @@ pub(crate) async fn submit_batch(
     let mut task_ids: Vec<String> = specs.iter().map(|spec| spec.task_id.clone()).collect();
 
     let written = app.write(key, KeyedWrite::Submit { tasks: specs }).await?;
-    // A repeated request must get the ids that were generated for the first request, from that request's salt.
+    // If the request is repeated, answer with the ids that were generated for the first request.
     if written.original_salt.is_some() {
         let mut next_id = idempotency::id_generator(written.original_salt);
         task_ids = chosen_ids.into_iter().map(|id| id.unwrap_or_else(&mut next_id)).collect();
@@ -213,9 +220,13 @@ pub(crate) async fn list(
         limit,
     };
 
-    // Build the page in steps, and release the state machine's lock between them.
+    // Searching many tasks takes long. So build the page in steps, and release the state machine's lock between them.
     let mut page = PageSoFar::default();
-    while !app.node.machine().continue_page(&filter, &mut page) {
+    loop {
+        let is_complete = app.node.machine().continue_page(&filter, &mut page);
+        if is_complete {
+            break;
+        }
         tokio::task::yield_now().await;
     }
     Ok(Json(page.into_page()))
@@ -245,6 +256,7 @@ async fn stored_task(app: &App, task_id: &str, index: u64) -> ApiResult<TaskReco
         app.ask_store_at(index, move |store| store.task(&id))
     };
     let is_behind = app.store.applied_index() < index;
+    // Every store has reached index 0, so the first query does not wait.
     let mut record = find_at(0).await?;
     if record.is_none() && is_behind {
         record = find_at(index).await?;
@@ -262,7 +274,7 @@ pub(super) fn page_limit(asked: Option<usize>) -> ApiResult<usize> {
     }
 }
 
-/// Turns the faults of a body into a problem.
+/// The error for a request that has failed validation.
 pub(super) fn invalid(faults: validate::Faults) -> ApiError {
     ApiError::new(ErrorCode::Validation, faults.to_string())
 }

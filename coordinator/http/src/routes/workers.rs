@@ -32,7 +32,7 @@ pub(crate) async fn register(
     check_may_act_as(&caller, &body.worker_id)?;
     let worker = validate::worker(body).map_err(invalid)?;
     let worker_id = worker.worker_id.clone();
-    // If another process has this worker id, it loses the id only if it has stopped responding.
+    // Another process may have this worker id. Take the id from it if it has stopped responding, and fail otherwise.
     app.dispatch.free_id(&worker).await.map_err(|e| dispatch_error(&app, e))?;
     app.propose(Command::RegisterWorker { worker }).await?;
     app.dispatch.registered(&worker_id);
@@ -48,8 +48,10 @@ pub(crate) async fn register(
     Ok(Json(Welcome { registered, respects_only_label: true }))
 }
 
-/// Query of a heartbeat. Earlier releases ignore the query, while they refuse an unknown field in the body. Unknown
-/// parameters are still ignored, for the sake of later workers.
+/// Query of a heartbeat.
+///
+/// `preparing` is not in the body, because nodes of earlier releases refuse an unknown field there, but ignore the
+/// query. This struct ignores unknown parameters too, so that workers of later releases can add more.
 #[derive(Debug, serde::Deserialize, utoipa::IntoParams)]
 pub struct HeartbeatQuery {
     /// The worker is preparing a project's files, and has made progress since its last heartbeat.
@@ -101,7 +103,8 @@ pub(crate) async fn lease(
     Ok(Json(answer))
 }
 
-/// Results of several attempts. Each is a separate command; they share a log entry.
+/// Accepts the results of several attempts. Each result is a command of its own, so one can be refused while the others
+/// are accepted. The commands are proposed together, so that they can share a log entry.
 pub(crate) async fn results(
     State(app): State<App>,
     Id(worker_id): Id,
