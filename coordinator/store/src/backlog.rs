@@ -1,7 +1,10 @@
 //! The queue between the applier and the writer, which is bounded in effects and in bytes.
 //!
 //! The *applier* applies log entries to the state machine. An entry's *effects* are the changes that it caused, which
-//! the *writer* thread stores. A *rebuild* fills the database from the state machine instead of from the queue.
+//! the *writer* thread stores. The entries that it writes in one transaction are a *batch*.
+//!
+//! Effects that don't fit into the queue are dropped. The store is then *stale*, and needs a *rebuild*, which fills the
+//! database from the state machine instead of from the queue.
 
 use super::RebuildJob;
 use super::effects::{Entry, text_bytes};
@@ -11,12 +14,12 @@ use coordinator_core::machine::Effect;
 use std::collections::VecDeque;
 use std::time::Instant;
 
-/// Bytes of text that may wait to be written.
+/// The most bytes of text that may wait to be written.
 pub(super) const BACKLOG_BYTES: u64 = 160 << 20;
 /// If more bytes than this are waiting, clients are slowed down. The rest of `BACKLOG_BYTES` is left for entries that
 /// are already in the log.
 const CROWDED_BYTES: u64 = 32 << 20;
-/// The approximate number of effects in one transaction.
+/// The approximate number of effects in a full batch.
 const BATCH_EFFECTS: usize = 20_000;
 
 /// The bytes of text that these effects keep in memory.
@@ -34,17 +37,17 @@ pub(super) struct Backlog {
     pub(super) bytes: u64,
     /// When the applier began to wait for room. It is cleared whenever the writer takes a batch.
     pub(super) full_since: Option<Instant>,
-    /// The writer is in a rebuild.
+    /// Whether the writer is running a rebuild.
     pub(super) rebuilding: bool,
     /// A rebuild that the writer has not begun yet.
     pub(super) rebuild: Option<RebuildJob>,
     /// The chores, such as a compaction, that wait for the writer.
     pub(super) chores: VecDeque<ChoreRequest>,
-    /// Entries are kept and not written: a rebuild is being prepared.
+    /// Whether the writer must leave the entries in the queue, because a caller is preparing a rebuild.
     pub(super) held: bool,
     /// The highest log index that the store has been given.
     pub(super) appended_index: u64,
-    /// Highest index whose effects were dropped; 0 for none.
+    /// The highest log index whose effects were dropped, or 0 if none were.
     pub(super) dropped_through: u64,
     /// The number of effects that were dropped since the last rebuild.
     pub(super) dropped_effects: u64,
@@ -70,17 +73,17 @@ impl Backlog {
         self.effects >= BATCH_EFFECTS || self.bytes >= STEP_BYTES
     }
 
-    /// Whether so much waits that more should not be added at the same rate.
+    /// Whether the queue is so long that clients should be slowed down. `most_effects` is the queue's capacity.
     pub(super) fn is_crowded(&self, most_effects: usize) -> bool {
         self.bytes > CROWDED_BYTES || self.effects > most_effects / 2
     }
 
-    /// Whether a few more batches of the log would overflow the queue.
+    /// Whether a few more large entries would overflow the queue, whose capacity is `most_effects`.
     pub(super) fn is_nearly_full(&self, most_effects: usize) -> bool {
         self.bytes > BACKLOG_BYTES / 2 || self.effects > most_effects / 4 * 3
     }
 
-    /// Takes whole entries for one transaction.
+    /// Takes the next batch out of the queue. An entry is never split.
     pub(super) fn take_batch(&mut self) -> Vec<Entry> {
         let mut batch = Vec::new();
         let mut effects = 0;
@@ -100,22 +103,25 @@ impl Backlog {
         batch
     }
 
-    /// Puts back a batch that could not be written. Does nothing unless a rebuild is waiting.
+    /// Puts back a batch that could not be written, and divides all entries between the waiting rebuild and the queue.
+    /// If no rebuild is waiting, the batch is dropped.
     ///
-    /// Entries up to the rebuild's index are handed to the rebuild, because their tasks may have left memory already.
-    /// Later entries stay in the queue.
+    /// The rebuild gets the entries up to its index. It needs them because it reads the state machine, which may have
+    /// dropped their tasks already. Later entries stay in the queue.
     pub(super) fn give_back(&mut self, batch: Vec<Entry>) {
         let Some(job) = &mut self.rebuild else { return };
         let all = batch.into_iter().chain(job.unwritten.drain(..)).chain(self.entries.drain(..));
-        let (covered, later): (Vec<_>, Vec<_>) = all.partition(|(index, _)| *index <= job.index);
+        let (for_rebuild, later): (Vec<_>, Vec<_>) = all.partition(|(index, _)| *index <= job.index);
+
         self.effects = later.iter().map(|(_, effects)| effects.len()).sum();
         self.bytes = later.iter().map(|(_, effects)| bytes_of(effects)).sum();
-        job.unwritten = covered;
+        job.unwritten = for_rebuild;
         self.entries = later.into();
     }
 
     /// Drops every entry, which makes the store stale.
     pub(super) fn drop_all(&mut self) {
+        // The index is at least 1, because 0 would mean that the store is not stale.
         self.dropped_through = self.dropped_through.max(self.appended_index).max(1);
         self.dropped_effects += self.effects as u64;
         self.entries.clear();

@@ -1,10 +1,18 @@
-//! What the history should hold, and whether it does.
+//! Keeps track of whether a node's history is complete.
 //!
-//! Tasks are numbered without gaps, so a node can tell by itself which tasks it lacks. Every task must be in memory, in
-//! the database, deleted by retention, or *waived*, which means that its absence is known and accepted. The deleted and
-//! the waived tasks are recorded in a separate file, which survives damage to the database.
+//! Tasks have consecutive numbers, so a node can tell by itself which tasks it lacks. Every task must be in the state
+//! machine, in the database, deleted by retention, or waived. The history is *complete* (`is_whole`) if that is so.
 //!
-//! Invariant: the file `*.history-wanted` exists from before a gap arises until the tasks have been counted again.
+//! Terms:
+//! - A *count* checks every task number against that rule. The crate `coordinator_services` runs the counts, and
+//!   copies the missing tasks from other nodes.
+//! - A task is *waived* if its absence is known and accepted.
+//! - A *gap* is a part of the log whose rows the database may lack, as after a rebuild.
+//! - The *coverage* records the deleted tasks, the waived tasks and the gap. It is saved in a file beside the
+//!   database, so that it survives damage to the database.
+//!
+//! Invariant: the empty file `*.history-wanted` is created before a gap arises, and is removed only when a count finds
+//! the history complete. So a node that restarts in between still knows that it may lack tasks.
 
 use super::files::{coverage_path, wanted_path};
 use super::quarantine::{MANIFEST, database_in, last_copies};
@@ -20,47 +28,53 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::SystemTime;
 
-/// The task numbers that share one digest.
+/// The size of a *bucket*, which is a range of consecutive task numbers. Nodes compare their histories by bucket.
 pub const BUCKET_TASKS: u64 = 1024;
 
-/// For each table, a hash of the rows of each bucket that has any, by the bucket's first task number.
+/// The *digest* of each bucket, which is a hash of its rows in one table. The outer key is the table's name, and the
+/// inner key is the bucket's first task number. A bucket without rows is left out.
 pub type Digests = BTreeMap<String, BTreeMap<u64, u64>>;
 
-/// The content of the file beside the database.
+/// The content of the coverage file. The first five fields belong to retention, which deletes old history.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Coverage {
     /// Retention has deleted tasks up to this number.
     pub pruned_through: u64,
-    /// The highest log index at which a task ended that retention has deleted for its age.
+    /// The log index of the latest result that retention has deleted because it was too old.
     pub aged_through: u64,
-    /// The latest time that retention accepted as correct, in Unix milliseconds. If the next start seems much later,
-    /// the clock may be wrong.
+    /// The latest time that retention accepted as correct, in Unix milliseconds. If the clock shows a much later time
+    /// at the next start, it may be wrong.
     pub believed_ms: Option<i64>,
-    /// Whether the clocks were then ahead of that time, after a jump that nobody had confirmed.
+    /// Whether the clocks had jumped ahead when `believed_ms` was saved, and no operator had confirmed the new time.
     pub had_jumped: bool,
-    /// How far the log had come at some times within the retention, the earliest first.
+    /// The milestones of the retention period, the earliest first.
     pub milestones: Vec<Milestone>,
-    /// Tasks whose absence is known and accepted. They are still copied if a peer turns out to have them.
+
+    /// The waived tasks. They are still copied if a peer turns out to have them.
     pub waived: Ranges,
     /// When a task was last waived.
     pub waived_at: Option<SystemTime>,
     /// Whether a count has ever found the history complete.
     pub was_whole: bool,
-    /// Tasks up to this number are waived at the next count if they are missing: the backup or the earlier release that
-    /// they came from did not record what its retention had deleted.
+    /// Tasks up to this number are *inherited* from a backup or from an earlier release. Those sources do not record
+    /// what their retention has deleted. So the next count waives the inherited tasks that it does not find.
     pub inherited_through: u64,
     /// The log index of the backup that this node was restored from.
     pub restored_index: u64,
-    /// Rows after this log index may be missing.
+    /// The gap, if there is one: rows after this log index may be missing. With `Some(0)`, any row may be missing.
     pub gap_after: Option<u64>,
-    /// Databases that this node has set aside, and has yet to read; see [`Store::set_aside_file`].
+    /// Databases that this node has moved into quarantine, and has yet to copy rows from; see
+    /// [`Store::set_aside_file`].
     pub set_aside: Vec<PathBuf>,
-    /// Where the copy of an earlier release's database continues, until it has ended.
+    /// How far the database of an earlier release has been copied. `None` if no such copy is unfinished.
     pub migration: Option<super::Bookmark>,
 }
 
-/// Says that the log entries after `index` were written after `at_ms`, whatever times their leader gave them.
+/// Records how far the log had got at a certain time.
+///
+/// The entries after `index` were written after `at_ms`. Retention can rely on that even if those entries carry an
+/// earlier time, because their leader's clock was behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Milestone {
     /// Unix milliseconds, by the clocks of a majority.
@@ -69,19 +83,23 @@ pub struct Milestone {
 }
 
 impl Coverage {
-    /// Whether the database in the quarantine folder `entry` is not needed, given that the history is complete. It is
-    /// still needed while a gap is recorded, or if it was set aside before the last waiver, since it may have the
-    /// waived task.
+    /// Whether the node can do without the old database in the quarantine folder `entry`. The caller must know that the
+    /// history is complete.
     pub fn supersedes(&self, entry: &Path) -> bool {
+        // The quarantine writes a manifest when it takes a database. If its time is unknown (`None`), it compares as
+        // earlier than any other time.
         let set_aside_at = entry.join(MANIFEST).metadata().and_then(|found| found.modified()).ok();
-        self.gap_after.is_none() && (self.waived.is_empty() || set_aside_at > self.waived_at)
+        let was_set_aside_after_last_waiver = set_aside_at > self.waived_at;
+
+        // The old database is needed as long as it may have a waived task, or rows of the gap.
+        let may_have_waived_task = !self.waived.is_empty() && !was_set_aside_after_last_waiver;
+        self.gap_after.is_none() && !may_have_waived_task
     }
 
-    /// The tasks in `absent` that ought to be there: those that are not waived, deleted by retention or inherited.
+    /// Returns the `absent` tasks that the history ought to have. Waived, deleted and inherited tasks are left out.
     pub fn missing(&self, absent: &Ranges) -> Ranges {
-        absent
-            .without(&self.waived)
-            .without(&Ranges::between(1, self.pruned_through.max(self.inherited_through)))
+        let deleted_or_inherited = Ranges::between(1, self.pruned_through.max(self.inherited_through));
+        absent.without(&self.waived).without(&deleted_or_inherited)
     }
 }
 
@@ -93,7 +111,7 @@ pub(super) struct CoverageFile {
     /// Whether `coverage` has a migration, for readers that must not wait for its lock.
     is_migrating: AtomicBool,
     status: Mutex<HistoryStatus>,
-    /// Grows whenever a gap may have arisen.
+    /// See [`Store::generation`].
     generation: AtomicU64,
 }
 
@@ -103,6 +121,7 @@ impl CoverageFile {
         // Without the file, tasks that retention deleted count as missing, which errs on the safe side.
         let coverage: Coverage =
             stored.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+
         let may_be_incomplete = wanted_path(database).exists() || coverage.migration.is_some();
         let status =
             Mutex::new(if may_be_incomplete { uncounted(&coverage) } else { HistoryStatus::default() });
@@ -124,12 +143,16 @@ impl CoverageFile {
         self.write(&mut self.coverage.lock(), change)
     }
 
-    /// Applies `change` to the locked `coverage`. The change takes effect only once the file has been written.
+    /// Applies `change` to the locked `coverage`, and updates `waived_at` if the change waives a task.
+    ///
+    /// The change is made on a copy, so that it takes effect only once the file has been written.
     fn write(&self, coverage: &mut Coverage, change: impl FnOnce(&mut Coverage)) -> Result<(), StoreError> {
         let path = coverage_path(&self.database);
         let mut changed = coverage.clone();
         change(&mut changed);
-        if !changed.waived.without(&coverage.waived).is_empty() {
+
+        let newly_waived = changed.waived.without(&coverage.waived);
+        if !newly_waived.is_empty() {
             changed.waived_at = Some(SystemTime::now());
         }
 
@@ -142,13 +165,14 @@ impl CoverageFile {
         Ok(())
     }
 
-    /// Records that the history may be incomplete from now on.
+    /// Records that the history may be incomplete from now on, and applies `change` to the coverage.
     pub(super) fn mark_incomplete(&self, change: impl FnOnce(&mut Coverage)) -> Result<(), StoreError> {
         let mut coverage = self.coverage.lock();
         let wanted = wanted_path(&self.database);
         self.generation.fetch_add(1, Ordering::AcqRel);
         self.write(&mut coverage, change)?;
         *self.status.lock() = uncounted(&coverage);
+
         if wanted.exists() {
             return Ok(());
         }
@@ -165,10 +189,12 @@ fn uncounted(coverage: &Coverage) -> HistoryStatus {
 }
 
 impl Store {
-    /// How complete the history is. Never waits for the disk.
+    /// Returns how complete the history is. Never waits for the disk.
     pub fn history(&self) -> HistoryStatus {
         let status = self.shared.coverage.status.lock().clone();
         if status.is_whole() && self.shared.backlog.lock().is_rebuilding() {
+            // A rebuild may leave a gap. The real coverage is not read, because its lock is held during disk writes.
+            // The default one gives the status `Filling`.
             return uncounted(&Coverage::default());
         }
         status
@@ -211,18 +237,21 @@ impl Store {
         })
     }
 
-    /// A number that changes whenever a gap may have arisen, which voids what was counted or copied before.
+    /// Returns a number that grows whenever a gap may have arisen. If it grows during a count, that count is outdated.
     pub fn generation(&self) -> u64 {
         self.shared.coverage.generation.load(Ordering::Acquire)
     }
 
-    /// Records that finished tasks were found to be missing.
+    /// Records that finished tasks were found to be missing. Where they are in the log is unknown, so the gap is the
+    /// whole log.
     pub fn doubt_history(&self) -> Result<(), StoreError> {
         self.shared.coverage.mark_incomplete(|coverage| coverage.gap_after = Some(0))
     }
 
-    /// Sets the history's status, and changes the coverage. Fails with [`StoreError::Interrupted`] if `generation` is
-    /// outdated, or if a rebuild is waiting or running.
+    /// Sets the history's status, and changes the coverage.
+    ///
+    /// `generation` is what [`Store::generation`] returned before the caller worked out `status`. If it has grown since,
+    /// or if a rebuild is waiting or running, `status` may be wrong. This then fails with [`StoreError::Interrupted`].
     pub fn update_history(
         &self,
         generation: u64,
@@ -246,8 +275,10 @@ impl Store {
 
     /// Marks a history that came from a backup as complete. `last_seq` is the number of the backup's newest task.
     pub fn history_restored(&self, last_seq: u64) -> Result<(), StoreError> {
-        // Waits for the writer to leave its rebuild.
+        // `update_history` fails during a rebuild. The writer reopens the file only after it has finished a rebuild, so
+        // this call waits for that.
         self.reopen(std::time::Duration::from_secs(3600))?;
+
         let restored = Coverage {
             inherited_through: last_seq,
             restored_index: self.applied_index(),
@@ -256,8 +287,10 @@ impl Store {
         self.update_history(self.generation(), HistoryStatus::default(), |coverage| *coverage = restored)
     }
 
-    /// The tasks from `first` to `last` that lack their submission, their result, their attempt or their run.
+    /// Returns the tasks from `first` to `last` that lack their submission, their result, their attempt or their run.
     pub fn incomplete_tasks(&self, first: u64, last: u64) -> Result<Ranges, StoreError> {
+        // The query takes all numbers, and removes those of the complete tasks. A task whose result names no worker
+        // needs no attempt, and a task with `run = 0` belongs to no run.
         let seqs = format!("seq BETWEEN {first} AND {last}");
         let sql = format!(
             "SELECT range::UBIGINT AS seq FROM range({first}, {last} + 1) EXCEPT
@@ -277,23 +310,31 @@ impl Store {
         Ok(self.on_own_connection(|connection| numbers(connection, &sql))?.into_iter().collect())
     }
 
-    /// The database file that an item of [`Coverage::set_aside`] stands for. The item is normally that file's path. After
-    /// a crash during the move, the item is the quarantine's folder instead, and the file is looked up there.
+    /// Returns the database file that an item of [`Coverage::set_aside`] stands for.
+    ///
+    /// The item, `place`, is normally that file's path. After a crash during the move, it is the root of the quarantine.
     pub fn set_aside_file(&self, place: &Path) -> Option<PathBuf> {
         if place.is_file() {
             return Some(place.to_owned());
         }
-        let label = self.path().file_name()?.to_str()?;
-        database_in(last_copies(place).iter().find(|entry| entry.to_string_lossy().ends_with(label))?)
+
+        // The quarantine has a folder for each move, whose name ends with the name of the database. Take the newest.
+        let database_name = self.path().file_name()?.to_str()?;
+        let folders = last_copies(place);
+        let newest = folders.iter().find(|folder| folder.to_string_lossy().ends_with(database_name))?;
+        database_in(newest)
     }
 
-    /// Digests of the tasks from `first` to `last`, up to log index `until`. They cover which rows exist, not their texts.
+    /// Returns the digests of the tasks from `first` to `last`, counting only rows up to the log index `until`.
+    ///
+    /// A digest shows which rows exist. It does not depend on their texts.
     pub fn digests(&self, first: u64, last: u64, until: u64) -> Result<Digests, StoreError> {
         let mut digests = Digests::new();
         for table in TASK_TABLES {
-            let has_output = if table == ATTEMPTS { ", result IS NULL" } else { "" };
+            // For an attempt, the digest also shows whether the row has the attempt's result.
+            let extra_column = if table == ATTEMPTS { ", result IS NULL" } else { "" };
             let sql = format!(
-                "SELECT seq - seq % {BUCKET_TASKS} AS bucket, hash(sum(hash({}{has_output}))) FROM {}
+                "SELECT seq - seq % {BUCKET_TASKS} AS bucket, hash(sum(hash({}{extra_column}))) FROM {}
                  WHERE seq BETWEEN {first} AND {last} AND log_index <= {until} GROUP BY bucket",
                 table.identity.join(", "),
                 table.name

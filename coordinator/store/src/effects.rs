@@ -1,8 +1,9 @@
 //! Turns the state machine's effects into table rows.
 //!
-//! `log_index` and `place` (the effect's position in its entry) order the rows of one task: a
-//! result counts unless the task was reopened after that result. When a run's batch of tests ends, it adds one row to
-//! `results`, and one row per test to `tests`.
+//! `log_index` and `place` (the effect's position in its entry) order the rows of one task. That order matters because
+//! a finished task can be reopened, which makes its earlier result invalid.
+//!
+//! When a run's batch of tests ends, it adds one row to `results`, and one row per test to `tests`.
 
 use super::row::{Cell, Row};
 use super::table::{ATTEMPTS, EVENTS, REOPENED, RESULTS, RUNS, TASKS, TESTS, Table, WORKERS};
@@ -83,7 +84,7 @@ fn table_of(effect: &Effect) -> Option<&'static Table> {
     }
 }
 
-/// A row for each verdict that counts in the result of a batch.
+/// Returns a row of `tests` for each verdict that [`Verdicts::read`] accepts from the result of a batch.
 #[rustfmt::skip]
 pub(super) fn test_rows<'a>(config: &str, run: u64, result: &Row<'a>) -> Vec<Row<'a>> {
     let Some(Verdicts { again, tests, .. }) = Verdicts::read(config, result.text("result")) else { return Vec::new() };

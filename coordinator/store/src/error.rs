@@ -85,13 +85,13 @@ pub enum StoreError {
     /// A folder has no history of this cluster.
     #[error("nothing was imported from {path}: {why}")]
     NotImported { path: PathBuf, why: String },
-    /// A copy would leave the log too little of the disk.
+    /// A copy would leave too little disk space for the Raft log.
     #[error("the disk of {path} is too small: the copy needs {needed_mb} MiB free, and {free_mb} MiB are")]
     NoSpace { path: PathBuf, needed_mb: u64, free_mb: u64 },
-    /// Long work was cancelled, or a rebuild has made it void.
+    /// Long work was cancelled, or a rebuild has made its result outdated.
     #[error("it was interrupted")]
     Interrupted,
-    /// The effects of an index did not come in within the time.
+    /// The effects up to a log index were not written in time.
     #[error("the database is at index {applied_index}; it did not reach {index} in time")]
     Behind {
         /// The log index that the caller waited for.

@@ -75,7 +75,7 @@ pub const POINTS: &[(&str, When)] = &[
     ("restore_after_identity", When::Restore),
 ];
 
-/// Like [`POINTS`], in the form that the program prints.
+/// Returns [`POINTS`] in the form that the program prints.
 pub fn list() -> Vec<Point> {
     POINTS.iter().map(|(name, when)| Point { name: (*name).to_owned(), when: *when }).collect()
 }

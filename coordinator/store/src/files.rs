@@ -4,6 +4,11 @@
 //! - It is locked while a store has the database open. DuckDB's own lock does not separate two stores of one process.
 //! - It shows that the database is ours even if its first page is destroyed. That distinguishes a damaged database,
 //!   which is quarantined, from another program's file, which is left alone.
+//!
+//! Three functions list a database's files:
+//! - [`contents_of`] lists the files that hold its rows.
+//! - [`files_of`] lists what has to move into quarantine when a node gives up its database.
+//! - [`paths_of`] lists everything, including the marker file and the coverage file.
 
 use super::coverage::CoverageFile;
 use super::quarantine::{database_in, quarantine};
@@ -21,7 +26,9 @@ pub(super) fn quarantine_root(path: &Path, options: &StoreOptions) -> PathBuf {
     options.quarantine.clone().unwrap_or_else(|| super::quarantine::beside(path))
 }
 
-/// Moves the file and its write-ahead logs into quarantine, from where its rows are read back later. Returns the folder.
+/// Moves the database at `path` and its write-ahead logs into quarantine, and returns their new folder.
+///
+/// It also notes the move in `coverage`, so that the node later copies the rows that are still readable.
 pub(super) fn set_aside(
     path: &Path,
     options: &StoreOptions,
@@ -42,22 +49,27 @@ pub(super) fn set_files_aside(
     let root = quarantine_root(path, options);
     let label = path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
 
-    // The folder that the files will get is not known yet. Recording `root` lets the next start find them after a crash.
+    // The files' new folder is not known before the move. So the quarantine's root is noted as a placeholder. After a
+    // crash, the next start searches that root for the files.
     coverage.mark_incomplete(|coverage| coverage.set_aside.push(root.clone()))?;
     failpoint!("database_before_move");
     let moved = quarantine(files, &root, &label, why);
     let folder = moved.map_err(|e| StoreError::io("move into quarantine", path, e))?;
     failpoint!("database_after_move");
 
+    // Replace the placeholder with the database's new path, if a database was among the files.
     coverage.change(|coverage| {
         coverage.set_aside.pop();
         coverage.set_aside.extend(folder.as_deref().and_then(database_in));
     })?;
+
+    // There is no new folder if none of the files existed.
     Ok(folder.unwrap_or(root))
 }
 
-/// The database and its companion files, for setting aside while no store is open; nothing if the file is
-/// another program's or in use.
+/// Returns the paths that a caller must move in order to set the database aside while no store is open.
+///
+/// Returns no paths if the database is another program's or is in use, because it must then stay where it is.
 pub fn files_of(path: &Path) -> Vec<PathBuf> {
     match owned_and_free(path) {
         Ok(()) => [contents_of(path), vec![wanted_path(path), original_folder(path)]].concat(),
@@ -71,8 +83,10 @@ pub fn paths_of(path: &Path) -> Vec<PathBuf> {
         .concat()
 }
 
-/// The database file, and the files that DuckDB, a migration and a compaction write beside it. If `path` is a symlink,
-/// the link itself is left out: it has to stay, so that the next database is created on the same disk.
+/// Returns the database file, and the files that DuckDB, a migration and a compaction write beside it.
+///
+/// If `path` is a symlink, such files may be beside the link or beside its target. The link itself is left out. It has
+/// to stay, so that the next database is created on the same disk.
 pub(super) fn contents_of(path: &Path) -> Vec<PathBuf> {
     let others = [".tmp", ".migrating", ".migrating.wal", ".compacting", ".compacting.wal", ".unlinked"];
     let sidecars = || WALS.into_iter().chain(others);
@@ -85,7 +99,7 @@ pub(super) fn contents_of(path: &Path) -> Vec<PathBuf> {
     all
 }
 
-/// Follows links, also to a file that does not exist yet.
+/// Returns the path that symlinks lead to from `path`. Unlike `canonicalize`, this works if the target does not exist.
 pub(super) fn link_target(path: &Path) -> PathBuf {
     const MAX_LINKS: usize = 40;
     let follow = |link: &PathBuf| Some(link.parent()?.join(link.read_link().ok()?));
@@ -125,7 +139,7 @@ pub(super) fn coverage_path(path: &Path) -> PathBuf {
     with_suffix(path, ".coverage")
 }
 
-/// The empty file that marks a history as incomplete, for earlier releases too.
+/// The empty file that marks a history as incomplete. Earlier releases use this file too.
 pub(super) fn wanted_path(path: &Path) -> PathBuf {
     with_suffix(path, ".history-wanted")
 }

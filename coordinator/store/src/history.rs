@@ -1,6 +1,11 @@
 //! Exports and imports history, in two formats. Parquet is for backups, people and peers of earlier releases. *Packed*
 //! rows, whose texts stay compressed, are for all other peers, which then need not compress the texts again.
 //!
+//! A table is exported in parts, so that a transfer needs little memory and can be resumed:
+//! - A *slice* is one Parquet file. It has the rows of a range of log indexes.
+//! - A *page* is one block of packed rows. It has the rows of a range of *keys*, which are the values of the column that
+//!   [`Table::key`] names, such as task numbers.
+//!
 //! Every import adds only the rows that are missing, so it may be repeated.
 
 use super::maintenance::Chore;
@@ -17,11 +22,12 @@ use std::time::Duration;
 
 /// The version of the Parquet columns.
 const COLUMNS_VERSION: u32 = 2;
-/// Bytes of rows in one slice, unless one entry alone has more.
+/// The most bytes of rows in one slice. A slice exceeds this only if a single log entry does.
 const SLICE_BYTES: u64 = 32 << 20;
-/// The task numbers that an export of results looks through at once.
+/// How many task numbers one query covers when finished tasks are listed.
 const EXPORT_TASKS: usize = 8192;
 
+/// The columns that [`Store::export_results`] writes. Each row joins a task's submission and its result.
 #[rustfmt::skip]
 const RESULT_COLUMNS: [Column; 18] = {
     use Type::*;
@@ -33,7 +39,7 @@ const RESULT_COLUMNS: [Column; 18] = {
     ]
 };
 
-/// A part of a table.
+/// Describes a slice that was exported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Slice {
     /// The slice holds the rows up to and including this log index.
@@ -43,7 +49,7 @@ pub struct Slice {
     pub rows: u64,
 }
 
-/// A packed row on the wire: its cells, and its *frame* (its compressed texts) with their unpacked size.
+/// A packed row on the wire. After its cells come its compressed texts and their unpacked size, if it has long texts.
 type WireRow<'a> = (Vec<Cell<'static>>, Option<(&'a [u8], u32)>);
 
 impl Store {
@@ -53,29 +59,37 @@ impl Store {
         (&*NAMES, COLUMNS_VERSION)
     }
 
-    /// Writes the next rows of a table after log index `after`, none beyond `until`, to a Parquet file. A slice never
-    /// splits a log entry, so an interrupted transfer can resume at the next entry.
+    /// Writes the next slice of a table to the Parquet file `to`.
+    ///
+    /// The slice begins after the log index `after`. It ends when it is full, and at the log index `until` at the latest.
+    /// It never splits a log entry, so the next slice can begin after [`Slice::upto`].
     pub fn export_slice(&self, table: &str, after: u64, until: u64, to: &Path) -> Result<Slice, StoreError> {
         let table = Table::named(table)?;
         let between = |after: u64, upto: u64| format!("log_index > {after} AND log_index <= {upto}");
-        let (upto, more) = self.on_own_connection(|connection| {
+
+        // Find the log index at which the slice ends, and whether any row follows it.
+        let (slice_end, more) = self.on_own_connection(|connection| {
             let last = last_that_fits(connection, table, "log_index", &between(after, until), SLICE_BYTES)?;
-            let upto = last.unwrap_or(after);
-            let sql = format!("SELECT log_index FROM {} WHERE {} LIMIT 1", table.name, between(upto, until));
-            Ok((upto, !numbers(connection, &sql)?.is_empty()))
+            let slice_end = last.unwrap_or(after);
+            let sql =
+                format!("SELECT log_index FROM {} WHERE {} LIMIT 1", table.name, between(slice_end, until));
+            Ok((slice_end, !numbers(connection, &sql)?.is_empty()))
         })?;
 
+        // Copy the slice's rows one page at a time, so that they are never all in memory.
+        let is_in_slice = between(after, slice_end);
         let mut file = ParquetWriter::create(to, table.columns)?;
-        let mut after_key = 0;
-        while let Some((rows, last)) = self.next_rows(table, &between(after, upto), after_key)? {
+        let mut copied_through_key = 0;
+        while let Some((rows, last_key)) = self.next_rows(table, &is_in_slice, copied_through_key)? {
             rows.into_iter().try_for_each(|row| file.push(row.unpacked()?.cells))?;
-            after_key = last;
+            copied_through_key = last_key;
         }
-        Ok(Slice { upto, more, rows: file.finish()? })
+        Ok(Slice { upto: slice_end, more, rows: file.finish()? })
     }
 
-    /// Adds the rows of a Parquet file that the table lacks, and returns their number. Each step may wait `limit` for the
-    /// writer.
+    /// Adds the rows of a Parquet file that the table lacks, and returns their number.
+    ///
+    /// The rows go to the writer thread in several groups. `limit` is how long the writer may take for each group.
     pub fn import(&self, table: &str, file: &Path, limit: Duration) -> Result<u64, StoreError> {
         let mut added = 0;
         parquet_file::read(file, Table::named(table)?, |rows| {
@@ -108,18 +122,17 @@ impl Store {
     /// Adds the rows of [`Store::export_packed`] that the table lacks, and returns their number.
     pub fn import_packed(&self, table: &str, bytes: &[u8], limit: Duration) -> Result<u64, StoreError> {
         let table = Table::named(table)?;
-        let rows = postcard::from_bytes::<Vec<WireRow>>(bytes).ok();
-        let rows = rows.filter(|rows| rows.iter().all(|(cells, _)| cells.len() == table.columns.len()));
-        let rows = rows.ok_or(StoreError::BadRows { table: table.name })?;
+        let decoded = postcard::from_bytes::<Vec<WireRow>>(bytes);
+        let wire_rows = decoded.map_err(|_| StoreError::BadRows { table: table.name })?;
+        if wire_rows.iter().any(|(cells, _)| cells.len() != table.columns.len()) {
+            return Err(StoreError::BadRows { table: table.name });
+        }
 
         let from_wire =
             |(bytes, unpacked_bytes): (&[u8], u32)| Frame { bytes: bytes.to_vec(), unpacked_bytes };
-        self.add(
-            rows.into_iter()
-                .map(|(cells, packed)| Row { table, cells, frame: packed.map(from_wire) })
-                .collect(),
-            limit,
-        )
+        let rows =
+            wire_rows.into_iter().map(|(cells, packed)| Row { table, cells, frame: packed.map(from_wire) });
+        self.add(rows.collect(), limit)
     }
 
     /// Adds the `rows` that the database lacks; all must belong to one table. The texts are compressed on the calling
@@ -150,21 +163,26 @@ impl Store {
         filter: &ResultFilter,
         mut take: impl FnMut(Finished) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let result_seq = |aggregate| {
+        let query_seq = |aggregate: &str| {
             self.on_own_connection(|connection| {
                 number(connection, &format!("SELECT {aggregate}(seq) FROM results"))
             })
         };
-        for first in (result_seq("min")?..=result_seq("max")?).step_by(EXPORT_TASKS) {
+        let lowest_seq = query_seq("min")?;
+        let highest_seq = query_seq("max")?;
+
+        for first in (lowest_seq..=highest_seq).step_by(EXPORT_TASKS) {
+            // List the matching tasks of this range with their sizes. The range is small, so the list needs no limit.
             let bounds = format!("AND r.seq >= {first} AND r.seq < {}", first + EXPORT_TASKS as u64);
-            let found = self.on_own_connection(|connection| {
-                query::sizes(connection, filter, &bounds, u32::MAX as usize)
-            })?;
-            for step in steps(&found, |(_, bytes)| *bytes) {
+            let no_limit = u32::MAX as usize;
+            let sizes =
+                self.on_own_connection(|connection| query::sizes(connection, filter, &bounds, no_limit))?;
+
+            // Read the tasks themselves in steps that are small enough to be kept in memory.
+            for step in steps(&sizes, |(_, bytes)| *bytes) {
                 let seqs: Vec<u64> = step.iter().map(|(seq, _)| *seq).collect();
-                self.on_own_connection(|connection| query::read_finished(connection, &seqs))?
-                    .into_iter()
-                    .try_for_each(&mut take)?;
+                let tasks = self.on_own_connection(|connection| query::read_finished(connection, &seqs))?;
+                tasks.into_iter().try_for_each(&mut take)?;
             }
         }
         Ok(())

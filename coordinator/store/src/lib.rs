@@ -1,18 +1,24 @@
 //! The store: a DuckDB database that records the state machine's history and answers queries about it.
 //!
-//! The state machine holds the current state; the store keeps what happened: tasks, attempts, results, tests, runs,
-//! workers, events. The applier hands over each entry's effects and continues at once; a thread named `store`
-//! writes them in batches, each batch and the applied index in one transaction, so that the file always holds
-//! exactly the effects up to the index it names. Rows are inserted and never updated. A finished task that
-//! has left memory exists only here and in the peers' stores.
+//! The state machine holds the current state. The store keeps what happened: tasks, attempts, results, tests, runs,
+//! workers and events. Rows are inserted and never updated. Once the state machine has dropped a finished task, that
+//! task exists only here and in the peers' stores.
 //!
 //! The *applier* applies log entries to the state machine, and an entry's *effects* are the changes that it caused. The
-//! thread `store` is the *writer*, and the *backlog* is the queue between the two.
+//! applier puts them into a queue, the *backlog*, and continues at once. The *writer*, a thread named `store`, takes
+//! them out in batches. It writes each batch in one transaction, together with the batch's last log index. So the file
+//! always holds exactly the effects up to the index that it records.
+//!
+//! Terms:
+//! - The *applied index* is the last entry that the writer has handled. The *durable index* is the one that the file
+//!   records. It lags after entries without effects, because those get no transaction of their own.
+//! - The store is *stale* if it has dropped effects.
+//! - A *rebuild* fills the database from the state machine instead of from the backlog. It repairs a stale store.
+//! - A *hold* pauses the writer while a caller prepares a rebuild.
 //!
 //! Invariants:
-//! - [`Store::append`] never blocks and never fails. What does not fit into the bounded backlog is
-//!   dropped, and from then on the store is *stale*: it says so and takes nothing until it is
-//!   rebuilt, so that the file never has a hole below its applied index.
+//! - [`Store::append`] never blocks and never fails. It drops the effects that don't fit into the backlog. The store is
+//!   then stale, and takes no later effects until it is rebuilt. So the file never skips an entry.
 //! - Memory does not grow with the contents: no stored cell is long, and all work is done in steps of bounded bytes.
 //! - A file that can't be read is moved into quarantine, and never deleted. A file that is not ours is never moved.
 //! - If the file can't be opened, the store is unhealthy ([`Store::broken`]), but the node keeps running.
@@ -75,7 +81,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Effects that may wait to be written.
+/// By default, this many effects may wait to be written.
 pub const BACKLOG_BOUND: usize = 500_000;
 
 /// Called for every transaction, with its number of effects and its duration.
@@ -92,11 +98,12 @@ pub struct StoreOptions {
     pub threads: u32,
     /// DuckDB settings, passed through.
     pub settings: BTreeMap<String, serde_json::Value>,
-    /// Effects that may wait to be written.
+    /// The most effects that may wait to be written.
     pub backlog_bound: usize,
-    /// Time between two transactions while no caller is waiting: many small ones cost more.
+    /// How long the writer lets a batch grow while no caller is waiting. One large transaction costs less than many
+    /// small ones.
     pub linger: Duration,
-    /// Where a damaged file is moved; `quarantine` beside the file if this is none.
+    /// The folder into which a damaged file is moved. The default is the folder `quarantine` beside the file.
     pub quarantine: Option<PathBuf>,
     /// Called for every transaction.
     pub on_batch: Option<OnBatch>,
@@ -144,9 +151,9 @@ pub struct StoreHealth {
     pub damaged: bool,
     /// Whether the file is another program's or another version's: only an operator replaces it.
     pub not_ours: bool,
-    /// Whether the file can be opened, but its content is unusable.
+    /// Whether the damage was found in the file's content, after the file was opened. It implies `damaged`.
     pub unusable: bool,
-    /// Whether the system refuses its writes, as on a full disk. That is no damage.
+    /// Whether the operating system refuses writes to the file, as on a full disk. That is not damage.
     pub blocked: bool,
     /// Effects that were dropped since the last rebuild.
     pub dropped_effects: u64,
@@ -156,30 +163,32 @@ pub struct StoreHealth {
     pub file_bytes: u64,
     /// Transactions since the store was opened.
     pub transactions: u64,
-    /// The last error, also one that was overcome.
+    /// The last error, even if the store has recovered from it.
     pub last_error: Option<String>,
     /// Where a damaged file went when this one was opened or rebuilt.
     pub quarantined: Option<String>,
 }
 
-/// How a rebuild treats what the file holds.
+/// What a rebuild does with the existing file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rebuild {
-    /// Keep it and add what is missing: for a file that is intact but behind.
+    /// Keeps the file, and adds the missing rows. This suits a file that is intact but behind.
     Merge,
-    /// Move it into quarantine and begin a new one, for this reason.
+    /// Moves the file into quarantine, and begins a new one.
     Fresh {
-        /// The reason, for the manifest.
+        /// The reason, which the quarantine saves with the file.
         why: String,
     },
 }
 
 /// A rebuild that waits for the writer.
 struct RebuildJob {
+    /// The log index at which the state machine was read.
     index: u64,
+    /// The state machine's records at `index`, in the form of effects.
     effects: Vec<Effect>,
     mode: Rebuild,
-    /// Entries up to `index` that were still waiting.
+    /// The entries up to `index` that were still in the backlog.
     unwritten: Vec<effects::Entry>,
 }
 
@@ -196,7 +205,7 @@ struct Status {
     not_ours: bool,
     /// The fault is that the system refuses writes.
     blocked: bool,
-    /// A read has met what looks like damage.
+    /// Whether a query has failed with an error that indicates damage, so that the file should be checked.
     doubted: bool,
     /// The fault is that the file's content is unusable.
     unusable: bool,
@@ -228,11 +237,12 @@ struct Shared {
     status: Mutex<Status>,
     /// The connection for queries, or `None` while the file is not open.
     reader: Mutex<Option<Connection>>,
-    /// The file that `reader` reads.
+    /// A handle to the file that `reader` reads. It reveals whether that file has been deleted.
     file: Mutex<std::sync::Weak<std::fs::File>>,
-    /// Read-locked by each extra connection; write-locked to close the file.
+    /// Keeps the file open during longer work, such as an export. Such work has a connection of its own, and holds a
+    /// read lock. The writer takes the write lock before it closes the file.
     exports: RwLock<()>,
-    /// Held by a query over many runs: several at once could leave the writer no memory.
+    /// Lets only one query over many runs work at a time. Several at once could leave the writer no memory.
     wide_query: Mutex<()>,
     /// Whether the writer has ended.
     ended: AtomicBool,
@@ -247,7 +257,7 @@ enum WaitGoal {
     Durable,
 }
 
-/// A handle on the store. Dropping the last one ends the thread.
+/// The store. Dropping it closes the file and ends the writer thread.
 pub struct Store {
     shared: Arc<Shared>,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -264,9 +274,11 @@ impl Store {
         let (open, quarantined) = schema::open_or_quarantine(path, &options, &coverage)?;
         let index = open.applied_index;
         let reader = open.reader()?;
+
         let status = Status { rows: open.rows.clone(), quarantined, ..Status::default() };
         let shared = Arc::new(Shared::new(path, options, coverage, index, status, Some(reader)));
         *shared.file.lock() = Arc::downgrade(&open.file);
+
         let writer = writer::Writer::new(Arc::clone(&shared), Some(open));
         let thread = writer::spawn(writer)?;
         Ok((Store { shared, thread: Mutex::new(Some(thread)) }, index))
@@ -292,39 +304,41 @@ impl Store {
         Store { shared, thread: Mutex::new(thread) }
     }
 
-    /// Hands over an entry's effects. Never blocks. Effects that the file holds already are
-    /// skipped; those that don't fit are dropped and make the store stale.
+    /// Queues the effects of the log entry `index`. Never blocks.
+    ///
+    /// An entry that the store already holds is skipped. Effects that don't fit are dropped, which makes the store stale.
     pub fn append(&self, index: u64, mut effects: Vec<Effect>) {
+        // No table stores these two kinds of effects.
         effects.retain(|effect| !matches!(effect, Effect::Assigned { .. } | Effect::TestsCounted { .. }));
         let bytes = backlog::bytes_of(&effects);
+
         let mut backlog = self.shared.backlog.lock();
         if index <= self.shared.applied.load(Ordering::Acquire) {
             return;
         }
         backlog.appended_index = backlog.appended_index.max(index);
 
-        // Drop the effects if they don't fit, if the writer has ended, or if the store is stale. A stale store does
-        // keep them during a hold, because the coming rebuild fills the gap before them.
-        let full = backlog.effects + effects.len() > self.shared.options.backlog_bound
-            || backlog.bytes + bytes > BACKLOG_BYTES;
-        if (backlog.stale() && !backlog.held) || full || self.shared.ended.load(Ordering::Acquire) {
+        if self.must_drop(&backlog, effects.len(), bytes) {
             backlog.dropped_through = backlog.dropped_through.max(index);
             backlog.dropped_effects += effects.len() as u64;
             return;
         }
 
-        // Wake the writer only for the first entry, for a waiting caller, or when a batch has become full. Otherwise
-        // its timer is already set, and waking it for each entry would cost more than applying the entry.
         let had_full_batch = backlog.has_full_batch();
         backlog.effects += effects.len();
         backlog.bytes += bytes;
-        let wake = backlog.entries.is_empty()
-            || backlog.waiting_callers > 0
-            || backlog.has_full_batch() != had_full_batch;
 
-        // Entries without effects only move the index.
+        // Waking the writer for every entry would cost more than applying the entry. The first entry wakes it, and it
+        // then sets a timer. Later entries wake it only if there is a reason to write before that timer ends.
+        let is_first_entry = backlog.entries.is_empty();
+        let has_filled_batch = backlog.has_full_batch() && !had_full_batch;
+        let wake = is_first_entry || backlog.waiting_callers > 0 || has_filled_batch;
+
+        // An entry without effects only advances the index. So a series of such entries is kept as one.
         match backlog.entries.back_mut() {
-            Some((last, waiting)) if effects.is_empty() && waiting.is_empty() => *last = index,
+            Some((last_index, last_effects)) if effects.is_empty() && last_effects.is_empty() => {
+                *last_index = index
+            }
             _ => backlog.entries.push_back((index, effects)),
         }
         drop(backlog);
@@ -333,21 +347,34 @@ impl Store {
         }
     }
 
+    /// Whether a new entry with this many effects and bytes has to be dropped.
+    fn must_drop(&self, backlog: &Backlog, effects: usize, bytes: u64) -> bool {
+        // A stale store has dropped earlier entries, and the file must not skip them. During a hold, the new entry is
+        // kept all the same, because the coming rebuild makes up for the dropped ones.
+        let would_skip_entries = backlog.stale() && !backlog.held;
+        let would_overflow = backlog.effects + effects > self.shared.options.backlog_bound
+            || backlog.bytes + bytes > BACKLOG_BYTES;
+        would_skip_entries || would_overflow || self.shared.ended.load(Ordering::Acquire)
+    }
+
     /// Whether new work should wait, because the writer works but is falling behind.
     pub fn is_crowded(&self) -> bool {
         let backlog = self.shared.backlog.lock();
         backlog.is_crowded(self.shared.options.backlog_bound) && self.shared.status.lock().fault.is_none()
     }
 
-    /// Blocks while the backlog is nearly full: the log can be applied much faster than it is stored. A writer that has
-    /// failed, or has taken nothing for `patience`, is not waited for.
+    /// Blocks while the backlog is nearly full. The applier needs this, because it can be much faster than the writer.
+    ///
+    /// The wait also ends if the writer has a fault, or has taken no batch for `patience`.
     pub fn wait_for_room(&self, patience: Duration) {
         let shared = &self.shared;
         let mut backlog = shared.backlog.lock();
-        while backlog.is_nearly_full(shared.options.backlog_bound)
-            && shared.status.lock().fault.is_none()
-            && backlog.full_since.get_or_insert_with(Instant::now).elapsed() < patience
-        {
+        while backlog.is_nearly_full(shared.options.backlog_bound) && shared.status.lock().fault.is_none() {
+            // The writer clears `full_since` whenever it takes a batch, which restarts the time limit.
+            let full_since = *backlog.full_since.get_or_insert_with(Instant::now);
+            if full_since.elapsed() >= patience {
+                break;
+            }
             shared.progress.wait_for(&mut backlog, Duration::from_millis(50));
         }
     }
@@ -367,10 +394,14 @@ impl Store {
     pub fn rebuild(&self, index: u64, effects: Vec<Effect>, mode: Rebuild) {
         let mut backlog = self.shared.backlog.lock();
         backlog.appended_index = backlog.appended_index.max(index);
+
+        // The rebuild makes up for the effects that were dropped up to `index`. If later ones were dropped too, the store
+        // stays stale.
         if backlog.dropped_through <= index {
             backlog.dropped_through = 0;
             backlog.dropped_effects = 0;
         }
+
         backlog.rebuild = Some(RebuildJob { index, effects, mode, unwritten: Vec::new() });
         // With an empty batch, this only hands the queued entries up to `index` to the rebuild.
         backlog.give_back(Vec::new());
@@ -501,12 +532,12 @@ impl Store {
         }
     }
 
-    /// Writes what waits, closes the file and joins the thread. Effects given later are dropped.
+    /// Writes the backlog, closes the file and joins the writer thread. Effects that are appended later are dropped.
     pub fn close(&self) {
         self.shared.backlog.lock().closing = true;
         self.shared.work.notify_one();
         if let Some(thread) = self.thread.lock().take() {
-            // The thread never panics by design; should it, the file is as its last transaction left it.
+            // A panic of the writer can be ignored here, because the file stays as its last transaction left it.
             let _ = thread.join();
         }
         *self.shared.reader.lock() = None;
@@ -523,7 +554,7 @@ impl Drop for Hold<'_> {
         let mut backlog = self.store.shared.backlog.lock();
         let was_held = std::mem::take(&mut backlog.held);
         if was_held && backlog.stale() {
-            // No rebuild came, so the entries that were kept would follow a gap.
+            // No rebuild has made up for the dropped entries. Writing the later ones would make the file skip them.
             backlog.drop_all();
         }
         drop(backlog);
@@ -564,7 +595,7 @@ impl Shared {
         }
     }
 
-    /// Nothing more is written; waiting callers are notified.
+    /// Records that the writer has ended, and wakes the callers that wait for it.
     fn end(&self) {
         self.ended.store(true, Ordering::Release);
         self.progress.notify_all();

@@ -133,7 +133,12 @@ impl Writer {
         match &outcome {
             Err(error) if error.is_damage() => self.record_failure(error),
             // Reopen the file, because the error may have made DuckDB's instance unusable.
-            Err(StoreError::DuckDb { .. }) => drop(self.reopen(|| ()).inspect_err(|_| self.mark_stale())),
+            Err(StoreError::DuckDb { .. }) => {
+                let reopened = self.reopen(|| ());
+                if reopened.is_err() {
+                    self.mark_stale();
+                }
+            }
             _ => {}
         }
         outcome

@@ -4,8 +4,8 @@
 //! the same log index. The node then serves, while [`Store::copy_from`] adds the old rows. The original is kept, so
 //! that an operator can go back to the earlier software version.
 //!
-//! Invariant: the database moves first and its write-ahead logs after it. A start that finds the original but no
-//! database finishes the move.
+//! Invariant: the database moves first, and its write-ahead logs after it. If the node crashes in between, its next
+//! start finishes the move.
 
 use super::coverage::{Coverage, CoverageFile};
 use super::files::{self, WALS, link_target, original_folder, original_path, wanted_path, with_suffix};
@@ -15,35 +15,24 @@ use super::{Bookmark, Store, StoreError, StoreOptions};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-/// Moves a database of an earlier schema aside, and returns its applied index. The caller holds the database's lock.
+/// A marker file that is in the original's folder while its write-ahead logs may still be outside.
+const MOVING: &str = ".moving";
+
+/// If the database at `path` has an earlier schema, moves it aside and returns its applied index. Otherwise, returns
+/// `None`. The caller holds the database's lock.
 pub(super) fn begin(
     path: &Path,
     options: &StoreOptions,
     coverage: &CoverageFile,
 ) -> Result<Option<u64>, StoreError> {
-    if !path.exists() {
-        return Ok(None);
-    }
-
-    // Read-only if possible, so that the original stays as the earlier release left it.
-    let meta = schema::connect(path, options, Access::Read, true)
-        .or_else(|_| schema::connect(path, options, Access::Index, true))
-        .and_then(|probe| schema::read_meta(&probe));
-    let applied_index = match meta {
-        Ok(Some((application, version, index)))
-            if application == files::APPLICATION && version < SCHEMA_VERSION =>
-        {
-            index
-        }
-        // There is nothing to migrate, or the file can't be read. An error can be ignored here: the caller opens the
-        // file next, meets the error again, and handles it.
-        _ => return Ok(None),
-    };
+    let Some(applied_index) = index_if_earlier_schema(path, options) else { return Ok(None) };
 
     tracing::info!(path = %path.display(), "migrating the database of an earlier release");
     let file = link_target(path);
     let folder = original_folder(path);
     let original = original_path(path);
+
+    // An original is there already if an operator went back to the earlier release after a migration.
     if original.exists() {
         set_original_aside(path, options, "the original of an earlier migration, which was undone")?;
     }
@@ -61,20 +50,38 @@ pub(super) fn begin(
     finish_move(path).map(|()| Some(applied_index))
 }
 
-/// A marker file that is in the original's folder while its write-ahead logs may still be outside.
-const MOVING: &str = ".moving";
+/// Returns the applied index of the database at `path`, if that database is ours and has an earlier schema.
+fn index_if_earlier_schema(path: &Path, options: &StoreOptions) -> Option<u64> {
+    if !path.exists() {
+        return None;
+    }
+
+    // The file is opened read-only if possible, so that it stays as the earlier release left it. `Access::Index` opens
+    // it for writing. `is_ours` only decides how an error is reported.
+    let is_ours = true;
+    let meta = schema::connect(path, options, Access::Read, is_ours)
+        .or_else(|_| schema::connect(path, options, Access::Index, is_ours))
+        .and_then(|connection| schema::read_meta(&connection));
+
+    // An error can be ignored here. The store opens the file next, meets the error again, and handles it.
+    let Ok(Some((application, version, applied_index))) = meta else { return None };
+    let needs_migration = application == files::APPLICATION && version < SCHEMA_VERSION;
+    needs_migration.then_some(applied_index)
+}
 
 /// Moves the original's write-ahead logs into the original's folder. Does nothing unless a move is unfinished.
 pub(super) fn finish_move(path: &Path) -> Result<(), StoreError> {
     let file = link_target(path);
     let folder = original_folder(path);
     let original = original_path(path);
+
+    // While a database is at the old place, the write-ahead logs there belong to it.
     if file.exists() || !folder.join(MOVING).exists() {
         return Ok(());
     }
 
     let finish = || {
-        // If `path` is a symbolic link, a log may lie beside the link or beside its target.
+        // If `path` is a symbolic link, a write-ahead log may lie beside the link or beside its target.
         for (suffix, beside) in WALS.iter().flat_map(|suffix| [(suffix, path), (suffix, &file)]) {
             if with_suffix(beside, suffix).exists() {
                 std::fs::rename(with_suffix(beside, suffix), with_suffix(&original, suffix))?;

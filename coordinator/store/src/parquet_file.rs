@@ -231,7 +231,7 @@ fn buffered<T: DataType>(
     Box::new(move || {
         if levels.is_empty() {
             let (records, ..) = reader.read_records(read_ahead, Some(&mut levels), None, &mut values)?;
-            // A required column has no definition levels.
+            // If the file declares that a column has no nulls, it stores no levels for it. Every row then has a value.
             levels.resize(records, 1);
             levels.reverse();
             values.reverse();
