@@ -105,6 +105,8 @@ pub async fn serve(
 ) -> Result<ServerExit, ServeError> {
     let config = live.config();
     program::descriptors::raise_limit();
+
+    // This channel gives the watchdog's task the `App` for as long as the node serves.
     let (watchdog_sender, watchdog_receiver) = watch::channel(None);
     tokio::spawn(feed_watchdog(watchdog_receiver));
 
@@ -115,7 +117,7 @@ pub async fn serve(
         return Ok(ServerExit::Stopped);
     };
 
-    // The node answers from here on. Whatever waits for the disk runs on another thread.
+    // Answer requests with "starting", and open the files meanwhile. Whatever waits for the disk runs on another thread.
     let boot_nonce = identity::new_boot_nonce()?;
     let entrance = run_blocking({
         let live = live.clone();
@@ -130,6 +132,7 @@ pub async fn serve(
     })
     .await?;
 
+    // Start the background tasks. The dispatcher and the reconciler are kept apart, because they stop last.
     let dispatcher = dispatch.spawn();
     let member_reconciler = coordinator_node::members::member_reconciler::spawn(node.clone(), live.clone());
     let _ = watchdog_sender.send(Some(app.clone()));
@@ -144,20 +147,22 @@ pub async fn serve(
     let self_repair = app.self_repair.clone();
     let crash_log = Arc::clone(&app.crash_log);
 
+    // Serve the full API.
     listeners.serve_metrics(sockets.metrics, &app);
     entrance.open(coordinator_http::served(app));
     let bound = config.bind_host().unwrap_or("all addresses");
     tracing::info!(node_id = %config.node_id, address = %config.address(), bound, "listening");
     program::systemd::ready();
 
+    // Run Raft until the node has to stop or to restart. Everything after this paragraph is the shutdown.
     let raft_starter = keep_raft_running(&node, &config, &store, telemetry, wants_force_sync);
     let restart = node.restart_token().clone();
     tokio::select! { () = stop.cancelled() => {}, () = restart.cancelled() => {} }
     let ended = if stop.is_cancelled() { ServerExit::Stopped } else { ServerExit::Restart };
     tracing::info!(?ended, "stopping");
 
-    // The stop is recorded at once, because a supervisor may kill the process before the shutdown is complete.
-    // That happens on another thread, because a disk that hangs must not delay the transfer of leadership.
+    // Record at once that this is no crash, because a supervisor may kill the process before the shutdown is complete.
+    // Another thread does that, because a disk that hangs must not delay the transfer of leadership.
     let data_dir = config.data_dir.clone();
     let recording_stop = tokio::task::spawn_blocking(move || {
         crash_log.retire();
@@ -166,6 +171,7 @@ pub async fn serve(
         }
     });
 
+    // Stop the background tasks, so that none begins new work.
     watchdog_sender.send_replace(None);
     raft_starter.abort();
     shutdown.cancel();
@@ -173,6 +179,7 @@ pub async fn serve(
         task.abort();
     }
 
+    // Hand over to the other nodes, and finish the requests in flight.
     leave_cluster(&node, &config, ended).await;
     let drain_limit = match ended {
         ServerExit::Stopped => STOP_DRAIN_LIMIT,
@@ -180,7 +187,9 @@ pub async fn serve(
     };
     listeners.drain(drain_limit).await;
 
+    // The next start needs the newest snapshot. If it is damaged, replace it now, while the state is still in memory.
     self_repair.secure_snapshot().await;
+
     node.stop().await;
     dispatcher.abort();
     member_reconciler.abort();
@@ -212,10 +221,13 @@ fn open(
     export: otlp::Export,
     options: ServeOptions,
 ) -> Result<Opened, ServeError> {
+    // The meter records which stage the start is in, for the node's reports.
     let meter = &entrance.meter;
     let (mut identity, wants_force_sync) =
         meter.during(StartStage::DataDirectory, || open_identity(config, options))?;
-    // The node has already reported this nonce while starting. Observers would take a different one for a restart.
+
+    // The boot nonce is a random number that identifies this process. The entrance has already reported its own, so
+    // the node must keep that one. Observers would take a different nonce for a restart.
     identity.boot_nonce = entrance.boot_nonce;
 
     let telemetry = Telemetry::exporting(&config.node_id, export, config.enable_prometheus)
@@ -225,7 +237,8 @@ fn open(
     }
     let store = Arc::new(meter.during(StartStage::Database, || open_store(config, &telemetry)));
 
-    // The services read their own small files, and the sampler walks through the whole directory.
+    // Creating the services counts as work on the data directory. They read their own small files, and the sampler
+    // walks through the whole directory.
     meter.during(StartStage::DataDirectory, || {
         let node = Node::new(identity, config);
         let sampler = Sampler::start(node.clone(), config.data_dir.clone())
@@ -269,7 +282,9 @@ fn follow_config(live: &Live, node: &Node, app: &App) {
     app.follow_config();
 }
 
-/// Feeds systemd's watchdog, unless the node is stuck and may be killed.
+/// Feeds systemd's watchdog, which kills the process if the feeding stops.
+///
+/// The feeding stops only if the node is stuck, and has no reason to be spared, such as a quorum that depends on it.
 ///
 /// `serving_app` is `None` while the node starts or stops. The watchdog is always fed then, because those phases have
 /// time limits of their own.
@@ -282,8 +297,8 @@ async fn feed_watchdog(serving_app: watch::Receiver<Option<App>>) {
         if !serving_app.borrow().as_ref().is_some_and(may_be_killed) {
             program::systemd::feed_watchdog();
         }
-        // Alerts name the watchdog's limit as the deadline of a frozen process. With frequent feeding, nearly all of
-        // that limit is left when the process freezes.
+        // Alerts say that a frozen process is killed after the watchdog's limit. But systemd counts from the last
+        // feeding, not from the freeze. Feeding at least once a second keeps those two times close.
         tokio::time::sleep(interval.min(Duration::from_secs(1))).await;
     }
 }
@@ -410,12 +425,15 @@ impl Listeners {
     }
 }
 
-/// Opens this node's identity, and finishes a forced synchronisation that was prepared before this start.
+/// Opens this node's identity, and finishes the repairs that the previous process has prepared.
 ///
-/// The flag in the result is true if the command line asks for a new forced synchronisation.
+/// One such repair is a *forced synchronisation*, in which the node replaces its state with that of the majority. The
+/// flag in the result is true if the command line asks for a new one.
 fn open_identity(config: &Config, options: ServeOptions) -> Result<(Identity, bool), ServeError> {
+    // If an operator has unpacked a copy of the data directory into the wrong folder, move it into place.
     data_dir::take_unpacked(&config.data_dir)?;
     data_dir::check_access(config)?;
+    // If the node has decided to join as a new member, move its old state into quarantine.
     start_over::finish(config)?;
 
     let mut identity = Identity::open(&config.data_dir, &config.node_id)?;
@@ -424,10 +442,12 @@ fn open_identity(config: &Config, options: ServeOptions) -> Result<(Identity, bo
     }
     data_dir::tidy(config);
 
+    // The flag counts only once, even if it stays on the command line.
     let asked = force_sync::asked_by_flag(&config.data_dir, options.force_sync).unwrap_or_else(|why| {
         program::passing!(error, why, "can't read whether --force-sync has already been done; skipping it");
         false
     });
+    // A node that is not in a cluster yet has no majority to copy from.
     let wants_force_sync = asked && identity.founded();
     Ok((identity, wants_force_sync))
 }
@@ -467,7 +487,7 @@ fn spawn_background_tasks(
     ]
 }
 
-/// Starts Raft, and starts it again whenever the node's identity or state was renewed.
+/// Spawns a task that starts Raft, and starts it again whenever the node rejoins its cluster as a new member.
 fn keep_raft_running(
     node: &Node,
     config: &Arc<Config>,
@@ -480,6 +500,7 @@ fn keep_raft_running(
     let store = Arc::clone(store);
 
     tokio::spawn(async move {
+        // An empty node must not found a cluster of its own if an existing cluster lists it as a member.
         node.look_for_home(&config).await;
 
         if wants_force_sync {
@@ -502,6 +523,9 @@ fn keep_raft_running(
                     "the node is not participating; it keeps running so that it can be inspected and repaired"
                 );
             }
+
+            // Wait until the node has rejoined. Meanwhile, recover its state if it has lost that. `recover_state`
+            // returns at once if there is nothing to recover, so the wait goes on after it.
             tokio::select! {
                 () = node.wait_to_start_again() => {}
                 () = state_recovery::recover_state(&node, &config) => node.wait_to_start_again().await,
@@ -527,8 +551,10 @@ async fn leave_cluster(node: &Node, config: &Config, ended: ServerExit) {
 
 /// Makes the lock file newer than the goodbye, so that a restart that fails counts as a crash.
 ///
-/// An observer that finds this node gone takes its goodbye for a deliberate stop, unless the lock file is newer. The
-/// file is dated one second ahead, to allow for the clocks of the peers that received the goodbye.
+/// The node has just said goodbye, although it means to come back. If an observer finds the node gone, it takes that
+/// goodbye as proof of a deliberate stop. But it ignores a goodbye that is older than the lock file.
+///
+/// The file is dated one second ahead, in case the peers that received the goodbye have clocks that are ahead.
 fn outdate_goodbye(data_dir: &Path) {
     let lock = std::fs::File::options().write(true).open(data_dir.join("LOCK"));
     let touched = lock.and_then(|lock| lock.set_modified(SystemTime::now() + Duration::from_secs(1)));
@@ -568,6 +594,7 @@ fn open_store(config: &Config, telemetry: &Telemetry) -> Store {
         .map(|(key, value)| (key.clone(), value.clone()))
         .collect();
 
+    // This is a closure because `Store::open` consumes the options, and `Store::broken` needs them again.
     let options = || StoreOptions {
         memory_limit_mb: config.db_memory_mb(),
         settings: settings.clone(),

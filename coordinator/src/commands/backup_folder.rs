@@ -6,8 +6,9 @@
 //! the history. A *complete* backup lacks nothing.
 //!
 //! Invariants:
-//! - A backup is deleted only if it has the name of a nightly one, and its manifest names the cluster of which a
-//!   complete backup has just been stored. That new backup is never deleted.
+//! - A backup is deleted only after a new, complete backup of the same cluster has been stored. The cluster is read from
+//!   the *manifest*, which is the description inside each backup. The new backup is never deleted.
+//! - A backup is deleted only if it is named as this command names its backups. So one that was named by hand stays.
 //! - The log index says which backup is older. Names and file times come from clocks, which may have been wrong.
 
 use coordinator_services::backup::{Manifest, read_manifest};
@@ -17,7 +18,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 
-/// A nightly backup is named by the time at which it began, as in `20260131T023000Z.tar`.
+/// A complete backup is named by the time at which it began, as in `20260131T023000Z.tar`.
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const COMPLETE_SUFFIX: &str = ".tar";
 const PART_SUFFIX: &str = ".tar.part";
@@ -39,7 +40,8 @@ pub struct BackupFolder {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct EarlierBackup {
     index: u64,
-    /// Backups with the same index have the same state. Of those, any that are dated in the future are deleted first.
+    /// Backups with the same index have the same state. Of those, any that are dated in the future are deleted first,
+    /// since `false` sorts before `true`.
     is_in_the_past: bool,
     began: Timestamp,
     path: PathBuf,
@@ -68,16 +70,21 @@ impl BackupFolder {
     pub fn interrupted_parts(&self) -> io::Result<Vec<PathBuf>> {
         let mut parts = Vec::new();
         for (name, path) in self.files()? {
-            // `create_part` names a part `TIME-RANDOM.HOST.tar.part`. A dot in what is left for `RANDOM` means that the
-            // part is from another host, whose name only ends like this host's.
-            let stem = name.strip_suffix(&self.own_part_suffix).and_then(|stem| stem.split_once('-'));
-            let is_own =
-                stem.is_some_and(|(time, random)| parse_time(time).is_some() && !random.contains('.'));
-            if is_own && is_unlocked(&path) {
+            if self.is_own_part(&name) && is_unlocked(&path) {
                 parts.push(path);
             }
         }
         Ok(parts)
+    }
+
+    /// Whether `name` is the name of a part from this host. `create_part` names those `TIME-RANDOM.HOST.tar.part`.
+    fn is_own_part(&self, name: &str) -> bool {
+        let Some(stem) = name.strip_suffix(&self.own_part_suffix) else { return false };
+        let Some((time, random)) = stem.split_once('-') else { return false };
+
+        // Another host's name may end like this host's. If this host is `db`, a part from `eu.db` has the same suffix,
+        // but leaves `.eu` at the end of `random`.
+        parse_time(time).is_some() && !random.contains('.')
     }
 
     /// Gives a verified download its final name, and returns its path.
@@ -105,9 +112,10 @@ impl BackupFolder {
             let path = self.path.join(format!("{}{COMPLETE_SUFFIX}", time.strftime(TIME_FORMAT)));
             match part.persist_noclobber(&path) {
                 Ok(_) => return Ok(path),
+                // The name is taken. Take the file back, and try the next second.
                 Err(refused) if path.symlink_metadata().is_ok() => part = refused.file,
                 Err(refused) => {
-                    // The name is free, but some shares support only a rename that may overwrite.
+                    // The name is free. Some shares refuse `persist_noclobber`, and support only a plain rename.
                     refused.file.persist(&path)?;
                     return Ok(path);
                 }
@@ -119,6 +127,8 @@ impl BackupFolder {
     /// Chooses the path for a partial backup of this cluster.
     ///
     /// A partial backup replaces only the same cluster's last partial one, so that it never pushes out a complete one.
+    /// If the usual name is taken by a file that is not this cluster's, the cluster's id is put into the name. The
+    /// cluster then keeps to that name, so that it has only one partial backup.
     fn path_for_partial(&self, cluster_id: &str) -> PathBuf {
         let usual = self.path.join(LAST_PARTIAL);
         let of_cluster = self.path.join(format!("last.{}.partial", program::percent_encode(cluster_id)));
@@ -134,12 +144,16 @@ impl BackupFolder {
         let mut outdated = Vec::new();
         let mut earlier = Vec::new();
         for (name, path) in self.files()? {
+            // Only an old part is named `TIME.tar.part`. The parts that `create_part` makes don't match here.
             if let Some(began) = name.strip_suffix(PART_SUFFIX).and_then(parse_time) {
                 if self.is_abandoned(&path, began, new) {
                     outdated.push(path);
                 }
-            } else if let Some(began) = name.strip_suffix(COMPLETE_SUFFIX).and_then(parse_time)
-                && path != stored
+                continue;
+            }
+
+            let Some(began) = name.strip_suffix(COMPLETE_SUFFIX).and_then(parse_time) else { continue };
+            if path != stored
                 && let Some(index) = index_if_superseded(&path, new)
             {
                 earlier.push(EarlierBackup { index, is_in_the_past: began <= self.began, began, path });
@@ -152,9 +166,10 @@ impl BackupFolder {
         Ok(outdated)
     }
 
-    /// Returns whether a part that was left by the systemd unit of a release up to 0.2.0 may be deleted.
+    /// Returns whether an *old part* may be deleted, which is one that the systemd unit of a release up to 0.2.0 left.
     ///
-    /// That unit neither locked its parts nor put the host's name into theirs.
+    /// That unit neither locked its parts nor put the host's name into theirs. So only their age shows that nobody is
+    /// writing them.
     fn is_abandoned(&self, part: &Path, began: Timestamp, new: &Manifest) -> bool {
         // A job may still be writing the part. Both this host's clock and the node's must rule that out.
         let now = self.began.min(new.created_at);
@@ -192,7 +207,8 @@ pub fn delete(path: &Path) -> io::Result<()> {
 
 /// Returns the log index of the backup at `path`, if it is complete, of the same cluster as `new`, and not ahead of it.
 ///
-/// A backup that is ahead has writes that the cluster has lost since, as when all data directories were put back.
+/// A backup with a higher index than `new` has writes that the cluster has lost since. That happens if all data
+/// directories were replaced with older copies.
 fn index_if_superseded(path: &Path, new: &Manifest) -> Option<u64> {
     let manifest = manifest_of(path)?;
     let content_bytes = manifest.files.iter().map(|file| file.bytes).fold(0, u64::saturating_add);

@@ -3,7 +3,8 @@
 //! The nodes are asked one at a time. The next one is asked only after the previous one has refused or stalled.
 //! A normal backup needs a quorum. Without one, `--allow-stale` takes the unconfirmed copy of a single node.
 //!
-//! A *fenced* node has been cut off from its cluster, and refuses ordinary requests.
+//! A *fenced* node has been cut off from its cluster, and refuses ordinary requests. An *old* node runs a release up to
+//! 0.1.1.
 
 use super::progress::{NO_DEADLINE, while_working};
 use api::ErrorCode;
@@ -19,6 +20,14 @@ const STATUS_LIMIT: Duration = Duration::from_secs(5);
 /// How long a node may take to report on its database. A node that takes longer is the last to be asked for a backup.
 const REPORT_LIMIT: Duration = Duration::from_secs(2);
 
+// The values of the query parameter `consistency`.
+/// Asks for a backup that a quorum has confirmed to be current.
+const CONFIRMED: &str = "linearizable";
+/// Asks for what the node has applied, however far behind it is.
+const UNCONFIRMED: &str = "local";
+/// Works like [`UNCONFIRMED`], but a fenced node answers too.
+const EVEN_IF_FENCED: &str = "stray";
+
 /// The kind of backup that the operator asks for.
 #[derive(Debug, Clone, Copy)]
 pub struct BackupRequest {
@@ -32,8 +41,8 @@ pub struct BackupRequest {
 pub struct Download {
     pub node: Client,
     pub response: reqwest::Response,
-    /// Whether the node expects to be told that the backup is stored. Releases up to 0.1.1 don't, because they count a
-    /// backup as soon as they have sent it.
+    /// Whether the node expects to be told that the backup is stored. An old node does not, because it counts a backup
+    /// as soon as it has sent it.
     pub wants_receipt: bool,
 }
 
@@ -44,31 +53,32 @@ struct Drawbacks {
     is_silent: bool,
     /// Whether the backup needs the history, and the node's history has a gap.
     lacks_history: bool,
-    /// Whether the node runs a release up to 0.1.1.
+    /// Whether the node is old.
     is_old: bool,
 }
 
 impl BackupRequest {
     /// Starts the download from the first node that agrees to send a backup.
     pub async fn start_download(self, client: &Client) -> Result<Download, CliError> {
-        let error = match self.ask_each(client).await {
-            Err(CliError::Client(error))
-                if matches!(error.code(), Some(ErrorCode::Unavailable | ErrorCode::NoLeader)) =>
-            {
-                error
+        match self.ask_each(client).await {
+            Err(CliError::Client(refusal)) if may_lack_quorum(&refusal) => {
+                self.start_without_quorum(client, refusal).await
             }
-            answer => return answer,
-        };
+            outcome => outcome,
+        }
+    }
 
+    /// Starts the download of an unconfirmed copy, if the operator wants one. `error` is the refusal of a confirmed one.
+    async fn start_without_quorum(self, client: &Client, error: ClientError) -> Result<Download, CliError> {
         // An operator who names a single node wants that node's data, even if the node is fenced off from the cluster.
         if is_fenced(client).await {
-            return self.ask(client, "stray").await;
+            return self.ask(client, EVEN_IF_FENCED).await;
         }
 
-        let survivors = survivors(client).await;
+        let answering = answering_nodes(client).await;
         if self.allow_stale {
-            for (node, status) in &survivors {
-                match self.ask(node, "local").await {
+            for (node, status) in &answering {
+                match self.ask(node, UNCONFIRMED).await {
                     Ok(download) => return Ok(download),
                     Err(why) => print::say(&format!("{} gives no copy: {why}", print::name(&status.node_id))),
                 }
@@ -76,12 +86,12 @@ impl BackupRequest {
             return Err(error.into());
         }
 
-        let knows_no_leader = survivors.iter().all(|(_, status)| status.current_leader.is_none());
-        if !survivors.is_empty() && knows_no_leader {
-            let (_, furthest) = &survivors[0];
+        // No backup is taken. If the reason is a lost quorum, tell the operator what `--allow-stale` would save.
+        let has_lost_quorum = answering.iter().all(|(_, status)| status.current_leader.is_none());
+        if has_lost_quorum && let Some((_, furthest)) = answering.first() {
             return Err(CliError::CouldNotTell(format!(
                 "no backup was taken: without a quorum, no node can confirm that its state is current ({} of {} nodes answer: {error}). Start the missing nodes, or add --allow-stale to save the copy of {}, which may lack the last writes",
-                survivors.len(),
+                answering.len(),
                 client.addresses().len(),
                 print::name(&furthest.node_id)
             )));
@@ -97,7 +107,7 @@ impl BackupRequest {
         let mut first_refusal: Option<CliError> = None;
         let mut connection_failures = Vec::new();
         for node in self.ranked(client).await {
-            match self.ask(&node, "linearizable").await {
+            match self.ask(&node, CONFIRMED).await {
                 Ok(download) => return Ok(download),
                 Err(CliError::Client(ClientError::Unreachable { last, .. })) => {
                     connection_failures.push(last)
@@ -125,6 +135,7 @@ impl BackupRequest {
             let drawbacks = Drawbacks {
                 is_silent: database.is_none(),
                 lacks_history: !self.state_only && HistoryGap::of(database.as_ref()).is_some(),
+                // An old node's report has no detail `history`.
                 is_old: database.as_ref().is_some_and(|db| !db.details.contains_key("history")),
             };
             (drawbacks, node)
@@ -140,20 +151,24 @@ impl BackupRequest {
         let basic_path = format!("/api/backup?consistency={consistency}");
         let download =
             async |path: &str| while_working(node, "backup", node.download(path, NO_DEADLINE)).await;
-        match download(&format!("{basic_path}&receipt=true&state_only={}", self.state_only)).await {
-            // Releases up to 0.1.1 refuse these parameters.
-            Err(CliError::Client(error)) if error.code() == Some(ErrorCode::Validation) => {}
-            outcome => return Ok(Download { node: node.clone(), response: outcome?, wants_receipt: true }),
+
+        // An old node does not know the parameters `receipt` and `state_only`, and refuses them as invalid.
+        let outcome = download(&format!("{basic_path}&receipt=true&state_only={}", self.state_only)).await;
+        let is_old =
+            matches!(&outcome, Err(CliError::Client(error)) if error.code() == Some(ErrorCode::Validation));
+        if !is_old {
+            return Ok(Download { node: node.clone(), response: outcome?, wants_receipt: true });
         }
 
-        // The node's history is checked twice, because it may get a gap while the node prepares the archive.
+        // Ask the old node again without them. Its history is checked twice, because it may get a gap while the node
+        // prepares the archive.
         self.check_old_node(node).await?;
         let response = download(&basic_path).await?;
         self.check_old_node(node).await?;
         Ok(Download { node: node.clone(), response, wants_receipt: false })
     }
 
-    /// Fails if a node of an earlier release lacks history, because its manifest would not say so.
+    /// Fails if an old node lacks some history, because its backup would still claim to be complete.
     ///
     /// With `--state-only` or `--allow-stale`, this only warns, and the backup takes what the node has.
     async fn check_old_node(self, node: &Client) -> Result<(), CliError> {
@@ -175,10 +190,15 @@ impl BackupRequest {
     }
 }
 
+/// Whether a node may have refused a request because its cluster has no quorum.
+fn may_lack_quorum(refusal: &ClientError) -> bool {
+    matches!(refusal.code(), Some(ErrorCode::Unavailable | ErrorCode::NoLeader))
+}
+
 /// Asks a node for the health of its database. Returns `None` if it gives no usable answer in time.
 async fn database_health(node: &Client) -> Option<PartHealth> {
     let read = async {
-        // Unlike `get`, a download does not retry a node that is down.
+        // This uses `download` because it tries only once. `get` would keep retrying a node that is down.
         let response = node.download("/api/health/db", REPORT_LIMIT).await.ok()?;
         client::body::json(response).await.ok()
     };
@@ -195,7 +215,7 @@ async fn is_fenced(client: &Client) -> bool {
 }
 
 /// Returns the nodes that answer, each with its status. The node that has applied the most entries comes first.
-async fn survivors(client: &Client) -> Vec<(Client, Status)> {
+async fn answering_nodes(client: &Client) -> Vec<(Client, Status)> {
     let asked = client.addresses().iter().map(async |address| {
         let node = client.at(address);
         let status = node.with_deadline(STATUS_LIMIT).get::<Status>("/api/status").await.ok()?;

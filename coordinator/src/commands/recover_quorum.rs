@@ -220,7 +220,7 @@ fn task_result<T>(outcome: Result<Result<T, RecoverError>, tokio::task::JoinErro
 
 /// What was found at the address of a member of the old cluster.
 enum MemberState {
-    /// Something listens there. It counts as the member, unless it says that it is not in the old cluster.
+    /// A program listens there, and has not said that it is outside the old cluster. So it may be the member.
     Running,
     /// The host does not even refuse a connection. The member may be running, but cut off from this host.
     Silent,

@@ -162,7 +162,8 @@ fn forecast(options: &RestoreOptions) -> Forecast {
     }
 }
 
-/// Warns if the backup lacked something, or if nothing ensures that the other hosts restore the same members.
+/// Warns if the backup was incomplete. Also warns if the other hosts could restore a different list of members without
+/// anybody noticing.
 fn warn_of_backup_and_members(restored: &RestoreSummary) {
     warn_of_gaps(restored.unconfirmed_copy_of.as_deref(), restored.partial.as_deref());
     if restored.partial.is_some() {

@@ -1,13 +1,17 @@
 //! Grades the measurements of `--check-peers` against the node's config, and says what to do about each problem. PURE.
 
 use super::{Answer, Grade, Line, OwnPort, PeerMeasurements, PeerObservation, PortTaken, SyncTimes};
-use crate::boot::{OWN_NAME, PEERS_NAME, loopback_answer};
+use crate::boot::{OWN_NAME as OWN_LOOPBACK_ADVICE, PEERS_NAME as PEER_LOOPBACK_ADVICE, loopback_answer};
 use api::name::is_loopback;
 use coordinator_config::Config;
 use coordinator_config::access::comparison::Difference;
 
 /// A larger offset between two clocks confuses the readers of log lines, and everything that expires, such as tokens.
 const MAX_CLOCK_OFFSET_MS: i64 = 250;
+/// A suggested election timeout lasts at least this many round trips.
+const ROUND_TRIPS_PER_TIMEOUT: f64 = 10.0;
+/// A suggested election timeout lasts at least this many disk syncs.
+const SYNCS_PER_TIMEOUT: f64 = 4.0;
 
 /// Returns a graded line for everything that was measured.
 pub fn judge(config: &Config, measured: &PeerMeasurements) -> Vec<Line> {
@@ -47,7 +51,9 @@ fn judge_own_name(config: &Config, resolved: &Result<Vec<String>, String>) -> Li
 
     // A name such as `localhost` is meant to be a loopback address, and needs no explanation.
     let says = match loopback_answer(addresses) {
-        Some(answer) if !is_loopback(&config.host) => format!("{} {answer}: {OWN_NAME}", config.host),
+        Some(loopback) if !is_loopback(&config.host) => {
+            format!("{} {loopback}: {OWN_LOOPBACK_ADVICE}", config.host)
+        }
         _ => format!("{} is {}", config.host, addresses.join(", ")),
     };
     line(Grade::Ok, "this node", says)
@@ -78,17 +84,16 @@ fn judge_peer(config: &Config, peer: &PeerObservation) -> Vec<Line> {
             return vec![line(Grade::Failure, &peer.name, says)];
         }
     };
-    if let Some(answer) = loopback_answer(addresses)
-        && leads_to_itself(config, peer)
+    if let Some(loopback) = loopback_answer(addresses)
+        && reaches_itself_by_mistake(config, peer)
     {
-        return vec![line(Grade::Failure, &peer.name, format!("{} {answer}: {PEERS_NAME}", peer.address))];
+        let says = format!("{} {loopback}: {PEER_LOOPBACK_ADVICE}", peer.address);
+        return vec![line(Grade::Failure, &peer.name, says)];
     }
 
     let mut lines = vec![judge_answer(config, peer, &addresses.join(", "))];
     lines.extend(judge_access(config, peer));
-    if let Some(longest) = peer.round_trips_ms.last() {
-        lines.push(judge_round_trips(config, peer, *longest));
-    }
+    lines.extend(judge_round_trips(config, peer));
     if let Some(offset_ms) = peer.clock_offset_ms {
         lines.push(judge_clock(peer, offset_ms));
     }
@@ -99,12 +104,7 @@ fn judge_peer(config: &Config, peer: &PeerObservation) -> Vec<Line> {
 fn judge_answer(config: &Config, peer: &PeerObservation, addresses: &str) -> Line {
     let say = |grade, says| line(grade, &peer.name, says);
     match &peer.answer {
-        Answer::Node(id)
-            if *id == config.node_id && peer.expected_id.as_ref().is_none_or(|expected| expected == id) =>
-        {
-            say(Grade::Ok, format!("{} ({addresses}) is this node itself", peer.address))
-        }
-        Answer::Node(id) if peer.expected_id.as_ref().is_some_and(|expected| expected != id) => say(
+        Answer::Node(id) if expects_another_id(peer, id) => say(
             Grade::Failure,
             format!(
                 "{} ({addresses}) is node `{id}`, but the config calls it `{}`: fix `peers`",
@@ -112,6 +112,9 @@ fn judge_answer(config: &Config, peer: &PeerObservation, addresses: &str) -> Lin
                 peer.expected_id.as_deref().unwrap_or_default()
             ),
         ),
+        Answer::Node(id) if *id == config.node_id => {
+            say(Grade::Ok, format!("{} ({addresses}) is this node itself", peer.address))
+        }
         Answer::Node(id) => say(Grade::Ok, format!("{} ({addresses}) is node `{id}`", peer.address)),
         Answer::Closed(why) => say(
             Grade::Failure,
@@ -141,6 +144,11 @@ fn judge_answer(config: &Config, peer: &PeerObservation, addresses: &str) -> Lin
     }
 }
 
+/// Whether the config gives the peer an id, and that id is not the one with which the peer answered.
+fn expects_another_id(peer: &PeerObservation, answered_id: &str) -> bool {
+    peer.expected_id.as_deref().is_some_and(|expected| expected != answered_id)
+}
+
 fn judge_clock(peer: &PeerObservation, offset_ms: i64) -> Line {
     // The measurement may be off by the time that a request takes, so the shortest round trip is allowed for.
     let uncertainty_ms = peer.round_trips_ms.first().map_or(0, |ms| ms.ceil() as i64);
@@ -168,50 +176,56 @@ fn judge_access(config: &Config, peer: &PeerObservation) -> Vec<Line> {
     };
 
     let judge = |difference: &Difference| {
-        // The lists of users differ for a while whenever a user is added, which lets no stranger in.
+        // While an operator adds a user, the nodes' lists of users differ for a while. That lets no stranger in.
         let grade = if *difference == Difference::OtherUsers { Grade::Warning } else { Grade::Failure };
         line(grade, &peer.name, format!("it {difference}"))
     };
     differences.iter().map(judge).collect()
 }
 
-/// For a peer that resolves to a loopback address, returns whether this node would reach itself at that address.
-fn leads_to_itself(config: &Config, peer: &PeerObservation) -> bool {
+/// Whether this node would reach itself when it tries to reach `peer`, whose name resolves to a loopback address.
+///
+/// A loopback address alone is no mistake, because several nodes may run on one machine. Nor is an entry in `peers` that
+/// is meant to be this node.
+fn reaches_itself_by_mistake(config: &Config, peer: &PeerObservation) -> bool {
     let is_own_port = peer.address.ends_with(&format!(":{}", config.port));
+    let listens_on_all_addresses = config.bind_host().is_none();
     match &peer.answer {
-        Answer::Node(id) => {
-            *id == config.node_id && peer.expected_id.as_ref().is_some_and(|expected| expected != id)
-        }
+        Answer::Node(id) => *id == config.node_id && expects_another_id(peer, id),
         // Nothing listens there yet, but this node will when it runs.
-        Answer::Refused => config.bind_host().is_none() && is_own_port,
+        Answer::Refused => listens_on_all_addresses && is_own_port,
         _ => false,
     }
 }
 
-/// Grades the round-trip times against the shortest election timeout. At least one round trip must have been measured.
-fn judge_round_trips(config: &Config, peer: &PeerObservation, longest: f64) -> Line {
+/// Grades the round-trip times against the shortest election timeout. Returns `None` if none were measured.
+fn judge_round_trips(config: &Config, peer: &PeerObservation) -> Option<Line> {
+    let longest = *peer.round_trips_ms.last()?;
     let median = peer.round_trips_ms[peer.round_trips_ms.len() / 2];
     let summary = format!("round trip: median {median:.1} ms, maximum {longest:.1} ms");
+
     let timeout_ms = config.election_timeout_min as f64;
     let advice = |says: &str| {
         format!(
             "{summary}: {says} `election_timeout_min` ({timeout_ms} ms); for this network: {}",
-            suggest_timers(median * 10.0)
+            suggest_timers(median * ROUND_TRIPS_PER_TIMEOUT)
         )
     };
 
-    if median > timeout_ms / 3.0 {
-        line(Grade::Failure, &peer.name, advice("more than a third of"))
-    } else if median > timeout_ms / 10.0 || longest > timeout_ms {
-        line(Grade::Warning, &peer.name, advice("too much for"))
+    let (grade, says) = if median > timeout_ms / 3.0 {
+        (Grade::Failure, advice("more than a third of"))
+    } else if median > timeout_ms / ROUND_TRIPS_PER_TIMEOUT || longest > timeout_ms {
+        (Grade::Warning, advice("too much for"))
     } else {
-        line(Grade::Ok, &peer.name, summary)
-    }
+        (Grade::Ok, summary)
+    };
+    Some(line(grade, &peer.name, says))
 }
 
 /// Suggests timer settings whose shortest election timeout is at least `needed_ms`.
 fn suggest_timers(needed_ms: f64) -> String {
-    // The timeout is rounded up to 50 ms. The heartbeat interval is a third of it, rounded down to 10 ms.
+    // The timeout is at least 300 ms, and is rounded up to a multiple of 50 ms. The heartbeat interval is a third of it,
+    // rounded down to a multiple of 10 ms.
     let election = (needed_ms.max(300.0) / 50.0).ceil() * 50.0;
     format!(
         "heartbeat_interval {:.0}, election_timeout_min {election:.0}, election_timeout_max {:.0}",
@@ -239,7 +253,7 @@ fn judge_disk(config: &Config, disk: &Result<SyncTimes, String>) -> Line {
             "data_dir",
             format!(
                 "{summary}: votes and writes wait for them, and `election_timeout_min` is {timeout_ms} ms; use a faster disk, or set on every node: {}",
-                suggest_timers(times.median_ms * 4.0)
+                suggest_timers(times.median_ms * SYNCS_PER_TIMEOUT)
             ),
         )
     } else if times.median_ms > heartbeat_ms || times.longest_ms > timeout_ms {

@@ -111,6 +111,7 @@ async fn observe_peer(probe: Option<&PeerProbe>, config: &Config, peer: &Peer) -
         name: peer.id.clone().unwrap_or_else(|| address.clone()),
         expected_id: peer.id.clone(),
         resolved: lookup(&peer.host).await,
+        // This is a placeholder. It stays only if the name does not resolve, and the answer is then not graded.
         answer: Answer::Refused,
         round_trips_ms: Vec::new(),
         clock_offset_ms: None,
