@@ -104,12 +104,18 @@ impl Backlog {
     }
 
     /// Puts back a batch that could not be written, and divides all entries between the waiting rebuild and the queue.
-    /// If no rebuild is waiting, the batch is dropped.
     ///
     /// The rebuild gets the entries up to its index. It needs them because it reads the state machine, which may have
     /// dropped their tasks already. Later entries stay in the queue.
+    ///
+    /// If no rebuild is waiting, the store is closing, and the batch is dropped together with all later entries. Writing
+    /// those would record an index beyond the batch, and the next start would not apply the batch again.
     pub(super) fn give_back(&mut self, batch: Vec<Entry>) {
-        let Some(job) = &mut self.rebuild else { return };
+        let Some(job) = &mut self.rebuild else {
+            self.drop_all();
+            return;
+        };
+
         let all = batch.into_iter().chain(job.unwritten.drain(..)).chain(self.entries.drain(..));
         let (for_rebuild, later): (Vec<_>, Vec<_>) = all.partition(|(index, _)| *index <= job.index);
 
@@ -127,5 +133,24 @@ impl Backlog {
         self.entries.clear();
         self.effects = 0;
         self.bytes = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_entry_is_written_after_a_batch_that_was_given_up() {
+        let mut backlog = Backlog { appended_index: 1, closing: true, ..Backlog::default() };
+        backlog.entries.push_back((1, Vec::new()));
+        let failed = backlog.take_batch();
+        backlog.entries.push_back((2, Vec::new()));
+        backlog.appended_index = 2;
+
+        backlog.give_back(failed);
+
+        assert!(backlog.take_batch().is_empty());
+        assert!(backlog.stale(), "a stale store takes no later entries");
     }
 }
