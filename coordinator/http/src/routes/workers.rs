@@ -65,7 +65,7 @@ pub(crate) async fn heartbeat(
     Params(query): Params<HeartbeatQuery>,
     OptionalJson(body): OptionalJson<Heartbeat>,
 ) -> ApiResult<Json<HeartbeatAnswer>> {
-    check_fencing_token_count(&body.tokens)?;
+    check_fencing_token_count("tokens", &body.tokens)?;
     let answer = app.dispatch.heartbeat(&worker_id, &body).await.map_err(|e| dispatch_error(&app, e))?;
     if query.preparing {
         app.dispatch.worker_is_preparing(&worker_id);
@@ -80,8 +80,8 @@ pub(crate) async fn lease(
     headers: axum::http::HeaderMap,
     JsonBody(body): JsonBody<LeaseRequest>,
 ) -> ApiResult<Json<LeaseAnswer>> {
-    check_fencing_token_count(&body.tokens)?;
-    check_fencing_token_count(&body.reporting)?;
+    check_fencing_token_count("tokens", &body.tokens)?;
+    check_fencing_token_count("reporting", &body.reporting)?;
     let mut faults = validate::Faults::default();
     if body.slots > MAX_SLOTS {
         faults.add("slots", format!("is {}; must be 0 to {MAX_SLOTS}", body.slots));
@@ -199,7 +199,7 @@ pub(crate) async fn drain(
     Id(worker_id): Id,
     OptionalJson(body): OptionalJson<Drain>,
 ) -> ApiResult<Json<Draining>> {
-    check_fencing_token_count(&body.hand_back)?;
+    check_fencing_token_count("hand_back", &body.hand_back)?;
     if body.instance.is_some() {
         app.dispatch
             .check_id_not_taken(&worker_id, body.instance.as_deref())
@@ -237,12 +237,12 @@ pub(crate) async fn list(
     Ok(Json(WorkerList { workers }))
 }
 
-/// Refuses a list of fencing tokens that is too long.
-fn check_fencing_token_count(tokens: &[u64]) -> ApiResult<()> {
+/// Refuses a list of fencing tokens that is too long. `field` is the name of the list in the request.
+fn check_fencing_token_count(field: &str, tokens: &[u64]) -> ApiResult<()> {
     if tokens.len() <= MAX_TOKENS {
         return Ok(());
     }
-    let why = format!("`tokens` has {} entries; at most {MAX_TOKENS} are allowed", tokens.len());
+    let why = format!("`{field}` has {} entries; at most {MAX_TOKENS} are allowed", tokens.len());
     Err(ApiError::new(ErrorCode::Validation, why))
 }
 
