@@ -10,23 +10,29 @@
 //!
 //! Terms in this file:
 //!
-//! - A *seat* is a worker that asks for work (is *on offer*), with the slots that it has left in this plan.
-//! - A *demand* is what a task requires of a worker. A *class* is the ready tasks with the same demand and [`Terms`].
-//! - A *lane* is the tasks of one run within a class, and its *head* is its first task.
+//! - A *seat* is a worker that asks for work, with the slots that it has left in this plan.
+//! - A *demand* is what a task requires of a worker: its type, labels and resources.
+//! - A task's [`Terms`] are further requirements that come from its earlier attempts: that it must run alone, or should
+//!   avoid the workers that have *tried* it.
+//! - A *class* is the ready tasks with the same demand and terms.
+//! - A *lane* is the tasks of one run within a class, and its *head* is its first task. (A project's lanes of serial
+//!   tests are unrelated.)
+//! - A *throttled* worker gets few tasks because it fails to start them. A *held* worker was taken out of service, by
+//!   an operator or automatically. A *trial* is a single task that shows whether such a worker works again.
 //!
 //! The scheduler examines only the heads. So a class that no seat can take is cheap to skip, however many tasks it
 //! has.
 //!
 //! A task that must run alone needs an empty worker, but under a steady load no worker is ever empty. So one worker
-//! is kept free for the first such task: the worker on offer whose tasks reach their time limits first. That worker
-//! gets nothing new until it is empty, unless a more urgent task could run there.
+//! is *kept free* for the first such task: the seat whose tasks reach their time limits first. That worker gets
+//! nothing new until it is empty, unless a more urgent task could run there.
 //!
 //! A task that failed on one worker goes to another worker first, because a host that fails fast would otherwise
 //! get most of the work. If the other workers stay busy for too long, the task may return to the first worker. A
 //! task that could not be started at all also waits for workers that are lost.
 //!
 //! A worker that is throttled or under an automatic hold gets one task when its next trial is due, and is then
-//! served before all other workers. A worker with a hold also gets the tasks that ask for it by id.
+//! served before all other workers. A held worker also gets the tasks that ask for it by id.
 //!
 //! A worker that is limited to a label gets only the tasks that require this label, and no other task waits for it.
 //!
@@ -45,6 +51,8 @@ const OTHERS_ONLY_MS: u64 = 600_000;
 
 /// The rank of a throttled or held worker, which is served before all others.
 const TRIAL_RANK: u32 = u32::MAX;
+/// The rank of a worker that is served after all others.
+const LAST_RANK: u32 = 0;
 
 /// A worker that asks for work.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,8 +62,10 @@ pub struct Offer {
     pub slots: u32,
 }
 
-/// A worker on offer, with what this plan has already promised it.
+/// A worker that asks for work, with what this plan has already promised it.
 struct Seat<'a> {
+    /// Its position in the plan's list of seats, which is sorted by worker id.
+    index: usize,
     worker: &'a Worker,
     /// How many more tasks the worker may get in this plan.
     slots: u32,
@@ -86,6 +96,13 @@ impl<'a> Seat<'a> {
     }
 }
 
+/// A seat's place in the order in which seats are tried: the highest rank first, and by worker id within a rank.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct RankedSeat {
+    rank: Reverse<u32>,
+    seat_index: usize,
+}
+
 /// The (task id, worker id) pairs to assign now, at most `limit`, most urgent first.
 ///
 /// `now_log_ms` decides which retries are due. Offers of workers that are unknown, draining, lost
@@ -99,87 +116,111 @@ pub fn plan(machine: &Machine, now_log_ms: u64, offers: &[Offer], limit: usize) 
     let mut seats = seats(machine, now_log_ms, offers);
     let pending = machine.pending();
     let (mut classes, mut heads) = scan_queue(machine, now_log_ms, &seats);
-    let kept = kept_free(machine, &heads, &mut classes, &seats);
-
-    // Seats are tried from the highest rank down, and by id within a rank. A throttled or held worker comes first.
-    // The worker that is kept free, and a worker that keeps failing, come last. All others are ranked by their free
-    // slots. The worker that is kept free is left out until it is empty, and a seat is removed once it is full.
-    let rank = |at: usize, seat: &Seat| match seat.worker.probe_at_ms() {
-        _ if kept == Some(at) => 0,
-        Some(_) => TRIAL_RANK,
-        None if machine.yields_to_peers(seat.worker) => 0,
-        None => seat.slots,
-    };
-    let mut order: BTreeSet<(Reverse<u32>, usize)> = (seats.iter().enumerate())
-        .filter(|(at, seat)| seat.empty || kept != Some(*at))
-        .map(|(at, seat)| (Reverse(rank(at, seat)), at))
-        .collect();
+    let kept_free = seat_to_keep_free(machine, &heads, &mut classes, &seats);
+    let mut open_seats = rank_seats(machine, &seats, kept_free);
 
     while pairs.len() < limit
-        && !order.is_empty()
+        && !open_seats.is_empty()
         && let Some(head) = heads.pop()
     {
-        let class = &mut classes[head.class];
+        let class = &mut classes[head.class_index];
         if class.has_no_seat {
             continue;
         }
 
-        let demand = class.demand;
-        let alone = class.terms.alone;
-        // If no seat fits the head, the lane is dropped from this plan: its later tasks have the same requirements.
-        let fits = |(_, seat): &(Reverse<u32>, usize)| class.fits(head.lane, *seat, &seats[*seat]);
-        let Some(ranked_seat) = order.iter().copied().find(fits) else {
-            // The class's other lanes are skipped too, except in two cases where the fit depends on the single
-            // task: the tasks avoid workers that have tried them, or a held worker might take one as a trial.
-            let has_held_seat = order.first().is_some_and(|(Reverse(rank), _)| *rank == TRIAL_RANK);
-            class.has_no_seat = class.terms.tried.is_empty() && !has_held_seat;
-            if alone
-                && let Some(kept) = kept
-                && class.could_run(head.lane, kept, &seats[kept])
+        // If no seat fits the head, its whole lane drops out of this plan: the later tasks have the same requirements.
+        let fits = |ranked: &RankedSeat| class.fits(&head, &seats[ranked.seat_index]);
+        let Some(chosen) = open_seats.iter().copied().find(fits) else {
+            class.has_no_seat = !other_lanes_may_fit(class, &open_seats);
+
+            // If this task waits for the seat that is kept free, that seat must not be given anything further.
+            if class.terms.alone
+                && let Some(kept_index) = kept_free
+                && class.could_run(&head, &seats[kept_index])
             {
-                // The worker that is kept free for this task is not empty, because it got a more urgent task. Give
-                // it no further tasks.
-                order.retain(|(_, seat)| kept != *seat);
+                open_seats.retain(|ranked| ranked.seat_index != kept_index);
             }
             continue;
         };
 
-        let (_, seat_index) = ranked_seat;
-        let seat = &mut seats[seat_index];
+        // Assign the task. The seat is then ranked by the slots that it has left, or is closed if it has none.
+        let seat = &mut seats[chosen.seat_index];
         let Reverse(seq) = head.seq;
         if let Some(task_id) = pending.task_id(seq) {
             pairs.push((task_id.to_owned(), seat.worker.id().to_owned()));
-            order.remove(&ranked_seat);
-            seat.promise(demand, alone);
+            open_seats.remove(&chosen);
+            seat.promise(class.demand, class.terms.alone);
             if seat.slots > 0 {
-                order.insert((Reverse(seat.slots), seat_index));
+                open_seats.insert(RankedSeat { rank: Reverse(seat.slots), seat_index: seat.index });
             }
         }
 
         // The run's share has grown, so its next task goes behind those of runs that have had less.
         let share = heads.count_assignment(head.run);
-        heads.heap.extend(class.take_head(head.class, head.lane, share));
+        heads.heap.extend(class.take_head(head.class_index, head.lane_index, share));
     }
     pairs
 }
 
-/// The classes that a worker on offer could run, and the first task of each lane.
+/// Returns the seats that are open for tasks, in the order in which they are tried. The seat that is kept free is
+/// open only if it is empty.
+fn rank_seats(machine: &Machine, seats: &[Seat], kept_free: Option<usize>) -> BTreeSet<RankedSeat> {
+    let mut open_seats = BTreeSet::new();
+    for seat in seats {
+        let is_kept_free = kept_free == Some(seat.index);
+        if is_kept_free && !seat.empty {
+            continue;
+        }
+        let rank = if is_kept_free { LAST_RANK } else { rank_of(machine, seat) };
+        open_seats.insert(RankedSeat { rank: Reverse(rank), seat_index: seat.index });
+    }
+    open_seats
+}
+
+/// A throttled or held worker comes first, and a worker that keeps failing comes last. Any other worker's rank is the
+/// number of its free slots.
+fn rank_of(machine: &Machine, seat: &Seat) -> u32 {
+    if is_throttled_or_held(seat.worker) {
+        TRIAL_RANK
+    } else if machine.yields_to_peers(seat.worker) {
+        LAST_RANK
+    } else {
+        seat.slots
+    }
+}
+
+/// Both kinds of worker have the status `Held`, and only a worker with that status has a probe time.
+fn is_throttled_or_held(worker: &Worker) -> bool {
+    worker.probe_at_ms().is_some()
+}
+
+/// Whether a seat may fit another head of `class`, although none fits the current one. All tasks of a class have the
+/// same requirements, so this is possible in only two cases:
+///
+/// - The tasks avoid the workers that have tried them. Each task does so for a limited time of its own.
+/// - A worker waits for a trial. When a task may be used as a trial depends on whether that task has a retry.
+fn other_lanes_may_fit(class: &Class, open_seats: &BTreeSet<RankedSeat>) -> bool {
+    let has_trial_seat = open_seats.first().is_some_and(|best| best.rank == Reverse(TRIAL_RANK));
+    !class.terms.tried.is_empty() || has_trial_seat
+}
+
+/// Returns the classes whose demand one of the seats meets, and the heads of their lanes.
 fn scan_queue<'a>(machine: &'a Machine, now_log_ms: u64, seats: &[Seat<'a>]) -> (Vec<Class<'a>>, Heads) {
-    let on_offer = Fleet::new(seats.iter().map(|seat| seat.worker.spec()));
+    let seated_workers = Fleet::new(seats.iter().map(|seat| seat.worker.spec()));
     let mut classes = Vec::new();
     let mut heads =
         Heads { heap: BinaryHeap::new(), shares: BTreeMap::new(), next_turn: machine.next_turn() };
+
     for ready in machine.pending().classes(now_log_ms) {
-        if on_offer.find(ready.demand).is_none() {
+        if seated_workers.find(ready.demand).is_none() {
             continue;
         }
+        let class_index = classes.len();
         let mut class = Class::new(ready.demand, ready.terms, machine, now_log_ms);
-        for lane in ready.lanes {
+        for (lane_index, lane) in ready.lanes.into_iter().enumerate() {
             let share = heads.shares.entry(lane.run).or_insert_with(|| Share::of_run(lane.run, machine));
             class.lanes.push(lane);
-            class.others_first.push(false);
-            class.next_seq.push(0);
-            heads.heap.extend(class.take_head(classes.len(), class.lanes.len() - 1, *share));
+            heads.heap.extend(class.take_head(class_index, lane_index, *share));
         }
         classes.push(class);
     }
@@ -201,17 +242,20 @@ impl Share {
     }
 }
 
-/// The first task of a lane. The greatest goes next.
+/// The first task of a lane. Heads are compared field by field, and the greatest goes next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Head {
     priority: u8,
     share: Reverse<Share>,
+    /// The task's number. It is unique, so the fields below never decide the order.
     seq: Reverse<u64>,
     run: u64,
     /// The index of the class among the classes of this plan.
-    class: usize,
+    class_index: usize,
     /// The index of the lane within its class.
-    lane: usize,
+    lane_index: usize,
+    /// Whether the task still waits for a worker that has not tried it.
+    avoids_tried_workers: bool,
 }
 
 /// The heads of all lanes, and the share of each run. The shares include the tasks assigned in this plan.
@@ -245,30 +289,39 @@ impl Heads {
     }
 }
 
-/// Chooses the seat to keep free for the most urgent task that must run alone and that one of the seats could run.
+/// Returns the index of the seat to keep free for a task that must run alone. Such tasks are considered from the most
+/// urgent down, until a seat is found for one of them.
 ///
 /// The choice is stable from plan to plan: the chosen worker gets nothing new, so another worker is chosen only if
 /// it would be empty even sooner.
-fn kept_free(machine: &Machine, heads: &Heads, classes: &mut [Class], seats: &[Seat]) -> Option<usize> {
+fn seat_to_keep_free(
+    machine: &Machine,
+    heads: &Heads,
+    classes: &mut [Class],
+    seats: &[Seat],
+) -> Option<usize> {
     if !classes.iter().any(|class| class.terms.alone) {
         return None;
     }
     let mut by_urgency: Vec<Head> = heads.heap.iter().copied().collect();
     by_urgency.sort_unstable_by(|a, b| b.cmp(a));
-    while let Some(position) = by_urgency.iter().position(|head| classes[head.class].terms.alone) {
-        let Head { class, lane, .. } = by_urgency.remove(position);
-        let fitting = (0..seats.len()).filter(|seat| classes[class].could_run(lane, *seat, &seats[*seat]));
-        let soonest = fitting.min_by_key(|seat| busy_until_ms(machine, seats[*seat].worker));
-        // The seat is not kept free if a more urgent task could run on it. Those tasks are the heads before
-        // `position`, none of which has to run alone.
-        let mut is_needed_more_urgently = |seat: usize| {
-            let mut before = by_urgency[..position].iter();
-            before.any(|head| classes[head.class].could_run(head.lane, seat, &seats[seat]))
+
+    // The heads so far that need not run alone.
+    let mut more_urgent: Vec<Head> = Vec::new();
+    for head in by_urgency {
+        let class = &mut classes[head.class_index];
+        if !class.terms.alone {
+            more_urgent.push(head);
+            continue;
+        }
+
+        let suitable = seats.iter().filter(|seat| class.could_run(&head, seat));
+        let Some(soonest_empty) = suitable.min_by_key(|seat| busy_until_ms(machine, seat.worker)) else {
+            continue;
         };
-        if let Some(seat) = soonest
-            && !is_needed_more_urgently(seat)
-        {
-            return Some(seat);
+        // The seat is not kept free if a more urgent task could run on it.
+        if !more_urgent.iter().any(|other| classes[other.class_index].could_run(other, soonest_empty)) {
+            return Some(soonest_empty.index);
         }
     }
     None
@@ -280,25 +333,31 @@ fn busy_until_ms(machine: &Machine, worker: &Worker) -> u64 {
     leases.iter().map(|lease| lease.assigned_log_ms.saturating_add(lease.timeout_ms)).max().unwrap_or(0)
 }
 
-/// The workers on offer that may be given something, by id; a worker named twice counts once.
+/// Returns a seat for each offering worker that has a free slot, sorted by worker id. A throttled worker gets a seat
+/// only when its next trial is due.
 fn seats<'a>(machine: &'a Machine, now_log_ms: u64, offers: &[Offer]) -> Vec<Seat<'a>> {
-    let mut slots: BTreeMap<&str, u32> = BTreeMap::new();
+    // If a worker has made several offers, the largest one counts.
+    let mut offered_slots: BTreeMap<&str, u32> = BTreeMap::new();
     for offer in offers {
-        let asked = slots.entry(&offer.worker_id).or_default();
-        *asked = (*asked).max(offer.slots);
+        let offered = offered_slots.entry(&offer.worker_id).or_default();
+        *offered = (*offered).max(offer.slots);
     }
-    let seat = |(id, asked): (&str, u32)| {
-        let worker = machine.worker(id)?;
-        let slots = asked.min(worker.free_slots());
-        let is_due = machine.hold_of(id).is_some() || worker.probe_at_ms().is_none_or(|at| at <= now_log_ms);
-        (slots > 0 && is_due).then(|| Seat {
-            worker,
-            slots,
-            empty: worker.running() == 0,
-            promised: BTreeMap::new(),
-        })
-    };
-    slots.into_iter().filter_map(seat).collect()
+
+    let mut seats = Vec::new();
+    for (id, offered) in offered_slots {
+        let Some(worker) = machine.worker(id) else { continue };
+        let slots = offered.min(worker.free_slots());
+        // A held worker needs a seat at any time, because what it may get depends on the task (see `Class::could_run`).
+        let is_held = machine.hold_of(id).is_some();
+        let is_trial_ahead = worker.probe_at_ms().is_some_and(|trial_ms| trial_ms > now_log_ms);
+        if slots == 0 || (is_trial_ahead && !is_held) {
+            continue;
+        }
+
+        let empty = worker.running() == 0;
+        seats.push(Seat { index: seats.len(), worker, slots, empty, promised: BTreeMap::new() });
+    }
+    seats
 }
 
 /// A class of the queue, with the scheduler's state for it during one plan.
@@ -311,20 +370,17 @@ struct Class<'a> {
     /// By seat index: the cached result of `would_take` for this demand.
     meets_demand: BTreeMap<usize, bool>,
     /// True if a worker that has not tried these tasks yet could run them.
-    another_could: bool,
-    /// By lane: whether the head still waits for a worker that has not tried it.
-    others_first: Vec<bool>,
-    /// By lane: the task number of the head.
-    next_seq: Vec<u64>,
+    has_untried_worker: bool,
     /// True once no remaining seat can take any task of this class.
     has_no_seat: bool,
 }
 
 impl<'a> Class<'a> {
     fn new(demand: &'a Demand, terms: &'a Terms, machine: &'a Machine, now_log_ms: u64) -> Self {
-        let active_could = !terms.tried.is_empty() && machine.another_would_take(demand, &terms.tried);
-        let another_could =
-            active_could || (terms.not_run && machine.lost_worker_would_take(demand, &terms.tried));
+        // A lost worker counts only for tasks that a worker could not run at all.
+        let has_active_worker = !terms.tried.is_empty() && machine.another_would_take(demand, &terms.tried);
+        let has_untried_worker =
+            has_active_worker || (terms.not_run && machine.lost_worker_would_take(demand, &terms.tried));
 
         Class {
             demand,
@@ -333,33 +389,37 @@ impl<'a> Class<'a> {
             machine,
             now_log_ms,
             meets_demand: BTreeMap::new(),
-            another_could,
-            others_first: Vec::new(),
-            next_seq: Vec::new(),
+            has_untried_worker,
             has_no_seat: false,
         }
     }
 
-    /// Advances a lane to its next task, and returns that task. `class` is the index of this class, and `share` is the
-    /// share of the lane's run.
-    fn take_head(&mut self, class: usize, lane: usize, share: Share) -> Option<Head> {
-        let (priority, seq) = self.lanes[lane].next()?;
-        self.next_seq[lane] = seq;
+    /// Takes the next task out of a lane, as that lane's new head. `class_index` is the index of this class, and
+    /// `share` is the share of the lane's run.
+    fn take_head(&mut self, class_index: usize, lane_index: usize, share: Share) -> Option<Head> {
+        let (priority, seq) = self.lanes[lane_index].next()?;
         let patience_ms = if self.terms.not_run { OTHERS_ONLY_MS } else { OTHERS_FIRST_MS };
-        self.others_first[lane] = self.another_could
+        let avoids_tried_workers = self.has_untried_worker
             && self.now_log_ms < self.machine.pending().ready_at_ms(seq).saturating_add(patience_ms);
-        let run = self.lanes[lane].run;
-        Some(Head { priority, share: Reverse(share), seq: Reverse(seq), run, class, lane })
+
+        Some(Head {
+            priority,
+            share: Reverse(share),
+            seq: Reverse(seq),
+            run: self.lanes[lane_index].run,
+            class_index,
+            lane_index,
+            avoids_tried_workers,
+        })
     }
 
-    /// Whether the lane's head may run on the seat with index `at`, and that seat has room for it.
-    fn fits(&mut self, lane: usize, at: usize, seat: &Seat) -> bool {
-        self.could_run(lane, at, seat) && seat.can_take(self.demand, self.terms.alone)
+    /// Whether `head` may run on `seat`, and that seat has room for it.
+    fn fits(&mut self, head: &Head, seat: &Seat) -> bool {
+        self.could_run(head, seat) && seat.can_take(self.demand, self.terms.alone)
     }
 
-    /// Whether the lane's head may run on the seat with index `at`, regardless of what is running there.
-    fn could_run(&mut self, lane: usize, at: usize, seat: &Seat) -> bool {
-        let is_tried = |id: &str| self.terms.tried.iter().any(|tried| **tried == *id);
+    /// Whether `head` may run on `seat`, regardless of what is running there.
+    fn could_run(&mut self, head: &Head, seat: &Seat) -> bool {
         if let Some(hold) = self.machine.hold_of(seat.worker.id()) {
             // A task that asks for workers by id goes to a held worker only if no active worker would take it.
             let may_take = if self.demand.names_workers() {
@@ -367,17 +427,20 @@ impl<'a> Class<'a> {
             } else {
                 // Any other task is a trial, which must be due. Only a task that has not failed yet is used, so
                 // that no task is delayed by more than one trial.
-                let has_retry = self.machine.pending().has_retry(self.next_seq[lane]);
+                let Reverse(seq) = head.seq;
+                let has_retry = self.machine.pending().has_retry(seq);
                 self.terms.tried.is_empty()
                     && hold.trials.is_some_and(|trials| trials.due_ms(has_retry) <= self.now_log_ms)
             };
             return may_take && seat.worker.spec().would_take(self.demand);
         }
+
         // While the head waits for another worker, it does not go to a worker that has tried it. A throttled worker
         // is exempt: it may be tested with a task that it has tried before.
-        if self.others_first[lane] && seat.worker.probe_at_ms().is_none() && is_tried(seat.worker.id()) {
+        let is_tried = |id: &str| self.terms.tried.iter().any(|tried| **tried == *id);
+        if head.avoids_tried_workers && !is_throttled_or_held(seat.worker) && is_tried(seat.worker.id()) {
             return false;
         }
-        *self.meets_demand.entry(at).or_insert_with(|| seat.worker.spec().would_take(self.demand))
+        *self.meets_demand.entry(seat.index).or_insert_with(|| seat.worker.spec().would_take(self.demand))
     }
 }
