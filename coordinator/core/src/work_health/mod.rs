@@ -4,9 +4,14 @@
 //! finds work that stands still. This module decides which workers to *hold*, that is, to take out of service (see
 //! `machine::worker_holds`). Its decisions take effect only as logged commands.
 //!
-//! A *charge* is the evidence that a worker does worse than the others. A *pool* is the workers that would take
-//! tasks with a given *demand*, which is what a task requires of a worker. A *survey* is the state machine's summary of
-//! its workers and its queue. A worker under an automatic hold gets *trials*: single tasks that test it.
+//! Terms in this module:
+//!
+//! - A *survey* is the state machine's summary of its workers and its queue.
+//! - A *charge* is the evidence that a worker does worse than the others. It is *confirmed* if the tasks can't be to
+//!   blame, and is a *suspicion* otherwise.
+//! - A worker under an automatic hold gets *trials*: single tasks that test it. They can confirm the hold too.
+//! - A *demand* is what a task requires of a worker. A *pool* is the workers that would take tasks with one demand.
+//! - A *limited* worker, such as that of a CI job, takes only the tasks that require one of its labels.
 //!
 //! Invariant: automatic holds leave at least half of every pool in service, and so never take the last worker that
 //! meets a requirement. They are lifted when a pool shrinks or a new requirement arrives.
@@ -20,7 +25,7 @@ use crate::machine::survey::SurveyedWorker;
 use crate::machine::{Demand, Survey, WorkerStatus};
 use api::work::{BadWorker, Work};
 use api::worker::wanted;
-use records::{Record, Records};
+use records::{Charge, Record, Records};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -55,56 +60,77 @@ impl Reviewer {
             self.records.entry(worker_id).or_default().accuse(charge);
         }
 
+        let mut review = Review { changes: Vec::new(), work: progress::report(survey) };
         let why_no_holds =
             if survey.automatic_off { Some("the automatic hold is off") } else { why_unsupported };
-        let stall = progress::stall(survey);
-        let backlog = if stall.is_none() { progress::backlog(survey) } else { None };
-        let work = Work { stall, backlog, mismatch: progress::mismatch(survey), ..Work::default() };
-        let mut review = Review { changes: Vec::new(), work };
+        self.decide_holds(survey, why_no_holds, &mut review);
+        review
+    }
 
+    /// Judges each worker that has an automatic hold or a new charge, and adds the decisions to `review`. If no worker
+    /// may be held at all, `why_no_holds` says why.
+    fn decide_holds(&self, survey: &Survey, why_no_holds: Option<&str>, review: &mut Review) {
         // `held` is updated after each decision, so that the next worker is judged by what would be left in
         // service.
         let held = survey.workers.iter().filter(|(_, worker)| worker.standing == WorkerStatus::Held);
         let mut held: BTreeSet<&str> = held.map(|(id, _)| &**id).collect();
+
         for (id, worker) in &survey.workers {
             let record = self.records.get(id);
             let charge = record.and_then(|record| record.charge.as_ref());
-            let trials = if worker.standing == WorkerStatus::Held { worker.trials } else { None };
-            let has_automatic_hold = trials.is_some();
+            // Only an automatic hold has trials.
+            let has_automatic_hold = worker.standing == WorkerStatus::Held && worker.trials.is_some();
             let is_newly_charged = worker.is_active() && charge.is_some();
             if !has_automatic_hold && !is_newly_charged {
                 continue;
             }
 
+            // Suppose that the worker is held, and see whether anything speaks against that.
             held.insert(id);
             let objection =
                 why_no_holds.map(str::to_owned).or_else(|| why_needed(worker, record, &held, survey));
-            let worker_id = id.to_string();
             if let Some(why) = objection {
-                // The worker must be in service. Report any charge against it, and lift its hold if it has one.
                 held.remove(&**id);
-                review.work.bad_workers.extend(charge.map(|charge| BadWorker {
-                    worker_id: worker_id.clone(),
-                    evidence: charge.evidence.clone(),
-                    failures: charge.failures,
-                    confirmed: charge.confirmed,
-                    not_held_because: Some(why.clone()),
-                }));
-                review.changes.extend(trials.map(|_| HoldChange::Reprieve { worker_id, why }));
-            } else if let Some(charge) = charge
-                && trials.is_none_or(|trials| charge.confirmed && !trials.is_confirmed())
-            {
-                // Place a new hold, or confirm the existing one because the charge is confirmed.
-                review.changes.push(HoldChange::Suspect {
-                    worker_id,
-                    why: charge.evidence.clone(),
-                    failures: charge.failures,
-                    confirmed: charge.confirmed,
-                });
+                if let Some(charge) = charge {
+                    review.report_not_held(id, charge, &why);
+                }
+                if has_automatic_hold {
+                    review.changes.push(HoldChange::Reprieve { worker_id: id.to_string(), why });
+                }
+            } else if let Some(charge) = charge {
+                let confirms_hold = charge.confirmed && !has_confirmed_hold(worker);
+                if is_newly_charged || confirms_hold {
+                    review.place_or_confirm_hold(id, charge);
+                }
             }
         }
-        review
     }
+}
+
+impl Review {
+    /// Reports a charged worker that stays in service for the reason `why`.
+    fn report_not_held(&mut self, worker_id: &str, charge: &Charge, why: &str) {
+        self.work.bad_workers.push(BadWorker {
+            worker_id: worker_id.to_owned(),
+            evidence: charge.evidence.clone(),
+            failures: charge.failures,
+            confirmed: charge.confirmed,
+            not_held_because: Some(why.to_owned()),
+        });
+    }
+
+    fn place_or_confirm_hold(&mut self, worker_id: &str, charge: &Charge) {
+        self.changes.push(HoldChange::Suspect {
+            worker_id: worker_id.to_owned(),
+            why: charge.evidence.clone(),
+            failures: charge.failures,
+            confirmed: charge.confirmed,
+        });
+    }
+}
+
+fn has_confirmed_hold(worker: &SurveyedWorker) -> bool {
+    worker.trials.is_some_and(|trials| trials.is_confirmed())
 }
 
 /// Why the cluster can't do without this worker, given that all of `held` would be out of service.
@@ -114,54 +140,104 @@ fn why_needed(
     held: &BTreeSet<&str>,
     survey: &Survey,
 ) -> Option<String> {
-    let is_confirmed = worker.trials.is_some_and(|trials| trials.is_confirmed())
-        || record.and_then(|record| record.charge.as_ref()).is_some_and(|charge| charge.confirmed);
+    let charge = record.and_then(|record| record.charge.as_ref());
+    let is_confirmed = has_confirmed_hold(worker) || charge.is_some_and(|charge| charge.confirmed);
 
-    // Says why the pool for `demand` would be too small. Without a demand, the pool is all comparable workers.
-    let shortage = |demand: Option<&Demand>| {
-        let fits = |other: &SurveyedWorker| {
-            let is_in_pool = match demand {
-                Some(demand) => other.spec.would_take(demand),
-                // A limited worker can't stand in for one that takes any task.
-                None => worker.spec.is_limited() || !other.spec.is_limited(),
-            };
-            is_in_pool && matches!(other.standing, WorkerStatus::Active | WorkerStatus::Held)
-        };
+    // First treat all workers as one pool. A limited worker can't stand in for one that takes any task.
+    let can_stand_in = |other: &SurveyedWorker| worker.spec.is_limited() || !other.spec.is_limited();
+    if let Some(shortage) = find_shortage(can_stand_in, held, is_confirmed, survey) {
+        return Some(shortage.describe(None));
+    }
 
-        // At least as many workers must stay in service as are held. Unless the hold is confirmed, the same must be
-        // true of their slots.
-        let mut held_count = 0;
-        let mut in_service_count = 0;
-        let mut spare_slots = 0_i64;
-        for other in held.iter().filter_map(|id| survey.workers.get(*id)).filter(|other| fits(other)) {
-            held_count += 1;
-            spare_slots -= i64::from(other.spec.slots);
+    // Then check each pool that the worker belongs to. A demand that names workers by id is not protected.
+    for demand in &current_demands(worker, record, survey) {
+        if demand.names_workers() || !worker.spec.would_take(demand) {
+            continue;
         }
-        for (_, other) in survey.workers.iter().filter(|(id, other)| fits(other) && !held.contains(&***id)) {
-            in_service_count += 1;
-            spare_slots += i64::from(other.spec.slots);
-            if in_service_count >= held_count && (is_confirmed || spare_slots >= 0) {
-                return None;
-            }
+        let would_take = |other: &SurveyedWorker| other.spec.would_take(demand);
+        if let Some(shortage) = find_shortage(would_take, held, is_confirmed, survey) {
+            return Some(shortage.describe(Some(demand)));
         }
+    }
+    None
+}
 
-        let with_requirement =
-            || demand.map(|it| format!(" with {}", wanted(&it.kind, &it.requirements()))).unwrap_or_default();
-        match in_service_count {
-            0 => Some(format!("it is the last worker{}", with_requirement())),
-            _ if in_service_count < held_count => {
-                Some(format!("more than half of the workers{} would be held", with_requirement()))
-            }
-            _ => Some(format!("a suspicion would take most of the slots{}", with_requirement())),
-        }
-    };
-
-    // The demands to check are those of the worker's recent and running tasks, and of the tasks that are due.
+/// The demands of the worker's recent and running tasks, and of all tasks that could be assigned now.
+fn current_demands(
+    worker: &SurveyedWorker,
+    record: Option<&Record>,
+    survey: &Survey,
+) -> BTreeSet<Arc<Demand>> {
     let recent =
         record.into_iter().flat_map(|record| &record.samples).filter_map(|sample| sample.demand.upgrade());
     let running = worker.oldest.iter().chain(&worker.newest).map(|it| Arc::clone(&it.task.spec.demand));
-    let demands: BTreeSet<Arc<Demand>> = recent.chain(running).chain(survey.due.keys().cloned()).collect();
-    let mut demands =
-        demands.iter().filter(|demand| !demand.names_workers() && worker.spec.would_take(demand));
-    shortage(None).or_else(|| demands.find_map(|demand| shortage(Some(demand))))
+    recent.chain(running).chain(survey.due.keys().cloned()).collect()
+}
+
+/// The way in which holds would leave a pool too small.
+enum Shortage {
+    NoWorker,
+    TooFewWorkers,
+    TooFewSlots,
+}
+
+impl Shortage {
+    /// Words the shortage as a reason not to hold a worker. Without a demand, the pool is all workers.
+    fn describe(self, demand: Option<&Demand>) -> String {
+        let with_requirement = match demand {
+            Some(demand) => format!(" with {}", wanted(&demand.kind, &demand.requirements())),
+            None => String::new(),
+        };
+        match self {
+            Shortage::NoWorker => format!("it is the last worker{with_requirement}"),
+            Shortage::TooFewWorkers => {
+                format!("more than half of the workers{with_requirement} would be held")
+            }
+            Shortage::TooFewSlots => format!("a suspicion would take most of the slots{with_requirement}"),
+        }
+    }
+}
+
+/// Checks that at least as many workers of a pool stay in service as are `held`. For a hold that is not confirmed, the
+/// same must be true of their slots.
+fn find_shortage(
+    is_in_pool: impl Fn(&SurveyedWorker) -> bool,
+    held: &BTreeSet<&str>,
+    is_confirmed: bool,
+    survey: &Survey,
+) -> Option<Shortage> {
+    let counts = |worker: &SurveyedWorker| {
+        is_in_pool(worker) && matches!(worker.standing, WorkerStatus::Active | WorkerStatus::Held)
+    };
+
+    let mut held_workers = 0;
+    let mut held_slots = 0;
+    for worker in held.iter().filter_map(|id| survey.workers.get(*id)) {
+        if counts(worker) {
+            held_workers += 1;
+            held_slots += u64::from(worker.spec.slots);
+        }
+    }
+
+    // The pool may be large, so the count stops as soon as there are enough workers in service.
+    let mut serving_workers = 0;
+    let mut serving_slots = 0;
+    for (id, worker) in &survey.workers {
+        if !counts(worker) || held.contains(&**id) {
+            continue;
+        }
+        serving_workers += 1;
+        serving_slots += u64::from(worker.spec.slots);
+        if serving_workers >= held_workers && (is_confirmed || serving_slots >= held_slots) {
+            return None;
+        }
+    }
+
+    if serving_workers == 0 {
+        Some(Shortage::NoWorker)
+    } else if serving_workers < held_workers {
+        Some(Shortage::TooFewWorkers)
+    } else {
+        Some(Shortage::TooFewSlots)
+    }
 }

@@ -1,14 +1,15 @@
 //! Finds the workers that do worse than their peers on similar tasks.
 //!
-//! Tasks are of the same *kind* if they have the same [`Likeness`]. A *peer* is another worker, and a *streak* is a
-//! series of consecutive failures. A *charge* is the evidence against a worker.
+//! Only tasks of the same *kind* are compared (see [`TaskKind`]). A *peer* is another worker, and a *streak* is a
+//! series of consecutive failures. A *charge* is the evidence against a worker, and leads to a *hold*, which takes the
+//! worker out of service. A held worker gets *trials*: single tasks that test it.
 //!
 //! Failures alone prove nothing: a broken commit fails everywhere, and a flaky test can fail anywhere. So Fisher's
 //! exact test compares a worker's results with its peers' results for the same kinds of task in the same period. Even
 //! so, a series of broken tasks may land on the only free worker. A charge is therefore *confirmed* only if peers
-//! passed tasks from the middle of that series. Any other charge is a *suspicion*, which trial tasks settle.
+//! passed tasks from the middle of that series. Any other charge is a *suspicion*, which the trials settle.
 
-use super::records::{Charge, Likeness, Record, Records, Sample, likeness};
+use super::records::{Charge, Record, Records, Sample, TaskKind, kind_of};
 use crate::machine::Survey;
 use crate::machine::survey::{Grade, SurveyedWorker};
 use std::cell::OnceCell;
@@ -40,29 +41,52 @@ const MIN_PASSES_BESIDE_HANG: usize = 10;
 /// The peers that one comparison consults for each kind of task.
 const MAX_PEERS: usize = 16;
 
-/// A worker, or all workers of a host.
+/// The ids of the workers that are judged together: one worker, or all workers of a host.
 type Group<'a> = [&'a Arc<str>];
 
-/// The results of all workers, with indexes for finding a worker's peers.
+/// The results of all workers, with two indexes for finding a worker's peers. Most reviews find no worker with enough
+/// failures to compare, so each index is built only by the first call of the method of the same name.
 struct Comparison<'a> {
     records: &'a Records,
     survey: &'a Survey,
-    /// The workers that have results for each kind of task. Built only if there is a suspect.
-    finishers: OnceCell<BTreeMap<Likeness, Vec<&'a Arc<str>>>>,
-    /// For each kind of task, the workers whose oldest running task is of that kind, and when that task was assigned.
-    runners: OnceCell<BTreeMap<Likeness, Vec<(&'a str, u64)>>>,
+    workers_with_results: OnceCell<BTreeMap<TaskKind, Vec<&'a Arc<str>>>>,
+    running_tasks: OnceCell<BTreeMap<TaskKind, Vec<RunningTask<'a>>>>,
+}
+
+/// The oldest task that a worker is running.
+struct RunningTask<'a> {
+    worker_id: &'a str,
+    assigned_ms: u64,
+}
+
+/// How many results there are, and how many of them are failures.
+#[derive(Clone, Copy)]
+struct Tally {
+    failed: usize,
+    total: usize,
+}
+
+impl Tally {
+    fn of(results: &[&Sample]) -> Tally {
+        Tally { failed: results.iter().filter(|sample| sample.failed()).count(), total: results.len() }
+    }
+
+    fn passed(self) -> usize {
+        self.total - self.failed
+    }
 }
 
 /// Returns a charge for each worker that fails or hangs more than its peers, by worker id.
 pub(super) fn find(records: &Records, survey: &Survey) -> BTreeMap<Arc<str>, Charge> {
-    let comparison = Comparison { records, survey, finishers: OnceCell::new(), runners: OnceCell::new() };
+    let comparison =
+        Comparison { records, survey, workers_with_results: OnceCell::new(), running_tasks: OnceCell::new() };
     let mut charges = BTreeMap::new();
     let mut hosts: BTreeMap<&str, Vec<&Arc<str>>> = BTreeMap::new();
     for (id, worker) in &survey.workers {
         let failing = records.get(id).and_then(|record| comparison.failing_worker(id, record));
-        charges.extend(
-            failing.or_else(|| comparison.hanging(id, worker)).map(|charge| (Arc::clone(id), charge)),
-        );
+        if let Some(charge) = failing.or_else(|| comparison.hanging(id, worker)) {
+            charges.insert(Arc::clone(id), charge);
+        }
         if let Some(host) = &worker.spec.host {
             hosts.entry(host).or_default().push(id);
         }
@@ -98,121 +122,138 @@ impl<'a> Comparison<'a> {
     /// Judges a worker's results since its first failure, for the kinds of task that it has failed.
     fn failing_some_kinds(&self, id: &Arc<str>, record: &Record) -> Option<Charge> {
         let failures = record.samples.iter().filter(|sample| sample.failed());
-        let failed_kinds: BTreeSet<_> = failures.map(|sample| sample.like).collect();
+        let failed_kinds: BTreeSet<_> = failures.map(|sample| sample.kind).collect();
         let since_first = record.samples.iter().skip_while(|sample| !sample.failed());
-        let results: Vec<_> = since_first.filter(|sample| failed_kinds.contains(&sample.like)).collect();
+        let results: Vec<_> = since_first.filter(|sample| failed_kinds.contains(&sample.kind)).collect();
         self.compare_with_peers(&[id], &results)
     }
 
-    /// Judges the past and present workers of a host together, because each may have too few results of its own.
-    /// A failure counts only if it came after the last pass on the host, and after the last hold there ended.
+    /// Judges the past and present workers of a host together, because each may have too few results of its own. At
+    /// least two of them must have failed their last task.
     fn failing_host(&self, host: &str, workers: &Group) -> Option<Charge> {
         let records = || workers.iter().filter_map(|id| self.records.get(*id));
-        // At least two workers must have failed their last task.
-        records().filter(|record| record.samples.back().is_some_and(Sample::failed)).nth(1)?;
+        let failing_workers = records().filter(|record| record.samples.back().is_some_and(Sample::failed));
+        if failing_workers.count() < 2 {
+            return None;
+        }
+
+        // A failure counts only if it came after the last pass on the host, and after the last hold there ended.
         let samples = || records().flat_map(|record| &record.samples);
-        let passes = samples().filter(|sample| !sample.failed()).map(|sample| sample.ended_ms);
-        let last_good_ms = passes.chain(records().map(|record| record.released_ms)).max()?;
+        let pass_times = samples().filter(|sample| !sample.failed()).map(|sample| sample.ended_ms);
+        let last_good_ms = pass_times.chain(records().map(|record| record.released_ms)).max()?;
         let mut streak: Vec<_> = samples().filter(|sample| sample.ended_ms > last_good_ms).collect();
         streak.sort_by_key(|sample| sample.ended_ms);
         streak.dedup_by(|later, earlier| later.was_lost_with(earlier));
+
         let charge = self.compare_with_peers(workers, &streak)?;
         let evidence = format!("the workers on host {host} {}", charge.evidence);
         Some(Charge { evidence, confirmed: false, ..charge })
     }
 
-    /// Compares the results `own` of a group with those of its peers, and returns a charge if they are clearly worse.
-    fn compare_with_peers(&self, group: &Group, own: &[&Sample]) -> Option<Charge> {
-        let are_slow = own.iter().all(|sample| sample.grade != Grade::Failed);
-        let min_failures = if are_slow { MIN_SLOW_FAILURES } else { MIN_FAILURES };
-        // Return early if there are fewer than `min_failures` failures.
-        own.iter().filter(|sample| sample.failed()).nth(min_failures - 1)?;
-
-        let since_ms = own.iter().map(|sample| sample.assigned_ms).min()?;
-        let mut peers =
-            self.results_of_peers(group, &own.iter().map(|sample| sample.like).collect(), since_ms);
-        // A peer that has stopped passing anything may be bad too, and must not cover for this worker.
-        peers.retain(|results| {
-            results.iter().rev().take_while(|sample| sample.failed()).count() < MIN_FAILURES
-        });
-        let peers = peers.concat();
-
-        // Only the kinds of task that some peer has passed can count against the group.
-        let passes = || peers.iter().filter(|sample| !sample.failed());
-        let passable: BTreeSet<_> = passes().map(|sample| sample.like).collect();
-        let own: Vec<_> = own.iter().filter(|sample| passable.contains(&sample.like)).collect();
-        let failures = || own.iter().filter(|sample| sample.failed());
-        let failed = failures().count();
-        let passed = passes().count();
-        let peers_failed = peers.len() - passed;
-
-        // The failure rates of the group and its peers are compared by cross-multiplying.
-        let has_few_failures = failed < min_failures || 2 * failed < own.len();
-        if has_few_failures || failed * peers.len() < RATE_FACTOR * peers_failed * own.len() {
+    /// Compares a group's `results` with those of its peers, and returns a charge if they are clearly worse.
+    fn compare_with_peers(&self, group: &Group, results: &[&Sample]) -> Option<Charge> {
+        let min_failures = failures_needed(results);
+        if Tally::of(results).failed < min_failures {
             return None;
         }
 
-        let chance = chance_of(failed, own.len(), peers_failed, peers.len());
-        // Count the tasks that peers passed between the first and the last task that the group failed.
-        let failed_seqs =
-            failures().map(|sample| sample.seq).min()?..=failures().map(|sample| sample.seq).max()?;
-        let interleaved = passes().filter(|sample| failed_seqs.contains(&sample.seq)).count();
-        let verb = [(Grade::TimedOut, "timed out on"), (Grade::Lost, "went down during")]
-            .into_iter()
-            .find(|(grade, _)| failures().all(|sample| sample.grade == *grade))
-            .map_or("failed", |(_, verb)| verb);
+        // Only the kinds of task that some peer has passed can count against the group.
+        let peer_results = self.comparable_results(group, results)?;
+        let peer_passes = peer_results.iter().filter(|sample| !sample.failed());
+        let passed_kinds: BTreeSet<_> = peer_passes.map(|sample| sample.kind).collect();
+        let own_results: Vec<&Sample> =
+            results.iter().copied().filter(|sample| passed_kinds.contains(&sample.kind)).collect();
 
-        // A worker that is broken for only some tasks passes its trials, and is then suspected again. So a charge needs
-        // no further trials once two holds of the worker have ended recently.
-        let is_relapse = group
-            .iter()
-            .all(|id| self.records.get(*id).is_some_and(|it| it.recent_releases(self.survey.now_ms) >= 2));
-        // Reboots make a worker lose tasks too, so only a long series of losses needs no trial.
-        let is_certain =
-            chance < CONFIRM_BELOW && failed >= 2 * min_failures && interleaved >= MIN_INTERLEAVED_PASSES;
-        // Tasks are assigned in turn, so if every fourth task is broken, all of those can land on the same worker. A
-        // charge therefore needs trials unless the worker fails at least three quarters of its tasks.
-        let fails_nearly_all = 4 * failed >= 3 * own.len();
+        let own = Tally::of(&own_results);
+        let peers = Tally::of(&peer_results);
+        if own.failed < min_failures || !fails_far_more_often(own, peers) {
+            return None;
+        }
+        let chance = chance_of(own, peers);
+        if chance >= SUSPECT_BELOW {
+            return None;
+        }
 
-        (chance < SUSPECT_BELOW).then(|| Charge {
+        // Reboots make a worker lose tasks too. So the failures are conclusive only if there are twice as many as a
+        // suspicion needs.
+        let is_conclusive = chance < CONFIRM_BELOW && own.failed >= 2 * min_failures;
+        let confirmed =
+            tasks_are_not_to_blame(&own_results, &peer_results) && (is_conclusive || self.is_relapse(group));
+
+        let verb = failure_verb(&own_results);
+        let failed = own.failed;
+        let passed = peers.passed();
+        Some(Charge {
             evidence: format!(
                 "{verb} {failed} of {} recent tasks, while other workers passed {passed} of {} like them",
-                own.len(),
-                peers.len()
+                own.total, peers.total
             ),
             failures: failed as u32,
-            confirmed: fails_nearly_all
-                && (is_certain || is_relapse && interleaved >= MIN_INTERLEAVED_PASSES),
+            confirmed,
         })
     }
 
-    /// Catches a worker that would empty the queue before its peers finish their first task.
+    /// Returns the peers' results for the same kinds of task and the same period as the group's `results`. Returns
+    /// `None` if the group has no results.
+    fn comparable_results(&self, group: &Group, results: &[&Sample]) -> Option<Vec<&'a Sample>> {
+        let since_ms = results.iter().map(|sample| sample.assigned_ms).min()?;
+        let kinds: BTreeSet<_> = results.iter().map(|sample| sample.kind).collect();
+        let mut by_peer = self.results_of_peers(group, &kinds, since_ms);
+
+        // A peer that has stopped passing anything may be bad too, and must not cover for this group.
+        by_peer.retain(|samples| {
+            let streak = samples.iter().rev().take_while(|sample| sample.failed());
+            streak.count() < MIN_FAILURES
+        });
+        Some(by_peer.concat())
+    }
+
+    /// Whether every worker of the group has recently been released from two holds.
+    ///
+    /// A worker that is broken for only some tasks passes its trials, is released, and is then suspected again. Further
+    /// trials would settle nothing.
+    fn is_relapse(&self, group: &Group) -> bool {
+        let was_released_twice = |record: &Record| record.recent_releases(self.survey.now_ms) >= 2;
+        group.iter().all(|id| self.records.get(*id).is_some_and(was_released_twice))
+    }
+
+    /// Catches a worker that would empty the queue before its peers finish their first task. Only the kind of task
+    /// that the worker failed last is examined. `streak` has the newest failure first.
     fn failing_at_once(&self, id: &Arc<str>, streak: &[&Sample]) -> Option<Charge> {
-        let like = streak.first()?.like;
-        let mut own: Vec<_> = streak.iter().filter(|sample| sample.like == like).collect();
-        if own.len() < MIN_QUICK_FAILURES {
+        let kind = streak.first()?.kind;
+        let mut failures: Vec<_> = streak.iter().filter(|sample| sample.kind == kind).collect();
+        if failures.len() < MIN_QUICK_FAILURES {
             return None;
         }
 
-        own.sort_by_key(|sample| sample.took_ms());
-        let long_ms = own[own.len() / 2].took_ms().saturating_mul(FAR_LONGER).max(OUTLAST_MS);
-        let since_ms = own.iter().map(|sample| sample.assigned_ms).min()?.saturating_sub(OUTLAST_MS);
-        let outlasts = |started_ms: u64| started_ms >= since_ms && self.age_ms(started_ms) >= long_ms;
-        // The worker is suspected only if no peer has failed such a task, and a peer's task has run far longer.
-        let no_peer_failed =
-            !self.results_of_peers(&[id], &[like].into(), since_ms).concat().into_iter().any(Sample::failed);
-        (no_peer_failed && self.starts_of_peers(id, like).any(outlasts)).then(|| Charge {
+        // If a peer has failed such a task in the same period, the tasks may be to blame.
+        let since_ms = failures.iter().map(|sample| sample.assigned_ms).min()?.saturating_sub(OUTLAST_MS);
+        let peer_results = self.results_of_peers(&[id], &[kind].into(), since_ms).concat();
+        if Tally::of(&peer_results).failed > 0 {
+            return None;
+        }
+
+        // Some peer must have been running such a task for far longer than the worker takes to fail one.
+        failures.sort_by_key(|sample| sample.took_ms());
+        let median_ms = failures[failures.len() / 2].took_ms();
+        let far_longer_ms = median_ms.saturating_mul(FAR_LONGER).max(OUTLAST_MS);
+        let outlasts = |started_ms: u64| started_ms >= since_ms && self.age_ms(started_ms) >= far_longer_ms;
+        if !self.starts_of_peers(id, kind).any(outlasts) {
+            return None;
+        }
+
+        Some(Charge {
             evidence: format!(
                 "failed {} tasks at once, while tasks like them keep running on other workers",
-                own.len()
+                failures.len()
             ),
-            failures: own.len() as u32,
+            failures: failures.len() as u32,
             confirmed: false,
         })
     }
 
-    /// Catches a busy worker that finishes nothing while its peers pass like tasks quickly. Long jobs look the same
-    /// until they end, so this is never more than a suspicion.
+    /// Catches a busy worker that finishes nothing while its peers quickly pass tasks of the same kind. Long tasks look
+    /// the same until they end, so this is never more than a suspicion.
     fn hanging(&self, id: &Arc<str>, worker: &SurveyedWorker) -> Option<Charge> {
         let oldest = worker.oldest.as_ref()?;
         let newest = worker.newest.as_ref()?;
@@ -224,19 +265,19 @@ impl<'a> Comparison<'a> {
             return None;
         }
 
-        let like = likeness(&newest.task);
-        let peers = self.results_of_peers(&[id], &[like].into(), oldest.assigned_ms).concat();
-        let passed = peers.iter().filter(|sample| !sample.failed()).count();
-        let slowest_ms = peers.iter().map(|sample| sample.took_ms()).max()?;
-        // There is no charge if a peer has run such a task for long while it still finishes other tasks. That peer
-        // works, so tasks of this kind can simply be long.
-        let is_long_elsewhere =
-            self.runners().get(&like)?.iter().take(MAX_PEERS).any(|(peer, started_ms)| {
-                let ended_ms = self.survey.workers.get(*peer).map_or(0, |peer| peer.form.last_ended_ms);
-                self.age_ms(*started_ms) > quiet_ms / 2 && self.age_ms(ended_ms) < quiet_ms / 2
-            });
+        let kind = kind_of(&newest.task);
+        let peer_results = self.results_of_peers(&[id], &[kind].into(), oldest.assigned_ms).concat();
+        let passed = Tally::of(&peer_results).passed();
+        let slowest_ms = peer_results.iter().map(|sample| sample.took_ms()).max()?;
+        let peers_are_quick = passed >= MIN_PASSES_BESIDE_HANG && quiet_ms / FAR_LONGER > slowest_ms;
 
-        (passed >= MIN_PASSES_BESIDE_HANG && quiet_ms / FAR_LONGER > slowest_ms && !is_long_elsewhere).then(|| Charge {
+        let running = self.running_tasks().get(&kind)?;
+        let can_be_long = running.iter().take(MAX_PEERS).any(|task| self.is_merely_long(task, quiet_ms / 2));
+        if !peers_are_quick || can_be_long {
+            return None;
+        }
+
+        Some(Charge {
             evidence: format!(
                 "it finished none of its {} tasks in {} s, while other workers passed {passed} like them within {} s each; see task {}",
                 worker.running,
@@ -249,6 +290,14 @@ impl<'a> Comparison<'a> {
         })
     }
 
+    /// Whether `task` has run for more than `period_ms`, although its worker has finished another task within that
+    /// period. That worker does not hang, so tasks of this kind can simply be long.
+    fn is_merely_long(&self, task: &RunningTask, period_ms: u64) -> bool {
+        let worker = self.survey.workers.get(task.worker_id);
+        let last_ended_ms = worker.map_or(0, |worker| worker.form.last_ended_ms);
+        self.age_ms(task.assigned_ms) > period_ms && self.age_ms(last_ended_ms) < period_ms
+    }
+
     fn age_ms(&self, log_ms: u64) -> u64 {
         self.survey.now_ms.saturating_sub(log_ms)
     }
@@ -258,69 +307,127 @@ impl<'a> Comparison<'a> {
     fn results_of_peers(
         &self,
         group: &Group,
-        kinds: &BTreeSet<Likeness>,
+        kinds: &BTreeSet<TaskKind>,
         since_ms: u64,
     ) -> Vec<Vec<&'a Sample>> {
-        let finishers = self.finishers.get_or_init(|| {
-            let is_held =
-                |id: &str| self.survey.workers.get(id).is_some_and(|worker| worker.trials.is_some());
-            let mut records: Vec<_> = self.records.iter().filter(|(id, _)| !is_held(id)).collect();
-            // Only `MAX_PEERS` peers are consulted, so the workers with the most recent pass come first. Otherwise a
-            // worker on a large, bad host might be compared only with the other workers of that host.
-            records.sort_by_cached_key(|(_, record)| {
-                record.samples.iter().rfind(|it| !it.failed()).map(|it| it.ended_ms)
-            });
-            let mut finishers: BTreeMap<_, Vec<_>> = BTreeMap::new();
-            for (id, record) in records.into_iter().rev() {
-                for like in BTreeSet::from_iter(record.samples.iter().map(|sample| sample.like)) {
-                    finishers.entry(like).or_default().push(id);
-                }
-            }
-            finishers
-        });
-
-        let of_kinds = kinds.iter().filter_map(|like| finishers.get(like));
+        let workers_with_results = self.workers_with_results();
+        let by_kind = kinds.iter().filter_map(|kind| workers_with_results.get(kind));
         let peers: BTreeSet<_> =
-            of_kinds.flat_map(|ids| ids.iter().filter(|id| !group.contains(id)).take(MAX_PEERS)).collect();
-        let counts = |sample: &&Sample| sample.assigned_ms >= since_ms && kinds.contains(&sample.like);
-        (peers.into_iter().filter_map(|id| self.records.get(*id)))
-            .filter(|record| record.forgot_failures_ms < Some(since_ms))
+            by_kind.flat_map(|ids| ids.iter().filter(|id| !group.contains(id)).take(MAX_PEERS)).collect();
+
+        let counts = |sample: &&Sample| sample.assigned_ms >= since_ms && kinds.contains(&sample.kind);
+        let peer_records = peers.into_iter().filter_map(|id| self.records.get(*id));
+        peer_records
+            .filter(|record| record.forgot_failures_ms.is_none_or(|forgot_ms| forgot_ms < since_ms))
             .map(|record| record.samples.iter().filter(counts).collect())
             .collect()
     }
 
-    /// Returns the field `runners`, which the first call builds.
-    fn runners(&self) -> &BTreeMap<Likeness, Vec<(&'a str, u64)>> {
-        self.runners.get_or_init(|| {
-            let mut runners: BTreeMap<_, Vec<_>> = BTreeMap::new();
-            for (id, worker) in &self.survey.workers {
-                if let Some(oldest) = &worker.oldest {
-                    runners.entry(likeness(&oldest.task)).or_default().push((&**id, oldest.assigned_ms));
+    /// For each kind of task, the workers that have results for it and are not under an automatic hold.
+    ///
+    /// The worker with the most recent pass comes first, because only `MAX_PEERS` peers are consulted. Otherwise a
+    /// worker on a large, bad host might be compared only with the other workers of that host.
+    fn workers_with_results(&self) -> &BTreeMap<TaskKind, Vec<&'a Arc<str>>> {
+        self.workers_with_results.get_or_init(|| {
+            let is_held =
+                |id: &str| self.survey.workers.get(id).is_some_and(|worker| worker.trials.is_some());
+            let mut records: Vec<_> = self.records.iter().filter(|(id, _)| !is_held(id)).collect();
+            records.sort_by_cached_key(|(_, record)| {
+                let last_pass = record.samples.iter().rfind(|sample| !sample.failed());
+                last_pass.map(|sample| sample.ended_ms)
+            });
+
+            let mut by_kind: BTreeMap<_, Vec<_>> = BTreeMap::new();
+            for (id, record) in records.into_iter().rev() {
+                for kind in BTreeSet::from_iter(record.samples.iter().map(|sample| sample.kind)) {
+                    by_kind.entry(kind).or_default().push(id);
                 }
             }
-            runners
+            by_kind
+        })
+    }
+
+    /// The oldest running task of each worker, grouped by kind.
+    fn running_tasks(&self) -> &BTreeMap<TaskKind, Vec<RunningTask<'a>>> {
+        self.running_tasks.get_or_init(|| {
+            let mut by_kind: BTreeMap<_, Vec<_>> = BTreeMap::new();
+            for (id, worker) in &self.survey.workers {
+                if let Some(oldest) = &worker.oldest {
+                    let task = RunningTask { worker_id: id, assigned_ms: oldest.assigned_ms };
+                    by_kind.entry(kind_of(&oldest.task)).or_default().push(task);
+                }
+            }
+            by_kind
         })
     }
 
     /// When the peers started the tasks of this kind that they still run. A peer that had to fetch files for its task is
     /// left out, because the task's age then says nothing about how long it runs.
-    fn starts_of_peers(&self, id: &str, like: Likeness) -> impl Iterator<Item = u64> {
+    fn starts_of_peers(&self, id: &str, kind: TaskKind) -> impl Iterator<Item = u64> {
         let has_prepared_since = |peer: &str, started_ms: u64| {
             self.survey.workers.get(peer).is_some_and(|worker| worker.preparing_ms > started_ms)
         };
-        let runners = self.runners().get(&like).into_iter().flatten();
-        let peers =
-            runners.filter(move |(peer, started_ms)| *peer != id && !has_prepared_since(peer, *started_ms));
-        peers.take(MAX_PEERS).map(|(_, started_ms)| *started_ms)
+        let running = self.running_tasks().get(&kind).into_iter().flatten();
+        let of_peers = running.filter(move |task| {
+            task.worker_id != id && !has_prepared_since(task.worker_id, task.assigned_ms)
+        });
+        of_peers.take(MAX_PEERS).map(|task| task.assigned_ms)
     }
 }
 
-/// The chance that at least `failed` of all failures fall on a worker's `own` tasks, if workers make no difference.
-fn chance_of(failed: usize, own: usize, peers_failed: usize, peers: usize) -> f64 {
+/// How many failures a charge needs. Fewer suffice if all failures among `results` are time-outs or crashes.
+fn failures_needed(results: &[&Sample]) -> usize {
+    let has_plain_failure = results.iter().any(|sample| sample.grade == Grade::Failed);
+    if has_plain_failure { MIN_FAILURES } else { MIN_SLOW_FAILURES }
+}
+
+/// Whether the group fails at least half of its tasks, and at least `RATE_FACTOR` times as often as its peers.
+fn fails_far_more_often(own: Tally, peers: Tally) -> bool {
+    let fails_half = 2 * own.failed >= own.total;
+    // This is `own.failed / own.total >= RATE_FACTOR * peers.failed / peers.total`, without the divisions.
+    let exceeds_peers = own.failed * peers.total >= RATE_FACTOR * peers.failed * own.total;
+    fails_half && exceeds_peers
+}
+
+/// Whether the results rule out that the group merely happened to get the broken tasks.
+fn tasks_are_not_to_blame(own_results: &[&Sample], peer_results: &[&Sample]) -> bool {
+    // Tasks are assigned in turn, so if every fourth task is broken, all of those can land on the same worker. The
+    // group must therefore fail at least three quarters of its tasks.
+    let own = Tally::of(own_results);
+    let fails_nearly_all = 4 * own.failed >= 3 * own.total;
+
+    // A series of broken tasks can land on the only free worker. So peers must have passed tasks whose numbers lie
+    // between the first and the last task that the group failed.
+    let failed_seqs = || own_results.iter().filter(|sample| sample.failed()).map(|sample| sample.seq);
+    let Some(first) = failed_seqs().min() else { return false };
+    let Some(last) = failed_seqs().max() else { return false };
+    let peer_passes = peer_results.iter().filter(|sample| !sample.failed());
+    let interleaved_passes = peer_passes.filter(|sample| (first..=last).contains(&sample.seq)).count();
+
+    fails_nearly_all && interleaved_passes >= MIN_INTERLEAVED_PASSES
+}
+
+/// The verb that describes all failures among `results` in a charge's evidence.
+fn failure_verb(results: &[&Sample]) -> &'static str {
+    let failures = || results.iter().filter(|sample| sample.failed());
+    if failures().all(|sample| sample.grade == Grade::TimedOut) {
+        "timed out on"
+    } else if failures().all(|sample| sample.grade == Grade::Lost) {
+        "went down during"
+    } else {
+        "failed"
+    }
+}
+
+/// Fisher's exact test: the chance that at least `own.failed` of all failures fall on the group's tasks, if workers
+/// make no difference.
+fn chance_of(own: Tally, peers: Tally) -> f64 {
+    // The logarithm of "n choose k". The number itself could overflow.
     let ln_choose = |n: usize, k: usize| (0..k).map(|i| ((n - i) as f64 / (k - i) as f64).ln()).sum::<f64>();
-    let failures = failed + peers_failed;
-    let all = ln_choose(own + peers, failures);
-    (failed..=own.min(failures))
-        .map(|k| (ln_choose(own, k) + ln_choose(peers, failures - k) - all).exp())
-        .sum()
+
+    let failures = own.failed + peers.failed;
+    let ln_all_ways = ln_choose(own.total + peers.total, failures);
+    let chance_of_exactly =
+        |k: usize| (ln_choose(own.total, k) + ln_choose(peers.total, failures - k) - ln_all_ways).exp();
+    (own.failed..=own.total.min(failures)).map(chance_of_exactly).sum()
 }

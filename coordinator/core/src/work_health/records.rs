@@ -3,7 +3,7 @@
 //! In this module, a worker is *released* when its hold ends. That clears its results. A *streak* is a series of
 //! consecutive failures.
 
-use crate::machine::survey::{ComparedTask, Grade};
+use crate::machine::survey::{ComparedTask, Grade, SurveyedWorker};
 use crate::machine::{Demand, Survey};
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -11,8 +11,10 @@ use std::sync::{Arc, Weak};
 
 /// Results that are kept of each worker: about 2 KB.
 const MAX_SAMPLES: usize = 32;
-/// A streak of failures that fills the record keeps this many of its first ones, which say when it began.
+/// If a streak fills the whole record, its first failures are kept, because they say when it began. This is how many.
 const STREAK_HEAD: usize = 8;
+/// Dropping a failure from a streak of at least this length distorts the record (see `Record::forgot_failures_ms`).
+const MIN_DISTORTING_STREAK: usize = 3;
 /// Releases of a worker are counted together if less than this time lies between them.
 const RELAPSE_MS: u64 = 600_000;
 /// Results that are older than this are dropped.
@@ -23,10 +25,11 @@ const PASSES_TO_RECOVER: usize = 5;
 /// The record of each worker, by worker id.
 pub(super) type Records = BTreeMap<Arc<str>, Record>;
 
-/// Tasks are alike if they have the same demand and belong to the same run.
-pub(super) type Likeness = u64;
+/// Identifies tasks whose results can be compared: those that have the same demand and belong to the same run. It is a
+/// hash of the two. A task's *demand* is what it requires of a worker.
+pub(super) type TaskKind = u64;
 
-pub(super) fn likeness(task: &ComparedTask) -> Likeness {
+pub(super) fn kind_of(task: &ComparedTask) -> TaskKind {
     let mut hasher = xxhash_rust::xxh3::Xxh3::new();
     (task.run, &task.spec.demand).hash(&mut hasher);
     hasher.finish()
@@ -34,8 +37,8 @@ pub(super) fn likeness(task: &ComparedTask) -> Likeness {
 
 /// The result of one attempt on a worker.
 pub(super) struct Sample {
-    pub(super) like: Likeness,
-    /// Lives for as long as any task in memory has this demand.
+    pub(super) kind: TaskKind,
+    /// The task's demand. It can be upgraded for as long as any task in memory has this demand.
     pub(super) demand: Weak<Demand>,
     /// The task's number.
     pub(super) seq: u64,
@@ -72,8 +75,9 @@ pub(super) struct Charge {
 pub(super) struct Record {
     /// The oldest first.
     pub(super) samples: VecDeque<Sample>,
-    /// The end of the last failure that was dropped from `samples` as part of a streak. Before that time, the worker
-    /// would look better than it was, so other workers are not compared with it.
+    /// When the newest failure ended that was dropped from a streak at the start of `samples`. For a period that begins
+    /// earlier, the record lacks failures, and makes the worker look better than it was. So no other worker is
+    /// compared with this one over such a period.
     pub(super) forgot_failures_ms: Option<u64>,
     pub(super) last_failed_task: Option<Arc<str>>,
     /// The log time at which the worker's last hold ended, or 0 if none has.
@@ -100,24 +104,67 @@ impl Record {
         !self.samples.iter().rev().take(PASSES_TO_RECOVER).any(Sample::failed)
     }
 
+    /// Appends a result. Of the tasks that were lost in one crash, only the first is recorded.
     fn add(&mut self, sample: Sample) {
         if self.samples.back().is_some_and(|last| sample.was_lost_with(last)) {
             return;
         }
         if self.samples.len() == MAX_SAMPLES {
-            // Drop the oldest sample. If all samples are failures, keep the first `STREAK_HEAD` and drop the next one.
-            let streak = self.samples.iter().take_while(|sample| sample.failed()).count();
-            let dropped = self.samples.remove(if streak == MAX_SAMPLES { STREAK_HEAD } else { 0 });
-            if (3..MAX_SAMPLES).contains(&streak) {
-                self.forgot_failures_ms = dropped.map(|sample| sample.ended_ms);
-            }
+            self.make_room();
         }
         self.samples.push_back(sample);
     }
+
+    /// Drops one sample from a full record. That is the oldest one, unless all samples are failures.
+    fn make_room(&mut self) {
+        let leading_failures = self.samples.iter().take_while(|sample| sample.failed()).count();
+        if leading_failures == MAX_SAMPLES {
+            self.samples.remove(STREAK_HEAD);
+            return;
+        }
+
+        let dropped = self.samples.pop_front();
+        if leading_failures >= MIN_DISTORTING_STREAK {
+            self.forgot_failures_ms = dropped.map(|sample| sample.ended_ms);
+        }
+    }
+
+    fn drop_old_samples(&mut self, now_ms: u64) {
+        let is_old = |sample: &Sample| now_ms.saturating_sub(sample.ended_ms) > MAX_AGE_MS;
+        while self.samples.front().is_some_and(is_old) {
+            self.samples.pop_front();
+        }
+    }
+
+    /// Decides whether the charge from the previous review still stands.
+    ///
+    /// Any charge stays while the worker is under an automatic hold, and is confirmed once the hold is. Without such a
+    /// hold, only a confirmed charge stays, until the worker has recovered. So a suspicion then lasts for one review.
+    fn carry_over_charge(&mut self, worker: &SurveyedWorker) {
+        let has_recovered = self.has_recovered();
+        let Some(charge) = &mut self.charge else { return };
+        if let Some(trials) = worker.trials {
+            charge.confirmed |= trials.is_confirmed();
+        } else if !charge.confirmed || has_recovered {
+            self.charge = None;
+        }
+    }
 }
 
-/// Adds the attempts and holds that have ended, and drops what is outdated. Unless the worker is held, a suspicion lasts for one review.
+/// Adds the attempts and holds that have ended, and drops the workers, samples and charges that are outdated.
 pub(super) fn update(records: &mut Records, survey: &Survey) {
+    add_endings(records, survey);
+
+    records.retain(|id, record| {
+        let Some(worker) = survey.workers.get(id) else { return false };
+        record.drop_old_samples(survey.now_ms);
+        record.carry_over_charge(worker);
+        true
+    });
+}
+
+/// Adds a sample for each attempt that has ended, and starts a new record for each worker that was released.
+fn add_endings(records: &mut Records, survey: &Survey) {
     for (ending, task) in &survey.endings {
         let record = records.entry(Arc::clone(&ending.worker_id)).or_default();
         if ending.grade == Grade::Released {
@@ -128,13 +175,17 @@ pub(super) fn update(records: &mut Records, survey: &Survey) {
             };
         }
 
+        let Some(task) = task else { continue };
         // A task for a chosen worker, such as the rerun of a failed test, is no fair sample.
-        let Some(task) = task.as_ref().filter(|task| !task.spec.demand.names_workers()) else { continue };
+        if task.spec.demand.names_workers() {
+            continue;
+        }
+
         if ending.grade != Grade::Passed {
             record.last_failed_task = Some(Arc::clone(&task.spec.id));
         }
         record.add(Sample {
-            like: likeness(task),
+            kind: kind_of(task),
             demand: Arc::downgrade(&task.spec.demand),
             seq: ending.seq,
             grade: ending.grade,
@@ -142,25 +193,4 @@ pub(super) fn update(records: &mut Records, survey: &Survey) {
             ended_ms: ending.ended_ms,
         });
     }
-
-    records.retain(|id, record| {
-        let Some(worker) = survey.workers.get(id) else { return false };
-        while record
-            .samples
-            .front()
-            .is_some_and(|first| survey.now_ms.saturating_sub(first.ended_ms) > MAX_AGE_MS)
-        {
-            record.samples.pop_front();
-        }
-
-        // A charge stays while the worker is under an automatic hold, where trials may confirm it. Without such a hold,
-        // only a confirmed charge stays, until the worker has recovered.
-        let has_recovered = record.has_recovered();
-        match (&mut record.charge, worker.trials) {
-            (Some(charge), Some(trials)) => charge.confirmed |= trials.is_confirmed(),
-            (Some(charge), None) if charge.confirmed && !has_recovered => {}
-            (charge, _) => *charge = None,
-        }
-        true
-    });
 }
