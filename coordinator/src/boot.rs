@@ -137,7 +137,8 @@ pub async fn loopback_answers(config: &Config) -> Vec<Remark> {
     let own_address = config.address();
     for peer in &config.peers {
         let is_this_node = peer.id.as_ref() == Some(&config.node_id) || peer.address() == own_address;
-        // Where this node does not listen itself, a loopback address may lead to another node on the same machine.
+        // A peer's loopback address is a mistake only if it leads back to this node, which is so if this node listens
+        // on all addresses at the peer's port. Otherwise it may lead to another node on the same machine.
         let listens_there = config.bind_host().is_none() && peer.port == config.port;
         if !is_this_node && listens_there {
             names.push(("peers", peer.host.as_str()));

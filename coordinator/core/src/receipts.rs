@@ -77,8 +77,9 @@ pub struct Receipts {
 }
 
 impl Receipts {
-    /// Takes note of an applied entry. Entries that a snapshot replaced show as a gap in `index`.
+    /// Records a receipt for each keyed command of the entry that was applied at `index`.
     pub fn note(&mut self, index: u64, context: &[u8], replies: &[Reply]) {
+        // If the index jumps, a snapshot has replaced the entries in between, and their keys are unknown.
         if index != self.applied + 1 {
             self.done.retain(|order| order.index < index);
             self.complete_after = index.saturating_sub(1);

@@ -76,8 +76,10 @@ impl PeerRecord {
     /// the member has acknowledged, which only a leader knows.
     pub fn admit(&self, arrival: &Arrival, acknowledged: u64, own_last_term: u64) -> Result<(), OlderCopy> {
         // Admit a process whose last entry is from a later term than this node knows of. Either the process has
-        // caught up, or the log has already forked and a refusal would only cost the other side its quorum.
-        if arrival.last_term > Some(own_last_term.max(self.synced.term)) {
+        // caught up, or it belongs to a group of members whose log has already forked from this one. In the second
+        // case, a refusal would only cost that group its quorum.
+        let newest_known_term = own_last_term.max(self.synced.term);
+        if arrival.last_term.is_some_and(|last_term| last_term > newest_known_term) {
             return Ok(());
         }
 

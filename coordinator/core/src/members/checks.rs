@@ -1,9 +1,13 @@
 //! PURE. The rules for adding, promoting, replacing and removing members.
 //!
-//! The rules count *healthy* voters, which can persist an entry, answer the leader and are nearly caught up. A
-//! promotion also counts voters that can't persist. That is safe because a promotion never lowers the number of
-//! voters that can, and it is needed to replace a node whose disk is too small. Each refusal includes the numbers,
-//! so that an operator can see what to repair first.
+//! A voter is *following* if it answers the leader, has an undamaged log and is nearly caught up. It is *healthy* if
+//! it can also persist entries, which it can't while its disk is full, failing or stalled.
+//!
+//! Most rules require a quorum of healthy voters. A promotion requires only a quorum of following voters, or else a
+//! node whose disk is too small could not be replaced. That is safe because the promoted learner is healthy itself, so
+//! a promotion never lowers the number of healthy voters.
+//!
+//! Each refusal includes the numbers, so that an operator can see what to repair first.
 //!
 //! A *spare* is a learner that gets a vote only when it replaces a voter. `MemberStatus::own` marks this node.
 
@@ -35,7 +39,7 @@ pub fn why_unhealthy(member: &MemberStatus) -> Option<String> {
     })
 }
 
-/// Why a member does not follow the leader's log.
+/// Why a member is not following, or `None` if it is.
 fn why_not_following(member: &MemberStatus) -> Option<String> {
     if member.own {
         return None;
@@ -66,30 +70,43 @@ fn voters(members: &[MemberStatus]) -> impl Iterator<Item = &MemberStatus> {
     members.iter().filter(|m| m.voter)
 }
 
-/// Splits the voters, except `left_out`, into the names of those without a `fault` and the faults of the others.
-fn split_voters<'a>(
-    members: &'a [MemberStatus],
-    left_out: &[u64],
-    fault: fn(&MemberStatus) -> Option<String>,
-) -> (Vec<&'a str>, Vec<String>) {
-    let mut healthy = Vec::new();
-    let mut others = Vec::new();
-    for voter in voters(members).filter(|v| !left_out.contains(&v.raft_id)) {
-        match fault(voter) {
-            None => healthy.push(voter.node_id.as_str()),
-            Some(why) => others.push(format!("{} {why}", voter.node_id)),
-        }
-    }
-    (healthy, others)
+/// The voters that count towards a quorum, and why the others don't.
+struct VoterTally<'a> {
+    /// The node ids of the voters that count.
+    counted: Vec<&'a str>,
+    /// A phrase for each other voter, such as "n2 is unreachable".
+    not_counted: Vec<String>,
 }
 
-/// Lists the healthy voters and the faults of the others, for a message.
-fn describe_voters(healthy: &[&str], others: &[String]) -> String {
-    let names = if healthy.is_empty() { "none".to_owned() } else { healthy.join(", ") };
-    match others {
-        [] => names,
-        others => format!("{names}; not counted: {}", others.join(", ")),
+impl VoterTally<'_> {
+    fn count(&self) -> usize {
+        self.counted.len()
     }
+
+    /// Lists both kinds of voter, for a message.
+    fn describe(&self) -> String {
+        let names = if self.counted.is_empty() { "none".to_owned() } else { self.counted.join(", ") };
+        if self.not_counted.is_empty() {
+            return names;
+        }
+        format!("{names}; not counted: {}", self.not_counted.join(", "))
+    }
+}
+
+/// Tallies the voters, except those whose Raft ids are in `left_out`. A voter counts if `why_not` has no objection.
+fn tally_voters<'a>(
+    members: &'a [MemberStatus],
+    left_out: &[u64],
+    why_not: fn(&MemberStatus) -> Option<String>,
+) -> VoterTally<'a> {
+    let mut tally = VoterTally { counted: Vec::new(), not_counted: Vec::new() };
+    for voter in voters(members).filter(|v| !left_out.contains(&v.raft_id)) {
+        match why_not(voter) {
+            None => tally.counted.push(voter.node_id.as_str()),
+            Some(why) => tally.not_counted.push(format!("{} {why}", voter.node_id)),
+        }
+    }
+    tally
 }
 
 /// Why a node with this id, incarnation and address can't be a member. The values come from the joining node, and
@@ -109,20 +126,21 @@ pub fn fault_of_member(node_id: &str, incarnation: &str, address: &str) -> Optio
 /// Does the cluster keep its quorum without `node`? None if that is not a member.
 pub fn can_lose(members: &[MemberStatus], node: &str) -> Option<CanLose> {
     let verdict = |can_lose, why| Some(CanLose { node: node.to_owned(), can_lose, why });
+    // While a node is being replaced, it has two incarnations. The one that votes is the one that matters.
     let member = members.iter().filter(|m| m.node_id == node).max_by_key(|m| m.voter)?;
     if !member.voter {
         return verdict(true, format!("{node} is a learner and has no vote"));
     }
 
     let count = voters(members).count();
-    let (healthy, others) = split_voters(members, &[member.raft_id], why_unhealthy);
+    let healthy = tally_voters(members, &[member.raft_id], why_unhealthy);
     let needed = quorum(count);
     let why = format!(
         "without {node}, {} of {count} voters are up and caught up ({}); a quorum is {needed}",
-        healthy.len(),
-        describe_voters(&healthy, &others)
+        healthy.count(),
+        healthy.describe()
     );
-    verdict(healthy.len() >= needed, why)
+    verdict(healthy.count() >= needed, why)
 }
 
 /// Checks that `node` may be removed. Returns the Raft ids of all its incarnations, which are removed together.
@@ -136,13 +154,13 @@ pub fn may_remove(members: &[MemberStatus], node: &str) -> Result<Vec<u64>, Stri
         return Err(format!("{node} is the only voter; a cluster needs one"));
     }
 
-    let (healthy, others) = split_voters(members, &ids, why_unhealthy);
+    let healthy = tally_voters(members, &ids, why_unhealthy);
     let needed = quorum(remaining);
-    if healthy.len() < needed {
+    if healthy.count() < needed {
         return Err(format!(
             "of the {remaining} remaining voters, {} are up and caught up ({}), but a quorum is {needed}: bring the others back first, or add a member",
-            healthy.len(),
-            describe_voters(&healthy, &others)
+            healthy.count(),
+            healthy.describe()
         ));
     }
     Ok(ids)
@@ -259,67 +277,86 @@ pub fn next_promotion(members: &[MemberStatus]) -> Option<Result<Promotion, Stri
             && m.lag_entries.is_some_and(|lag| lag <= CAUGHT_UP_ENTRIES)
     };
     let learner = members.iter().find(ready)?;
-    let count = voters(members).count();
 
-    // A replacement leaves the number of voters as it is.
-    let old = learner.replaces.and_then(|id| voters(members).find(|v| v.raft_id == id));
-    if let Some(old) = old {
-        if old.node_id == learner.node_id && may_be_alive(old) {
-            return Some(Err(format!(
-                "{} has caught up, but its old incarnation responded {} ms ago",
-                learner.node_id, old.silent_ms
-            )));
-        }
-        if old.own {
-            return Some(Ok(Promotion::MoveLeadership));
-        }
-        let (healthy, others) = split_voters(members, &[old.raft_id], why_not_following);
-        if healthy.len() + 1 < quorum(count) {
-            return Some(Err(format!(
-                "{} has caught up, but with it only {} of {count} voters would be healthy ({})",
-                learner.node_id,
-                healthy.len() + 1,
-                describe_voters(&healthy, &others)
-            )));
-        }
-        return Some(Ok(Promotion::Replace { new: learner.raft_id, old: old.raft_id }));
+    let replaced = learner.replaces.and_then(|id| voters(members).find(|v| v.raft_id == id));
+    Some(match replaced {
+        Some(old) => promote_in_place_of(members, learner, old),
+        None => promote_as_additional_voter(members, learner),
+    })
+}
+
+/// Checks that `learner` may take the vote of `old`. The number of voters, and so the quorum, stays the same.
+fn promote_in_place_of(
+    members: &[MemberStatus],
+    learner: &MemberStatus,
+    old: &MemberStatus,
+) -> Result<Promotion, String> {
+    if old.node_id == learner.node_id && may_be_alive(old) {
+        return Err(format!(
+            "{} has caught up, but its old incarnation responded {} ms ago",
+            learner.node_id, old.silent_ms
+        ));
+    }
+    if old.own {
+        return Ok(Promotion::MoveLeadership);
     }
 
-    // An additional voter may raise the quorum.
+    let count = voters(members).count();
+    let following = tally_voters(members, &[old.raft_id], why_not_following);
+    let following_after = following.count() + 1;
+    if following_after < quorum(count) {
+        return Err(format!(
+            "{} has caught up, but with it only {following_after} of {count} voters would be healthy ({})",
+            learner.node_id,
+            following.describe()
+        ));
+    }
+    Ok(Promotion::Replace { new: learner.raft_id, old: old.raft_id })
+}
+
+/// Checks that `learner` may become one more voter, which may raise the quorum.
+fn promote_as_additional_voter(
+    members: &[MemberStatus],
+    learner: &MemberStatus,
+) -> Result<Promotion, String> {
+    let count = voters(members).count();
     if count >= MAX_VOTERS {
-        return Some(Err(format!(
+        return Err(format!(
             "{} remains a learner: the cluster has {count} voters, and the limit is {MAX_VOTERS}",
             learner.node_id
-        )));
+        ));
     }
-    let (healthy, others) = split_voters(members, &[], why_not_following);
-    let after = count + 1;
-    let healthy_after = healthy.len() + 1;
-    if healthy_after < quorum(after) {
-        return Some(Err(format!(
-            "{} has caught up, but with it only {healthy_after} of {after} voters would be healthy ({})",
+
+    let count_after = count + 1;
+    let following = tally_voters(members, &[], why_not_following);
+    let following_after = following.count() + 1;
+    if following_after < quorum(count_after) {
+        return Err(format!(
+            "{} has caught up, but with it only {following_after} of {count_after} voters would be healthy ({})",
             learner.node_id,
-            describe_voters(&healthy, &others)
-        )));
+            following.describe()
+        ));
     }
-    Some(Ok(Promotion::Vote(learner.raft_id)))
+    Ok(Promotion::Vote(learner.raft_id))
 }
 
 /// The first member that has been silent for `after_ms` and may be removed without an operator.
-///
-/// A learner may always be removed. A voter is removed only if no learner is replacing it, and if more than a
-/// quorum of the remaining voters are healthy: the cluster must be able to lose another voter right afterwards.
 pub fn dead_member(members: &[MemberStatus], after_ms: u64) -> Option<u64> {
-    let dead = |m: &&MemberStatus| !m.own && !m.reachable && m.silent_ms >= after_ms;
-    members.iter().filter(dead).find_map(|member| {
-        let is_being_replaced = members.iter().any(|m| m.replaces == Some(member.raft_id));
-        if !member.voter {
-            return Some(member.raft_id);
-        }
-        let remaining = voters(members).count() - 1;
-        let (healthy, _) = split_voters(members, &[member.raft_id], why_unhealthy);
-        (remaining > 0 && !is_being_replaced && healthy.len() > quorum(remaining)).then_some(member.raft_id)
-    })
+    let is_dead = |m: &MemberStatus| !m.own && !m.reachable && m.silent_ms >= after_ms;
+    let member = members.iter().find(|m| is_dead(m) && may_remove_automatically(members, m))?;
+    Some(member.raft_id)
+}
+
+/// A learner may always be removed. A voter may be removed only if no learner is replacing it, and if more than a
+/// quorum of the remaining voters are healthy: the cluster must be able to lose another voter right afterwards.
+fn may_remove_automatically(members: &[MemberStatus], member: &MemberStatus) -> bool {
+    if !member.voter {
+        return true;
+    }
+    let is_being_replaced = members.iter().any(|m| m.replaces == Some(member.raft_id));
+    let remaining = voters(members).count() - 1;
+    let healthy = tally_voters(members, &[member.raft_id], why_unhealthy);
+    !is_being_replaced && remaining > 0 && healthy.count() > quorum(remaining)
 }
 
 /// Returns the voters that have been silent for `after_ms` and are missing from this node's config. An operator has

@@ -5,15 +5,19 @@
 //! refuses a second change at once. If raft-rs still replaces a change with an empty entry, the caller is told
 //! through [`super::Turn::refused`].
 //!
-//! A committed change takes effect in the turn that returns it, even if the state machine has not applied the
-//! earlier entries yet. That is safe because the sets affect only votes and quorums, not tasks.
+//! A committed change takes effect in Raft as soon as [`Replica::turn`] returns its entry, even if the state machine
+//! has not applied the earlier entries yet. That is safe because the sets affect only votes and quorums, not tasks.
 //! [`super::Committed::conf`] carries the resulting sets to the state machine, so that a snapshot contains the sets
 //! as of its own index, never later ones.
 //!
-//! After a restart, Raft begins with the snapshot's sets and replays the later changes from the log. No election
-//! uses outdated sets meanwhile, for two reasons. First, raft-rs does not campaign while a committed change is
-//! unapplied. Second, a change reaches the disk only with a commit index that covers the previous change, because
-//! its leader had applied the previous change before proposing it.
+//! After a restart, Raft begins with the snapshot's sets and replays the later changes from the log, so its sets are
+//! outdated for a while. An election is safe only if the candidate's sets are at most one change behind its log,
+//! because then the old and the new quorums overlap. Two facts ensure this:
+//!
+//! 1. A leader proposes a change only after it has applied the previous one. So a change always reaches a disk with a
+//!    commit index that covers the previous change. A restarted replica therefore knows that all changes in its log,
+//!    except perhaps the last, are committed.
+//! 2. raft-rs does not campaign while a committed change is unapplied. So a candidate has applied all of those changes.
 
 use super::{OlderEntries, Place, ProposeRefused, Replica, Tag};
 use protobuf::Message as _;
@@ -43,8 +47,16 @@ impl<O: OlderEntries> Replica<O> {
         if self.raw.raft.state != StateRole::Leader {
             return Err(ProposeRefused::NotLeader);
         }
-        // The voters must also stay fixed while one with a damaged log is allowed to stop (see `release`).
-        if self.change_pending() || self.has_granted_release() || checked_at_index < self.sets_index {
+        if self.change_pending() {
+            return Err(ProposeRefused::ChangePending);
+        }
+        // This leader is allowing a voter with a damaged log to stop, because the other voters form a quorum without
+        // it (see `release`). With different voters, that might not be true.
+        if self.has_granted_release() {
+            return Err(ProposeRefused::ChangePending);
+        }
+        // The membership has changed since the caller's check.
+        if checked_at_index < self.sets_index {
             return Err(ProposeRefused::ChangePending);
         }
         // A leadership transfer may still complete.
@@ -138,14 +150,19 @@ impl<O: OlderEntries> Replica<O> {
     /// Proposes to leave a joint configuration that should have ended by itself. raft-rs does so only on the leader
     /// that entered the configuration. If that leader is gone, the next leader has to do it here.
     pub(super) fn leave_joint_if_due(&mut self) {
-        if self.raw.raft.state == StateRole::Leader
-            && self.joint()
-            && self.raw.raft.prs().conf().to_conf_state().auto_leave
-            && !self.raw.raft.has_pending_conf()
-            && self.raw.raft.commit_to_current_term()
-            && !self.successor_may_come()
-        {
-            // If Raft refuses, because a leadership transfer is under way, the next tick tries again.
+        let raft = &self.raw.raft;
+        let should_leave =
+            raft.state == StateRole::Leader && self.joint() && raft.prs().conf().to_conf_state().auto_leave;
+        if !should_leave {
+            return;
+        }
+
+        // The log may already have the entry that leaves. A new leader waits until it has committed an entry of its
+        // own term, and has applied every change in its log.
+        let may_change = !raft.has_pending_conf() && raft.commit_to_current_term();
+        if may_change && !self.successor_may_come() {
+            // An empty change means "leave". If Raft refuses it, because a leadership transfer is under way, the next
+            // tick tries again.
             let _ = self.raw.propose_conf_change(Vec::new(), ConfChangeV2::default());
         }
     }

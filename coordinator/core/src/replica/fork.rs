@@ -68,6 +68,12 @@ pub(super) struct Disputes {
     other_side_led_ticks: usize,
 }
 
+impl Dispute {
+    fn is_proven(&self) -> bool {
+        self.only_in_term.is_none()
+    }
+}
+
 impl Disputes {
     /// Whether there is a dispute with `peer` that applies to its messages of `term`.
     fn apply_to(&self, peer: u64, term: u64) -> bool {
@@ -84,20 +90,17 @@ impl<O: OlderEntries> Replica<O> {
 
     /// The fork for which this replica has to stop and keep its files.
     pub fn fork(&self) -> Option<Fork> {
-        let disputes = &self.disputes;
-        let timeout = self.longest_timeout_ticks();
-        let (peer, dispute) = disputes.peers.iter().max_by_key(|(_, dispute)| dispute.leads)?;
-        (disputes.other_side_led_ticks > LED_TIMEOUTS * timeout)
-            .then_some(Fork { peer: *peer, index: dispute.index })
+        if self.disputes.other_side_led_ticks <= LED_TIMEOUTS * self.longest_timeout_ticks() {
+            return None;
+        }
+        // Name the other side's leader if there is one, and otherwise any peer of that side.
+        let (peer, dispute) = self.disputes.peers.iter().max_by_key(|(_, dispute)| dispute.leads)?;
+        Some(Fork { peer: *peer, index: dispute.index })
     }
 
     /// The peers that are proven to hold other committed entries.
     pub fn disputed_peers(&self) -> impl Iterator<Item = u64> {
-        self.disputes
-            .peers
-            .iter()
-            .filter(|(_, dispute)| dispute.only_in_term.is_none())
-            .map(|(peer, _)| *peer)
+        self.disputes.peers.iter().filter(|(_, dispute)| dispute.is_proven()).map(|(peer, _)| *peer)
     }
 
     /// Whether a log in which this entry is committed has forked from this one.
@@ -105,8 +108,9 @@ impl<O: OlderEntries> Replica<O> {
         self.contradicts(committed.into())
     }
 
-    /// Compares a peer's report with this log, and with the newest checkpoint of this node's machine.
+    /// Compares a peer's report with this log, and with the newest checkpoint of this node's state machine.
     pub fn compare_commit(&mut self, peer: u64, report: PeerCommit, own_checkpoint: Option<Checkpoint>) {
+        // A checkpoint's `log_chain` is a hash over the entries up to its index.
         let chains_differ = own_checkpoint
             .zip(report.checkpoint)
             .is_some_and(|(ours, theirs)| ours.index == theirs.index && ours.log_chain != theirs.log_chain);
@@ -115,9 +119,9 @@ impl<O: OlderEntries> Replica<O> {
         }
 
         // The peer counts as the other side's leader only once it has committed an entry of its own term.
-        let leads = report
-            .leads
-            .is_some_and(|term| term == report.committed.term && self.disputes.apply_to(peer, term));
+        let term = report.committed.term;
+        let has_committed_as_leader = report.leads == Some(term);
+        let leads = has_committed_as_leader && self.disputes.apply_to(peer, term);
         if let Some(dispute) = self.disputes.peers.get_mut(&peer) {
             dispute.heard_tick = self.ticks;
             dispute.leads = leads;
@@ -145,16 +149,23 @@ impl<O: OlderEntries> Replica<O> {
         self.disputes.apply_to(message.from, message.term)
     }
 
-    /// Puts the hash of the preceding entry into an append's context, so that the receiver can detect a fork. The
-    /// hash is left out if that entry is from this leader's term and the peer is replicating normally. Raft and
+    /// Puts the hash of the preceding entry into an append's context, so that the receiver can detect a fork. Raft and
     /// older software versions ignore an append's context.
     pub(super) fn add_previous_hash(&self, message: &mut Message) {
-        let is_in_step =
-            || self.raw.raft.prs().get(message.to).is_some_and(|peer| peer.state == ProgressState::Replicate);
-        if message.msg_type == MessageType::MsgAppend
-            && (message.log_term < message.term || !is_in_step())
-            && let Some(hash) = self.hash_of(message.index, message.log_term)
-        {
+        if message.msg_type != MessageType::MsgAppend {
+            return;
+        }
+
+        // The usual append needs no hash. Its peer has already matched this leader's log, and gets the preceding entry
+        // from this leader too.
+        let follows_own_entry = message.log_term >= message.term;
+        let peer = self.raw.raft.prs().get(message.to);
+        let is_replicating = peer.is_some_and(|peer| peer.state == ProgressState::Replicate);
+        if follows_own_entry && is_replicating {
+            return;
+        }
+
+        if let Some(hash) = self.hash_of(message.index, message.log_term) {
             message.context = hash.to_be_bytes().to_vec().into();
         }
     }
@@ -163,18 +174,24 @@ impl<O: OlderEntries> Replica<O> {
     /// entry of this log, but a different hash. Uncommitted entries of this log count too, because they may have
     /// been acknowledged, and Raft would never replace them.
     fn shows_second_leader(&self, message: &Message) -> bool {
-        let log = &self.raw.raft.raft_log;
+        // Compare the entry that precedes the append, if the sender has included its hash.
+        if let Ok(bytes) = <[u8; 8]>::try_from(&message.context[..]) {
+            let hash = Some(u64::from_be_bytes(bytes));
+            if self.has_different_hash(Landmark { index: message.index, term: message.log_term, hash }) {
+                return true;
+            }
+        }
 
-        // Two entries are compared: the one that precedes the append, if its hash was sent, and the last uncommitted
-        // entry that both logs have.
-        let hash = message.context[..].try_into().ok().map(u64::from_be_bytes);
-        let previous = hash.map(|_| Landmark { index: message.index, term: message.log_term, hash });
+        // Compare the last entry of the append that this log has too, but has not committed.
+        let log = &self.raw.raft.raft_log;
         let uncommitted = message.entries.iter().skip_while(|entry| entry.index <= log.committed);
-        let shared = uncommitted.take_while(|entry| log.match_term(entry.index, entry.term)).last();
-        previous
-            .into_iter()
-            .chain(shared.map(Landmark::of))
-            .any(|theirs| self.hash_of(theirs.index, theirs.term).is_some_and(|own| Some(own) != theirs.hash))
+        let last_shared = uncommitted.take_while(|entry| log.match_term(entry.index, entry.term)).last();
+        last_shared.is_some_and(|entry| self.has_different_hash(Landmark::of(entry)))
+    }
+
+    /// Whether this log has an entry with the index and term of `theirs`, but with a different hash.
+    fn has_different_hash(&self, theirs: Landmark) -> bool {
+        self.hash_of(theirs.index, theirs.term).is_some_and(|own| Some(own) != theirs.hash)
     }
 
     /// Records a dispute if the append contradicts this log.
@@ -182,10 +199,13 @@ impl<O: OlderEntries> Replica<O> {
         if self.shows_second_leader(message) {
             return self.record_proven_fork(message.from);
         }
+
+        // Find the first of two entries that contradicts this log: the one that precedes the append, and the last
+        // entry of the append whose index is committed here.
         let previous = Landmark { index: message.index, term: message.log_term, hash: None };
-        // The last entry of the append whose index is committed here.
         let overlap = message.entries.iter().rfind(|entry| entry.index <= self.raw.raft.raft_log.committed);
-        match [previous].into_iter().chain(overlap.map(Landmark::of)).find(|mark| self.contradicts(*mark)) {
+        let mut compared = [previous].into_iter().chain(overlap.map(Landmark::of));
+        match compared.find(|mark| self.contradicts(*mark)) {
             // The sender has committed the contradicting entry, so the fork is proven.
             Some(mark) if mark.index <= message.commit => self.record_proven_fork(message.from),
             // The entry is uncommitted, so only this term is disputed. Raft itself refuses older terms.
@@ -227,8 +247,8 @@ impl<O: OlderEntries> Replica<O> {
         let index = self.raw.raft.raft_log.committed;
         let new = Dispute { index, only_in_term, heard_tick: self.ticks, leads: false };
         let known = self.disputes.peers.entry(peer).or_insert(new);
-        // The fork is proven if this contradiction is not limited to a term, or is in a second term: a leader that
-        // was merely deposed would not be elected again.
+        // A known dispute becomes a proven fork if this contradiction is proven itself, or is in a second term. A
+        // leader that was merely deposed would not have been elected again.
         if known.only_in_term != only_in_term {
             known.only_in_term = None;
         }
@@ -240,7 +260,8 @@ impl<O: OlderEntries> Replica<O> {
         let raft = &self.raw.raft;
         let disputes = &mut self.disputes;
         disputes.peers.retain(|_, dispute| {
-            let is_settled = dispute.only_in_term.is_some() && raft.raft_log.committed > dispute.index;
+            // A dispute that is not proven is settled once this replica commits further entries.
+            let is_settled = !dispute.is_proven() && raft.raft_log.committed > dispute.index;
             !is_settled && self.ticks < dispute.heard_tick + SILENT_TICKS
         });
 

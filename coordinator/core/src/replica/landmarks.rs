@@ -51,6 +51,18 @@ pub(super) fn carried_by(snapshot: &Snapshot) -> Vec<Landmark> {
     bytes.and_then(|bytes| postcard::from_bytes(bytes).ok()).unwrap_or_default()
 }
 
+/// Appends `mark`, but keeps at most three landmarks for a term.
+///
+/// A term already has three if the previous snapshot was taken in that term. The third of them is the entry that was
+/// the term's last at that time, so `mark` replaces it.
+fn push_landmark(marks: &mut Vec<Landmark>, mark: Landmark) {
+    let term_has_three = marks.iter().nth_back(2).is_some_and(|third_last| third_last.term == mark.term);
+    if term_has_three {
+        marks.pop();
+    }
+    marks.push(mark);
+}
+
 impl<O: OlderEntries> Replica<O> {
     /// The landmarks of this replica's newest snapshot.
     pub(super) fn landmarks(&self) -> Vec<Landmark> {
@@ -67,11 +79,10 @@ impl<O: OlderEntries> Replica<O> {
     /// else in the stored log and then in the landmarks.
     pub(super) fn hash_of(&self, index: u64, term: u64) -> Option<u64> {
         let unstable = &self.raw.raft.raft_log.unstable;
-        let found = match index.checked_sub(unstable.offset) {
-            Some(offset) => unstable.entries.get(offset as usize).map(Landmark::of),
-            None => self
-                .landmark_at(index)
-                .or_else(|| self.landmarks().into_iter().rfind(|mark| mark.index == index)),
+        let found = if index >= unstable.offset {
+            unstable.entries.get((index - unstable.offset) as usize).map(Landmark::of)
+        } else {
+            self.landmark_at(index).or_else(|| self.landmarks().into_iter().rfind(|mark| mark.index == index))
         };
         found.filter(|mark| mark.term == term)?.hash
     }
@@ -80,32 +91,31 @@ impl<O: OlderEntries> Replica<O> {
     /// first entry is always empty, so its hash can't tell two leaders apart.
     pub(super) fn add_landmarks(&self, snapshot: &mut Snapshot) {
         let mut marks = self.landmarks();
-        let end = snapshot.get_metadata().index;
+        let snapshot_index = snapshot.get_metadata().index;
 
-        // Continue after the previous snapshot's landmarks, one term at a time.
+        // Continue after the previous snapshot's landmarks. Each pass handles the entries of one term.
         let (first_stored, _) = self.raw.store().bounds();
-        let mut next = marks.last().map_or(0, |mark| mark.index + 1).max(first_stored);
-        while next <= end
-            && let Some(first) = self.landmark_at(next)
+        let mut first_index = marks.last().map_or(0, |mark| mark.index + 1).max(first_stored);
+        while first_index <= snapshot_index
+            && let Some(first) = self.landmark_at(first_index)
         {
-            let last = self.end_of_term(first, end);
-            let mut indexes = vec![next, last.min(next + 1), last];
+            let last_index = self.end_of_term(first, snapshot_index);
+            let second_index = last_index.min(first_index + 1);
+            // The indexes coincide if there are fewer than three entries.
+            let mut indexes = vec![first_index, second_index, last_index];
             indexes.dedup();
             for mark in indexes.into_iter().filter_map(|index| self.landmark_at(index)) {
-                // The term has its three landmarks already, so this one replaces the last of them.
-                if matches!(marks[..], [.., third_last, _, _] if third_last.term == mark.term) {
-                    marks.pop();
-                }
-                marks.push(mark);
+                push_landmark(&mut marks, mark);
             }
-            next = last + 1;
+            first_index = last_index + 1;
         }
 
         let newest = &marks[marks.len().saturating_sub(MAX_LANDMARKS)..];
         snapshot.unknown_fields.add_length_delimited(FIELD, postcard::to_stdvec(newest).unwrap_or_default());
     }
 
-    /// The last index up to `high` with the term of `first`. That is usually `high`, so the search begins there.
+    /// Finds the last index up to `high` with the term of `first`, by binary search. The answer is usually `high`, so
+    /// that index is tried first.
     fn end_of_term(&self, first: Landmark, mut high: u64) -> u64 {
         let mut low = first.index;
         let mut probe = high;

@@ -4,8 +4,8 @@
 //! Entries and hard state are stored here as soon as a `Ready` contains them, and the log writer makes them durable
 //! later. Raft therefore always reads its own latest changes.
 //!
-//! Invariant: an entry leaves the cache only after it is durable *and* applied, so that
-//! everything Raft may still need in this round is either here or in the log on disk.
+//! Invariant: an entry leaves the cache only after it is durable *and* applied. So every entry that Raft may ask for
+//! is either here or in the log on disk.
 //!
 //! An entry that has become unreadable on disk must not end the process, because a quorum may depend on this node.
 //! An entry that has left the cache was already applied, so only lagging peers need it, and they can use a snapshot
@@ -111,7 +111,7 @@ impl<O: OlderEntries> LogView<O> {
         }
     }
 
-    /// Takes the hard state a `Ready` names.
+    /// Stores the hard state of a `Ready`.
     pub fn set_hard_state(&mut self, hard_state: HardState) {
         self.hard_state = hard_state;
     }

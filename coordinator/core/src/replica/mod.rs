@@ -45,7 +45,7 @@ use deferred::{DeferredCommit, UnsyncedWrite};
 use failover::CampaignSlots;
 use proposals::last_log_ms;
 use raft::eraftpb::{Entry, HardState, Message, MessageType, Snapshot};
-use raft::{Config, RawNode, ReadOnlyOption, StateRole};
+use raft::{Config, RawNode, ReadOnlyOption, Ready, StateRole};
 use reads::PendingRead;
 use release::Releases;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -59,7 +59,7 @@ pub type Tag = u64;
 pub struct ReplicaConfig {
     /// Raft id of this member.
     pub raft_id: u64,
-    /// Unique to this start of the process: read contexts carry it.
+    /// Unique to this start of the process. Read requests carry it, so that an answer to an earlier process is ignored.
     pub boot_nonce: u64,
     /// Ticks between heartbeats.
     pub heartbeat_ticks: usize,
@@ -105,22 +105,22 @@ pub struct LogWrite {
 #[derive(Debug, Clone)]
 pub struct Committed {
     pub entry: Entry,
-    /// The waiters of the commands in it, if this replica proposed it.
+    /// Who waits for the entry's commands, if this replica proposed it.
     pub tag: Option<Tag>,
     /// The result, if the entry is a membership change. It is also `None` for a change that can't be decoded, at
     /// which the node must stop.
     pub conf: Option<ConfOutcome>,
 }
 
-/// What is to be done after a turn.
+/// The work that the caller of [`Replica::turn`] has to do.
 #[derive(Debug, Default)]
 pub struct Turn {
     /// Messages that may be sent at once.
     pub send: Vec<Message>,
-    /// Make durable, then send.
+    /// The writes to make durable, in this order. Each carries the messages that must wait for it.
     pub writes: Vec<LogWrite>,
-    /// A snapshot to replace the machine by, once the write of this number is durable and
-    /// before anything of this or a later turn is applied.
+    /// The number of a write, and a snapshot that must replace the state machine once that write is durable. The
+    /// entries in `apply`, and those of later turns, must wait until the snapshot is installed.
     pub install: Option<(u64, Snapshot)>,
     /// Apply in this order.
     pub apply: Vec<Committed>,
@@ -207,7 +207,7 @@ pub struct Replica<O: OlderEntries> {
     /// For each peer that was sent a snapshot and has not answered: the ticks since then, or since the peer last
     /// reported that it is fetching the snapshot.
     snapshots_sent: BTreeMap<u64, u32>,
-    /// Reads on their way, by context counter, with the age of each.
+    /// Read requests that Raft has not answered yet, by the counter in their context.
     reads: BTreeMap<u64, PendingRead>,
     /// The counter for the next read request.
     next_read: u64,
@@ -252,7 +252,7 @@ pub struct Replica<O: OlderEntries> {
     random: u64,
     /// The term and role for which the current election timeout was drawn.
     drawn_for: (u64, StateRole),
-    /// The election timeout before it is stretched.
+    /// The election timeout that was drawn at random, before `timers` stretches it by a factor.
     drawn_ticks: usize,
     /// The factor by which the election timeouts are stretched.
     timer_factor: usize,
@@ -331,6 +331,7 @@ impl<O: OlderEntries> Replica<O> {
             releases: Releases::default(),
             disputes: fork::Disputes::default(),
             random: config.seed,
+            // No real term has this number, so the call of `draw_timeout` below draws the first timeout.
             drawn_for: (u64::MAX, StateRole::Follower),
             drawn_ticks: 0,
             timer_factor: 1,
@@ -394,19 +395,9 @@ impl<O: OlderEntries> Replica<O> {
         if self.crosses_fork(&message) {
             return;
         }
-
         if message.get_msg_type() == MessageType::MsgHeartbeat {
-            // Cap the heartbeat's commit index, because the leader may not know yet that this log lost its end. An
-            // index beyond the log would make raft-rs panic. On a suspect, an index beyond the entries that are
-            // verified against this leader could commit an entry that the leader does not have.
-            let trusted_index = match self.suspect {
-                Some(_) if message.term > self.raw.raft.term => self.raw.raft.raft_log.committed,
-                Some(_) => self.verified_index(),
-                None => u64::MAX,
-            };
-            message.commit = message.commit.min(trusted_index).min(self.raw.raft.raft_log.last_index());
+            message.commit = self.safe_commit_index(&message);
         }
-
         if self.must_drop(&message) {
             return;
         }
@@ -424,13 +415,14 @@ impl<O: OlderEntries> Replica<O> {
             self.give_way_to(&message);
         }
 
-        let verified = self.suspect.and_then(|_| self.verified_by(&message));
+        // Whether an append matches a suspect's log must be checked before Raft changes that log.
+        let verified = if self.is_suspect() { self.verified_by(&message) } else { None };
         let asked_to_lead = message.get_msg_type() == MessageType::MsgTimeoutNow;
         let term_before = self.raw.raft.term;
         // Refusals (an unknown sender, a stale term) are Raft's own business.
         let _ = self.raw.step(message);
-        if let Some((term, index)) = verified {
-            self.note_verified(term, index);
+        if let Some(verified) = verified {
+            self.note_verified(verified);
         }
         self.draw_timeout();
 
@@ -438,6 +430,23 @@ impl<O: OlderEntries> Replica<O> {
         if !asked_to_lead {
             self.count_election(term_before);
         }
+    }
+
+    /// Returns the heartbeat's commit index, lowered to what this replica can safely commit. The leader may not know
+    /// yet that this log lost its end.
+    fn safe_commit_index(&self, heartbeat: &Message) -> u64 {
+        // An index beyond the log would make raft-rs panic.
+        let log = &self.raw.raft.raft_log;
+        let within_log = heartbeat.commit.min(log.last_index());
+        if !self.is_suspect() {
+            return within_log;
+        }
+
+        // A suspect's log may end with entries that the leader does not have. So a suspect commits only *verified*
+        // entries, which an append from this leader has matched. The leader of a new term has matched none yet.
+        let is_new_term = heartbeat.term > self.raw.raft.term;
+        let verified_index = if is_new_term { log.committed } else { self.verified_index() };
+        within_log.min(verified_index)
     }
 
     /// Whether it would be unsafe to pass this message to Raft.
@@ -482,10 +491,12 @@ impl<O: OlderEntries> Replica<O> {
         while let Some(write) = self.unsynced.pop_front_if(|w| w.number <= durable_number || w.is_empty) {
             durable_number = durable_number.max(write.number);
             self.durable_term = write.term;
+            // The disk turns to the next write, so the time after which that write counts as stalled starts here.
             if let Some(next) = self.unsynced.front_mut() {
                 next.since_tick = self.ticks;
             }
-            if write.last > 0 {
+            let has_entries = write.last > 0;
+            if has_entries {
                 durable_index = Some(write.last);
             }
         }
@@ -582,11 +593,15 @@ impl<O: OlderEntries> Replica<O> {
     /// Takes one `Ready` from raft-rs, and adds its messages, reads, writes and committed entries to `turn`.
     fn handle_next_ready(&mut self, turn: &mut Turn) {
         let mut ready = self.raw.ready();
+
+        // A leader's messages wait for no write.
         let mut messages = ready.take_messages();
         messages.iter_mut().for_each(|message| self.add_previous_hash(message));
         self.note_told_to_lead(&messages);
         turn.send.extend(messages);
-        if ready.ss().is_some_and(|ss| ss.raft_state != StateRole::Leader) {
+
+        // A replica that has stopped leading must measure log time afresh when it leads again.
+        if ready.ss().is_some_and(|soft_state| soft_state.raft_state != StateRole::Leader) {
             self.lead_since = None;
         }
 
@@ -598,30 +613,10 @@ impl<O: OlderEntries> Replica<O> {
             }
         }
 
-        if !ready.snapshot().is_empty() {
-            turn.install = Some((ready.number(), ready.snapshot().clone()));
-            self.installing = Some(ready.snapshot().get_metadata().index);
-            self.sets_index = ready.snapshot().get_metadata().index;
-            self.raw.mut_store().install(ready.snapshot());
+        let write = self.stage_write(&mut ready);
+        if let Some(snapshot) = &write.install {
+            turn.install = Some((write.number, snapshot.clone()));
         }
-
-        let entries = ready.take_entries();
-        let mut write = LogWrite {
-            number: ready.number(),
-            hard_state: ready.hs().cloned(),
-            then_send: ready.take_persisted_messages(),
-            must_sync: ready.must_sync(),
-            install: turn.install.as_ref().filter(|(n, _)| *n == ready.number()).map(|(_, s)| s.clone()),
-            ..Default::default()
-        };
-        if let Some(hard_state) = &write.hard_state {
-            self.raw.mut_store().set_hard_state(hard_state.clone());
-        }
-        self.raw.mut_store().append(&entries);
-        if self.raw.raft.state != StateRole::Leader {
-            self.note_log_time(&entries);
-        }
-        write.entries = entries;
 
         let committed = ready.take_committed_entries();
         self.raw.advance_append_async(ready);
@@ -633,9 +628,45 @@ impl<O: OlderEntries> Replica<O> {
 
         if let Some(first) = write.entries.first() {
             // These entries may replace those of older writes, whose completion must not mark them as durable.
-            self.unsynced.iter_mut().for_each(|w| w.last = w.last.min(first.index - 1));
+            self.unsynced.iter_mut().for_each(|older| older.last = older.last.min(first.index - 1));
         }
         self.hand_out(write, turn);
+    }
+
+    /// Puts the snapshot, hard state and entries of `ready` into the [`LogView`], where Raft can read them at once.
+    /// Returns the write that makes them durable.
+    fn stage_write(&mut self, ready: &mut Ready) -> LogWrite {
+        let mut install = None;
+        let snapshot = ready.snapshot();
+        if !snapshot.is_empty() {
+            let index = snapshot.get_metadata().index;
+            self.installing = Some(index);
+            self.sets_index = index;
+            self.raw.mut_store().install(snapshot);
+            install = Some(snapshot.clone());
+        }
+
+        let hard_state = ready.hs().cloned();
+        if let Some(hard_state) = &hard_state {
+            self.raw.mut_store().set_hard_state(hard_state.clone());
+        }
+
+        let entries = ready.take_entries();
+        self.raw.mut_store().append(&entries);
+        // A leader has already noted the log time of its own entries, when it proposed them.
+        if self.raw.raft.state != StateRole::Leader {
+            self.note_log_time(&entries);
+        }
+
+        LogWrite {
+            number: ready.number(),
+            hard_state,
+            entries,
+            then_send: ready.take_persisted_messages(),
+            install,
+            compact: None,
+            must_sync: ready.must_sync(),
+        }
     }
 }
 

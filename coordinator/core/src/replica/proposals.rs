@@ -39,9 +39,7 @@ impl<O: OlderEntries> Replica<O> {
             return Err(ProposeRefused::Busy);
         }
 
-        // Log time continues from the newest entry by this leader's monotonic clock, so it never runs backwards.
-        let (start_log_ms, start_mono_ms) = *self.lead_since.get_or_insert((self.last_log_ms, mono_ms));
-        let log_ms = (start_log_ms + mono_ms.saturating_sub(start_mono_ms)).max(self.last_log_ms);
+        let log_ms = self.next_log_ms(mono_ms);
         let data = Batch::pack(Stamp { log_ms, wall_ms }, commands);
 
         let last_index_before = self.raw.raft.raft_log.last_index();
@@ -53,14 +51,28 @@ impl<O: OlderEntries> Replica<O> {
         }
         self.last_log_ms = log_ms;
 
-        // Proposals of an earlier term at this index or later are gone from this log. Their outcome is unknown,
-        // because another node may still have them, become leader and commit them.
-        while let Some((_, tag)) = self.proposals.pop_back_if(|(entry, _)| entry.index > last_index_before) {
+        self.give_up_proposals_after(last_index_before);
+        self.await_last_entry(tag);
+        Ok(())
+    }
+
+    /// The log time for an entry that is proposed at `mono_ms`. A leader continues from the newest log time that it
+    /// knew at its first proposal, and adds the time that has passed since by its monotonic clock.
+    fn next_log_ms(&mut self, mono_ms: u64) -> u64 {
+        let (start_log_ms, start_mono_ms) = *self.lead_since.get_or_insert((self.last_log_ms, mono_ms));
+        let elapsed_ms = mono_ms.saturating_sub(start_mono_ms);
+        (start_log_ms + elapsed_ms).max(self.last_log_ms)
+    }
+
+    /// Gives up the proposals beyond `index`, where the log ended before the newest proposal.
+    ///
+    /// This replica made them in an earlier term, and they have since been cut from its log. Their outcome is unknown,
+    /// because another node may still have them, become leader and commit them.
+    fn give_up_proposals_after(&mut self, index: u64) {
+        while let Some((_, tag)) = self.proposals.pop_back_if(|(entry, _)| entry.index > index) {
             self.changes.remove(&tag);
             self.unknown.push(tag);
         }
-        self.await_last_entry(tag);
-        Ok(())
     }
 
     /// Lets `tag` wait for the entry that was just proposed.
@@ -78,24 +90,29 @@ impl<O: OlderEntries> Replica<O> {
     /// Returns the tag that waits for this committed entry. Proposals that the entry rules out are reported as lost
     /// or unknown.
     pub(super) fn resolve_proposals(&mut self, entry: &Entry) -> Option<Tag> {
-        while let Some((proposed @ Landmark { index, term, .. }, tag)) = self.proposals.front().copied() {
+        while let Some((proposed, tag)) = self.proposals.front().copied() {
             // Terms never decrease along a log. So once an entry of a later term is committed at or before the
             // proposal's index, the proposal can never be committed.
-            let overtaken = index >= entry.index && term < entry.term;
-            if index > entry.index && !overtaken {
+            let is_lost = proposed.index >= entry.index && proposed.term < entry.term;
+            let may_commit_later = proposed.index > entry.index && !is_lost;
+            if may_commit_later {
                 return None;
             }
+
             self.proposals.pop_front();
             let is_membership_change = self.changes.remove(&tag);
-            if proposed == Landmark::of(entry) {
+            if is_lost {
+                self.lost.push(tag);
+            } else if proposed != Landmark::of(entry) {
+                // The log is committed up to the proposal's index, but this replica never saw the proposal's entry
+                // committed. For example, a snapshot has skipped that index.
+                self.unknown.push(tag);
+            } else if is_membership_change && entry.get_entry_type() == EntryType::EntryNormal {
                 // Raft refuses a membership change by replacing it with an empty normal entry.
-                if is_membership_change && entry.get_entry_type() == EntryType::EntryNormal {
-                    self.refused.push(tag);
-                    continue;
-                }
+                self.refused.push(tag);
+            } else {
                 return Some(tag);
             }
-            if overtaken { self.lost.push(tag) } else { self.unknown.push(tag) }
         }
         None
     }
@@ -128,15 +145,11 @@ fn stamp_of(entry: &Entry) -> Option<Stamp> {
 pub(super) fn last_log_ms(older: &impl OlderEntries, last: u64) -> u64 {
     const LOOK_BACK: u64 = 1024;
     let from = last.saturating_sub(LOOK_BACK).max(1);
-    let mut index = last;
-    while index >= from && index > 0 {
-        match older.fetch(index, index + 1, 0) {
-            Ok(entries) => match entries.first().and_then(stamp_of) {
-                Some(stamp) => return stamp.log_ms,
-                None if entries.is_empty() => return 0,
-                None => index -= 1,
-            },
-            Err(_) => return 0,
+    for index in (from..=last).rev() {
+        let Ok(entries) = older.fetch(index, index + 1, 0) else { return 0 };
+        let Some(entry) = entries.first() else { return 0 };
+        if let Some(stamp) = stamp_of(entry) {
+            return stamp.log_ms;
         }
     }
     0

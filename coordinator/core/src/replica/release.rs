@@ -15,7 +15,8 @@
 //! - Once the leader and the vouching voters form a quorum without the damaged replica, the leader grants the
 //!   request.
 //!
-//! A leader whose own log is damaged transfers leadership first.
+//! A voter is *healthy* if its pulses report no trouble: its log is neither damaged nor suspect (see `suspicion`), and
+//! its disk works. A leader whose own log is damaged transfers leadership to a healthy voter first.
 //!
 //! Invariant: the voters that were not released always form a quorum, even if leaders change and messages are late
 //! or lost. The proof needs no record of earlier releases. Among the released replicas, take the one that learned
@@ -33,10 +34,12 @@ use raft::eraftpb::ConfState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A request is renewed after this many ticks; permission for the old one no longer counts.
+/// A request is replaced by a new one after this many ticks. A release for the old request then has no effect.
 const VALID_TICKS: u64 = 300;
 /// What a peer reported counts for this many ticks.
 const FRESH_TICKS: u64 = 100;
+/// A damaged leader that has started a leadership transfer waits for this many election timeouts before it tries again.
+const HAND_OVER_TIMEOUTS: u64 = 4;
 
 /// A replica asks whether it may stop voting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,14 +52,14 @@ pub struct Request {
     tick: u64,
 }
 
-/// What a pulse says of damaged logs.
+/// The part of a pulse that carries the exchange about releases.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
     /// The sender's log is damaged, and this is its request.
     pub request: Option<Request>,
     /// From a leader: the request that it examines. From a healthy voter: the one it vouches for.
     pub examined: Option<Request>,
-    /// From a leader: the sender of that request may stop.
+    /// From a leader: the replica that made the request in `examined` may stop.
     pub granted: bool,
 }
 
@@ -65,7 +68,7 @@ pub struct Release {
 pub enum ReleaseObstacle {
     /// The leader has not answered yet.
     Asking,
-    /// This voter is down, or unfit to be counted on: it has to come back first.
+    /// This voter is down or not healthy, and has to recover first.
     Missing(u64),
     /// Other logs are damaged too. This member, which may be the replica itself, must be restarted first. The
     /// others then still form a quorum, so the member can rejoin.
@@ -78,8 +81,7 @@ pub enum ReleaseObstacle {
 #[derive(Debug)]
 struct Peer {
     at_tick: u64,
-    /// False if the peer is suspect, damaged or in other trouble.
-    fit: bool,
+    healthy: bool,
     pulse: Release,
 }
 
@@ -95,7 +97,7 @@ pub(super) struct Releases {
     /// Whether this replica leads and grants `examined`.
     granted: bool,
     peers: BTreeMap<u64, Peer>,
-    /// Until when a damaged leader waits for the successor it chose.
+    /// The tick until which a damaged leader waits for the successor that it chose.
     handing_over_until: u64,
 }
 
@@ -136,15 +138,19 @@ impl<O: OlderEntries> Replica<O> {
         Release { request: None, examined, granted }
     }
 
-    /// Takes what a peer's pulse says. `fit` is false for one that is suspect, damaged or in other trouble.
-    pub fn hear_release(&mut self, from: u64, pulse: Release, fit: bool) {
+    /// Records what a peer's pulse says about releases, and whether that peer is healthy.
+    pub fn hear_release(&mut self, from: u64, pulse: Release, healthy: bool) {
         if from == self.raw.raft.leader_id {
             self.releases.examined = pulse.examined;
+
+            let grants_own_request =
+                pulse.granted && self.is_damaged() && pulse.examined == self.releases.own_request;
             // The replica does not stop before its own proposals have their outcomes.
-            let may_stop = pulse.granted && self.is_damaged() && self.proposals.is_empty();
-            self.releases.released |= may_stop && pulse.examined == self.releases.own_request;
+            if grants_own_request && self.proposals.is_empty() {
+                self.releases.released = true;
+            }
         }
-        self.releases.peers.insert(from, Peer { at_tick: self.ticks, fit, pulse });
+        self.releases.peers.insert(from, Peer { at_tick: self.ticks, healthy, pulse });
     }
 
     /// Expires old reports and requests. A leader then hands over if it is damaged, or else examines a request.
@@ -163,33 +169,42 @@ impl<O: OlderEntries> Replica<O> {
 
     /// Transfers leadership to a healthy voter, which then decides whether this one may stop.
     fn hand_over_damaged(&mut self) {
-        let peers = &self.releases.peers;
-        let is_fit = |id| peers.get(&id).is_some_and(|peer| peer.fit);
+        let is_healthy = |id| self.healthy_peer(id).is_some();
         if self.ticks >= self.releases.handing_over_until
-            && let Some(to) = self.best_transferee(is_fit)
+            && let Some(to) = self.best_transferee(is_healthy)
             && self.transfer_to(to).is_ok()
         {
-            self.releases.handing_over_until = self.ticks + 4 * self.longest_timeout_ticks() as u64;
+            let wait_ticks = HAND_OVER_TIMEOUTS * self.longest_timeout_ticks() as u64;
+            self.releases.handing_over_until = self.ticks + wait_ticks;
         }
     }
 
-    /// Decides whether the current request, or the next one, can be granted.
-    fn examine(&mut self) {
-        let Releases { peers, examined, .. } = &self.releases;
-        // Stay with the examined request as long as its sender repeats it.
-        let mut requests = peers.values().filter_map(|peer| peer.pulse.request);
-        let request = requests.clone().find(|r| Some(*r) == *examined).or_else(|| requests.next());
-        let vouches = |id: u64| {
-            let vouched_for = peers.get(&id).filter(|peer| peer.fit).and_then(|peer| peer.pulse.examined);
-            id == self.config.raft_id || (vouched_for == request && self.nearly_caught_up(id))
-        };
-        let granted = request.is_some_and(|request| {
-            let voters = self.conf_state().voters;
-            !self.change_pending() && may_stop_voting(&voters, request.member, vouches)
-        });
+    /// What this peer last reported, if the peer is healthy and its report is recent.
+    fn healthy_peer(&self, raft_id: u64) -> Option<&Peer> {
+        self.releases.peers.get(&raft_id).filter(|peer| peer.healthy)
+    }
 
+    /// Chooses the request to examine, and decides whether it is granted.
+    fn examine(&mut self) {
+        let request = self.request_to_examine();
         self.releases.examined = request;
-        self.releases.granted = granted;
+        self.releases.granted = request.is_some_and(|request| self.may_grant(request));
+    }
+
+    /// The leader stays with the examined request as long as its sender repeats it, and then takes the next one.
+    fn request_to_examine(&self) -> Option<Request> {
+        let requests = || self.releases.peers.values().filter_map(|peer| peer.pulse.request);
+        let repeated = requests().find(|request| Some(*request) == self.releases.examined);
+        repeated.or_else(|| requests().next())
+    }
+
+    /// Whether this leader and the voters that vouch for `request` form a quorum without the request's sender.
+    fn may_grant(&self, request: Request) -> bool {
+        let counts = |id: u64| {
+            let vouches = self.healthy_peer(id).is_some_and(|peer| peer.pulse.examined == Some(request));
+            id == self.config.raft_id || (vouches && self.nearly_caught_up(id))
+        };
+        !self.change_pending() && may_stop_voting(&self.conf_state().voters, request.member, counts)
     }
 
     /// True while a leader is releasing a member: the voters must not change meanwhile.
@@ -204,32 +219,41 @@ impl<O: OlderEntries> Replica<O> {
 
     /// Why this replica still votes with a damaged log; none if its log is intact.
     pub fn release_obstacle(&self) -> Option<ReleaseObstacle> {
-        self.releases.own_request?;
-        let ConfState { voters, voters_outgoing, .. } = self.conf_state();
-        let own_id = self.config.raft_id;
-        let peer = |id: &u64| self.releases.peers.get(id);
-        let damaged = |id: &u64| *id == own_id || peer(id).is_some_and(|peer| peer.pulse.request.is_some());
-        let missing = |id: &&u64| !damaged(id) && !peer(id).is_some_and(|peer| peer.fit);
-        let needed = quorum(voters.len());
-        let healthy = voters.iter().filter(|id| !damaged(id) && !missing(id)).count();
+        if !self.is_damaged() {
+            return None;
+        }
 
-        if healthy >= needed {
+        // Each voter is damaged, healthy or missing. The voters are sorted, so every replica names the same one.
+        let ConfState { voters, voters_outgoing, .. } = self.conf_state();
+        let mut damaged = Vec::new();
+        let mut healthy_count = 0;
+        let mut missing = Vec::new();
+        for &id in &voters {
+            let has_request = self.releases.peers.get(&id).is_some_and(|peer| peer.pulse.request.is_some());
+            if id == self.config.raft_id || has_request {
+                damaged.push(id);
+            } else if self.healthy_peer(id).is_some() {
+                healthy_count += 1;
+            } else {
+                missing.push(id);
+            }
+        }
+
+        let needed = quorum(voters.len());
+        if healthy_count >= needed {
             return Some(ReleaseObstacle::Asking);
         }
         if voters.len() <= needed {
             return Some(ReleaseObstacle::TooFewVoters);
         }
-        Some(match voters.iter().filter(missing).min() {
-            Some(missing) => ReleaseObstacle::Missing(*missing),
-            // Advise no restart in a joint configuration, because it could cost the outgoing voters their quorum.
-            None if !voters_outgoing.is_empty() => ReleaseObstacle::Asking,
-            None => voters
-                .iter()
-                .copied()
-                .filter(damaged)
-                .min()
-                .map_or(ReleaseObstacle::Asking, ReleaseObstacle::Restart),
-        })
+        if let Some(&id) = missing.first() {
+            return Some(ReleaseObstacle::Missing(id));
+        }
+        // Advise no restart in a joint configuration, because it could cost the outgoing voters their quorum.
+        if !voters_outgoing.is_empty() {
+            return Some(ReleaseObstacle::Asking);
+        }
+        Some(damaged.first().copied().map_or(ReleaseObstacle::Asking, ReleaseObstacle::Restart))
     }
 }
 

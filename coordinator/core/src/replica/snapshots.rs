@@ -48,8 +48,8 @@ impl<O: OlderEntries> Replica<O> {
             .then_some((compacted_index, snapshot_index))
     }
 
-    /// Drops the entries up to `upto`, which the newest snapshot holds, once no peer needs them. None if that
-    /// drops nothing new.
+    /// Drops the entries up to `upto`, but none beyond the newest snapshot. The caller must make sure that no peer needs
+    /// them. Returns the write that deletes them from the disk, or `None` if nothing new can be dropped.
     pub fn compact_behind_snapshot(&mut self, upto: u64) -> Option<LogWrite> {
         let (compacted_index, snapshot_index) = self.compactable()?;
         let upto = upto.min(snapshot_index).min(self.applied);

@@ -1,10 +1,13 @@
-//! The rules for a *suspect* replica, which is one whose log lost its last record in a crash.
+//! The rules for a *suspect* replica, which is one whose log lost its last record in a crash. A *record* is one write
+//! to the log's file, and may hold several entries.
 //!
-//! The suspect may have acknowledged the lost record, and so helped to commit an entry. Its vote could then elect a
-//! node that lacks that entry. So it neither votes nor campaigns until it has every entry that a leader had when
-//! the suspect first heard from that leader. Any leader that it follows has all committed entries, because that
-//! leader was elected either without the suspect, or with its vote from before the loss. (The vote and the term
-//! can't be lost, because the node's log writes them twice.)
+//! The suspect may have acknowledged a lost entry, and so helped to commit it. Its vote could then elect a node that
+//! lacks that entry. So the suspect neither votes nor campaigns until it has caught up. It notes where a leader's log
+//! ends when it first hears from that leader, and has caught up once its own log reaches that index.
+//!
+//! That is enough, because every leader has all committed entries. A leader was elected either without the suspect's
+//! vote, or with a vote from before the loss. (The vote and the term can't be lost, because the node's log writes them
+//! twice.)
 //!
 //! The lost record may have overwritten entries of an earlier leader, which are then back at the log's end. So the
 //! end of the log is not trusted until it is *verified*, which means that an append from the leader has matched it.
@@ -39,10 +42,17 @@ pub(super) struct Suspicion {
     term_at_crash: u64,
     /// What the suspect must copy from its leader in order to be trusted again.
     target: Option<CatchUpTarget>,
-    /// (term, index): this log is verified to match the log of that term's leader up to that index.
-    pub(super) verified: Option<(u64, u64)>,
+    /// How far this log is known to match a leader's.
+    verified: Option<Verified>,
     /// The most up-to-date log end among the voters, once all of them have reported theirs.
     pub(super) floor: Option<Floor>,
+}
+
+/// This log is verified up to `index` against the log of the leader of `term`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Verified {
+    term: u64,
+    index: u64,
 }
 
 /// The end of a leader's log when the suspect first heard from that leader in `term`.
@@ -59,7 +69,15 @@ impl Suspicion {
         Suspicion { term_at_crash, ..Suspicion::default() }
     }
 
-    /// Whether a candidate whose log ends there certainly has what was lost here.
+    /// The index up to which the log is verified against the leader of `term`, or 0 if it is not verified at all.
+    fn verified_in(&self, term: u64) -> u64 {
+        match self.verified {
+            Some(verified) if verified.term == term => verified.index,
+            _ => 0,
+        }
+    }
+
+    /// Whether a candidate whose log ends at `end` certainly has every committed entry that the suspect lost.
     pub(super) fn may_elect(&self, end: LogPosition) -> bool {
         end.term > self.term_at_crash || self.floor.is_some_and(|floor| !behind(end, floor.end))
     }
@@ -128,8 +146,9 @@ impl<O: OlderEntries> Replica<O> {
 
     /// Forgets the leader once it has been silent for the longest election timeout.
     ///
-    /// A replica that may not campaign does not tick raft-rs, so raft-rs would never forget the leader by itself. A
-    /// suspect that believed in a dead leader would keep log ends from being compared, and would refuse every vote.
+    /// A replica that may not campaign does not tick raft-rs, so raft-rs would never forget the leader by itself. The
+    /// voters determine a floor only while none of them knows a leader. So a suspect that still believed in a dead
+    /// leader would never get a floor, and would refuse every vote.
     pub(super) fn forget_silent_leader(&mut self) {
         self.silent_ticks += 1;
         if self.silent_ticks > self.longest_timeout_ticks() {
@@ -151,23 +170,26 @@ impl<O: OlderEntries> Replica<O> {
         self.clear_suspicion();
     }
 
-    /// Returns the (term, index) up to which this log matches the leader's once Raft has accepted this append.
-    /// Returns `None` if Raft will not accept it: the append is from an old term, starts before the commit index,
-    /// or follows an entry that this log lacks.
-    pub(super) fn verified_by(&self, message: &Message) -> Option<(u64, u64)> {
+    /// Returns how far this log will be verified once Raft has accepted this append. Returns `None` if Raft will not
+    /// accept it: the append is from an old term, starts before the commit index, or follows an entry that this log
+    /// lacks.
+    pub(super) fn verified_by(&self, message: &Message) -> Option<Verified> {
         let raft = &self.raw.raft;
         let matches = message.get_msg_type() == MessageType::MsgAppend
             && message.term >= raft.term
             && message.index >= raft.raft_log.committed
             && raft.raft_log.match_term(message.index, message.log_term);
-        matches.then(|| (message.term, message.index + message.entries.len() as u64))
+        if !matches {
+            return None;
+        }
+        Some(Verified { term: message.term, index: message.index + message.entries.len() as u64 })
     }
 
-    /// Records that this log matches that of the leader of `term` up to `index`.
-    pub(super) fn note_verified(&mut self, term: u64, index: u64) {
+    /// Records how far the log is verified. Within one term, the index only grows.
+    pub(super) fn note_verified(&mut self, verified: Verified) {
         if let Some(suspicion) = &mut self.suspect {
-            let known = suspicion.verified.filter(|(t, _)| *t == term).map_or(0, |(_, known)| known);
-            suspicion.verified = Some((term, known.max(index)));
+            let index = verified.index.max(suspicion.verified_in(verified.term));
+            suspicion.verified = Some(Verified { term: verified.term, index });
         }
     }
 
@@ -175,9 +197,8 @@ impl<O: OlderEntries> Replica<O> {
     /// append has matched, this is the commit index.
     pub fn verified_index(&self) -> u64 {
         let raft = &self.raw.raft;
-        let of_this_term = |(term, index): (u64, u64)| (term == raft.term).then_some(index);
-        let verified = self.suspect.and_then(|s| s.verified).and_then(of_this_term);
-        verified.unwrap_or(0).max(raft.raft_log.committed)
+        let verified_index = self.suspect.map_or(0, |suspicion| suspicion.verified_in(raft.term));
+        verified_index.max(raft.raft_log.committed)
     }
 
     /// Reports that a suspect peer has verified its log up to `verified`, and that its log ends at `last_index`.
@@ -213,31 +234,41 @@ impl<O: OlderEntries> Replica<O> {
         VoterSets { index: self.sets_index, voters: sets.voters, outgoing: sets.voters_outgoing }
     }
 
-    /// `reports` has the last report of each peer. Once every voter has reported, and none knows a
-    /// leader, the best of their log ends is the floor below which a suspect neither campaigns nor votes.
+    /// Determines the floor for a suspect that knows no leader. `reports` has the last report of each peer.
+    ///
+    /// There is a floor once every voter has reported and none of them knows a leader. Until then,
+    /// [`Replica::awaited()`] lists the voters that have not reported.
     pub fn compare_log_ends(&mut self, reports: &BTreeMap<u64, PeerLogEnd>) {
+        self.awaited.clear();
         if self.suspect.is_none() || self.raw.raft.leader_id != raft::INVALID_ID {
-            self.awaited.clear();
             return;
         }
 
-        // The lost entries may have changed the membership, so the newest sets that any node reports count.
-        let own_sets = self.voter_sets();
-        let newest = reports.values().map(|t| &t.sets).max_by_key(|sets| sets.index);
-        let sets = newest.filter(|sets| sets.index > own_sets.index).unwrap_or(&own_sets);
+        // In a joint configuration, the reports of either set of voters are enough.
+        let sets = self.newest_voter_sets(reports);
         let best = self.best_end(&sets.voters, reports).or_else(|| self.best_end(&sets.outgoing, reports));
-
-        let silent = |voter: &u64| *voter != self.config.raft_id && !reports.contains_key(voter);
-        self.awaited = match best {
-            Some(_) => Vec::new(),
-            None => sets.voters.iter().copied().filter(silent).collect(),
-        };
-
         let Some(suspicion) = &mut self.suspect else { return };
-        match best {
-            Some(end) => suspicion.floor = Some(Floor { end, sets_index: sets.index }),
-            // A floor from older sets is dropped, because it did not take the voters added since into account.
-            None => suspicion.floor = suspicion.floor.filter(|floor| floor.sets_index >= sets.index),
+        if let Some(end) = best {
+            suspicion.floor = Some(Floor { end, sets_index: sets.index });
+            return;
+        }
+
+        // An earlier floor stays, unless it comes from older sets. It then ignores the voters that were added since.
+        if suspicion.floor.is_some_and(|floor| floor.sets_index < sets.index) {
+            suspicion.floor = None;
+        }
+        let own_id = self.config.raft_id;
+        let is_silent = |voter: &u64| *voter != own_id && !reports.contains_key(voter);
+        self.awaited = sets.voters.into_iter().filter(is_silent).collect();
+    }
+
+    /// The newest sets of voters that this replica or any peer knows. A peer's may be newer, because the lost entries
+    /// may have changed the membership.
+    fn newest_voter_sets(&self, reports: &BTreeMap<u64, PeerLogEnd>) -> VoterSets {
+        let newest_reported = reports.values().map(|report| &report.sets).max_by_key(|sets| sets.index);
+        match newest_reported {
+            Some(sets) if sets.index > self.sets_index => sets.clone(),
+            _ => self.voter_sets(),
         }
     }
 

@@ -26,8 +26,8 @@ const MAX_TICKS: usize = 1 << 24;
 
 /// Moves apart the timers that rounding to ticks has made equal.
 ///
-/// raft-rs refuses an election timeout that is not above the heartbeat, and panics at one that is not below its maximum.
-/// Candidates need at least two timeouts to draw from, or they could split the vote for ever.
+/// raft-rs requires heartbeat < shortest election timeout < longest election timeout, or it refuses the config or
+/// panics. Candidates also need at least two timeouts to draw from, or they could split the vote for ever.
 pub(super) fn spread(config: ReplicaConfig) -> ReplicaConfig {
     let heartbeat_ticks = config.heartbeat_ticks.clamp(1, MAX_TICKS / 4);
     let election_ticks_min = config.election_ticks_min.clamp(heartbeat_ticks + 1, MAX_TICKS / 2);

@@ -88,7 +88,8 @@ impl<O: OlderEntries> Replica<O> {
         self.told_to_lead.is_some_and(|(term, at)| term == self.raw.raft.term && self.ticks - at <= limit)
     }
 
-    /// The voter that is furthest along, other than this one, among those that are fit.
+    /// Chooses a successor: the voter with the longest matching log, among the other voters that were heard lately
+    /// and that the caller's `fit` accepts. A tie goes to the lowest id.
     pub fn best_transferee(&self, fit: impl Fn(u64) -> bool) -> Option<u64> {
         let voters = self.conf_state().voters;
         let may =
