@@ -113,6 +113,8 @@ impl Backlog {
     pub(super) fn give_back(&mut self, batch: Vec<Entry>) {
         let Some(job) = &mut self.rebuild else {
             self.drop_all();
+            // During a hold, even a stale store would take new entries.
+            self.held = false;
             return;
         };
 
