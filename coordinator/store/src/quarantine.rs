@@ -1,5 +1,14 @@
-//! The quarantine: a directory (`root`) that keeps damaged or replaced files. Each move into it creates a new folder,
-//! with a manifest that lists the files. The oldest folders are deleted when the quarantine exceeds its limits.
+//! The quarantine: a directory that keeps damaged or replaced files.
+//!
+//! Each move into the quarantine creates a new *quarantine folder* in it, with a manifest that lists the files. The
+//! oldest quarantine folders are deleted when the quarantine exceeds its limits. A move has these parameters:
+//!
+//! - `root` is the quarantine's directory. Its parent, the *base*, is normally the node's data directory.
+//! - `label` becomes the end of the quarantine folder's name, as in `20250131T120000-restore`.
+//! - `why` is the reason for the move, which goes into the manifest.
+//!
+//! A file can't be renamed to another file system. So a file that is not on the file system of `root` goes into a
+//! further quarantine [`beside`] that file, and one move can have several quarantine folders.
 //!
 //! Invariant: files are moved by renaming. A copy could stop half-way, but a rename on one file system is atomic. The
 //! newest folder is never deleted automatically.
@@ -46,24 +55,44 @@ struct Manifest<'a> {
     files: &'a [ManifestFile],
 }
 
-/// The content of `unfinished.json`: what to undo. Paths are relative to the quarantine's parent folder, because the
-/// next process may see that folder under another path, for example in a container.
+/// The undo record of a move. Its paths are relative to the base, because the next process may see the base under
+/// another path, for example in a container.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct PendingMove {
     /// The paths that are being created to replace the old files. An undo deletes them first.
     new: Vec<PathBuf>,
-    /// Existing folders that are being filled with replacements, each with the names that it held before. An undo
-    /// deletes every other name in such a folder.
+    /// Existing directories that are being filled with replacements, each with the names that it held before. An undo
+    /// deletes every other name in such a directory.
     filled: BTreeMap<PathBuf, Vec<OsString>>,
-    /// The original path of each moved file or folder, by its name in the quarantine folder.
+    /// The original path of each moved file or directory, by its name in the quarantine folder.
     old: BTreeMap<String, PathBuf>,
     /// The further quarantine folders of this move, for files on other file systems.
     others: Vec<PathBuf>,
 }
 
-/// Renames files and folders into a new folder below `root`, skipping paths that do not exist. A path on another file
-/// system goes into a `quarantine` folder beside that path. Returns the first new folder that holds files, or `None` if
-/// there was nothing to move.
+impl PendingMove {
+    /// Records that a replacement is about to be written at `path`, so that an undo deletes only what is written.
+    fn add_replacement(&mut self, path: &Path, root: &Path) -> std::io::Result<()> {
+        // A directory that was not moved may already be at this path. It has to stay, with its present content.
+        if let Ok(entries) = path.read_dir() {
+            let mut names_before = Vec::new();
+            for entry in entries {
+                names_before.push(entry?.file_name());
+            }
+            self.filled.insert(relative_to_base(path, root), names_before);
+            return Ok(());
+        }
+
+        // A dangling symbolic link is part of the data directory's setup and not a replacement, so an undo leaves it.
+        if !path.is_symlink() {
+            self.new.push(relative_to_base(path, root));
+        }
+        Ok(())
+    }
+}
+
+/// Renames files and directories into a new quarantine folder, skipping paths that do not exist. Returns the first of
+/// the move's quarantine folders that holds files, or `None` if there was nothing to move.
 pub fn quarantine(
     paths: &[PathBuf],
     root: &Path,
@@ -94,7 +123,7 @@ fn quarantine_using(
 /// back.
 #[derive(Debug)]
 pub struct QuarantinedFiles {
-    /// The folders of this move. The first folder is below the root, and the others are on other file systems.
+    /// The quarantine folders of this move. The first is in `root`, and the others are on other file systems.
     folders: Vec<PathBuf>,
 }
 
@@ -115,23 +144,13 @@ impl QuarantinedFiles {
         // have deleted.
         let mut record = read_record(&moved.folders[0])?.unwrap_or_default();
         for path in new {
-            match path.read_dir() {
-                Ok(entries) => {
-                    let names =
-                        entries.map(|entry| Ok(entry?.file_name())).collect::<std::io::Result<_>>()?;
-                    record.filled.insert(relative(path, root), names);
-                }
-                // A dangling symbolic link is part of the directory's setup and not a replacement, so an undo leaves
-                // it.
-                Err(_) if path.is_symlink() => {}
-                Err(_) => record.new.push(relative(path, root)),
-            }
+            record.add_replacement(path, root)?;
         }
         write_record(&moved.folders[0], &record)?;
         Ok(moved)
     }
 
-    /// Moves `paths` into quarantine, with one new folder per file system.
+    /// Moves `paths` into quarantine: first those that `root` can take, and then those on other file systems.
     fn move_in(
         rename: Rename<'_>,
         paths: &[PathBuf],
@@ -146,7 +165,7 @@ impl QuarantinedFiles {
         for (other_root, other_paths) in on_other_file_systems {
             let folder = new_folder(&other_root, label)?;
             let mut record = read_record(&moved.folders[0])?.unwrap_or_default();
-            record.others.push(relative(&folder, root));
+            record.others.push(relative_to_base(&folder, root));
             write_record(&moved.folders[0], &record)?;
 
             moved.folders.push(folder);
@@ -155,8 +174,8 @@ impl QuarantinedFiles {
         Ok(moved)
     }
 
-    /// Moves into the last of `self.folders` the paths that are on that folder's file system. Returns the other paths,
-    /// grouped by the quarantine root that can take them.
+    /// Moves `paths` into the last of `self.folders`, which is in the quarantine `root`. The paths on other file systems
+    /// stay where they are. They are returned, grouped by the quarantine that can take them.
     fn fill_last_folder(
         &self,
         rename: Rename<'_>,
@@ -165,19 +184,10 @@ impl QuarantinedFiles {
         why: &str,
     ) -> std::io::Result<BTreeMap<PathBuf, Vec<PathBuf>>> {
         let folder = &self.folders[self.folders.len() - 1];
-
-        // Give each existing path a name that is unique within the folder.
-        let mut named = Vec::<(String, &PathBuf)>::new();
-        for path in paths.iter().filter(|path| path.symlink_metadata().is_ok()) {
-            let mut name = entry_name(path, root);
-            while named.iter().any(|(taken, _)| *taken == name) {
-                name.push('~');
-            }
-            named.push((name, path));
-        }
+        let named = with_unique_names(paths, root);
 
         // The record is durable before the first file moves, so that the move can be undone after a crash.
-        let old = named.iter().map(|(name, from)| (name.clone(), relative(from, root))).collect();
+        let old = named.iter().map(|(name, from)| (name.clone(), relative_to_base(from, root))).collect();
         write_record(folder, &PendingMove { old, ..PendingMove::default() })?;
 
         let mut files = Vec::new();
@@ -185,24 +195,24 @@ impl QuarantinedFiles {
         let mut on_other_file_systems = BTreeMap::<PathBuf, Vec<PathBuf>>::new();
         for (name, from) in named {
             let to = folder.join(&name);
-            let parent = folder_of(from);
-            std::fs::create_dir_all(folder_of(&to))?;
-            match rename(from, &to) {
-                // Leave the file for the quarantine beside it, unless that is the one being filled.
-                Err(e) if e.kind() == ErrorKind::CrossesDevices && root != beside(from) => {
-                    on_other_file_systems.entry(beside(from)).or_default().push(from.clone());
-                    remove_empty_parents(folder, &name);
-                    continue;
-                }
-                Err(e) => {
+            std::fs::create_dir_all(parent_of(&to))?;
+            if let Err(e) = rename(from, &to) {
+                // A file on another file system is left for the quarantine beside it. If `root` already is that
+                // quarantine, no other one can take the file, and the move fails.
+                let fits_other_quarantine = e.kind() == ErrorKind::CrossesDevices && root != beside(from);
+                if !fits_other_quarantine {
                     return Err(std::io::Error::new(e.kind(), format!("can't move {}: {e}", from.display())));
                 }
-                Ok(()) => has_moved_any = true,
+                on_other_file_systems.entry(beside(from)).or_default().push(from.clone());
+                remove_empty_parents(folder, &name);
+                continue;
             }
 
+            has_moved_any = true;
             add_to_manifest(&to, &name, &from.display().to_string(), &mut files)?;
-            File::open(folder_of(&to))?.sync_all()?;
-            File::open(parent)?.sync_all()?;
+            // The rename is durable once both of its directories are synced.
+            File::open(parent_of(&to))?.sync_all()?;
+            File::open(parent_of(from))?.sync_all()?;
         }
 
         failpoint!("quarantine_before_manifest");
@@ -222,10 +232,18 @@ impl QuarantinedFiles {
             File::open(folder)?.sync_all()?;
         }
 
-        // `remove_dir` deletes the empty folders, and fails on those that hold files.
-        let with_files: Vec<_> =
-            folders.into_iter().filter(|folder| std::fs::remove_dir(folder).is_err()).collect();
-        with_files.iter().for_each(|folder| prune_and_log(folder_of(folder)));
+        // Delete the folders that got no file. `remove_dir` fails on the others.
+        let mut with_files = Vec::new();
+        for folder in folders {
+            if std::fs::remove_dir(&folder).is_err() {
+                with_files.push(folder);
+            }
+        }
+
+        for folder in &with_files {
+            let root = parent_of(folder);
+            prune_and_log(root);
+        }
         Ok(with_files.into_iter().next())
     }
 }
@@ -247,17 +265,18 @@ pub fn put_back(root: &Path) -> std::io::Result<usize> {
     Ok(interrupted.len())
 }
 
-/// The folders of moves that are under way or were interrupted.
+/// The quarantine folders of moves that are under way or were interrupted.
 pub fn unfinished(root: &Path) -> Vec<PathBuf> {
     let folders = std::fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
     folders.filter(|folder| folder.join(UNFINISHED).exists()).collect()
 }
 
-/// Puts a folder's files back where they were. After a crash at any step, another call finishes the work.
+/// Puts the files of a quarantine folder back where they were. After a crash at any step, another call finishes the
+/// work.
 fn undo(folder: &Path) -> std::io::Result<()> {
     let Some(mut record) = read_record(folder)? else { return Ok(()) };
-    // The paths in the record are relative to the quarantine's parent folder.
-    let base = folder_of(folder_of(folder));
+    let root = parent_of(folder);
+    let base = parent_of(root);
 
     // Delete the replacements first, so that the old files can return to their places.
     if !record.new.is_empty() || !record.filled.is_empty() {
@@ -269,14 +288,15 @@ fn undo(folder: &Path) -> std::io::Result<()> {
     }
 
     record.others.iter().try_for_each(|other| undo(&base.join(other)))?;
+
     // Move each file back if it is in quarantine and its original path is free.
     for (name, from) in &record.old {
         let quarantined = folder.join(name);
         let original = base.join(from);
         if quarantined.symlink_metadata().is_ok() && original.symlink_metadata().is_err() {
-            std::fs::create_dir_all(folder_of(&original))?;
+            std::fs::create_dir_all(parent_of(&original))?;
             std::fs::rename(quarantined, &original)?;
-            File::open(folder_of(&original))?.sync_all()?;
+            File::open(parent_of(&original))?.sync_all()?;
         }
         remove_empty_parents(folder, name);
     }
@@ -293,8 +313,8 @@ fn undo(folder: &Path) -> std::io::Result<()> {
 /// Deletes what was written to replace the files of this move. The record's paths are relative to `base`.
 fn delete_replacements(record: &PendingMove, base: &Path) -> std::io::Result<()> {
     let mut replacements: Vec<PathBuf> = record.new.iter().map(|path| base.join(path)).collect();
-    for (folder, names_before) in &record.filled {
-        let entries = base.join(folder).read_dir().into_iter().flatten().flatten();
+    for (directory, names_before) in &record.filled {
+        let entries = base.join(directory).read_dir().into_iter().flatten().flatten();
         let added = entries.filter(|entry| !names_before.contains(&entry.file_name()));
         replacements.extend(added.map(|entry| entry.path()));
     }
@@ -328,13 +348,14 @@ fn write_record(folder: &Path, record: &PendingMove) -> std::io::Result<()> {
     program::durable::replace(&folder.join(UNFINISHED), &serde_json::to_vec_pretty(record)?)
 }
 
-/// Makes `path` relative to the folder that `root` is in. A path outside that folder is made absolute.
-fn relative(path: &Path, root: &Path) -> PathBuf {
-    let inside = path.strip_prefix(folder_of(root)).map(Path::to_owned);
+/// Makes `path` relative to the base, which is the parent of `root`. A path outside the base is made absolute.
+fn relative_to_base(path: &Path, root: &Path) -> PathBuf {
+    let inside = path.strip_prefix(parent_of(root)).map(Path::to_owned);
     inside.or_else(|_| std::path::absolute(path)).unwrap_or_else(|_| path.to_owned())
 }
 
-fn folder_of(path: &Path) -> &Path {
+/// The directory that `path` is in. For a bare file name, that is `.`.
+fn parent_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
@@ -342,10 +363,23 @@ fn name_of(path: &Path) -> String {
     path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
 }
 
-/// The name that `path` gets in a quarantine folder. For a file in the data directory, this is its relative path, as in
+/// Pairs each path that exists with its name in the quarantine folder. `~` is appended to a name until it is unique.
+fn with_unique_names<'a>(paths: &'a [PathBuf], root: &Path) -> Vec<(String, &'a PathBuf)> {
+    let mut named = Vec::<(String, &PathBuf)>::new();
+    for path in paths.iter().filter(|path| path.symlink_metadata().is_ok()) {
+        let mut name = name_in_folder(path, root);
+        while named.iter().any(|(taken, _)| *taken == name) {
+            name.push('~');
+        }
+        named.push((name, path));
+    }
+    named
+}
+
+/// The name that `path` gets in a quarantine folder. For a file below the base, this is its relative path, as in
 /// `raft/LOCK`. For any other file, it is the file name alone.
-fn entry_name(path: &Path, root: &Path) -> String {
-    let inside = relative(path, root);
+fn name_in_folder(path: &Path, root: &Path) -> String {
+    let inside = relative_to_base(path, root);
     let is_inside = inside.components().all(|part| matches!(part, Component::Normal(_)));
     if is_inside { inside.to_string_lossy().into_owned() } else { name_of(path) }
 }
@@ -359,7 +393,7 @@ fn remove_empty_parents(folder: &Path, name: &str) {
 
 /// The quarantine that takes `file` if it is on a different file system from the data directory.
 pub fn beside(file: &Path) -> PathBuf {
-    folder_of(file).join(BESIDE_FOLDER)
+    parent_of(file).join(BESIDE_FOLDER)
 }
 
 /// Saves `bytes`, which the caller is about to remove from the file `from`, as the file `name` in a new quarantine
@@ -377,7 +411,11 @@ pub fn keep_copy(
     let written = program::durable::replace(&folder.join(name), bytes)
         .and_then(|()| add_to_manifest(&folder.join(name), name, &from.display().to_string(), &mut files))
         .and_then(|()| write_manifest(&folder, why, &files));
-    written.inspect_err(|_| drop(std::fs::remove_dir_all(&folder)))?;
+    if let Err(error) = written {
+        let _ = std::fs::remove_dir_all(&folder);
+        return Err(error);
+    }
+
     prune_and_log(root);
     Ok(folder)
 }
@@ -385,10 +423,11 @@ pub fn keep_copy(
 fn write_manifest(folder: &Path, why: &str, files: &[ManifestFile]) -> std::io::Result<()> {
     let manifest = Manifest { quarantined_at: jiff::Timestamp::now(), why, files };
     program::durable::replace(&folder.join(MANIFEST), &serde_json::to_vec_pretty(&manifest)?)?;
-    File::open(folder_of(folder))?.sync_all()
+    File::open(parent_of(folder))?.sync_all()
 }
 
-/// Adds the file at `path`, or every file below it, to the manifest's list `files`.
+/// Adds the file at `path`, or every file below it, to the manifest's list `files`. `name` is its path within the
+/// quarantine folder, and `from` is its original path.
 fn add_to_manifest(
     path: &Path,
     name: &str,
@@ -562,7 +601,7 @@ mod tests {
         let (root, volume) = (data.path().join("quarantine"), data.path().join("raft"));
         let paths = ["raft/1.raftlog", "snapshots/1.snapshot"].map(|name| data.path().join(name));
         for path in &paths {
-            std::fs::create_dir(folder_of(path)).unwrap();
+            std::fs::create_dir(parent_of(path)).unwrap();
             std::fs::write(path, b"old").unwrap();
         }
         let rename = |from: &Path, to: &Path| match from.starts_with(&volume) == to.starts_with(&volume) {

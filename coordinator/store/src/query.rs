@@ -1,4 +1,7 @@
 //! Queries about finished tasks. A task's *number* (`seq`) is its position in the order of submission.
+//!
+//! A finished task can be *reopened*, which puts it back into the queue. Its row in `results` stays, but is then not
+//! *valid*. A task counts as finished only if it has a valid result.
 
 use super::error::StoreContext;
 use super::row::{Cell, ROW_BYTES, Row, steps};
@@ -34,7 +37,7 @@ pub struct ResultFilter {
     pub newest_first: bool,
 }
 
-/// An SQL condition on the result `r`: the result is valid unless its task was reopened later in the log.
+/// An SQL condition that is true if the result `r` is valid: no reopening of its task comes later in the log.
 pub(super) const VALID: &str = "NOT EXISTS (SELECT 1 FROM reopened o WHERE o.seq = r.seq
     AND (o.log_index, o.place) > (r.log_index, r.place))";
 
@@ -78,6 +81,23 @@ pub(super) fn sizes(
     bounds: &str,
     limit: usize,
 ) -> Result<Vec<(u64, u64)>, StoreError> {
+    let results = result_sizes(connection, filter, bounds, limit)?;
+
+    // To the size of each result, add that of its task's row in `tasks`.
+    let seqs: Vec<u64> = results.iter().map(|(seq, _)| *seq).collect();
+    let select_size = select_number_and_size();
+    let sql = format!("{select_size} FROM tasks WHERE {}", one_of("seq", &seqs));
+    let task_bytes: BTreeMap<u64, u64> = all(connection, &sql, |row| row.try_into())?.into_iter().collect();
+    Ok(results.into_iter().map(|(seq, bytes)| (seq, bytes + task_bytes.get(&seq).unwrap_or(&0))).collect())
+}
+
+/// A `SELECT` clause for a row's task number and its size in bytes. It works on both `tasks` and `results`.
+fn select_number_and_size() -> String {
+    format!("SELECT seq, {ROW_BYTES} + coalesce(text_bytes, 0)")
+}
+
+/// The filter as SQL conditions on the results `r`, each beginning with `AND`, and the values of their parameters.
+fn filter_conditions(filter: &ResultFilter) -> (String, Vec<Cell<'_>>) {
     // Each condition applies only if the filter has a value for it.
     let time = |at: Timestamp| Cell::millis(at.as_millisecond());
     let optional_conditions = [
@@ -94,15 +114,24 @@ pub(super) fn sizes(
         (" AND r.finished_at >= ?", filter.from.map(time)),
         (" AND r.finished_at < ?", filter.to.map(time)),
     ];
-    let (conditions, values): (String, Vec<Cell>) =
-        optional_conditions.into_iter().filter_map(|(sql, value)| Some((sql, value?))).unzip();
+    optional_conditions.into_iter().filter_map(|(sql, value)| Some((sql, value?))).unzip()
+}
 
-    let select_size = format!("SELECT seq, {ROW_BYTES} + coalesce(text_bytes, 0)");
+/// The first `limit` valid results that match `filter` and `bounds`: each one's task number, and its size in bytes.
+fn result_sizes(
+    connection: &Connection,
+    filter: &ResultFilter,
+    bounds: &str,
+    limit: usize,
+) -> Result<Vec<(u64, u64)>, StoreError> {
+    let (conditions, values) = filter_conditions(filter);
+    let select_size = select_number_and_size();
     let order = if filter.newest_first { "ORDER BY r.seq DESC" } else { "ORDER BY r.seq" };
-    // DuckDB reads the whole table if a join precedes the limit. So fetch spare candidates, drop the invalid results
-    // afterwards, and try again with more candidates if too few results remain.
+
+    // Testing validity takes a join, and DuckDB reads the whole table if a join precedes the limit. So fetch more
+    // candidates than are needed, and drop the invalid ones afterwards. If too few remain, try again with more.
     let mut candidates = 2 * limit;
-    let found = loop {
+    loop {
         let sql = format!(
             "{select_size}, {VALID} FROM (SELECT seq, text_bytes, log_index, place FROM results r
                  WHERE true{conditions} {bounds} {order} LIMIT {candidates}) r {order}"
@@ -110,20 +139,15 @@ pub(super) fn sizes(
         let mut statement = connection.prepare(&sql).tried("prepare the query of results")?;
         let rows = statement.query_map(params_from_iter(&values), |row| row.try_into());
         let rows: Vec<(u64, u64, bool)> = rows.and_then(Iterator::collect).tried("query results")?;
+
         let valid = rows.iter().filter_map(|&(seq, bytes, is_valid)| is_valid.then_some((seq, bytes)));
         let found: Vec<(u64, u64)> = valid.take(limit).collect();
         let has_read_all_results = rows.len() < candidates;
         if found.len() == limit || has_read_all_results {
-            break found;
+            return Ok(found);
         }
         candidates *= 4;
-    };
-
-    // So far the sizes cover only the results. Add those of the tasks' own rows.
-    let seqs: Vec<u64> = found.iter().map(|(seq, _)| *seq).collect();
-    let sql = format!("{select_size} FROM tasks WHERE {}", one_of("seq", &seqs));
-    let task_bytes: BTreeMap<u64, u64> = all(connection, &sql, |row| row.try_into())?.into_iter().collect();
-    Ok(found.into_iter().map(|(seq, bytes)| (seq, bytes + task_bytes.get(&seq).unwrap_or(&0))).collect())
+    }
 }
 
 /// Reads the tasks with these numbers, in the order of `seqs`. Unfinished tasks are left out.
@@ -132,11 +156,11 @@ pub(super) fn read_finished(connection: &Connection, seqs: &[u64]) -> Result<Vec
         |rows: Vec<Row<'static>>| BTreeMap::from_iter(rows.into_iter().map(|row| (row.number("seq"), row)));
     let wanted = one_of("seq", seqs);
     let mut tasks = by_seq(unpacked_rows(connection, TASKS, &wanted)?);
-    let mut results = by_seq(unpacked_rows(
-        connection,
-        RESULTS,
-        &format!("{wanted} AND {VALID} ORDER BY log_index, place"),
-    )?);
+
+    // If a task has several valid results, the map keeps the one that is read last, which is the latest in the log.
+    let valid_in_log_order = format!("{wanted} AND {VALID} ORDER BY log_index, place");
+    let mut results = by_seq(unpacked_rows(connection, RESULTS, &valid_in_log_order)?);
+
     Ok(seqs
         .iter()
         .filter_map(|seq| Some(Finished { task: tasks.remove(seq)?, result: results.remove(seq)? }))
@@ -148,8 +172,8 @@ fn read_page(connection: &Connection, filter: &ResultFilter) -> Result<TaskPage,
     let limit = filter.limit.clamp(1, PAGE_MAX);
     // One task more than the limit shows whether another page follows.
     let found = sizes(connection, filter, "", limit + 1)?;
-    let page = steps(&found, |(_, bytes)| *bytes).next().unwrap_or_default();
-    let seqs: Vec<u64> = page.iter().take(limit).map(|(seq, _)| *seq).collect();
+    let fitting = steps(&found, |(_, bytes)| *bytes).next().unwrap_or_default();
+    let seqs: Vec<u64> = fitting.iter().take(limit).map(|(seq, _)| *seq).collect();
 
     let sql = format!(
         "SELECT seq, epoch_ms(max(assigned_at)) FROM attempts WHERE {} GROUP BY seq",
@@ -173,9 +197,11 @@ fn read_task(connection: &Connection, id: &str) -> Result<Option<TaskRecord>, St
     let seq: Option<u64> = connection.query_row(sql, [id], |row| row.get(0)).tried("find a task")?;
     let Some(seq) = seq else { return Ok(None) };
     let Some(rows) = read_finished(connection, &[seq])?.pop() else { return Ok(None) };
+
     let mut attempts = Vec::new();
     each_packed(connection, ATTEMPTS, &format!("seq = {seq} ORDER BY token"), |row| {
-        row.unpacked().map(|row| attempts.push(attempt_from_row(row)))
+        attempts.push(attempt_from_row(row.unpacked()?));
+        Ok(())
     })?;
     let assigned_at = attempts.last().map(|attempt| attempt.assigned_at);
     Ok(Some(TaskRecord { attempts, assigned_at, ..task_record(rows) }))
@@ -204,17 +230,17 @@ fn parse_outcome(name: &str) -> Option<AttemptOutcome> {
 /// Parses a task's stored requirements. `labels` is either a JSON object with the required labels, or a JSON list that
 /// begins with that object and continues with the label sets of `any_of`.
 fn parse_requirements(labels: &str, resources: &str) -> Requirements {
-    let mut sets: Vec<_> = if labels.starts_with('[') {
+    let sets: Vec<_> = if labels.starts_with('[') {
         serde_json::from_str(labels).unwrap_or_default()
     } else {
+        // One set, or none if the text can't be parsed.
         serde_json::from_str(labels).into_iter().collect()
     };
-    let any_of = sets.split_off(sets.len().min(1));
-    Requirements {
-        labels: sets.pop().unwrap_or_default(),
-        resources: serde_json::from_str(resources).unwrap_or_default(),
-        any_of,
-    }
+
+    let mut sets = sets.into_iter();
+    let required = sets.next().unwrap_or_default();
+    let any_of = sets.collect();
+    Requirements { labels: required, resources: serde_json::from_str(resources).unwrap_or_default(), any_of }
 }
 
 /// Converts a task's rows to the API's type, without `attempts` and `assigned_at`. A stored run of 0 means no run.

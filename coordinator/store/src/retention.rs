@@ -1,7 +1,10 @@
 //! Deletes the oldest history, a bounded part at a time.
 //!
+//! A row is *recent* while its time is within the [`AgeLimit`], and it has *expired* once it may be deleted for its age.
+//!
 //! A row's time comes from the clock of the node that was leader, and that clock may have been wrong. The row's log
-//! index is always reliable. A *milestone* records which index the log had reached at a time that a majority agreed on.
+//! index is always reliable. A *milestone* is a log index with a time by the clocks of a majority of the voters. It
+//! proves that all later entries were written after that time, whatever their rows say.
 //!
 //! The milestones are in the [`Coverage`], a file beside the database that also records how far deletion has come.
 //! A *verdict* is one row of the table `tests`, and a *piece* is one part of a row's long texts.
@@ -18,7 +21,8 @@ use super::transaction::Transaction;
 use super::{Store, StoreError};
 use duckdb::Connection;
 
-/// The most tasks that one transaction deletes.
+/// The most tasks that one transaction deletes. The same limit applies to the batches whose verdicts it deletes, and to
+/// its rows of each of the tables `events`, `runs` and `workers`.
 const PRUNE_TASKS: u64 = 5_000;
 /// The most rows and pieces of text that one transaction deletes, unless a single task has more.
 const PRUNE_ROWS: u64 = 200_000;
@@ -80,19 +84,23 @@ impl Expiry {
     /// Finds the boundary. The first recent index is the lower of two: the index after the first recent milestone, and
     /// the index of the first recent row.
     fn find(connection: &Connection, limit: AgeLimit, coverage: &Coverage) -> Result<Expiry, StoreError> {
+        // Age is measured from the newest row if that is earlier than the present. So the history of an idle cluster
+        // does not expire.
         let newest_ms = newest_before(connection, i64::MAX)?.unwrap_or(limit.now_ms);
         let recent_from_ms = limit.now_ms.min(newest_ms).saturating_sub(limit.keep_ms);
         let future_from_ms = limit.now_ms.saturating_add(FUTURE_SLACK_MS);
 
+        // A recent milestone proves that the entries after its index are recent.
         let is_recent = |at_ms: i64| (recent_from_ms..=future_from_ms).contains(&at_ms);
         let milestones = coverage.milestones.iter().filter(|milestone| is_recent(milestone.at_ms));
         let mut first_recent_index =
             milestones.map(|milestone| milestone.index + 1).min().unwrap_or(u64::MAX);
 
         // Find the first recent row. A row from a clock that was ahead must not count, because it would keep every
-        // later row from expiring. Two bounds exclude such a row:
-        // - `future_from`, while the row's time is still in the future;
-        // - `aged_through`, once that time has come. It is the highest log index of a task that has already expired.
+        // later row from expiring. Suppose that a row is dated a year too late:
+        // - During that year, its time is after `future_from`, so the row is ignored and later tasks expire.
+        // - After that year, the row looks recent. But `aged_through`, the highest log index of an expired task, has
+        //   passed the row's index by then, so the row is still ignored.
         let recent_from = sql_timestamp(recent_from_ms);
         let future_from = sql_timestamp(future_from_ms);
         let aged_through = coverage.aged_through;
@@ -149,11 +157,13 @@ pub(super) fn prune(
         }
     }
 
-    // Every reopening voids one result.
+    // Count the finished tasks. A task that is put back into the queue leaves one row in `reopened`, and one in
+    // `results` that is not valid any more.
     let finished = count_rows(connection, "results")?.saturating_sub(count_rows(connection, "reopened")?);
     let surplus_tasks = finished.saturating_sub(retention.keep_tasks);
     if surplus_tasks > 0 {
-        let seqs = oldest_tasks(connection, "true", surplus_tasks)?;
+        let of_any_age = "true";
+        let seqs = oldest_tasks(connection, of_any_age, surplus_tasks)?;
         let deleted = delete_tasks(transaction, coverage, &seqs)?;
         if deleted > 0 {
             return Ok(deleted);
@@ -181,9 +191,12 @@ fn delete_expired(
     let connection = transaction.connection;
 
     let seqs = oldest_tasks(connection, &expiry.condition("finished_at"), PRUNE_TASKS)?;
+
+    // Record how far in the log tasks have expired. `Expiry::find` needs that to ignore rows that are dated too late.
     let sql = format!("SELECT max(log_index) FROM results WHERE {}", one_of("seq", &seqs));
     let last_index = number(connection, &sql)?;
     coverage.change(|coverage| coverage.aged_through = coverage.aged_through.max(last_index))?;
+
     let mut deleted = delete_tasks(transaction, coverage, &seqs)?;
 
     // The rows of a run are deleted only when all of them have expired and its tasks are gone. Otherwise an ended run

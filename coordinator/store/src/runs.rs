@@ -1,13 +1,16 @@
 //! Questions about runs and their tests.
 //!
 //! A *verdict* is one row of the table `tests`: the outcome of running one test once. The verdict of an automatic rerun
-//! has `again` set, and supersedes the earlier verdict.
+//! has `again` set, and supersedes the earlier verdict. A verdict is *bad* if it is a failure or an error.
 //!
 //! A query over all runs takes a while, so each search uses its own connection. It finds the rows of a page by a few
 //! short columns, and only then reads their texts.
+//!
+//! A *wide query* reads the verdicts of many runs. Several at once could leave the writer no memory, so each holds the
+//! lock `wide_query`.
 
 use super::error::StoreContext;
-use super::row::{self, Cell, INLINE_TEST_BYTES, steps, stored_test_name};
+use super::row::{Cell, INLINE_TEST_BYTES, Row, steps, stored_test_name};
 use super::select::{each_packed, number, one_of, unpacked_rows};
 use super::table::{RUNS, TESTS};
 use super::{Store, StoreError};
@@ -16,7 +19,7 @@ use api::run::{
     UNCOMMITTED_LABEL,
 };
 use coordinator_core::machine::RunFilter;
-use duckdb::{Connection, Row, ToSql};
+use duckdb::{Connection, ToSql};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How many of the newest verdicts a query over several runs reads, rounded up to whole runs. The limit keeps such
@@ -97,10 +100,12 @@ pub struct HistoryFilter {
     pub after: u64,
 }
 
-/// SQL with the values of its parameters.
+/// The optional conditions of a query.
 #[derive(Default)]
 pub(super) struct Condition {
+    /// The conditions, each beginning with `AND`. They are appended to a `WHERE` clause, which may be just `WHERE true`.
     sql: String,
+    /// The values of all parameters of the query, in the order in which their `?` appear.
     values: Vec<Box<dyn ToSql>>,
 }
 
@@ -124,6 +129,13 @@ impl Condition {
 ///
 /// As in the run's own counts, each rerun supersedes exactly one earlier row of its test, and failed rows are
 /// superseded first. So if two batches have reported the same test name, two rows remain.
+///
+/// The query's parts, from the inside out:
+///
+/// - `a` has, for each test that ran again, the number of its reruns and the batch of the last one.
+/// - `e` is the verdicts of those tests from earlier batches.
+/// - `s` is the superseded rows: for each test, as many rows of `e` as the test has reruns.
+/// - `t` is the run's verdicts that are not in `s`.
 const LAST_VERDICTS: &str = "FROM tests t
      LEFT JOIN (
          SELECT e.rowid AS superseded FROM tests e
@@ -163,7 +175,8 @@ impl Store {
             filter.name.as_ref().map(json_escaped),
         );
 
-        // A run has one row for each change. Its state and its record come from the newest of them.
+        // A run has one row for each change. Its state and its record come from the newest of them. That row is known
+        // only after grouping, so end the `WHERE` clause here, and append the condition on the state to `HAVING`.
         condition.sql.push_str(" GROUP BY run HAVING true");
         condition.and("arg_max(state, (log_index, place)) = ?", filter.state.map(|state| state.as_str()));
         let sql = format!(
@@ -246,7 +259,7 @@ impl Store {
                  count(*) FILTER (t.again AND t.outcome = 'passed'), sum(t.seconds)
              {LAST_VERDICTS} GROUP BY t.worker_id ORDER BY bad DESC, t.worker_id LIMIT {limit}"
         );
-        let worker = |row: &Row| {
+        let worker = |row: &duckdb::Row| {
             Ok(RunWorker {
                 worker_id: row.get(0)?,
                 tests: row.get(1)?,
@@ -272,10 +285,12 @@ impl Store {
         let mut condition = Condition::default();
         condition.and(NAME_CONTAINS, find.map(str::to_owned));
         condition.and(OF_PROJECT, project.map(str::to_owned));
+
         let _only_wide_query = self.shared.wide_query.lock();
         let recent = format!("FROM tests t WHERE t.seq >= {}", self.on_own_connection(first_recent_batch)?);
         let from = format!("{recent}{}", condition.sql);
         let count_sql = format!("SELECT count(DISTINCT t.test) {from}");
+        // The inner query finds the newest verdict of each test. The outer query adds the size of its texts.
         let page_sql = format!(
             "SELECT t.rowid, {TEXT_BYTES} {recent} AND t.rowid IN (
                  SELECT arg_max(t.rowid, t.seq) {from} GROUP BY t.test
@@ -290,49 +305,35 @@ impl Store {
 
     /// Summarizes each test over the last `filter.last` runs, or over fewer runs if they have very many verdicts.
     pub fn test_history(&self, filter: &HistoryFilter) -> Result<TestHistoryPage, StoreError> {
-        let mut condition = Condition::default();
-        condition.and(OF_PROJECT, filter.project.clone());
-        // `newer` is the number of verdicts in the runs that are newer than this one.
-        let runs_sql = format!(
-            "SELECT run FROM (
-                 SELECT t.run, sum(count(*)) OVER (ORDER BY t.run DESC) - count(*) AS newer FROM tests t
-                 WHERE true{} GROUP BY t.run ORDER BY t.run DESC LIMIT {})
-             WHERE newer < {RECENT_VERDICTS}",
-            condition.sql, filter.last
-        );
+        let mut of_project = Condition::default();
+        of_project.and(OF_PROJECT, filter.project.clone());
+        let runs_sql = latest_runs_sql(&of_project, filter.last);
 
+        // A test is also flaky if it failed in one run and passed in another run of the same code.
         let _only_wide_query = self.shared.wide_query.lock();
         let mut same_code = Vec::new();
         if filter.only_flaky || filter.order == HistoryOrder::Flaky {
             same_code =
-                self.on_own_connection(|connection| runs_of_same_code(connection, &runs_sql, &condition))?;
+                self.on_own_connection(|connection| runs_of_same_code(connection, &runs_sql, &of_project))?;
         }
         let verdicts_differ = verdicts_differ_within(&same_code);
 
-        // Only the SQL is cleared. The value for the project stays bound, because `runs_sql` is embedded below.
-        condition.sql.clear();
+        // The main query embeds `runs_sql`, so its values begin with the one for the project.
+        let mut condition = Condition { sql: String::new(), values: of_project.values };
         condition.and(NAME_CONTAINS, filter.find.clone());
         let mut from = format!("FROM tests t WHERE t.run IN ({runs_sql}){} GROUP BY t.test", condition.sql);
         if filter.only_flaky {
             from += &format!(" HAVING bool_or(t.again AND t.outcome = 'passed') OR {verdicts_differ}");
         }
+
         let order = match filter.order {
             HistoryOrder::Slow => "seconds DESC, test".to_owned(),
             HistoryOrder::Flaky if same_code.is_empty() => "flaky DESC, bad DESC, test".to_owned(),
             HistoryOrder::Flaky => format!("flaky DESC, ({verdicts_differ}) DESC, bad DESC, test"),
             HistoryOrder::Name => "test".to_owned(),
         };
+        let sql = history_page_sql(&from, &order, filter);
 
-        // A test has one row in a run, and another one for each time that it ran again because it had failed.
-        let sql = format!(
-            "SELECT t.test, count(*) FILTER (NOT t.again) AS runs,
-                 count(*) FILTER (NOT t.again AND t.outcome IN ('failed', 'error')) AS bad,
-                 count(*) FILTER (t.again AND t.outcome = 'passed') AS flaky,
-                 coalesce(median(t.seconds) FILTER (NOT t.again AND t.outcome <> 'skipped'), 0) AS seconds,
-                 max(t.run), count(*) OVER (), max(t.rowid) {from} ORDER BY {order} LIMIT {} OFFSET {}",
-            filter.limit,
-            offset(filter.after)
-        );
         self.on_own_connection(|connection| {
             let values = condition.values();
             let mut page = read_history_page(connection, &sql, &values)?;
@@ -346,6 +347,34 @@ impl Store {
             Ok(page)
         })
     }
+}
+
+/// A query for the numbers of the `last` latest runs that meet `condition`. It leaves out the runs that precede the
+/// newest [`RECENT_VERDICTS`] verdicts.
+fn latest_runs_sql(condition: &Condition, last: u32) -> String {
+    // `newer` is the number of verdicts in the runs that are newer than this one.
+    format!(
+        "SELECT run FROM (
+                 SELECT t.run, sum(count(*)) OVER (ORDER BY t.run DESC) - count(*) AS newer FROM tests t
+                 WHERE true{} GROUP BY t.run ORDER BY t.run DESC LIMIT {})
+             WHERE newer < {RECENT_VERDICTS}",
+        condition.sql, last
+    )
+}
+
+/// The query for one page of [`Store::test_history`], whose rows [`parse_history_row`] reads. `from` selects the
+/// verdicts, and groups them by test.
+fn history_page_sql(from: &str, order: &str, filter: &HistoryFilter) -> String {
+    // A test has one row in a run, and another one for each time that it ran again because it had failed.
+    format!(
+        "SELECT t.test, count(*) FILTER (NOT t.again) AS runs,
+                 count(*) FILTER (NOT t.again AND t.outcome IN ('failed', 'error')) AS bad,
+                 count(*) FILTER (t.again AND t.outcome = 'passed') AS flaky,
+                 coalesce(median(t.seconds) FILTER (NOT t.again AND t.outcome <> 'skipped'), 0) AS seconds,
+                 max(t.run), count(*) OVER (), max(t.rowid) {from} ORDER BY {order} LIMIT {} OFFSET {}",
+        filter.limit,
+        offset(filter.after)
+    )
 }
 
 /// Runs the query of [`Store::test_history`]. The page ends early if its names would exceed [`HISTORY_PAGE_BYTES`].
@@ -378,7 +407,8 @@ fn read_history_page(
     Ok(page)
 }
 
-/// Groups the runs that `runs_sql` selects by the commit that they tested, and returns the groups of two or more.
+/// Groups runs by the commit that they tested, and returns the groups of two or more. `runs_sql` is either a query for
+/// the runs' numbers or a list of those numbers. Of `condition`, only the values are used, for its parameters.
 ///
 /// A run with uncommitted changes, or without a commit, is in no group: nothing shows that another run had its code.
 pub(super) fn runs_of_same_code(
@@ -386,7 +416,7 @@ pub(super) fn runs_of_same_code(
     runs_sql: &str,
     condition: &Condition,
 ) -> Result<Vec<Vec<u64>>, StoreError> {
-    // Every row of a run has its commit and its labels.
+    // Every row of a run has the run's commit and labels, so any one row of each run will do.
     let sql = format!("SELECT max(rowid) FROM runs WHERE run IN ({runs_sql}) GROUP BY run");
     let mut statement = connection.prepare(&sql).tried("prepare the search for the last runs")?;
     let rows = statement.query_map(condition.values().as_slice(), |row| row.get(0));
@@ -422,13 +452,14 @@ fn verdicts_differ_within(groups: &[Vec<u64>]) -> String {
     groups.iter().map(within).collect::<Vec<_>>().join(" OR ")
 }
 
-fn run_record(row: &row::Row) -> Option<RunRecord> {
+fn run_record(row: &Row) -> Option<RunRecord> {
     serde_json::from_str(row.text("record")).ok()
 }
 
 /// The task number of the batch with which the last [`RECENT_VERDICTS`] verdicts begin. Row ids can't be used for this,
 /// because an import appends old rows to the end of the table.
 fn first_recent_batch(connection: &Connection) -> Result<u64, StoreError> {
+    // For each run, `first` is its first batch, and `newer` is the number of verdicts in the newer runs.
     let sql = format!(
         "SELECT min(first) FROM (
              SELECT min(seq) AS first, sum(count(*)) OVER (ORDER BY run DESC) - count(*) AS newer FROM tests GROUP BY run)
@@ -446,7 +477,7 @@ fn offset(after: u64) -> u64 {
 const TEXT_BYTES: &str = "strlen(t.test) + coalesce(t.text_bytes, 0)";
 
 /// Reads one page of tests. `page_sql` selects their row ids and sizes in the page's order, and `count_sql` gives the
-/// total over all pages. The page ends early if its texts would exceed [`row::STEP_BYTES`].
+/// total over all pages. The page ends early if its texts would exceed [`super::row::STEP_BYTES`].
 fn read_test_page(
     connection: &Connection,
     count_sql: &str,
@@ -465,16 +496,19 @@ fn read_test_page(
         return Ok(RunTestPage { tests: Vec::new(), total, next: None });
     };
 
-    // The rows are read in the order of their ids, and then put back into the order of `page_sql`.
+    // The rows come without their ids. So read them in the order of their ids, and pair them with the sorted ids.
     let ids: Vec<u64> = fitting.iter().map(|(id, _)| *id).collect();
     let rows = unpacked_rows(connection, TESTS, &format!("{} ORDER BY rowid", one_of("rowid", &ids)))?;
-    let mut rows_by_id: BTreeMap<_, _> = BTreeSet::from_iter(&ids).into_iter().zip(rows).collect();
+    let sorted_ids = BTreeSet::from_iter(&ids);
+    let mut rows_by_id: BTreeMap<_, _> = sorted_ids.into_iter().zip(rows).collect();
+
+    // Put the rows back into the order of `page_sql`.
     let tests: Vec<RunTest> = ids.iter().filter_map(|id| rows_by_id.remove(id)).map(parse_test_row).collect();
     let next_offset = after + tests.len() as u64;
     Ok(RunTestPage { tests, total, next: (next_offset < total).then_some(next_offset) })
 }
 
-fn parse_test_row(mut row: row::Row) -> RunTest {
+fn parse_test_row(mut row: Row) -> RunTest {
     let outcome = TestOutcome::ALL.into_iter().find(|known| known.as_str() == row.text("outcome"));
     let outcome = outcome.unwrap_or(TestOutcome::Error);
     RunTest {
@@ -494,14 +528,15 @@ fn parse_test_row(mut row: row::Row) -> RunTest {
     }
 }
 
-/// Parses a row of the query in [`Store::test_history`]. Returns the test's history, the number of tests on all pages,
-/// and the id of one of the test's rows.
-fn parse_history_row(row: &Row) -> duckdb::Result<(TestHistory, u64, u64)> {
+/// Parses a row of [`history_page_sql`]. Returns the test's history, the number of tests on all pages, and the id of
+/// one of the test's rows.
+fn parse_history_row(row: &duckdb::Row) -> duckdb::Result<(TestHistory, u64, u64)> {
     let bad: u32 = row.get(2)?;
     let flaky: u32 = row.get(3)?;
     let test = TestHistory {
         test: row.get(0)?,
         runs: row.get(1)?,
+        // A bad first verdict counts as flaky instead if a rerun passed.
         failed: bad.saturating_sub(flaky),
         flaky,
         seconds: row.get(4)?,

@@ -2,15 +2,18 @@
 //!
 //! A database is copied table by table, one *window* of row ids at a time. A [`Bookmark`] records how many windows are
 //! done, so that an interrupted copy can resume.
+//!
+//! A *verdict* is one row of the table `tests`: the outcome of running one test once.
 
 use super::effects::test_rows;
-use super::row::Row;
-use super::select::{all, cells, one_of};
+use super::row::{Cell, Row};
+use super::select::{all, one_of};
 use super::source::Source;
 use super::table::{RESULTS, TABLES, TASKS, Table};
 use super::{ResultFilter, Store, StoreError, parquet_file};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -38,6 +41,9 @@ pub struct Bookmark {
 /// an error, the copy ends.
 pub type Progress<'a> = &'a mut dyn FnMut(Bookmark, u64) -> Result<(), StoreError>;
 
+/// The id and the creation time of tasks, by their numbers.
+type TaskIdentities = BTreeMap<u64, (Cell<'static>, Cell<'static>)>;
+
 impl Store {
     /// Adds the readable rows of another database of this cluster, beginning at `bookmark`.
     pub fn copy_from(
@@ -49,38 +55,30 @@ impl Store {
         let mut source = match Source::open(file, &self.shared.options) {
             Err(error) if error.is_damage() => {
                 program::passing!(warn, %error, "nothing can be read from this database");
+                // The number of lost rows is unknown. Count at least one, so that the copy does not look complete.
                 return Ok(Bookmark { unreadable_rows: bookmark.unreadable_rows.max(1), ..bookmark });
             }
             opened => opened?,
         };
         source.unreadable_rows += bookmark.unreadable_rows;
 
-        // `bookmark.done` counts row ids through all tables. `table_start` is its value where a table begins.
-        let ends = TABLES.iter().map(|table| source.end_of(table)).collect::<Result<Vec<_>, _>>()?;
-        bookmark.total = ends.iter().sum();
-        let mut table_start = 0;
-        for (table, end) in TABLES.into_iter().zip(ends) {
-            while bookmark.done < table_start + end {
-                // Until a window is complete, an interrupted copy resumes at its start.
-                let window_start = bookmark;
-                let mut rows_read = bookmark.done;
-                let from = bookmark.done - table_start;
-                let to = end.min(from + WINDOW_ROWS);
-                source.read(table, from..to, &mut |rows| {
-                    rows_read += rows.len() as u64;
-                    if table == TASKS {
-                        bookmark.last_seq =
-                            rows.iter().map(|row| row.number("seq")).fold(bookmark.last_seq, u64::max);
-                    }
-                    bookmark.added_results += self.add_after_writer(rows)?;
-                    progress(window_start, rows_read)
-                })?;
+        let id_counts = TABLES.iter().map(|table| source.end_of(table)).collect::<Result<Vec<_>, _>>()?;
+        bookmark.total = id_counts.iter().sum();
 
-                bookmark.done = table_start + to;
+        // `bookmark.done` counts row ids through all tables. For example, if the first table has 100 ids, then 130
+        // means that the copy continues at id 30 of the second table.
+        let mut ids_in_earlier_tables = 0;
+        for (table, id_count) in TABLES.into_iter().zip(id_counts) {
+            while bookmark.done < ids_in_earlier_tables + id_count {
+                let window_start = bookmark.done - ids_in_earlier_tables;
+                let window_end = id_count.min(window_start + WINDOW_ROWS);
+                self.copy_window(&mut source, table, window_start..window_end, &mut bookmark, progress)?;
+
+                bookmark.done = ids_in_earlier_tables + window_end;
                 bookmark.unreadable_rows = source.unreadable_rows;
                 progress(bookmark, bookmark.done)?;
             }
-            table_start += end;
+            ids_in_earlier_tables += id_count;
         }
 
         bookmark.unreadable_rows = source.unreadable_rows;
@@ -93,6 +91,29 @@ impl Store {
         Ok(bookmark)
     }
 
+    /// Adds the rows of one window, and updates the bookmark's `last_seq` and `added_results`.
+    fn copy_window(
+        &self,
+        source: &mut Source,
+        table: &'static Table,
+        ids: Range<u64>,
+        bookmark: &mut Bookmark,
+        progress: Progress,
+    ) -> Result<(), StoreError> {
+        // Until the window is complete, an interrupted copy resumes at its start.
+        let resume_at = *bookmark;
+        let mut rows_read = bookmark.done;
+        source.read(table, ids, &mut |rows| {
+            rows_read += rows.len() as u64;
+            if table == TASKS {
+                bookmark.last_seq =
+                    rows.iter().map(|row| row.number("seq")).fold(bookmark.last_seq, u64::max);
+            }
+            bookmark.added_results += self.add_after_writer(rows)?;
+            progress(resume_at, rows_read)
+        })
+    }
+
     /// Adds the history from the database or the unpacked backup in `folder`, unless it belongs to another cluster.
     ///
     /// `is_ours` says that the folder is known to be from this cluster. Without it, a database must share a task with
@@ -103,28 +124,8 @@ impl Store {
         is_ours: bool,
         progress: Progress,
     ) -> Result<Bookmark, StoreError> {
-        let mut rows_read = 0;
-        let mut report_progress = |rows: &[Row]| {
-            rows_read += rows.len() as u64;
-            progress(Bookmark::default(), rows_read)
-        };
-
         if let Some(file) = super::quarantine::database_in(folder) {
-            let mut source = Source::open(&file, &self.shared.options)?;
-            let mut is_from_this_cluster = is_ours;
-            for from in (0..source.end_of(TASKS)?).step_by(WINDOW_ROWS as usize) {
-                source.read(TASKS, from..from + WINDOW_ROWS, &mut |rows| {
-                    is_from_this_cluster |= self.shares_tasks(folder, &rows)?;
-                    report_progress(&rows)
-                })?;
-            }
-            drop(source);
-
-            if !is_from_this_cluster {
-                let why =
-                    "it shares no task with this node's database, so it may be from another cluster".into();
-                return Err(StoreError::NotImported { path: folder.to_owned(), why });
-            }
+            self.check_same_cluster(folder, &file, is_ours, progress)?;
             return self.copy_from(&file, Bookmark::default(), progress);
         }
 
@@ -132,16 +133,57 @@ impl Store {
             let why = "it holds neither a database nor an unpacked backup".into();
             return Err(StoreError::NotImported { path: folder.to_owned(), why });
         }
-        let mut bookmark = Bookmark::default();
+        self.import_backup(folder, progress)
+    }
+
+    /// Reads all tasks of the database `file` in `folder`, and fails unless the database is from this cluster. See
+    /// [`Self::import_folder`] for the rules.
+    fn check_same_cluster(
+        &self,
+        folder: &Path,
+        file: &Path,
+        is_ours: bool,
+        progress: Progress,
+    ) -> Result<(), StoreError> {
+        let mut source = Source::open(file, &self.shared.options)?;
+        let mut shares_a_task = false;
+        let mut rows_read = 0;
+        for window_start in (0..source.end_of(TASKS)?).step_by(WINDOW_ROWS as usize) {
+            source.read(TASKS, window_start..window_start + WINDOW_ROWS, &mut |tasks| {
+                let stored = self.stored_identities(&tasks)?;
+                self.refuse_foreign_tasks(folder, &tasks, &stored)?;
+                shares_a_task |= !stored.is_empty();
+
+                // Nothing has been copied yet, so the bookmark is at the beginning.
+                rows_read += tasks.len() as u64;
+                progress(Bookmark::default(), rows_read)
+            })?;
+        }
+        drop(source);
+
+        if !is_ours && !shares_a_task {
+            let why = "it shares no task with this node's database, so it may be from another cluster".into();
+            return Err(StoreError::NotImported { path: folder.to_owned(), why });
+        }
+        Ok(())
+    }
+
+    /// Adds the rows of the unpacked backup in `folder`. Of the returned bookmark, only `added_results` is set.
+    fn import_backup(&self, folder: &Path, progress: Progress) -> Result<Bookmark, StoreError> {
+        let mut added_results = 0;
+        let mut rows_read = 0;
         for table in TABLES {
             for file in parquet_files(folder, table) {
                 parquet_file::read(&file, table, |rows| {
-                    report_progress(&rows)?;
-                    self.add_after_writer(rows).map(|added| bookmark.added_results += added)
+                    // This import can't resume, so the reported bookmark stays at the beginning.
+                    rows_read += rows.len() as u64;
+                    progress(Bookmark::default(), rows_read)?;
+                    added_results += self.add_after_writer(rows)?;
+                    Ok(())
                 })?;
             }
         }
-        Ok(bookmark)
+        Ok(Bookmark { added_results, ..Bookmark::default() })
     }
 
     /// Waits until the writer has written the log entries that these rows come from, and then adds the missing rows.
@@ -152,27 +194,37 @@ impl Store {
         self.add(rows, WRITER_TIMEOUT).map(|added| if are_results { added } else { 0 })
     }
 
-    /// Whether this store has any of `tasks`, which were read from `folder`.
-    ///
-    /// Fails if one of `tasks` must be from another cluster:
+    /// Reads the identities of this store's tasks that have the same numbers as `tasks`.
+    fn stored_identities(&self, tasks: &[Row]) -> Result<TaskIdentities, StoreError> {
+        let seqs: Vec<u64> = tasks.iter().map(|task| task.number("seq")).collect();
+        let sql = format!("SELECT task_id, created_at, seq FROM tasks WHERE {}", one_of("seq", &seqs));
+        let stored = self.on_own_connection(|connection| {
+            all(connection, &sql, |row| {
+                let seq: u64 = row.get(2)?;
+                let id = Cell::read(row, 0)?;
+                let created_at = Cell::read(row, 1)?;
+                Ok((seq, (id, created_at)))
+            })
+        })?;
+        Ok(BTreeMap::from_iter(stored))
+    }
+
+    /// Fails if one of `tasks`, which were read from `folder`, must be from another cluster:
     ///
     /// - this store has a task with the same number, but with another id or creation time; or
     /// - this store has no task with that number, and the task's log index is beyond the last one appended here.
-    fn shares_tasks(&self, folder: &Path, tasks: &[Row]) -> Result<bool, StoreError> {
-        let seqs: Vec<u64> = tasks.iter().map(|task| task.number("seq")).collect();
-        let sql = format!("SELECT task_id, created_at, seq FROM tasks WHERE {}", one_of("seq", &seqs));
-        // The id and the creation time of each stored task, by the task's number.
-        let stored = self.on_own_connection(|connection| {
-            all(connection, &sql, |row| Ok((row.get::<_, u64>(2)?, cells(row, 2)?)))
-        })?;
-        let stored = BTreeMap::from_iter(stored);
-
+    fn refuse_foreign_tasks(
+        &self,
+        folder: &Path,
+        tasks: &[Row],
+        stored: &TaskIdentities,
+    ) -> Result<(), StoreError> {
         let appended_index = self.health_in_memory().appended_index;
         let is_foreign = |task: &&Row| match stored.get(&task.number("seq")) {
-            Some(id_and_time) => !id_and_time.iter().eq([task.cell("task_id"), task.cell("created_at")]),
+            Some((id, created_at)) => task.cell("task_id") != id || task.cell("created_at") != created_at,
             None => task.number("log_index") > appended_index,
         };
-        let Some(foreign) = tasks.iter().find(is_foreign) else { return Ok(!stored.is_empty()) };
+        let Some(foreign) = tasks.iter().find(is_foreign) else { return Ok(()) };
 
         let why = format!(
             "its task number {} is not this cluster's, so it is from another one",
@@ -198,6 +250,8 @@ impl Store {
                 bytes += verdicts.iter().map(|row| super::row::bytes_of(&row.cells)).sum::<u64>();
                 rows.extend(verdicts);
             }
+
+            // Add the gathered rows before they take too much memory.
             if bytes >= super::row::STEP_BYTES {
                 derived += rows.len() as u64;
                 bytes = 0;

@@ -44,7 +44,7 @@ pub(super) struct OpenDatabase {
     pub(super) connection: Connection,
     /// The index of the last log entry that the file holds.
     pub(super) applied_index: u64,
-    /// Entries up to this index may have some of their rows in the file already; see [`super::rebuild`].
+    /// A rebuild may have added some rows of the entries up to this index already; see [`super::rebuild`].
     pub(super) merged_index: u64,
     /// The number of the next piece in `texts`.
     pub(super) next_piece: u64,
@@ -64,8 +64,10 @@ impl OpenDatabase {
     }
 
     /// Empties the write-ahead log, and merges some small row groups of each table. Every checkpoint ends a row group,
-    /// so a quiet cluster makes many small groups. DuckDB's automatic checkpoints merge nothing, because the groups
-    /// that they write are large enough.
+    /// so a quiet cluster makes many small groups.
+    ///
+    /// `max_vacuum_tasks` limits the merges in a checkpoint. At all other times it is 0, so DuckDB's automatic
+    /// checkpoints merge nothing. The groups that they write are large enough.
     pub(super) fn checkpoint(&self) -> Result<(), StoreError> {
         let sql = "SET max_vacuum_tasks = 1; CHECKPOINT; SET max_vacuum_tasks = 0";
         self.connection.execute_batch(sql).tried("write a checkpoint")
@@ -90,15 +92,19 @@ pub(super) fn open_or_quarantine(
     options: &StoreOptions,
     coverage: &CoverageFile,
 ) -> Result<(OpenDatabase, Option<PathBuf>), StoreError> {
+    // Finish what an earlier process may have left half done: moving an old database aside for its migration, and
+    // moving the saved copy of a deleted database into quarantine.
     migration::finish_move(path)?;
     super::unlinked::set_copy_aside(path, options, coverage)?;
 
+    // `owned_and_free` succeeds if the mark names this program, and no other store has locked it.
     let has_only_leftovers = !path.exists() && contents_of(path).iter().any(|file| file.exists());
     if has_only_leftovers && owned_and_free(path).is_ok() {
         // The database is gone, but files that belong to it remain, such as its write-ahead log. Move them into
         // quarantine, because DuckDB would delete them or replay them into the new file.
         set_aside(path, options, coverage, "the database that these files belong to was deleted")?;
     }
+
     match open(path, options, coverage) {
         Ok(database) => Ok((database, None)),
         Err(StoreError::Corrupt { why, .. }) => {
@@ -110,7 +116,7 @@ pub(super) fn open_or_quarantine(
     }
 }
 
-/// Opens the file, or makes it.
+/// Opens the file for writing, or creates it. Afterwards, the mark is locked and names this program.
 pub(super) fn open(
     path: &Path,
     options: &StoreOptions,
@@ -119,6 +125,39 @@ pub(super) fn open(
     if let Some(folder) = path.parent().filter(|p| !p.as_os_str().is_empty()) {
         std::fs::create_dir_all(folder).map_err(|e| StoreError::io("create", folder, e))?;
     }
+    let bytes = check_writable_file(path)?;
+
+    // Only a file that is ours can count as damaged and go into quarantine. Any other is left alone.
+    let mark_path = mark_path(path);
+    let was_marked = std::fs::read_to_string(&mark_path).is_ok_and(|text| text.starts_with(APPLICATION));
+    let is_ours = was_marked || bytes == 0;
+    let mark = lock_marker_file(path, &mark_path)?;
+
+    let mut database = match connect_and_load(path, options, coverage, is_ours, mark) {
+        Ok(database) => database,
+        Err(error) => {
+            // Locking creates the mark's file. Do not leave it beside a database that may be another program's.
+            if !was_marked {
+                let _ = std::fs::remove_file(&mark_path);
+            }
+            return Err(classify_damage(error, path, is_ours));
+        }
+    };
+
+    // Delete what an interrupted compaction has left.
+    super::compaction::discard_copy(&link_target(path));
+
+    if !was_marked {
+        let text = format!("{APPLICATION} owns {}\n", path.display());
+        let written = database.mark.write_all(text.as_bytes()).and_then(|()| database.mark.sync_all());
+        written.map_err(|e| StoreError::io("write", &mark_path, e))?;
+    }
+    Ok(database)
+}
+
+/// Fails if `path` is not a regular file, or has content that can't be written. Returns the file's size in bytes,
+/// which is 0 for a missing file.
+fn check_writable_file(path: &Path) -> Result<u64, StoreError> {
     let bytes = match std::fs::metadata(path) {
         Ok(found) if !found.is_file() => {
             return Err(StoreError::Foreign {
@@ -130,53 +169,47 @@ pub(super) fn open(
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => 0,
         Err(e) => return Err(StoreError::io("inspect", path, e)),
     };
-    // Fail early if the file can't be written.
     if bytes > 0 {
         let file = File::options().read(true).write(true).open(path);
         file.map_err(|e| StoreError::io("open for writing", path, e))?;
     }
+    Ok(bytes)
+}
 
-    // Only a file that is ours can count as damaged and go into quarantine. Any other is left alone.
-    let mark_path = mark_path(path);
-    let was_marked = std::fs::read_to_string(&mark_path).is_ok_and(|text| text.starts_with(APPLICATION));
-    let is_ours = was_marked || bytes == 0;
-    let mark = lock_marker_file(path, &mark_path)?;
+/// Connects to the database, and creates its file and its tables if they are missing. `mark` is the locked mark.
+fn connect_and_load(
+    path: &Path,
+    options: &StoreOptions,
+    coverage: &CoverageFile,
+    is_ours: bool,
+    mark: File,
+) -> Result<OpenDatabase, StoreError> {
+    // A database with an older schema is moved aside. A new database takes its place, and begins at the old one's log
+    // index. The old rows are copied later; see the module `migration`.
+    migration::finish_move(path)?;
+    let old_database_index = migration::begin(path, options, coverage)?;
 
-    let connect_and_load = || {
-        migration::finish_move(path)?;
-        let moved_at = migration::begin(path, options, coverage)?;
-        if !path.try_exists().map_err(|e| StoreError::io("inspect", path, e))? {
-            create(&link_target(path), options)?;
-        }
-        let connection = connect(path, options, Access::Write, is_ours)?;
-        let tables = "SELECT count(*) FROM duckdb_tables() WHERE NOT temporary AND NOT internal";
-        if number(&connection, tables)? == 0 {
-            create_tables(&connection, migration::first_index(path, options, coverage, moved_at)?)?;
-        }
-        load(connection, path, mark)
-    };
-    let mut database = connect_and_load().map_err(|error| {
-        // Remove the mark, unless it was there before.
-        if !was_marked {
-            let _ = std::fs::remove_file(&mark_path);
-        }
-
-        let is_damage = error.is_damage();
-        let why = match error {
-            StoreError::DuckDb { source, .. } if is_damage => source.to_string(),
-            StoreError::Corrupt { why, .. } => why,
-            other => return other,
-        };
-        damage_error(path, why, is_ours)
-    })?;
-
-    super::compaction::discard_copy(&link_target(path));
-    if !was_marked {
-        let text = format!("{APPLICATION} owns {}\n", path.display());
-        let written = database.mark.write_all(text.as_bytes()).and_then(|()| database.mark.sync_all());
-        written.map_err(|e| StoreError::io("write", &mark_path, e))?;
+    if !path.try_exists().map_err(|e| StoreError::io("inspect", path, e))? {
+        create(&link_target(path), options)?;
     }
-    Ok(database)
+    let connection = connect(path, options, Access::Write, is_ours)?;
+
+    let count_tables_sql = "SELECT count(*) FROM duckdb_tables() WHERE NOT temporary AND NOT internal";
+    if number(&connection, count_tables_sql)? == 0 {
+        let applied_index = migration::first_index(path, options, coverage, old_database_index)?;
+        create_tables(&connection, applied_index)?;
+    }
+    load(connection, path, mark)
+}
+
+/// Turns an error that shows a damaged database into a [`damage_error`]. Any other error is returned unchanged.
+fn classify_damage(error: StoreError, path: &Path, is_ours: bool) -> StoreError {
+    let is_damage = error.is_damage();
+    match error {
+        StoreError::DuckDb { source, .. } if is_damage => damage_error(path, source.to_string(), is_ours),
+        StoreError::Corrupt { why, .. } => damage_error(path, why, is_ours),
+        other => other,
+    }
 }
 
 /// The error for a file that is not a valid database: it is corrupt if it is ours, and foreign otherwise.
@@ -195,6 +228,7 @@ fn create(file: &Path, options: &StoreOptions) -> Result<(), StoreError> {
         std::fs::remove_file(leftover).map_err(|e| StoreError::io("delete", leftover, e))?;
     }
 
+    // Connecting creates the draft, and dropping the connection closes it. A new file is always ours.
     let is_ours = true;
     let created = connect(&draft, options, Access::Write, is_ours).map(drop).and_then(|()| {
         File::open(&draft)
@@ -202,7 +236,10 @@ fn create(file: &Path, options: &StoreOptions) -> Result<(), StoreError> {
             .and_then(|()| std::fs::rename(&draft, file))
             .map_err(|e| StoreError::io("create", file, e))
     });
-    created.inspect_err(|_| drop(std::fs::remove_file(&draft)))
+    if created.is_err() {
+        let _ = std::fs::remove_file(&draft);
+    }
+    created
 }
 
 /// Opens the file as the database `history`. Closing it writes no checkpoint, so a damaged file stays as it is.

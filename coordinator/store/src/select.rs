@@ -1,5 +1,6 @@
 //! Reads rows with bounded memory: first their short columns, then their long texts, one step at a time. See
-//! [`super::row`] for the terms *step*, *packed* and *frame*.
+//! [`super::row`] for the terms *step*, *packed* and *frame*. A table's *key* is the numeric column by which its rows
+//! are divided into steps.
 
 use super::error::StoreContext;
 use super::row::{Cell, ROW_BYTES, Row, STEP_BYTES, steps};
@@ -8,6 +9,9 @@ use super::texts::{self, TextPlace};
 use super::{Store, StoreError, schema};
 use duckdb::Connection;
 use std::ops::Range;
+
+/// After measuring this many log indexes, [`last_that_fits`] stops widening its range.
+const ENOUGH_LOG_INDEXES: u64 = 1 << 20;
 
 impl Store {
     /// Runs a short query on the shared connection.
@@ -25,18 +29,19 @@ impl Store {
         &self,
         work: impl FnOnce(&Connection) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
+        // The writer has to write-lock `exports` before it closes the file.
         let _keeps_file_open = self.shared.exports.read();
         let connection =
             schema::another_connection(self.shared.reader.lock().as_ref().ok_or_else(|| self.absent())?)?;
         in_read_transaction(&connection, work).inspect_err(|error| self.note_damage(error))
     }
 
-    /// If `error` looks like damage, records that for [`Store::take_check_request`].
+    /// If `error` looks like damage, sets the flag `doubted`, which asks for a check of the database.
     fn note_damage(&self, error: &StoreError) {
         self.shared.status.lock().doubted |= error.is_damage();
     }
 
-    /// Whether a read has met what looks like damage since the last call of this function.
+    /// Whether a read has met what looks like damage since the last call of this function. Clears that flag.
     pub fn take_check_request(&self) -> bool {
         std::mem::take(&mut self.shared.status.lock().doubted)
     }
@@ -83,8 +88,11 @@ fn in_read_transaction<T>(
     outcome
 }
 
-/// The highest value of `column` for which the matching rows up to that value fit into about `bytes`. The rows with the
-/// lowest value are included even if they don't fit. Returns `None` if no row meets `condition`.
+/// Finds where a step ends: a value of `column` such that the rows that meet `condition`, up to that value, fit into
+/// about `bytes`. Returns `None` if no row meets `condition`.
+///
+/// The rows with the lowest value are included even if they don't fit. If the values lie far apart, the step may end
+/// before it is full.
 pub(super) fn last_that_fits(
     connection: &Connection,
     table: &Table,
@@ -97,26 +105,31 @@ pub(super) fn last_that_fits(
     let sql = format!("SELECT {column} FROM {name} WHERE {condition} ORDER BY {column} LIMIT 1");
     let Some(first) = numbers(connection, &sql)?.pop() else { return Ok(None) };
 
-    let enough_values = if column == "log_index" { 1 << 20 } else { bytes / ROW_BYTES };
+    // If every value has a row, `bytes / ROW_BYTES` values fill the step. But many log entries have no row in a given
+    // table, so log indexes need a wider range.
+    let enough_values = if column == "log_index" { ENOUGH_LOG_INDEXES } else { bytes / ROW_BYTES };
+
+    // One value of `column` may have thousands of rows, or thousands of values may have only one row between them. So
+    // measure a small range of values first, and widen it until its rows exceed `bytes`. The last range that is
+    // measured is the first one that has at least `enough_values` values.
+    const GROWTH: u64 = 16;
     let mut range_width = 64;
     let mut last = first;
-    // One value of `column` may have thousands of rows, or thousands of values may have only one row between them. So
-    // measure a small range of values first, and widen it 16-fold until its rows exceed `bytes`, or until the measured
-    // range has at least `enough_values` values.
-    while range_width < enough_values * 16 {
+    while range_width < enough_values * GROWTH {
+        // The inner query gives each value the total size of the rows up to that value.
         let sql = format!(
             "SELECT max({column}) FILTER (bytes <= {bytes}), max(bytes) > {bytes} FROM (
                  SELECT {column}, sum(sum({ROW_BYTES} + coalesce(text_bytes, 0))) OVER (ORDER BY {column}) AS bytes
                  FROM {name} WHERE {condition} AND {column} < {} GROUP BY {column})",
             first.saturating_add(range_width)
         );
-        let (fitting, is_full): (Option<u64>, bool) =
+        let (last_fitting, is_full): (Option<u64>, bool) =
             connection.query_row(&sql, [], |row| row.try_into()).tried("measure rows")?;
-        last = fitting.unwrap_or(first);
+        last = last_fitting.unwrap_or(first);
         if is_full {
             break;
         }
-        range_width *= 16;
+        range_width *= GROWTH;
     }
     Ok(Some(last))
 }
@@ -129,7 +142,7 @@ pub(super) struct KeyBounds {
     table: &'static str,
     /// The row ids that the bounds cover.
     ids: Range<u64>,
-    /// SQL that is true of all rows with these ids.
+    /// The bounds as an SQL condition that begins with `AND`. It is empty if the bounds are unknown.
     sql: String,
 }
 
@@ -207,16 +220,17 @@ pub(super) fn each_packed(
     let width = table.columns.len();
     let found = all(connection, &sql, |row| Ok((cells(row, width)?, TextPlace::read(row, width)?)))?;
 
-    let (rows, places): (Vec<_>, Vec<_>) = found.into_iter().unzip();
+    let (rows, text_places): (Vec<_>, Vec<_>) = found.into_iter().unzip();
     let mut rows = rows.into_iter();
 
-    // A row's place says where its frame is, and is `None` for a row without long texts. Read one step of frames at a
-    // time, and give each row that has a place the next frame.
-    for step in steps(&places, |place| place.map_or(0, |place| place.unpacked_bytes.into())) {
+    // A row's text place says where its frame is. It is `None` for a row without long texts, which has no frame. Read
+    // one step of frames at a time. They come in the order of their rows.
+    for step in steps(&text_places, |place| place.map_or(0, |place| place.unpacked_bytes.into())) {
         let wanted: Vec<TextPlace> = step.iter().flatten().copied().collect();
         let mut frames = texts::frames(connection, &wanted)?.into_iter();
-        for (place, cells) in step.iter().zip(&mut rows) {
-            take(Row { table, cells, frame: place.and_then(|_| frames.next()) })?;
+        for (text_place, cells) in step.iter().zip(&mut rows) {
+            let frame = if text_place.is_some() { frames.next() } else { None };
+            take(Row { table, cells, frame })?;
         }
     }
     Ok(())

@@ -47,7 +47,8 @@ impl Source {
         std::fs::File::open(path).map_err(|error| StoreError::io("open", path, error))?;
         let (connection, unreadable_rows) = connect(path, options, Access::Read)?;
 
-        // Without a readable table `meta`, the version is inferred: only the current schema has `texts`.
+        // Without a readable table `meta`, the version is inferred: only the current schema has `texts`. A database
+        // without that table is read as schema 2.
         let (version, applied_index) = match schema::read_meta(&connection) {
             Ok(Some((_, version, applied_index))) => (version, applied_index),
             Err(error) if !error.is_damage() => return Err(error),
@@ -77,8 +78,8 @@ impl Source {
         })
     }
 
-    /// The row id after the table's last row. Returns 0 if the table is missing or damaged. That counts as one
-    /// unreadable row, unless the source's schema had no such table.
+    /// The row id after the table's last row. For a missing or damaged table, returns 0 and counts one unreadable row.
+    /// Schema 1 never had the tables `tests` and `runs`, so their absence there is not counted.
     pub(super) fn end_of(&mut self, table: &Table) -> Result<u64, StoreError> {
         if self.version == 1 && [TESTS, RUNS].contains(&table) {
             return Ok(0);

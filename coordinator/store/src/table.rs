@@ -31,7 +31,7 @@ pub(super) struct Table {
     pub(super) columns: &'static [Column],
     /// The columns that may be null.
     optional: &'static [&'static str],
-    /// The numeric column by which the table is read in steps. Few rows share one value of this column.
+    /// The numeric column by which the table is divided, to read a part at a time. Few rows share one of its values.
     pub(super) key: &'static str,
     /// The columns that identify a row on every node. `log_index` and `place` are usually not among them, because a row
     /// that was rebuilt from memory has the log index of the rebuild. The first column must be a number or a time.

@@ -127,9 +127,8 @@ impl Transaction<'_> {
         Ok(rows)
     }
 
-    /// Deletes each stored attempt that has no output if `rows` has the same attempt with output, so that the more
-    /// complete row is added. A row that was rebuilt from the state machine lacks the output if its attempt was
-    /// retried.
+    /// Makes room for more complete attempts. A row that was rebuilt from the state machine lacks the output if its
+    /// attempt was retried. If `rows` has the same attempt with its output, this deletes the stored row.
     fn delete_attempts_without_output(&mut self, rows: &[Row]) -> Result<(), StoreError> {
         let output_column = ATTEMPTS.position("result");
         let with_output = rows.iter().filter(|row| row.cells[output_column] != Cell::Null);
@@ -145,7 +144,8 @@ impl Transaction<'_> {
     ///
     /// A node that missed a reopening records it during its rebuild, with the rebuild's log index, and with the task's
     /// creation time as `reopened_at`. In this database, the task may have ended a second time before that index. The
-    /// reopening would then seem to follow the second result, and would make it invalid.
+    /// reopening would then seem to follow the second result, and would make it invalid. Such a late reopening is
+    /// recognized by its `reopened_at`.
     fn backdate_late_reopenings(&self, rows: &mut [Row]) -> Result<(), StoreError> {
         let seqs = one_of("seq", &rows.iter().map(|row| row.number("seq")).collect::<Vec<_>>());
         let sql = format!(

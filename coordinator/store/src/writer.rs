@@ -5,21 +5,31 @@
 //! its limit. No caller is blocked, unless it has asked to wait for the writer.
 //!
 //! Terms:
-//! - The *backlog* is the queue of applied log entries that wait to be written.
+//! - The *backlog* is the queue of applied log entries that wait to be written. A *batch* is the entries that one
+//!   transaction takes from it.
 //! - The *applied index* is the last entry that the writer has handled, and the *durable index* is the last one that
 //!   the file records. They differ after entries without effects, which need no transaction.
 //! - A *flush* writes the whole backlog and the applied index without delay.
 //! - A *chore* is maintenance of the database that must run on this thread.
-//! - A *rebuild* fills the database from the state machine. The store is *stale* if it has dropped effects, and so needs
-//!   a rebuild.
+//! - A *rebuild* fills the database from the state machine. It *merges*, which means that it adds only the rows that
+//!   the file lacks. The store is *stale* if it has dropped effects, and so needs a rebuild.
+//! - A *fault* is the error that keeps the writer from writing at present. The store's health reports it.
+//!
+//! Queries use the connection `Shared::reader`, or an extra connection for which they read-lock `Shared::exports`. So
+//! the writer takes both locks to close the file.
+//!
+//! Somebody may delete the file while it is open. The writer therefore saves a copy of a deleted file before closing
+//! it, and later moves that copy into quarantine; see [`super::unlinked`].
 
 use super::background_io::BackgroundIo;
+use super::backlog::Backlog;
 use super::effects::{self, Entry, placed};
 use super::maintenance::ChoreRequest;
 use super::schema::{self, OpenDatabase};
 use super::table::TABLES;
 use super::transaction::set_meta;
 use super::{Rebuild, RebuildJob, Shared, StoreError, files, rebuild};
+use duckdb::Connection;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
@@ -30,17 +40,17 @@ const IDLE_INDEX_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before the first retry of a failed transaction. It doubles with each retry, up to [`MAX_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
-/// The longest pause on a full disk, where space may be freed at any moment.
+/// The longest pause while the system blocks writes, as on a full disk, where space may be freed at any moment.
 const MAX_PAUSE_IF_BLOCKED: Duration = Duration::from_secs(3);
 
 /// What the writer does next.
-enum WriterStep {
+enum Action {
     Write {
         entries: Vec<Entry>,
         /// Whether the applied index must be written at once, even if the entries have no effects.
         flush: bool,
-        /// Whether the batch may be written with low I/O priority, because nothing waits for it.
-        background_io: bool,
+        /// Whether the batch may be written at low priority, because nothing waits for it. Never set for a flush.
+        low_priority: bool,
     },
     Rebuild(RebuildJob),
     Chore(ChoreRequest),
@@ -52,6 +62,7 @@ pub(super) struct Writer {
     pub(super) shared: Arc<Shared>,
     /// The database, or `None` while its file is not open.
     pub(super) open: Option<OpenDatabase>,
+    /// When the writer last committed a batch, or tried to write the applied index alone.
     last_commit: Instant,
 }
 
@@ -66,86 +77,83 @@ impl Writer {
         Writer { shared, open, last_commit: Instant::now() }
     }
 
+    /// Works until the store closes.
     fn run(mut self) {
         let shared = Arc::clone(&self.shared);
         let low_priority_thread = BackgroundIo::start();
         loop {
-            match self.next_step() {
-                WriterStep::Write { entries, flush, background_io } => match &low_priority_thread {
-                    Some(thread) if background_io => match thread.write(self, entries) {
-                        // The other thread owns the writer while it writes, and loses the writer if it dies.
-                        Some(writer) => self = writer,
-                        None => return shared.end(),
-                    },
-                    _ => self.write(entries, flush),
-                },
-                WriterStep::Rebuild(job) => {
+            match self.next_action() {
+                Action::Write { entries, flush, low_priority } => {
+                    if low_priority && let Some(thread) = &low_priority_thread {
+                        // Lend the writer to the other thread, and wait until it comes back. If that thread dies, the
+                        // writer is lost, and the store ends.
+                        let Some(writer) = thread.write(self, entries) else { return shared.end() };
+                        self = writer;
+                    } else {
+                        self.write(entries, flush);
+                    }
+                }
+                Action::Rebuild(job) => {
                     self.rebuild(job);
                     shared.backlog.lock().rebuilding = false;
                 }
-                WriterStep::Chore(chore) => self.do_chore(chore),
-                WriterStep::Close => break,
+                Action::Chore(chore) => self.do_chore(chore),
+                Action::Close => break,
             }
             shared.progress.notify_all();
         }
 
         self.write_index();
-        if let Some(open) = self.open.take() {
+        if let Some(database) = self.open.take() {
             *self.shared.reader.lock() = None;
-            // The next open would replay the write-ahead log; either way nothing is lost.
-            let _ = open.connection.execute_batch("CHECKPOINT");
+            // A failed checkpoint loses nothing, because the next start replays the write-ahead log.
+            let _ = database.connection.execute_batch("CHECKPOINT");
         }
         shared.end();
     }
 
-    /// Waits for the next step. A rebuild comes first, then chores, then entries. While no caller is waiting, a small
-    /// batch is left to grow until `linger` has passed since the last commit.
-    fn next_step(&self) -> WriterStep {
+    /// Waits until there is something to do. A rebuild comes first, then chores, then entries.
+    fn next_action(&self) -> Action {
         let shared = &self.shared;
         let mut backlog = shared.backlog.lock();
         loop {
             if let Some(job) = backlog.rebuild.take() {
                 backlog.rebuilding = true;
-                return WriterStep::Rebuild(job);
+                return Action::Rebuild(job);
             }
             if let Some(chore) = backlog.chores.pop_front() {
-                return WriterStep::Chore(chore);
+                return Action::Chore(chore);
             }
-            // No entries are written while a rebuild is being prepared, unless the store is closing.
+
+            // A caller holds the backlog while it prepares a rebuild. No entries are written meanwhile, unless the
+            // store is closing.
             if backlog.held && !backlog.closing {
                 shared.work.wait(&mut backlog);
                 continue;
             }
 
-            let is_flush_wanted = backlog.flush_wanted;
-            if !backlog.entries.is_empty() || is_flush_wanted {
+            // Many small transactions cost more than a large one. So a batch that is not urgent is left to grow until
+            // the time `linger` has passed since the last commit.
+            if !backlog.entries.is_empty() || backlog.flush_wanted {
                 let due = self.last_commit + shared.options.linger;
-                let is_caller_waiting = backlog.waiting_callers > 0;
-                let hurry =
-                    is_caller_waiting || backlog.closing || is_flush_wanted || backlog.has_full_batch();
-                if hurry || Instant::now() >= due {
-                    let entries = backlog.take_batch();
-                    // A flush is complete only with the batch that empties the backlog.
-                    let completes_flush = is_flush_wanted && backlog.entries.is_empty();
-                    if completes_flush {
-                        backlog.flush_wanted = false;
-                    }
-                    return WriterStep::Write { entries, flush: completes_flush, background_io: !hurry };
+                if is_urgent(&backlog) || Instant::now() >= due {
+                    return take_write(&mut backlog);
                 }
                 shared.work.wait_until(&mut backlog, due);
                 continue;
             }
 
             if backlog.closing {
-                return WriterStep::Close;
+                return Action::Close;
             }
 
-            // Entries without effects advance the index in memory only. It is written once the store is idle.
+            // Entries without effects advance the index in memory only. Once the store has been idle for a while, a
+            // flush without entries writes the index to the file.
             let is_file_behind =
                 shared.durable.load(Ordering::Acquire) < shared.applied.load(Ordering::Acquire);
             if is_file_behind {
                 if shared.work.wait_for(&mut backlog, IDLE_INDEX_INTERVAL).timed_out() {
-                    return WriterStep::Write { entries: Vec::new(), flush: true, background_io: false };
+                    return Action::Write { entries: Vec::new(), flush: true, low_priority: false };
                 }
             } else {
                 shared.work.wait(&mut backlog);
@@ -153,8 +161,8 @@ impl Writer {
         }
     }
 
-    /// Writes the entries, and retries until that succeeds. If the store begins to close or a rebuild arrives before
-    /// then, the entries go back into the backlog.
+    /// Writes the entries, and retries until that succeeds. The retries end early in two cases. If a rebuild arrives,
+    /// the entries go back to the backlog. Otherwise, if the store begins to close, they stay unwritten.
     pub(super) fn write(&mut self, entries: Vec<Entry>, flush: bool) {
         let applied = self.shared.applied.load(Ordering::Acquire);
         let last_index = entries.last().map_or(applied, |(index, _)| (*index).max(applied));
@@ -186,34 +194,35 @@ impl Writer {
             let longest_pause =
                 if self.shared.status.lock().blocked { MAX_PAUSE_IF_BLOCKED } else { MAX_PAUSE };
             pause = (pause * 2).min(longest_pause);
-            let _ = self.reopen(|| ());
+            self.reopen_for_retry();
         }
     }
 
     /// Writes the entries' rows and the new applied index, `last_index`, in one transaction.
     fn try_write(&mut self, entries: &[Entry], last_index: u64) -> Result<(), StoreError> {
-        let Some(open) = &mut self.open else {
+        let Some(database) = &mut self.open else {
             return Err(StoreError::Absent { why: "the file is not open".into() });
         };
 
         // Skip the entries that the file already has. A commit that reported an error may still have taken effect.
-        let first = entries.partition_point(|(index, _)| *index <= open.applied_index);
-        let effects = placed(&entries[first..]);
+        let first_unwritten = entries.partition_point(|(index, _)| *index <= database.applied_index);
+        let effects = placed(&entries[first_unwritten..]);
 
-        // An interrupted rebuild may already have added some rows of the entries up to `merged_index`.
-        let (merged, new) =
-            effects.split_at(effects.partition_point(|(index, ..)| *index <= open.merged_index));
-        open.transaction(|transaction| {
-            if !merged.is_empty() {
-                rebuild::add_missing(transaction, merged)?;
+        // An interrupted rebuild may already have added some rows of the entries up to `merged_index`. For those
+        // entries, add only the missing rows.
+        let first_new = effects.partition_point(|(index, ..)| *index <= database.merged_index);
+        let (partly_written, new) = effects.split_at(first_new);
+        database.transaction(|transaction| {
+            if !partly_written.is_empty() {
+                rebuild::add_missing(transaction, partly_written)?;
             }
             for table in TABLES {
                 transaction.append(table, effects::rows(table, new))?;
             }
             set_meta(transaction.connection, "applied_index", last_index)
         })?;
-        open.applied_index = last_index;
-        self.shared.status.lock().rows.clone_from(&open.rows);
+        database.applied_index = last_index;
+        self.shared.status.lock().rows.clone_from(&database.rows);
         Ok(())
     }
 
@@ -252,14 +261,14 @@ impl Writer {
         let stale = self.shared.backlog.lock().stale();
         let is_retry = !stale && self.shared.status.lock().has_transient_fault();
         if is_retry {
-            let _ = self.reopen(|| ());
+            self.reopen_for_retry();
         }
 
-        let Some(open) = &mut self.open else { return };
+        let Some(database) = &mut self.open else { return };
         self.last_commit = Instant::now();
-        match set_meta(&open.connection, "applied_index", index) {
+        match set_meta(&database.connection, "applied_index", index) {
             Ok(()) => {
-                open.applied_index = index;
+                database.applied_index = index;
                 self.shared.durable.store(index, Ordering::Release);
                 if is_retry {
                     let mut status = self.shared.status.lock();
@@ -282,7 +291,11 @@ impl Writer {
             status.damaged = error.is_damage();
             status.not_ours = error.is_not_ours();
             status.blocked = error.is_blocked();
-            status.unusable = status.damaged && !matches!(error, StoreError::Corrupt { .. });
+
+            // `Corrupt` comes from opening the file. Any other damage is in the content of a file that can be opened.
+            // Such a file is called unusable, and its repair starts a new file instead of merging into this one.
+            let is_found_by_opening = matches!(error, StoreError::Corrupt { .. });
+            status.unusable = status.damaged && !is_found_by_opening;
         }
         status.last_error = Some(error.to_string());
     }
@@ -301,7 +314,15 @@ impl Writer {
         }
     }
 
-    /// Closes every connection and opens the file again, as is needed after a fatal error. Queries wait meanwhile.
+    /// Reopens the file before another attempt to write. An error can be ignored, because [`Self::reopen`] has recorded
+    /// it as the fault.
+    fn reopen_for_retry(&mut self) {
+        let nothing_while_closed = || ();
+        let _ = self.reopen(nothing_while_closed);
+    }
+
+    /// Closes every connection, calls `while_closed`, and opens the file again. DuckDB needs this after a fatal error.
+    /// Queries wait meanwhile. A failure is also recorded as the store's fault.
     pub(super) fn reopen(&mut self, while_closed: impl FnOnce()) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
         self.save_before_close();
@@ -311,29 +332,39 @@ impl Writer {
         self.open = None;
         while_closed();
 
-        let opened = schema::open(&shared.path, &shared.options, &shared.coverage).and_then(|open| {
-            let found = open.applied_index;
-            let durable = shared.durable.load(Ordering::Acquire);
-            if found < durable {
-                let why = format!(
-                    "it is at index {found}, but {durable} was written: the file was removed or replaced while it was open"
-                );
-                return Err(StoreError::Corrupt { path: shared.path.clone(), why });
-            }
-            *reader = Some(open.reader()?);
-            *shared.file.lock() = Arc::downgrade(&open.file);
-            shared.status.lock().rows.clone_from(&open.rows);
-            self.open = Some(open);
-            // Move the copy of a deleted file into quarantine here. A rebuild would do that too, but no rebuild follows
-            // if the file was replaced by one that is up to date.
-            super::unlinked::set_copy_aside(&shared.path, &shared.options, &shared.coverage)
-        });
+        let opened = self.open_closed_file(&mut reader);
         opened.inspect_err(|error| self.record_failure(error))
     }
 
-    /// Marks the store as stale, so that it asks for a rebuild.
+    /// Opens the file for [`Self::reopen`], and puts a connection for queries into `reader`. Fails if the file lacks
+    /// entries that were already durable.
+    fn open_closed_file(&mut self, reader: &mut Option<Connection>) -> Result<(), StoreError> {
+        let shared = &self.shared;
+        let database = schema::open(&shared.path, &shared.options, &shared.coverage)?;
+
+        let found = database.applied_index;
+        let durable = shared.durable.load(Ordering::Acquire);
+        if found < durable {
+            let why = format!(
+                "it is at index {found}, but {durable} was written: the file was removed or replaced while it was open"
+            );
+            return Err(StoreError::Corrupt { path: shared.path.clone(), why });
+        }
+
+        *reader = Some(database.reader()?);
+        *shared.file.lock() = Arc::downgrade(&database.file);
+        shared.status.lock().rows.clone_from(&database.rows);
+        self.open = Some(database);
+
+        // If the old file was deleted, a copy of it was saved. Usually a rebuild follows, and moves that copy into
+        // quarantine. But the file that has taken its place is up to date, so no rebuild follows.
+        super::unlinked::set_copy_aside(&shared.path, &shared.options, &shared.coverage)
+    }
+
+    /// Marks the store as stale, so that it asks for a rebuild. Every entry that the store was given counts as dropped.
     pub(super) fn mark_stale(&self) {
         let mut backlog = self.shared.backlog.lock();
+        // The value 0 means that nothing was dropped, so a store without entries uses 1.
         backlog.dropped_through = backlog.dropped_through.max(backlog.appended_index).max(1);
     }
 
@@ -357,49 +388,81 @@ impl Writer {
     fn try_rebuild(&mut self, job: &RebuildJob) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
         let Shared { path, options, coverage, .. } = &*shared;
+        // Record that the history may be incomplete. The empty closure changes nothing else in the coverage.
         coverage.mark_incomplete(|_| ())?;
 
-        // Close the file, unless this is a merge into a store without a fault. A fault may have made DuckDB's instance
-        // unusable.
+        // Close the file if it is to be replaced, or if a fault may have made DuckDB's instance unusable.
         if job.mode != Rebuild::Merge || shared.status.lock().fault.is_some() {
-            self.save_before_close();
-            let _no_extra_connections = shared.exports.write();
-            // The reader's lock is held until both connections are closed.
-            let mut reader = shared.reader.lock();
-            *reader = None;
-            self.open = None;
+            self.close_for_rebuild();
         }
 
+        // Move the saved copy of a deleted file into quarantine, and then the file that is to be replaced.
         super::unlinked::set_copy_aside(path, options, coverage)?;
         if let Rebuild::Fresh { why } = &job.mode
             && path.exists()
         {
+            // This fails if the file is another program's, or is in use.
             files::owned_and_free(path)?;
             let moved = files::set_aside(path, options, coverage, why)?;
             shared.status.lock().quarantined = Some(moved);
         }
 
-        let open = match &mut self.open {
-            Some(open) => open,
-            closed => {
-                let (open, quarantined) = schema::open_or_quarantine(path, options, coverage)?;
-                if quarantined.is_some() {
-                    shared.status.lock().quarantined = quarantined;
-                }
-                *shared.reader.lock() = Some(open.reader()?);
-                *shared.file.lock() = Arc::downgrade(&open.file);
-                closed.insert(open)
-            }
+        let database = match self.open.take() {
+            Some(still_open) => still_open,
+            None => open_for_rebuild(&shared)?,
         };
+        let database = self.open.insert(database);
 
         // Record that rows after the file's index may be missing. The merge takes its rows from the state machine,
-        // which may already have forgotten tasks that ended since then.
-        let file_index = open.applied_index;
+        // which may already have forgotten tasks that ended since then. A gap that begins earlier stays recorded.
+        let file_index = database.applied_index;
         coverage.mark_incomplete(|coverage| {
-            coverage.gap_after = Some(coverage.gap_after.unwrap_or(file_index).min(file_index))
+            let earlier_gap = coverage.gap_after.unwrap_or(file_index);
+            coverage.gap_after = Some(earlier_gap.min(file_index));
         })?;
-        rebuild::merge(open, job)?;
-        shared.status.lock().rows.clone_from(&open.rows);
+
+        rebuild::merge(database, job)?;
+        shared.status.lock().rows.clone_from(&database.rows);
         Ok(())
     }
+
+    /// Closes every connection to the file. Queries fail until the file is opened again.
+    fn close_for_rebuild(&mut self) {
+        self.save_before_close();
+        let _no_extra_connections = self.shared.exports.write();
+        // The reader's lock is held until both connections are closed.
+        let mut reader = self.shared.reader.lock();
+        *reader = None;
+        self.open = None;
+    }
+}
+
+/// Whether the next batch must be written at once, and at normal priority.
+fn is_urgent(backlog: &Backlog) -> bool {
+    backlog.waiting_callers > 0 || backlog.closing || backlog.flush_wanted || backlog.has_full_batch()
+}
+
+/// Takes the next batch out of the backlog, and returns the action that writes it.
+fn take_write(backlog: &mut Backlog) -> Action {
+    let low_priority = !is_urgent(backlog);
+    let entries = backlog.take_batch();
+
+    // A flush is complete only with the batch that empties the backlog.
+    let completes_flush = backlog.flush_wanted && backlog.entries.is_empty();
+    if completes_flush {
+        backlog.flush_wanted = false;
+    }
+    Action::Write { entries, flush: completes_flush, low_priority }
+}
+
+/// Opens the file, and makes it available to queries. A damaged file goes into quarantine, and a new one is created.
+fn open_for_rebuild(shared: &Shared) -> Result<OpenDatabase, StoreError> {
+    let (database, quarantined) =
+        schema::open_or_quarantine(&shared.path, &shared.options, &shared.coverage)?;
+    if quarantined.is_some() {
+        shared.status.lock().quarantined = quarantined;
+    }
+    *shared.reader.lock() = Some(database.reader()?);
+    *shared.file.lock() = Arc::downgrade(&database.file);
+    Ok(database)
 }

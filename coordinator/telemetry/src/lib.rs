@@ -38,7 +38,7 @@ pub const SERVICE: &str = "holdfast-coordinator";
 pub const SUBMISSION_ROUTES: [&str; 3] = ["/api/tasks", "/api/tasks/batch", "/api/runs"];
 /// The status under which a submission counts if its client closed the connection first, as in nginx's log.
 pub const CLIENT_GAVE_UP: u16 = 499;
-/// The task types that have their own label value. Workers can define any number of other types, which all share
+/// The values of the label `type`. Workers can define any number of further task types, and those are all labelled
 /// `other`.
 const TYPE_LABELS: [&str; 4] = ["command", "noop", api::run::TESTS, "other"];
 /// Peers whose traffic is counted by name; a cluster has at most a few.
@@ -186,8 +186,8 @@ impl Telemetry {
         Telemetry::exporting(node_id, Export::off(), served)
     }
 
-    /// Telemetry with its own registry, exporting what `export` takes. If metrics are neither `served` to
-    /// Prometheus nor exported, they are never read and cost nothing.
+    /// Telemetry with its own registry. `export` says what is sent by OpenTelemetry, and `served` says whether Prometheus
+    /// can scrape the metrics. Metrics that are neither exported nor served are never read, and cost nothing.
     pub fn exporting(node_id: &str, export: Export, served: bool) -> Result<Self, String> {
         let node = HashMap::from([("node".to_owned(), node_id.to_owned())]);
         let registry = prometheus::Registry::new_custom(None, Some(node))
@@ -209,7 +209,8 @@ impl Telemetry {
         }
         let provider = export.provide(provider).map_err(|e| e.to_string())?;
 
-        // The SDK reports an error for each instrument that has no reader.
+        // The SDK reports an error for each instrument that has no reader. So without a reader, use a meter that does
+        // nothing.
         let meter = if served || export.takes_metrics() {
             provider.meter("holdfast")
         } else {

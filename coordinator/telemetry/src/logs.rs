@@ -13,7 +13,7 @@ use tracing_subscriber::filter::EnvFilter;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
 
-/// Flushes the log lines and aborts the process. Leaves `error` for the recovery daemon on this host, which quotes it.
+/// Flushes the log lines and aborts the process. First saves `error`, so that this host's recovery daemon can quote it.
 pub fn abort(error: &str) -> ! {
     program::fatal_error::leave(error);
     program::log::flush();
@@ -47,7 +47,7 @@ impl LogControl {
     }
 }
 
-/// Sets up the process's logging as the config wants it; lines go to `export` as well, if it takes them.
+/// Sets up the process's logging from the config. If `export` is set up for logs, the lines go there too.
 pub fn init(config: &Config, export: &Export) -> Result<(LogRing, LogControl), LogError> {
     let ring = LogRing::default();
     let (filter, handle) = reload::Layer::new(level_filter(config));

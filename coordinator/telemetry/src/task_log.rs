@@ -51,7 +51,7 @@ pub fn applied(index: u64, term: u64, effects: &[Effect]) {
     }
 }
 
-/// Logs that the command of a request became the entry at `index`.
+/// Logs that the command which a request proposed was applied as the entry at `index`.
 pub fn proposed(request_id: Option<&str>, command: &Ids, index: u64) {
     if !tracing::enabled!(Level::DEBUG) {
         return;

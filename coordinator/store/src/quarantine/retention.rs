@@ -22,8 +22,8 @@ const TIME_FORMAT: &str = "%Y%m%dT%H%M%S";
 /// The file that marks an entry whose database holds nothing that the node lacks.
 const SUPERSEDED: &str = "superseded";
 
-/// Finds the database in an entry. Subfolders are searched last, so the original that a migration left in a subfolder
-/// is returned only if there is no other database.
+/// Finds the database in an entry. Subfolders are searched last, because a subfolder may hold the old database from
+/// before a schema migration. That one is returned only if there is no other.
 pub fn database_in(folder: &Path) -> Option<PathBuf> {
     let entries = std::fs::read_dir(folder).ok()?.flatten();
     let mut paths: Vec<PathBuf> =
@@ -49,8 +49,11 @@ fn may_be_last_copy(entry: &Path) -> bool {
     !entry.join(SUPERSEDED).exists() && database_in(entry).is_some()
 }
 
-/// The entries whose database may be the last copy of some history, the newest first. The entry of the last restore and
-/// all older entries are left out: they are from the replaced cluster, so this node's history never supersedes them.
+/// The entries whose database may be the last copy of some history, the newest first.
+///
+/// Restoring a backup moves the node's files into an entry with the label `restore`. The newest such entry and all
+/// older entries are left out. They are from the cluster that was replaced, so this node's history never supersedes
+/// them.
 pub fn last_copies(root: &Path) -> Vec<PathBuf> {
     let entries = newest_first(root).unwrap_or_default().into_iter().map(|(_, path)| path);
     entries

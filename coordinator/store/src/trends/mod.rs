@@ -29,6 +29,7 @@ impl Store {
                 return Ok(trends);
             }
 
+            // The runs are given as a list of numbers, which has no parameters. So the condition is empty.
             let run_numbers: Vec<String> = trends.runs.iter().map(u64::to_string).collect();
             let same_code = runs_of_same_code(connection, &run_numbers.join(", "), &Condition::default())?;
             let tests = read_series(connection, &trends.runs, &same_code)?;
