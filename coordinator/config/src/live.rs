@@ -4,9 +4,10 @@
 //! keep the values that they started with, and [`Live::reload`] reports their changed keys as needing a restart.
 //!
 //! The config's *standing* is its status in the node's report: its file, and how the last reload went. *Drift* is a
-//! difference between the running config and the config that a restart would load.
+//! difference between the running config and the config that a restart would load. A *fault* is an error that would
+//! keep the node from starting.
 //!
-//! Invariant: if the reloaded config has an error, nothing changes.
+//! Invariant: if the reloaded config has a fault, nothing changes.
 
 use crate::access::{Access, AccessError};
 use crate::environment::Environment;
@@ -17,6 +18,7 @@ use parking_lot::{Mutex, RwLock};
 use program::changes::files::{self, ConfigSource};
 use program::checks::files::{Drift, can_be_reread};
 use program::config::ConfigError;
+use serde_json::{Map, Value};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -73,22 +75,33 @@ impl Live {
 
     /// Whether the file or the environment sets this key.
     pub fn is_set(&self, key: &str) -> bool {
-        let Shared { path, environment, .. } = &*self.shared;
-        let read = |path| program::config::read_with_warnings(path, &mut Vec::new()).ok();
-        let mut object = path.as_deref().and_then(read).unwrap_or_default();
-        crate::environment::overlay(&mut object, environment, path.is_some(), &mut Vec::new());
-        object.contains_key(key)
+        // A file that can't be read sets no keys.
+        let mut ignored_warnings = Vec::new();
+        let mut keys = match &self.shared.path {
+            Some(path) => {
+                program::config::read_with_warnings(path, &mut ignored_warnings).unwrap_or_default()
+            }
+            None => Map::new(),
+        };
+        self.add_environment(&mut keys);
+        keys.contains_key(key)
     }
 
-    /// The config and its key files as they are on disk now, for the list of changes.
+    /// Adds the keys that the environment sets to `keys`, where they override the file's values.
+    fn add_environment(&self, keys: &mut Map<String, Value>) {
+        let has_file = self.shared.path.is_some();
+        let mut ignored_warnings = Vec::new();
+        crate::environment::overlay(keys, &self.shared.environment, has_file, &mut ignored_warnings);
+    }
+
+    /// Reads the config, and the secret and certificate files that it names, as they are on disk. The node's journal
+    /// (`program::changes`) compares the result with earlier results, to tell operators what has changed.
     pub fn readings(&self) -> Vec<program::changes::Reading> {
-        let Shared { path, environment, .. } = &*self.shared;
         files::config(&ConfigSource {
-            file: path.as_deref(),
+            file: self.shared.path.as_deref(),
+            // The empty folder leaves the config's paths relative to the working directory.
             folder: Path::new(""),
-            overlay: &|keys| {
-                drop(crate::environment::overlay(keys, environment, path.is_some(), &mut Vec::new()))
-            },
+            overlay: &|keys| self.add_environment(keys),
             open: &|path| std::fs::File::open(path),
         })
     }
@@ -105,11 +118,7 @@ impl Live {
         let Reading { config, faults, .. } = Config::read(Some(path), &self.shared.environment);
         let config = match config {
             Some(config) if faults.is_empty() => config,
-            _ => {
-                let faults = faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
-                let path = path.display().to_string();
-                return Some(if faults.contains(&path) { faults } else { format!("{path}: {faults}") });
-            }
+            _ => return Some(describe_faults(path, &faults)),
         };
 
         let running = self.config();
@@ -117,22 +126,19 @@ impl Live {
             return Some(format!("{} now has another `node_id` for the same data", path.display()));
         }
 
-        // Each path that the config needs must exist. Only regular files are also opened, because opening a pipe could
-        // block.
-        config.needed_files().into_iter().filter_map(|(_, file)| file).find_map(|file| {
-            let error = std::fs::metadata(file)
-                .and_then(|found| found.is_file().then(|| std::fs::File::open(file)).transpose())
-                .err()?;
-            Some(format!("can't read {}: {error}", file.display()))
-        })
+        for file in needed_paths(&config) {
+            if let Err(error) = check_readable(file) {
+                return Some(format!("can't read {}: {error}", file.display()));
+            }
+        }
+        None
     }
 
     /// Loads the secrets and certificates that the node would have after a restart. Returns `None` if one of their
     /// files can't be read a second time, such as a pipe.
     pub fn next_access(&self) -> Result<Option<Access>, AccessError> {
         let next = self.read_from_disk().map_or_else(|| self.config(), Arc::new);
-        let mut files = next.needed_files().into_iter().filter_map(|(_, file)| file);
-        if !files.all(|file| can_be_reread(file) || file.is_dir()) {
+        if !needed_paths(&next).all(|file| can_be_reread(file) || file.is_dir()) {
             return Ok(None);
         }
         Access::from_config(&next).map(Some)
@@ -144,23 +150,25 @@ impl Live {
         Config::read(Some(path), &self.shared.environment).config
     }
 
-    /// Returns how the node would differ after a restart. `access` has the secrets that it uses at present. Changes
-    /// nothing.
+    /// Returns how the node would differ after a restart. Changes nothing.
+    ///
+    /// `access` has the secrets that the node uses at present. Of several differences, a serious one is returned first.
     pub fn drift(&self, access: &Access) -> Option<Drift> {
         let running = self.config();
         let Some(next) = self.read_from_disk() else {
+            // There is no config to compare with, but the secret files may have changed all the same.
             return access.drift(&running);
         };
         if next.data_dir != running.data_dir {
             return Some(Drift::Harmful(format!("another `data_dir`, {}", next.data_dir.display())));
         }
-
-        let (_, changes) = reload::merge(&running, &next);
-        let keys = [changes.restart, changes.live].concat().join("`, `");
         if let Some(drift) = access.drift(&next) {
             return Some(drift);
         }
-        (!keys.is_empty()).then(|| Drift::Pending(format!("`{keys}`")))
+
+        let (_, changes) = reload::merge(&running, &next);
+        let changed_keys = [changes.restart, changes.live].concat().join("`, `");
+        (!changed_keys.is_empty()).then(|| Drift::Pending(format!("`{changed_keys}`")))
     }
 
     /// Reads the config again, applies the keys that can change without a restart, and returns the outcome.
@@ -210,7 +218,28 @@ impl Live {
     }
 }
 
-/// Logs the errors of a reloaded config, and returns the outcome of that reload.
+/// The paths of the files without which a node with this config can't start.
+fn needed_paths(config: &Config) -> impl Iterator<Item = &Path> {
+    config.needed_files().into_iter().filter_map(|(_, file)| file)
+}
+
+/// Fails if nothing exists at `path`, or if it is a regular file that can't be opened. Other kinds of files are not
+/// opened, because opening a pipe could block.
+fn check_readable(path: &Path) -> std::io::Result<()> {
+    if std::fs::metadata(path)?.is_file() {
+        std::fs::File::open(path)?;
+    }
+    Ok(())
+}
+
+/// Joins the faults of the config file at `path` into one message. Puts the path in front, unless a fault names it.
+fn describe_faults(path: &Path, faults: &[ConfigError]) -> String {
+    let message = faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+    let path = path.display().to_string();
+    if message.contains(&path) { message } else { format!("{path}: {message}") }
+}
+
+/// Logs the faults of a reloaded config, and returns the outcome of that reload.
 fn log_refused_reload(faults: &[ConfigError]) -> ConfigReload {
     let faults: Vec<String> = faults.iter().map(ToString::to_string).collect();
     program::diagnosed!(

@@ -74,7 +74,7 @@ impl UsedProofs {
     }
 }
 
-/// The cluster secrets, and a key that lives as long as the process.
+/// Makes and checks challenges and proofs, with keys that are derived from the cluster secrets.
 pub struct PeerSecret {
     /// One key for each cluster secret. The list is never empty.
     keys: RwLock<Vec<[u8; 32]>>,
@@ -116,7 +116,7 @@ impl PeerSecret {
 
     /// Answers a challenge for this request. Returns the value of the [`PROOF`] header, and the nonce in it.
     ///
-    /// `signed` has the further data that the proof covers, such as the request's body.
+    /// `signed` lists what the proof covers besides the method and the path, such as the request's body.
     pub fn prove(
         &self,
         challenge: &str,
@@ -145,10 +145,10 @@ impl PeerSecret {
         };
         self.check_challenge(challenge)?;
 
-        let fits = |key: &[u8; 32]| {
+        let made_the_proof = |key: &[u8; 32]| {
             equals_hex(&Self::request_proof(key, challenge, nonce, method, path, signed), proof)
         };
-        let key = self.keys.read().iter().copied().find(fits);
+        let key = self.keys.read().iter().copied().find(made_the_proof);
         let key = match key {
             Some(key) if nonce.len() == 32 => key,
             _ => return Err("the proof is wrong: the cluster secrets differ"),

@@ -16,33 +16,35 @@ use tokens::{Tokens, key_id};
 
 const READ_INTERVAL: Duration = Duration::from_millis(400);
 
-/// A keyring, and the object that signs and verifies with its secrets (`built`).
+/// A keyring, and the object of type `T` that signs and verifies with its secrets.
 pub(super) struct Secrets<T> {
     keyring: RwLock<Keyring>,
+    /// The *signer*, which is built from the keyring. It signs and verifies either tokens or peers' proofs.
     pub(super) built: T,
-    /// Updates `built` in place for a changed keyring.
-    rebuild: fn(&T, &Keyring),
+    /// Makes the signer use the secrets of a changed keyring.
+    update_signer: fn(&T, &Keyring),
 }
 
 pub(super) type TokenSecrets = Secrets<RwLock<Arc<Tokens>>>;
 pub(super) type ClusterSecrets = Secrets<Arc<PeerSecret>>;
 
 pub(super) fn for_tokens(keyring: Keyring) -> Arc<TokenSecrets> {
-    let built = RwLock::new(build_tokens(&keyring));
+    let signer = RwLock::new(build_tokens(&keyring));
     Arc::new(TokenSecrets {
         keyring: RwLock::new(keyring),
-        built,
-        rebuild: |built, keyring| *built.write() = build_tokens(keyring),
+        built: signer,
+        update_signer: |signer, keyring| *signer.write() = build_tokens(keyring),
     })
 }
 
 pub(super) fn for_peers(keyring: Keyring) -> Result<Arc<ClusterSecrets>, AccessError> {
-    let built = Arc::new(PeerSecret::new(keyring.first())?);
-    built.replace(&keyring);
+    // `PeerSecret::new` takes only one secret, so the whole keyring is put in afterwards.
+    let signer = Arc::new(PeerSecret::new(keyring.first())?);
+    signer.replace(&keyring);
     Ok(Arc::new(ClusterSecrets {
         keyring: RwLock::new(keyring),
-        built,
-        rebuild: |built, keyring| built.replace(keyring),
+        built: signer,
+        update_signer: |signer, keyring| signer.replace(keyring),
     }))
 }
 
@@ -61,14 +63,25 @@ impl<T> Secrets<T> {
     pub(super) fn ids(&self) -> Vec<String> {
         self.keyring.read().secrets().iter().map(|secret| key_id(secret.as_bytes())).collect()
     }
+
+    /// Starts to use the secrets of `keyring`.
+    fn switch_to(&self, keyring: Keyring) {
+        // Update the signer first. `ids` reads the keyring, and a caller who sees a new id there may rely on that
+        // secret being accepted already.
+        (self.update_signer)(&self.built, &keyring);
+        *self.keyring.write() = keyring;
+    }
 }
 
 /// Reloads the secrets whenever the keyring's file changes. Returns at once if there is no keyring, or it has no file.
+///
+/// `purpose` names the secrets in log lines: "token" or "cluster".
 pub(super) async fn watch<T>(secrets: Option<&Secrets<T>>, purpose: &str) {
     let Some(secrets) = secrets else { return };
     let at_start = secrets.keyring();
     let Some((config_key, path)) = at_start.file() else { return };
-    let mut previous = Ok(at_start.clone());
+
+    let mut previous_read = Ok(at_start.clone());
     loop {
         tokio::time::sleep(READ_INTERVAL).await;
         let path = path.to_owned();
@@ -80,19 +93,19 @@ pub(super) async fn watch<T>(secrets: Option<&Secrets<T>>, purpose: &str) {
         });
 
         // The file may be half written, so act only when two reads in a row agree.
-        if read != previous {
-            previous = read;
+        if read != previous_read {
+            previous_read = read;
             continue;
         }
 
-        Reason::FileUnusable
-            .about(config_key)
-            .set(read.as_ref().err(), "Correct the file. No restart is needed.");
-        if let Some(keyring) = read.ok().filter(|keyring| *keyring != secrets.keyring()) {
-            // Replace the keyring last, because `ids` reads it: a caller who sees a new id may rely on that secret
-            // being accepted already.
-            (secrets.rebuild)(&secrets.built, &keyring);
-            *secrets.keyring.write() = keyring;
+        // Raise the node's condition about this file if the read failed, and clear the condition otherwise.
+        let error = read.as_ref().err();
+        Reason::FileUnusable.about(config_key).set(error, "Correct the file. No restart is needed.");
+
+        if let Ok(keyring) = read
+            && keyring != secrets.keyring()
+        {
+            secrets.switch_to(keyring);
             tracing::info!(count = secrets.ids().len(), "reloaded the {purpose} secrets from `{config_key}`");
         }
     }

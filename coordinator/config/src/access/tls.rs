@@ -9,6 +9,9 @@
 //! - Without `ca_path`, the node trusts the system's CAs, and also the CAs that are appended to its own certificate in
 //!   `cert_path`. A caller proves that it is a peer with the cluster secret alone.
 //!
+//! The node's *chain* is the content of `cert_path`: its own certificate, followed by any CAs. When the node loads the
+//! chain, it verifies the chain as a peer would. An *objection* is the reason why peers would reject it.
+//!
 //! Invariant: a CA in `cert_path` is used only to verify the nodes that this node calls, together with their host
 //! names. It never makes a caller a peer, because that CA may sign certificates for the whole company.
 //!
@@ -24,6 +27,7 @@ use program::condition::Reason;
 use program::pem::{self, PemContent};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::pki_types::{ServerName, UnixTime};
@@ -38,7 +42,7 @@ use tokens::key_id;
 
 /// How often the files are checked for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The remedy for files that can't be used.
+/// What the operator is told to do about TLS files that can't be used.
 pub(super) const REPLACE: &str = "Put a valid certificate and its key in place. No restart is needed.";
 
 /// The paths of the TLS files, and the host name that the certificate must be valid for.
@@ -61,11 +65,19 @@ struct Material {
     /// When the node's certificate expires, as Unix time in seconds.
     not_after_s: i64,
     /// Of the CAs that the node's certificate depends on, the CA that expires first.
-    authority: Option<Authority>,
+    first_ca_to_expire: Option<Authority>,
     /// Why a peer that trusts the same CAs would reject this node's certificate; `None` if it would accept it.
     objection: Option<String>,
     /// The ids of the node's certificate and of the CAs in `ca_path`.
     ids: KeyIds,
+}
+
+/// Which certificates the node accepts from others.
+struct Trust {
+    /// The CAs against which the node verifies the nodes that it calls.
+    roots: Arc<RootCertStore>,
+    /// Verifies the certificates of callers. Without `ca_path` this is `None`, and no caller is asked for one.
+    caller_verifier: Option<Arc<dyn ClientCertVerifier>>,
 }
 
 /// The node's TLS configuration. Each new connection uses the files that were last loaded successfully.
@@ -140,7 +152,8 @@ impl Tls {
     pub fn publish_checks(&self, node_id: &str) {
         let material = self.material.read().clone();
         expiry::publish_certificate(&format!("the certificate of {node_id}"), material.not_after_s);
-        material.authority.iter().for_each(Authority::publish);
+        material.first_ca_to_expire.iter().for_each(Authority::publish);
+
         // If there was an objection, check again: a certificate that was not yet valid when it was loaded may have
         // become valid since.
         let objection = if material.objection.is_some() {
@@ -157,6 +170,7 @@ impl Tls {
         let loaded = self.files.load();
         *self.last_stamps.write() = stamps;
 
+        // Raise the node's condition about the files if loading failed, and clear the condition otherwise.
         let explain = |error| format!("can't use the new certificate; still using the previous one: {error}");
         Reason::FileUnusable.about("certificate").set(loaded.as_ref().err().map(explain), REPLACE);
 
@@ -172,15 +186,18 @@ impl Tls {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let tls = Arc::clone(&self);
-            let reloaded = tokio::task::spawn_blocking(move || {
-                let has_changed = tls.files.stamps() != *tls.last_stamps.read();
-                has_changed.then(|| tls.reload())
-            });
-            // Only a success is logged here, because `reload` reports a failure itself.
-            if let Ok(Some(Ok(()))) = reloaded.await {
+            let has_reloaded = tokio::task::spawn_blocking(move || tls.reload_if_changed()).await;
+            if has_reloaded.unwrap_or(false) {
                 tracing::info!("reloaded the certificate; new connections use it");
             }
         }
+    }
+
+    /// Reloads the files if they have changed. Returns true only after a successful reload. The error of a failed
+    /// reload is dropped, because `reload` reports it itself.
+    fn reload_if_changed(&self) -> bool {
+        let has_changed = self.files.stamps() != *self.last_stamps.read();
+        has_changed && self.reload().is_ok()
     }
 }
 
@@ -216,78 +233,47 @@ impl Files {
     fn load(&self) -> Result<Material, AccessError> {
         let chain = read_certificates("cert_path", &self.cert)?;
         let private_key = read_private_key("key_path", &self.key)?;
-        let fault = |key, path: &Path, why: String| AccessError::Secret { key, path: path.to_owned(), why };
-        let key_pair_error = |e: rustls::Error| {
-            let why = match e {
-                rustls::Error::InconsistentKeys(_) => {
-                    "it was issued for another key; give that one".to_owned()
-                }
-                other => other.to_string(),
-            };
-            fault(
-                "cert_path",
-                &self.cert,
-                format!("can't be used with the key {}: {why}", self.key.display()),
-            )
+        let not_after_s = expiry_of(&chain[0]).map_err(|why| file_error("cert_path", &self.cert, why))?;
+        let ca_certificates = match &self.ca {
+            Some(path) => read_certificates("ca_path", path)?,
+            None => Vec::new(),
         };
 
-        let not_after_s = expiry_of(&chain[0]).map_err(|why| fault("cert_path", &self.cert, why))?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let authorities =
-            self.ca.as_deref().map_or(Ok(Vec::new()), |path| read_certificates("ca_path", path))?;
-        let parsed_cas = parse_cas(&authorities, &chain);
-        let ids = key_ids_of(&chain, &authorities, &parsed_cas);
-        let first_to_expire = first_ca_to_expire(&chain, &parsed_cas);
+        let parsed_cas = parse_cas(&ca_certificates, &chain);
+        let ids = key_ids_of(&chain, &ca_certificates, &parsed_cas);
+        let first_ca_to_expire = first_ca_to_expire(&chain, &parsed_cas);
 
-        // This node verifies callers' certificates only if `ca_path` is set. Even then a caller may connect without a
-        // certificate, because clients authenticate with tokens.
-        let (roots, verifier) = match &self.ca {
-            Some(path) => {
-                let mut roots = RootCertStore::empty();
-                for ca in authorities {
-                    roots.add(ca).map_err(|e| fault("ca_path", path, e.to_string()))?;
-                }
-                let roots = Arc::new(roots);
-                let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
-                    .allow_unauthenticated()
-                    .build()
-                    .map_err(|e| fault("ca_path", path, e.to_string()))?;
-                (roots, Some(verifier))
-            }
-            None => {
-                let mut roots = system_roots();
-                roots.add_parsable_certificates(chain.iter().enumerate().filter_map(as_trust_root));
-                (Arc::new(roots), None)
-            }
+        let trust = match &self.ca {
+            Some(path) => Trust::with_ca_file(path, ca_certificates)?,
+            None => Trust::without_ca_file(&chain),
         };
+        let objection = self.objection_to(&chain, &trust);
 
-        let objection = self.host.as_deref().and_then(|host| {
-            let error = verify_as_peer(&chain, host, &roots, verifier.as_deref()).err()?;
-            Some(self.explain_rejection(&error, &chain[0], host))
-        });
+        let server = server_config(chain.clone(), private_key.clone_key(), trust.caller_verifier)
+            .map_err(|error| self.key_pair_error(error))?;
+        let client =
+            client_config(chain, private_key, trust.roots).map_err(|error| self.key_pair_error(error))?;
+        Ok(Material { server, client, not_after_s, first_ca_to_expire, objection, ids })
+    }
 
-        let server = ServerConfig::builder_with_provider(provider.clone())
-            .with_safe_default_protocol_versions()
-            .map_err(key_pair_error)?;
-        let server = match verifier {
-            Some(verifier) => server.with_client_cert_verifier(verifier),
-            None => server.with_no_client_auth(),
+    /// Explains why rustls can't use the certificate together with the private key.
+    fn key_pair_error(&self, error: rustls::Error) -> AccessError {
+        let why = match error {
+            rustls::Error::InconsistentKeys(_) => "it was issued for another key; give that one".to_owned(),
+            other => other.to_string(),
         };
-        let mut server =
-            server.with_single_cert(chain.clone(), private_key.clone_key()).map_err(key_pair_error)?;
-        server.alpn_protocols = vec![b"http/1.1".to_vec()];
+        file_error(
+            "cert_path",
+            &self.cert,
+            format!("can't be used with the key {}: {why}", self.key.display()),
+        )
+    }
 
-        let mut client = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(key_pair_error)?
-            .with_root_certificates(roots)
-            .with_client_auth_cert(chain, private_key)
-            .map_err(key_pair_error)?;
-        client.alpn_protocols = vec![b"http/1.1".to_vec()];
-
-        let server = Arc::new(server);
-        let client = Arc::new(client);
-        Ok(Material { server, client, not_after_s, authority: first_to_expire, objection, ids })
+    /// Returns why a peer with the same `trust` would reject `chain`. A node without peers gets no objection.
+    fn objection_to(&self, chain: &[CertificateDer<'static>], trust: &Trust) -> Option<String> {
+        let host = self.host.as_deref()?;
+        let error = verify_as_peer(chain, host, trust).err()?;
+        Some(self.explain_rejection(&error, &chain[0], host))
     }
 
     /// Turns the error with which peers would reject the certificate into a message for the operator.
@@ -323,25 +309,89 @@ impl Files {
     }
 }
 
+impl Trust {
+    /// Trusts only the `certificates` that were read from `ca_path`, which is `path`.
+    fn with_ca_file(path: &Path, certificates: Vec<CertificateDer<'static>>) -> Result<Trust, AccessError> {
+        let mut roots = RootCertStore::empty();
+        for certificate in certificates {
+            roots.add(certificate).map_err(|e| file_error("ca_path", path, e.to_string()))?;
+        }
+        let roots = Arc::new(roots);
+
+        // A caller may still connect without a certificate, because clients authenticate with tokens.
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), crypto_provider())
+            .allow_unauthenticated()
+            .build()
+            .map_err(|e| file_error("ca_path", path, e.to_string()))?;
+        Ok(Trust { roots, caller_verifier: Some(verifier) })
+    }
+
+    /// Trusts the system's CAs, and the CAs in the node's own chain.
+    fn without_ca_file(chain: &[CertificateDer<'static>]) -> Trust {
+        let mut roots = system_roots();
+        let own_roots = chain.iter().enumerate().filter(|(position, der)| can_be_root(*position, der));
+        roots.add_parsable_certificates(own_roots.map(|(_, der)| der.clone()));
+        Trust { roots: Arc::new(roots), caller_verifier: None }
+    }
+}
+
+/// Builds the configuration for incoming connections.
+fn server_config(
+    chain: Vec<CertificateDer<'static>>,
+    private_key: PrivateKeyDer<'static>,
+    caller_verifier: Option<Arc<dyn ClientCertVerifier>>,
+) -> Result<Arc<ServerConfig>, rustls::Error> {
+    let builder =
+        ServerConfig::builder_with_provider(crypto_provider()).with_safe_default_protocol_versions()?;
+    let builder = match caller_verifier {
+        Some(verifier) => builder.with_client_cert_verifier(verifier),
+        None => builder.with_no_client_auth(),
+    };
+    let mut config = builder.with_single_cert(chain, private_key)?;
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    Ok(Arc::new(config))
+}
+
+/// Builds the configuration for outgoing connections.
+fn client_config(
+    chain: Vec<CertificateDer<'static>>,
+    private_key: PrivateKeyDer<'static>,
+    roots: Arc<RootCertStore>,
+) -> Result<Arc<ClientConfig>, rustls::Error> {
+    let mut config = ClientConfig::builder_with_provider(crypto_provider())
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots)
+        .with_client_auth_cert(chain, private_key)?;
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    Ok(Arc::new(config))
+}
+
+fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
 /// A CA certificate from `ca_path`.
 struct ParsedCa {
     der: CertificateDer<'static>,
     subject: String,
     public_key_id: String,
-    /// Whether this CA alone is enough to verify the node's certificate chain.
+    /// Whether this CA is an *issuer*, which means that it alone is enough to verify the node's chain.
     is_issuer: bool,
 }
 
 /// Parses the certificates from `ca_path`, and skips those that can't be parsed. `chain` is the node's own chain.
-fn parse_cas(authorities: &[CertificateDer<'static>], chain: &[CertificateDer<'static>]) -> Vec<ParsedCa> {
+fn parse_cas(
+    ca_certificates: &[CertificateDer<'static>],
+    chain: &[CertificateDer<'static>],
+) -> Vec<ParsedCa> {
     let mut cas = Vec::new();
-    for der in authorities {
+    for der in ca_certificates {
         let Ok((_, parsed)) = x509_parser::parse_x509_certificate(der) else { continue };
         cas.push(ParsedCa {
             der: der.clone(),
             subject: parsed.subject().to_string(),
             public_key_id: key_id(parsed.public_key().raw),
-            is_issuer: vouches_for(der, chain),
+            is_issuer: is_issuer_of(der, chain),
         });
     }
     cas
@@ -350,11 +400,11 @@ fn parse_cas(authorities: &[CertificateDer<'static>], chain: &[CertificateDer<'s
 /// Returns the ids of the node's certificate, of the certificates in `ca_path`, and of the CAs' public keys.
 fn key_ids_of(
     chain: &[CertificateDer<'static>],
-    authorities: &[CertificateDer<'static>],
+    ca_certificates: &[CertificateDer<'static>],
     cas: &[ParsedCa],
 ) -> KeyIds {
     KeyIds {
-        authorities: authorities.iter().map(|der| key_id(der)).collect(),
+        authorities: ca_certificates.iter().map(|der| key_id(der)).collect(),
         certificate: Some(key_id(&chain[0])),
         authority_keys: cas.iter().map(|ca| ca.public_key_id.clone()).collect(),
         issuer_keys: cas.iter().filter(|ca| ca.is_issuer).map(|ca| ca.public_key_id.clone()).collect(),
@@ -366,9 +416,9 @@ fn key_ids_of(
 fn first_ca_to_expire(chain: &[CertificateDer<'static>], cas: &[ParsedCa]) -> Option<Authority> {
     let issuers = Vec::from_iter(cas.iter().filter(|ca| ca.is_issuer));
 
-    // Leave out a CA that has an issuer's name but a different key. `Authority::first_to_expire_in_chain` matches CAs
-    // by name, so it would take that CA for a renewal of the issuer, and report the later expiry in place of the
-    // issuer's.
+    // While a CA's key is being replaced, `ca_path` may list two CAs with one name. Only one of them has signed this
+    // node's certificate. `Authority::first_to_expire_in_chain` matches CAs by name, and takes the one that expires
+    // last, which may be the wrong one. So leave out a CA that has an issuer's name but a different key.
     let mut certificates = chain.to_vec();
     for ca in cas {
         let has_issuer_key = issuers.iter().any(|issuer| issuer.public_key_id == ca.public_key_id);
@@ -381,42 +431,37 @@ fn first_ca_to_expire(chain: &[CertificateDer<'static>], cas: &[ParsedCa]) -> Op
 }
 
 /// Whether a node that trusts only this CA would accept `chain` from a peer.
-fn vouches_for(authority: &CertificateDer<'static>, chain: &[CertificateDer<'static>]) -> bool {
+fn is_issuer_of(ca: &CertificateDer<'static>, chain: &[CertificateDer<'static>]) -> bool {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates([authority.clone()]);
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
+    roots.add_parsable_certificates([ca.clone()]);
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), crypto_provider()).build();
     verifier
         .is_ok_and(|verifier| verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).is_ok())
 }
 
-/// Returns the certificate at position `at` of the node's chain if it can serve as a trust root. The node's own
-/// certificate (position 0) qualifies if it is self-signed, and a later certificate qualifies if it is a CA's.
-fn as_trust_root((at, der): (usize, &CertificateDer<'static>)) -> Option<CertificateDer<'static>> {
-    let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
-    let vouches = if at == 0 { parsed.subject() == parsed.issuer() } else { parsed.is_ca() };
-    vouches.then(|| der.clone())
+/// Whether the certificate at this position of the node's chain can serve as a trust root. The node's own certificate
+/// (position 0) can if it is self-signed. A later certificate can if it is a CA's.
+fn can_be_root(position: usize, der: &CertificateDer<'_>) -> bool {
+    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(der) else { return false };
+    if position == 0 { parsed.subject() == parsed.issuer() } else { parsed.is_ca() }
 }
 
-/// Verifies this node's certificate as its peers would: as a server certificate for `host`, and also as a client
-/// certificate if there is a verifier for `clients`.
-fn verify_as_peer(
-    chain: &[CertificateDer<'static>],
-    host: &str,
-    roots: &Arc<RootCertStore>,
-    clients: Option<&dyn ClientCertVerifier>,
-) -> Result<(), rustls::Error> {
-    if roots.is_empty() {
+/// Verifies this node's chain as a peer with the same `trust` would. The peer checks it as the certificate of the
+/// server `host`. If the peer verifies its callers, it also checks it as a client certificate.
+fn verify_as_peer(chain: &[CertificateDer<'static>], host: &str, trust: &Trust) -> Result<(), rustls::Error> {
+    if trust.roots.is_empty() {
         return Err(CertificateError::UnknownIssuer.into());
     }
+
     let name = ServerName::try_from(host).map_err(|e| rustls::Error::General(e.to_string()))?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let servers = WebPkiServerVerifier::builder_with_provider(Arc::clone(roots), provider)
-        .build()
-        .map_err(|e| rustls::Error::General(e.to_string()))?;
-    servers.verify_server_cert(&chain[0], &chain[1..], &name, &[], UnixTime::now())?;
-    if let Some(clients) = clients {
-        clients.verify_client_cert(&chain[0], &chain[1..], UnixTime::now())?;
+    let server_verifier =
+        WebPkiServerVerifier::builder_with_provider(Arc::clone(&trust.roots), crypto_provider())
+            .build()
+            .map_err(|e| rustls::Error::General(e.to_string()))?;
+    server_verifier.verify_server_cert(&chain[0], &chain[1..], &name, &[], UnixTime::now())?;
+
+    if let Some(caller_verifier) = &trust.caller_verifier {
+        caller_verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now())?;
     }
     Ok(())
 }
@@ -427,29 +472,32 @@ fn system_roots() -> RootCertStore {
     roots
 }
 
-/// Reads a file. Here and in the next two functions, `key` is the config key that errors name, such as `cert_path`.
-fn read(key: &'static str, path: &Path) -> Result<Vec<u8>, AccessError> {
-    program::input::read(path).map_err(|e| AccessError::Secret {
-        key,
-        path: path.to_owned(),
-        why: e.to_string(),
-    })
+/// An error about the file at `path`. `config_key` is the key that names the file, such as `cert_path`.
+fn file_error(config_key: &'static str, path: &Path, why: String) -> AccessError {
+    AccessError::Secret { key: config_key, path: path.to_owned(), why }
 }
 
-fn read_certificates(key: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, AccessError> {
-    let failed = |why: String| AccessError::Secret { key, path: path.to_owned(), why };
-    let bytes = read(key, path)?;
+fn read(config_key: &'static str, path: &Path) -> Result<Vec<u8>, AccessError> {
+    program::input::read(path).map_err(|e| file_error(config_key, path, e.to_string()))
+}
+
+/// Reads the certificates in a PEM file. Fails if there is none.
+fn read_certificates(
+    config_key: &'static str,
+    path: &Path,
+) -> Result<Vec<CertificateDer<'static>>, AccessError> {
+    let bytes = read(config_key, path)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
-        _ => Err(failed(pem::explain(&bytes, PemContent::Certificate))),
+        _ => Err(file_error(config_key, path, pem::explain(&bytes, PemContent::Certificate))),
     }
 }
 
-fn read_private_key(key: &'static str, path: &Path) -> Result<PrivateKeyDer<'static>, AccessError> {
-    let failed = |why: String| AccessError::Secret { key, path: path.to_owned(), why };
-    let bytes = read(key, path)?;
-    PrivateKeyDer::from_pem_slice(&bytes).map_err(|_| failed(pem::explain(&bytes, PemContent::PrivateKey)))
+fn read_private_key(config_key: &'static str, path: &Path) -> Result<PrivateKeyDer<'static>, AccessError> {
+    let bytes = read(config_key, path)?;
+    PrivateKeyDer::from_pem_slice(&bytes)
+        .map_err(|_| file_error(config_key, path, pem::explain(&bytes, PemContent::PrivateKey)))
 }
 
 /// Returns when the certificate expires, as Unix time in seconds. Fails if it is not valid X.509 version 3.
@@ -575,7 +623,8 @@ mod tests {
             old.key_ids().authority_keys
         );
         assert!(
-            old.material.read().authority.as_ref().unwrap() < new.material.read().authority.as_ref().unwrap()
+            old.material.read().first_ca_to_expire.as_ref().unwrap()
+                < new.material.read().first_ca_to_expire.as_ref().unwrap()
         );
     }
 

@@ -2,6 +2,11 @@
 //!
 //! Tokens are issued offline, so a node learns of a token only when a client uses it. The hard part is to stop warning
 //! about a token that does not matter any more, because it has been replaced or a script renews it automatically.
+//!
+//! - A token's *caller* is its owner: a subject with a role, and possibly a worker id.
+//! - A token is *replaced* when its caller begins to use a token that expires later.
+//! - A token is *short* if it lasts at most 14 days. Its expiry is near enough for a warning even at its first use.
+//! - A *renewal* is the replacement of a short token by a short token that was issued later.
 
 use super::token::{Credential, LOGIN_LIFE};
 use std::collections::HashMap;
@@ -11,10 +16,9 @@ use std::time::{Duration, Instant};
 const MAX_TOKENS: usize = 256;
 /// How long a token is remembered after its last use: a day, plus two hours for a nightly job that is late.
 const REMEMBERED_FOR: Duration = Duration::from_secs(26 * 3_600);
-/// A token with at most this lifetime is *short*: its expiry is near enough for a warning from its first use on.
+/// The longest lifetime of a short token.
 const SHORT_LIFE_S: u64 = 14 * 86_400;
-/// After a short token has been renewed this many times in a row, a program is assumed to renew it, and no warning is
-/// given.
+/// After this many renewals in a row, a program is assumed to renew the token, and no warning is given.
 const AUTOMATIC_RENEWALS: u32 = 2;
 
 /// The tokens in use, by id.
@@ -27,17 +31,27 @@ pub struct TokensInUse {
 struct TrackedToken {
     token: Credential,
     used_at: Instant,
-    /// Whether a token with the same subject and role and a later expiry has appeared since this token's last use.
+    /// Whether the token has been replaced since its last use.
     is_replaced: bool,
     /// Whether another check warns of this token's expiry, under the name of the program that uses the token.
     is_checked_elsewhere: bool,
-    /// For a short token, the number of short tokens that came before it in a row of renewals. Otherwise 0.
+    /// How many renewals in a row led to this token. If A was renewed by B, and B by C, then C has 2.
     renewals: u32,
 }
 
-/// Whether the token's whole lifetime is within the warning period before its expiry.
+/// Whether the token is short, which means that it lasts at most 14 days.
 pub fn is_short(token: &Credential) -> bool {
     token.life_s() <= SHORT_LIFE_S
+}
+
+/// Whether `new` belongs to the same caller as `old`, and expires later.
+fn replaces(new: &Credential, old: &Credential) -> bool {
+    old.caller == new.caller && old.expires_s < new.expires_s
+}
+
+/// Whether `new` replaces `old`, both are short, and `new` was issued later.
+fn renews(new: &Credential, old: &Credential) -> bool {
+    replaces(new, old) && is_short(new) && is_short(old) && old.issued_s < new.issued_s
 }
 
 impl TokensInUse {
@@ -56,27 +70,33 @@ impl TokensInUse {
             return;
         }
 
-        // This is the token's first use, so mark the caller's tokens that expire earlier as replaced. Later uses mark
-        // nothing, because two jobs may share a subject: the job with the older token clears the mark by using that
-        // token again, and the mark must then stay cleared.
-        let mut renewals = 0;
-        for tracked in self.by_id.values_mut() {
-            if tracked.token.caller == token.caller && tracked.token.expires_s < token.expires_s {
-                tracked.is_replaced = true;
-                if is_short(token) && is_short(&tracked.token) && tracked.token.issued_s < token.issued_s {
-                    renewals = renewals.max(tracked.renewals.saturating_add(1));
-                }
-            }
-        }
+        // A token replaces others only at its first use. Two jobs may be the same caller, one with an older token and
+        // one with a newer token. The first job's next use shows that the older token still matters, and clears its
+        // mark above. The second job's later uses must not set that mark again.
+        self.mark_replaced_by(token);
 
         let tracked = TrackedToken {
             token: token.clone(),
             used_at: now,
             is_replaced: false,
             is_checked_elsewhere: false,
-            renewals,
+            renewals: self.renewals_leading_to(token),
         };
         self.by_id.insert(token.id.clone(), tracked);
+    }
+
+    fn mark_replaced_by(&mut self, new: &Credential) {
+        for tracked in self.by_id.values_mut() {
+            if replaces(new, &tracked.token) {
+                tracked.is_replaced = true;
+            }
+        }
+    }
+
+    /// Counts the renewals in a row that end with `new`. Returns 0 if `new` renews no token.
+    fn renewals_leading_to(&self, new: &Credential) -> u32 {
+        let renewed = self.by_id.values().filter(|tracked| renews(new, &tracked.token));
+        renewed.map(|tracked| tracked.renewals.saturating_add(1)).max().unwrap_or(0)
     }
 
     /// Excludes a token from `by_expiry`, because another check warns of its expiry.
@@ -102,25 +122,29 @@ impl TokensInUse {
     }
 
     /// Makes room for the token `new`, and returns whether there is room.
-    ///
-    /// If the list is full, this drops the replaced token that was used longest ago, or else the token that expires
-    /// last. It returns false if no token is replaced and none expires after `new`.
     fn make_room(&mut self, new: &Credential, now: Instant) -> bool {
         self.by_id.retain(|_, tracked| now.duration_since(tracked.used_at) < REMEMBERED_FOR);
         if self.by_id.len() < MAX_TOKENS {
             return true;
         }
 
-        let replaced =
-            self.by_id.values().filter(|tracked| tracked.is_replaced).min_by_key(|tracked| tracked.used_at);
-        let later = self.by_id.values().filter(|tracked| tracked.token.expires_s > new.expires_s);
-        let Some(to_drop) = replaced.or_else(|| later.max_by_key(|tracked| tracked.token.expires_s)) else {
-            return false;
-        };
-
+        let Some(to_drop) = self.token_to_drop_for(new) else { return false };
         let id = to_drop.token.id.clone();
         self.by_id.remove(&id);
         true
+    }
+
+    /// Chooses the token that must make room for `new`. Returns `None` if all tokens are at least as urgent as `new`.
+    fn token_to_drop_for(&self, new: &Credential) -> Option<&TrackedToken> {
+        // A replaced token gets no warning anyway. Take the one that was used longest ago.
+        let replaced = self.by_id.values().filter(|tracked| tracked.is_replaced);
+        if let Some(oldest) = replaced.min_by_key(|tracked| tracked.used_at) {
+            return Some(oldest);
+        }
+
+        // Otherwise take the token that expires last, provided that it expires after `new`.
+        let less_urgent = self.by_id.values().filter(|tracked| tracked.token.expires_s > new.expires_s);
+        less_urgent.max_by_key(|tracked| tracked.token.expires_s)
     }
 }
 
