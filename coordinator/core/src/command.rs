@@ -2,6 +2,7 @@
 //!
 //! One log entry is one [`Batch`]: the leader's time, and the commands that the leader proposed together. Commands are
 //! encoded on the HTTP threads that create them, so the thread that owns Raft only has to concatenate them.
+//! A *batch of tests* is something else: a task that runs several tests.
 //!
 //! Encoding: one version byte, then postcard. Enums and structs are append-only, because postcard identifies variants
 //! and fields by their position. Tests with golden bytes enforce that.
@@ -98,7 +99,7 @@ pub struct TestTally {
     pub more: u32,
 }
 
-/// Which finished tasks are put back into the queue at once.
+/// Selects the finished tasks that [`Command::RetryMany`] puts back into the queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetryFilter {
     /// The state of the tasks to retry: failed or cancelled.
@@ -119,7 +120,8 @@ pub struct RequestKey {
     pub key: String,
     /// The hash of the request. A request that reuses the key with a different hash is refused.
     pub request_hash: u128,
-    /// The seed of the ids generated for this request. A repetition is answered with the first request's salt.
+    /// The seed from which ids, such as task ids, were generated for this request. The reply to a repeated request has
+    /// the first request's salt, so that the client can be given the same ids again.
     pub salt: u128,
 }
 
@@ -167,7 +169,7 @@ pub enum HoldChange {
     Release { worker_id: String, why: String },
     /// The leader holds a worker that does worse than its peers, or confirms such a hold.
     Suspect { worker_id: String, why: String, failures: u32, confirmed: bool },
-    /// The leader ends an automatic hold because the worker is needed.
+    /// The leader ends an automatic hold, because the cluster can't do without the worker.
     Reprieve { worker_id: String, why: String },
     /// An operator turns the automatic hold on or off.
     Automatic { enabled: bool },
@@ -267,8 +269,8 @@ pub enum Command {
         run: u64,
         /// Why it is cancelled.
         cancelled_because: Option<String>,
-        /// Set when the leader ends the run, as opposed to its client. It is the log time of the last sign of life that
-        /// the leader saw. The command does nothing if the run has had another sign of life since.
+        /// Set only when the leader ends the run, and not the run's client. It is the log time of the last sign of
+        /// life that the leader saw. The command does nothing if the run has had another sign of life since.
         silent_since_ms: Option<u64>,
     },
     /// Hold or release workers. May be proposed only from machine version 3 on.
@@ -289,7 +291,7 @@ pub enum Reply {
     Task { state: api::task::TaskState },
     /// The command succeeded, and has no result.
     Done,
-    /// How many of the pairs, tokens, leases or tasks named took effect.
+    /// How many items the command acted on, such as the leases that it ended or the tasks that it evicted.
     Count(usize),
     /// The number of tasks that were requeued.
     Retried {

@@ -1,11 +1,13 @@
 //! PURE. What the leader knows about workers beyond the log: when each worker last contacted it, which workers wait for
 //! work, and which lease was sent in which answer.
 //!
-//! A worker asks for tasks with a *call*, a request that waits until there is work. In its calls and heartbeats, the
-//! worker *names* the leases that it holds, by listing their fencing tokens. Naming a lease renews it.
+//! A *call* is a worker's request for tasks, which waits until there is work. A call is *open* until it ends. An open
+//! call is *waiting* until leases have been put into its answer. In its calls and heartbeats, the worker *names* the
+//! leases that it has, by listing their fencing tokens. Naming a lease renews it.
 //!
-//! Nothing here is replicated. A new leader starts with an empty tracker. It can't know what the previous leader
-//! received, so it gives every lease and every worker a full lease time and two election timeouts (`takeover_ms`).
+//! Nothing here is replicated. A new leader starts with an empty tracker, and can't know what the previous leader
+//! received. So it begins with a *takeover period*, in which nothing expires. The period lasts a full lease time and
+//! two election timeouts (`takeover_ms`).
 //!
 //! The tracker answers three questions:
 //!
@@ -17,8 +19,8 @@
 //! - *What has expired?* [`LeaseTracker::overdue`] finds leases that were not renewed in time, attempts that are still
 //!   running beyond their time limit, and workers that have stopped responding.
 //!
-//! Times come from a clock that stops while this process is stopped (`awake`), so a leader does not blame workers for
-//! its own pause. After a pause, every worker gets as much time as from a new leader ([`LeaseTracker::resume`]).
+//! Times come from a clock that stops while this process is stopped (see the module `awake`), so a leader does not
+//! blame workers for its own pause. After a pause, a new takeover period begins ([`LeaseTracker::resume`]).
 //!
 //! Events are ordered by a counter, whose values are called *moments*. The clock could not order two events in the same
 //! millisecond.
@@ -31,19 +33,19 @@ use crate::machine::{LeaseView, Limits};
 use crate::scheduler::Offer;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Calls that may wait at once.
+/// The maximum number of open calls.
 pub const MAX_WAITING_CALLS: usize = 20_000;
 /// The maximum number of expired leases that [`LeaseTracker::overdue`] returns at once.
 pub const MAX_EXPIRE: usize = 1000;
 /// How long the token of an accepted result is remembered. A call may still name that token, if the worker sent the
 /// call before it learned that the result was accepted.
-const REPORTED_MS: u64 = 5_000;
+const REMEMBER_ACCEPTED_MS: u64 = 5_000;
 /// Bytes of a running test's name that are kept.
 const MAX_TEST_BYTES: usize = 512;
 /// The maximum number of lost workers that [`LeaseTracker::overdue`] returns at once.
 pub const MAX_LOST: usize = 256;
 
-/// A waiting lease call.
+/// Identifies an open call.
 pub type CallId = u64;
 
 /// The timeouts for leases and workers.
@@ -55,7 +57,7 @@ pub struct Timing {
     pub lost_after_ms: u64,
     /// The extra time after an attempt's time limit, in which its processes can end and its result can arrive.
     pub timeout_grace_ms: u64,
-    /// A new leader expires no lease and declares no worker lost for this long.
+    /// The length of a takeover period, in which the leader expires no lease and declares no worker lost.
     pub takeover_ms: u64,
     /// The minimum time before a lease is sent again, if its worker had several calls open when it was last sent.
     pub redeliver_after_ms: u64,
@@ -99,10 +101,10 @@ struct TrackedLease {
 #[derive(Debug)]
 struct Call {
     worker_id: String,
-    /// How many more tasks the worker can take. It grows by one for each lease in `holds` whose result is accepted.
+    /// How many more tasks the worker can take. It grows by one for each task in `running` whose result is accepted.
     slots: u32,
     /// The tokens of the tasks that the worker is running.
-    holds: BTreeSet<u64>,
+    running: BTreeSet<u64>,
     /// The tokens of the tasks that the worker has finished, and whose results it is sending or has sent.
     reporting: BTreeSet<u64>,
     /// The moment at which the call began.
@@ -131,22 +133,21 @@ pub struct Overdue {
 pub struct LeaseTracker {
     timing: Timing,
     term: u64,
-    /// Since when this leader has been listening to workers: the start of the term, or the end of the last
-    /// interruption.
+    /// When the last takeover period began. No silence before this time is counted.
     listening_since_ms: u64,
     /// The counter that orders events.
     last_moment: u64,
     /// When each worker last contacted this leader.
-    heard_ms: BTreeMap<String, u64>,
+    last_contact_ms: BTreeMap<String, u64>,
     /// The live leases, by token.
-    tracks: BTreeMap<u64, TrackedLease>,
+    tracked: BTreeMap<u64, TrackedLease>,
     /// The open calls.
     calls: BTreeMap<CallId, Call>,
     /// The ids of each worker's open calls, by worker id.
     calls_of: BTreeMap<String, BTreeSet<CallId>>,
     last_call_id: CallId,
     /// The tokens of leases that their workers have received, but that the log does not yet record as delivered.
-    undelivered: BTreeSet<u64>,
+    deliveries_to_log: BTreeSet<u64>,
     /// The time at which each recent result was accepted, by token.
     accepted_at_ms: BTreeMap<u64, u64>,
     /// The test that runs now, by the token of its batch.
@@ -161,12 +162,12 @@ impl LeaseTracker {
             term,
             listening_since_ms: now_ms,
             last_moment: 0,
-            heard_ms: BTreeMap::new(),
-            tracks: BTreeMap::new(),
+            last_contact_ms: BTreeMap::new(),
+            tracked: BTreeMap::new(),
             calls: BTreeMap::new(),
             calls_of: BTreeMap::new(),
             last_call_id: 0,
-            undelivered: BTreeSet::new(),
+            deliveries_to_log: BTreeSet::new(),
             accepted_at_ms: BTreeMap::new(),
             tests: BTreeMap::new(),
         }
@@ -177,39 +178,40 @@ impl LeaseTracker {
         self.term
     }
 
-    /// Notes that this process was paused until `now_ms`. Every worker gets a new grace period, as from a new leader.
+    /// Notes that this process was paused until `now_ms`, and begins a new takeover period.
     ///
-    /// The call does nothing if the last grace period began less than two periods ago. Otherwise a leader that is
-    /// paused again and again would never declare a dead worker lost.
+    /// Does nothing if the last takeover period began recently. Otherwise a leader that is paused again and again would
+    /// never declare a dead worker lost.
     pub fn resume(&mut self, now_ms: u64) {
-        let period_ms = self.timing.takeover_ms.max(self.timing.lost_after_ms);
-        if now_ms >= self.listening_since_ms + 2 * period_ms {
+        // From the start of a takeover period, it takes this long until a dead worker can be declared lost.
+        let detection_ms = self.timing.takeover_ms.max(self.timing.lost_after_ms);
+        if now_ms >= self.listening_since_ms + 2 * detection_ms {
             self.listening_since_ms = now_ms;
         }
     }
 
-    /// Starts a new grace period after a time in which writes were refused. Silence before `now_ms` then counts neither
-    /// against a worker nor against a run's client.
+    /// Begins a new takeover period, because the cluster has been refusing writes. Silence before `now_ms` then counts
+    /// neither against a worker nor against a run's client.
     pub fn listen_anew(&mut self, now_ms: u64) {
         self.listening_since_ms = now_ms;
     }
 
     /// Records that the worker has contacted the leader, and renews the leases with these tokens.
     pub fn note_contact(&mut self, worker_id: &str, tokens: &[u64], now_ms: u64) {
-        self.heard_ms.insert(worker_id.to_owned(), now_ms);
+        self.last_contact_ms.insert(worker_id.to_owned(), now_ms);
         let moment = self.next_moment();
         for token in tokens {
             // Ignore a token that belongs to no known lease.
-            if let Some(track) = self.tracks.get_mut(token) {
-                track.renewed_ms = now_ms;
-                track.named_moment = moment;
+            if let Some(tracked) = self.tracked.get_mut(token) {
+                tracked.renewed_ms = now_ms;
+                tracked.named_moment = moment;
             }
         }
     }
 
     /// Records which test is running in each batch. `tests` maps the token of a batch to the name of the test.
     pub fn note_running_tests(&mut self, tests: &BTreeMap<u64, String>) {
-        for (token, test) in tests.iter().filter(|(token, _)| self.tracks.contains_key(token)) {
+        for (token, test) in tests.iter().filter(|(token, _)| self.tracked.contains_key(token)) {
             let end = test.floor_char_boundary(MAX_TEST_BYTES);
             self.tests.insert(*token, test[..end].to_owned());
         }
@@ -228,24 +230,26 @@ impl LeaseTracker {
     /// Starts tracking the leases that are new to the tracker. They count as renewed at `now_ms`.
     pub fn track_new_leases(&mut self, leases: &[LeaseView], now_ms: u64) {
         for lease in leases {
-            self.track(lease.token, now_ms);
+            let new = TrackedLease { renewed_ms: now_ms, named_moment: 0, last_sent: None };
+            self.tracked.entry(lease.token).or_insert(new);
         }
     }
 
     /// Milliseconds since the worker last contacted this leader; `None` if it has not done so in this term.
     pub fn contact_age_ms(&self, worker_id: &str, now_ms: u64) -> Option<u64> {
-        self.heard_ms.get(worker_id).map(|at| now_ms.saturating_sub(*at))
+        self.last_contact_ms.get(worker_id).map(|at| now_ms.saturating_sub(*at))
     }
 
     /// How long the worker was silent while this leader listened.
     pub fn silent_ms(&self, worker_id: &str, now_ms: u64) -> u64 {
-        let heard_ms = self.heard_ms.get(worker_id).copied().unwrap_or(0);
-        now_ms.saturating_sub(heard_ms.max(self.listening_since_ms))
+        let contact_ms = self.last_contact_ms.get(worker_id).copied().unwrap_or(0);
+        now_ms.saturating_sub(contact_ms.max(self.listening_since_ms))
     }
 
     /// How long all workers were silent while this leader listened.
     pub fn all_silent_ms(&self, now_ms: u64) -> u64 {
-        now_ms.saturating_sub(self.heard_ms.values().copied().fold(self.listening_since_ms, u64::max))
+        let contact_ms = self.last_contact_ms.values().copied().max().unwrap_or(0);
+        now_ms.saturating_sub(contact_ms.max(self.listening_since_ms))
     }
 
     /// Replaces the timeouts.
@@ -264,7 +268,7 @@ impl LeaseTracker {
         for id in self.calls_of.get(worker_id).into_iter().flatten() {
             let Some(call) = self.calls.get_mut(id).filter(|call| call.waits()) else { continue };
             for token in tokens {
-                if call.holds.remove(token) {
+                if call.running.remove(token) {
                     call.slots = call.slots.saturating_add(1);
                     call.reporting.insert(*token);
                 }
@@ -274,11 +278,11 @@ impl LeaseTracker {
 
     /// Lists each waiting call whose worker is running tasks, with the worker's id and the tokens of those tasks.
     pub fn waiting_holds(&self) -> impl Iterator<Item = (CallId, &str, &BTreeSet<u64>)> {
-        let waiting = self.calls.iter().filter(|(_, call)| call.waits() && !call.holds.is_empty());
-        waiting.map(|(id, call)| (*id, &*call.worker_id, &call.holds))
+        let waiting = self.calls.iter().filter(|(_, call)| call.waits() && !call.running.is_empty());
+        waiting.map(|(id, call)| (*id, &*call.worker_id, &call.running))
     }
 
-    /// Begins a lease call. Returns `None` if too many calls are open.
+    /// Opens a call. Returns `None` if too many calls are open.
     ///
     /// `tokens` are the leases that the worker is running, and `reporting` are the leases whose results it is sending.
     pub fn begin_call(
@@ -294,13 +298,13 @@ impl LeaseTracker {
 
         self.last_call_id += 1;
         // A task whose result was accepted already takes no slot, although the worker still lists it.
-        let (done, holds): (Vec<u64>, Vec<u64>) =
+        let (accepted, running): (Vec<u64>, Vec<u64>) =
             tokens.iter().partition(|token| self.accepted_at_ms.contains_key(token));
         let call = Call {
             worker_id: worker_id.to_owned(),
-            slots: slots.saturating_add(done.len() as u32),
-            holds: holds.into_iter().collect(),
-            reporting: reporting.iter().copied().chain(done).collect(),
+            slots: slots.saturating_add(accepted.len() as u32),
+            running: running.into_iter().collect(),
+            reporting: reporting.iter().copied().chain(accepted).collect(),
             began_moment: self.next_moment(),
             sent_tokens: Vec::new(),
         };
@@ -323,10 +327,10 @@ impl LeaseTracker {
             return;
         }
         for token in &call.sent_tokens {
-            if let Some(track) = self.tracks.get_mut(token)
-                && track.last_sent.is_some_and(|last_sent| last_sent.call == id)
+            if let Some(tracked) = self.tracked.get_mut(token)
+                && tracked.last_sent.is_some_and(|last_sent| last_sent.call == id)
             {
-                track.last_sent = None;
+                tracked.last_sent = None;
             }
         }
     }
@@ -380,8 +384,8 @@ impl LeaseTracker {
 
             let moment = self.next_moment();
             for token in &tokens {
-                if let Some(track) = self.tracks.get_mut(token) {
-                    track.last_sent = Some(Sending { moment, at_ms: now_ms, call: id, was_only_call });
+                if let Some(tracked) = self.tracked.get_mut(token) {
+                    tracked.last_sent = Some(Sending { moment, at_ms: now_ms, call: id, was_only_call });
                 }
             }
             if let Some(call) = self.calls.get_mut(&id) {
@@ -394,34 +398,36 @@ impl LeaseTracker {
 
     /// Whether the lease with this token may be put into the answer to `call`.
     fn may_send(&self, token: u64, call: &Call, now_ms: u64) -> bool {
-        let Some(track) = self.tracks.get(&token) else { return false };
+        let Some(tracked) = self.tracked.get(&token) else { return false };
+
         // The worker has the lease already if it named the lease in this call, or after this call began.
-        if call.holds.contains(&token)
+        if call.running.contains(&token)
             || call.reporting.contains(&token)
-            || track.named_moment > call.began_moment
+            || tracked.named_moment > call.began_moment
         {
             return false;
         }
-        // A lease that was sent before is sent again only to a call that began after that answer. If the worker had
+        let Some(last_sent) = tracked.last_sent else { return true };
+
+        // The lease was sent before. It is sent again only to a call that began after that answer. If the worker had
         // several calls open, the answer may still be on its way, so `redeliver_after_ms` must have passed too.
-        track.last_sent.is_none_or(|last_sent| {
-            let due = last_sent.was_only_call
-                || now_ms.saturating_sub(last_sent.at_ms) >= self.timing.redeliver_after_ms;
-            last_sent.moment < call.began_moment && due
-        })
+        let began_after_answer = last_sent.moment < call.began_moment;
+        let answer_should_have_arrived = last_sent.was_only_call
+            || now_ms.saturating_sub(last_sent.at_ms) >= self.timing.redeliver_after_ms;
+        began_after_answer && answer_should_have_arrived
     }
 
     /// Queues leases to be logged as delivered: their worker has named them, but the state machine does not know that
     /// yet.
     pub fn confirm(&mut self, tokens: impl IntoIterator<Item = u64>) {
-        self.undelivered.extend(tokens);
+        self.deliveries_to_log.extend(tokens);
     }
 
-    /// Leases to be logged as delivered, at most `limit`.
+    /// Takes up to `limit` of the leases that [`LeaseTracker::confirm`] has queued. The caller logs them as delivered.
     pub fn take_undelivered(&mut self, limit: usize) -> Vec<u64> {
-        let tokens: Vec<u64> = self.undelivered.iter().copied().take(limit).collect();
+        let tokens: Vec<u64> = self.deliveries_to_log.iter().copied().take(limit).collect();
         for token in &tokens {
-            self.undelivered.remove(token);
+            self.deliveries_to_log.remove(token);
         }
         tokens
     }
@@ -437,56 +443,62 @@ impl LeaseTracker {
         now_ms: u64,
         now_log_ms: u64,
     ) -> Overdue {
-        let live: BTreeSet<u64> = leases.iter().map(|lease| lease.token).collect();
-        self.tracks.retain(|token, _| live.contains(token));
-        self.tests.retain(|token, _| live.contains(token));
-        self.undelivered.retain(|token| live.contains(token));
-        self.accepted_at_ms.retain(|_, at| now_ms.saturating_sub(*at) < REPORTED_MS);
-        let known: BTreeSet<&str> = workers.iter().map(String::as_str).collect();
-        self.heard_ms.retain(|worker, _| known.contains(worker.as_str()));
+        self.forget_all_but(leases, workers);
+        self.accepted_at_ms.retain(|_, at| now_ms.saturating_sub(*at) < REMEMBER_ACCEPTED_MS);
         self.track_new_leases(leases, now_ms);
 
-        if now_ms < self.listening_since_ms + self.timing.takeover_ms {
+        let is_in_takeover_period = now_ms < self.listening_since_ms + self.timing.takeover_ms;
+        if is_in_takeover_period {
             return Overdue::default();
         }
 
-        let silent = |worker: &str| self.silent_ms(worker, now_ms) > self.timing.lost_after_ms;
-        let mut lost: Vec<String> = workers.iter().filter(|worker| silent(worker)).cloned().collect();
+        let is_lost = |worker: &str| self.silent_ms(worker, now_ms) > self.timing.lost_after_ms;
+        let mut lost: Vec<String> = workers.iter().filter(|worker| is_lost(worker)).cloned().collect();
         lost.truncate(MAX_LOST);
 
         // The leases of a lost worker end with that worker, so they are not expired one by one.
         let lost_ids: BTreeSet<&str> = lost.iter().map(String::as_str).collect();
-        let expire_reason = |lease: &LeaseView| {
-            if lost_ids.contains(lease.worker_id.as_str()) {
-                return None;
+        let mut expired = Vec::new();
+        for lease in leases {
+            if !lost_ids.contains(lease.worker_id.as_str())
+                && let Some(reason) = self.expire_reason(lease, now_ms, now_log_ms)
+            {
+                expired.push((lease.task_id.clone(), lease.token, reason));
             }
-            let track = self.tracks.get(&lease.token)?;
-            let since_renewal_ms = now_ms.saturating_sub(track.renewed_ms);
-            let limit_ms = lease.timeout_ms.saturating_add(self.timing.timeout_grace_ms);
-            let past_deadline_ms = now_log_ms.saturating_sub(lease.assigned_log_ms).saturating_sub(limit_ms);
-            // The attempt has timed out only if its worker renewed the lease after the deadline, which shows that the
-            // attempt was still running. Otherwise the worker may be gone, and the task is not to blame.
-            if track.named_moment > 0 && since_renewal_ms < past_deadline_ms {
-                return Some(ExpireReason::TimedOut);
-            }
-            let silent_ms = now_ms.saturating_sub(track.renewed_ms.max(self.listening_since_ms));
-            (silent_ms > self.timing.lease_ttl_ms).then_some(ExpireReason::Silent)
-        };
-        let mut ended: Vec<_> = leases
-            .iter()
-            .filter_map(|lease| Some((lease.task_id.clone(), lease.token, expire_reason(lease)?)))
-            .collect();
-        ended.truncate(MAX_EXPIRE);
-        Overdue { leases: ended, workers: lost }
+        }
+        expired.truncate(MAX_EXPIRE);
+        Overdue { leases: expired, workers: lost }
     }
 
-    /// Returns the lease's entry, and creates the entry if the lease is new to the tracker.
-    fn track(&mut self, token: u64, now_ms: u64) -> &mut TrackedLease {
-        self.tracks.entry(token).or_insert(TrackedLease {
-            renewed_ms: now_ms,
-            named_moment: 0,
-            last_sent: None,
-        })
+    /// Forgets every lease and every worker that is not in these lists.
+    fn forget_all_but(&mut self, leases: &[LeaseView], workers: &[String]) {
+        let live: BTreeSet<u64> = leases.iter().map(|lease| lease.token).collect();
+        self.tracked.retain(|token, _| live.contains(token));
+        self.tests.retain(|token, _| live.contains(token));
+        self.deliveries_to_log.retain(|token| live.contains(token));
+
+        let known: BTreeSet<&str> = workers.iter().map(String::as_str).collect();
+        self.last_contact_ms.retain(|worker, _| known.contains(worker.as_str()));
+    }
+
+    /// Returns why the lease must end, or `None` if it may go on.
+    fn expire_reason(&self, lease: &LeaseView, now_ms: u64, now_log_ms: u64) -> Option<ExpireReason> {
+        let tracked = self.tracked.get(&lease.token)?;
+
+        // The attempt has timed out only if its worker renewed the lease after the deadline, which shows that the
+        // attempt was still running. Otherwise the worker may be gone, and the task is not to blame.
+        //
+        // The deadline is in log time, and the renewal is on this leader's clock. So compare how long ago each was.
+        let limit_ms = lease.timeout_ms.saturating_add(self.timing.timeout_grace_ms);
+        let since_deadline_ms = now_log_ms.saturating_sub(lease.assigned_log_ms).saturating_sub(limit_ms);
+        let since_renewal_ms = now_ms.saturating_sub(tracked.renewed_ms);
+        let was_ever_named = tracked.named_moment > 0;
+        if was_ever_named && since_renewal_ms < since_deadline_ms {
+            return Some(ExpireReason::TimedOut);
+        }
+
+        let silent_ms = now_ms.saturating_sub(tracked.renewed_ms.max(self.listening_since_ms));
+        (silent_ms > self.timing.lease_ttl_ms).then_some(ExpireReason::Silent)
     }
 
     fn next_moment(&mut self) -> u64 {

@@ -266,7 +266,9 @@ fn what_is_gone_is_forgotten() {
     ledger.note_contact("w", &[1, 2], 0);
     ledger.confirm([1, 2]);
     ledger.overdue(&[], &[], 1, 0);
-    assert!(ledger.tracks.is_empty() && ledger.heard_ms.is_empty() && ledger.undelivered.is_empty());
+    assert!(
+        ledger.tracked.is_empty() && ledger.last_contact_ms.is_empty() && ledger.deliveries_to_log.is_empty()
+    );
 }
 
 #[test]

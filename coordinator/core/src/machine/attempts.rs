@@ -4,8 +4,15 @@
 //! worker that got the lease. If a worker was declared lost and reports after all, its result is refused. A task may
 //! therefore run twice, but only one result counts.
 //!
-//! A task's *present* attempt is the attempt that holds its live lease. `seq` is a task's sequence number, and `at` is
-//! the time of the log entry that is being applied.
+//! Terms:
+//!
+//! - A task's *running attempt* is the attempt that holds its live lease.
+//! - A task that a worker could not run is *passed on* if another worker is left to try it (see `worker_backoff`).
+//! - An attempt has no *verdict* if it says nothing about the task: the task was passed on, or the lease was lost or
+//!   handed back. Such an attempt uses up no retry.
+//! - An attempt's *grade* is what it says about its worker, such as passed or failed (see `survey`).
+//!
+//! `seq` is a task's sequence number, and `at` is the time of the log entry that is being applied.
 
 use super::effect::Effect;
 use super::past::Failure;
@@ -46,6 +53,16 @@ impl AttemptEnd {
     }
 }
 
+/// What follows for a task when its running attempt ends.
+struct NextStep {
+    /// The task's new state, which is `Pending` if the task gets another attempt.
+    state: TaskState,
+    is_passed_on: bool,
+    has_verdict: bool,
+    /// The log time from which the next attempt may begin, if there is one.
+    ready_at_ms: u64,
+}
+
 impl Machine {
     /// Leases each task to its worker, and counts the pairs that took effect. Assigns nothing in maintenance.
     pub(super) fn assign(
@@ -57,8 +74,14 @@ impl Machine {
         if self.maintenance {
             return Reply::Count(0);
         }
-        let taken = pairs.iter().filter(|(task, worker)| self.lease_out(task, worker, at, effects));
-        Reply::Count(taken.count())
+
+        let mut count = 0;
+        for (task_id, worker_id) in pairs {
+            if self.lease_out(task_id, worker_id, at, effects) {
+                count += 1;
+            }
+        }
+        Reply::Count(count)
     }
 
     /// Leases the task to the worker. Returns false if the task is not ready, or the worker can't take it.
@@ -161,26 +184,10 @@ impl Machine {
             ReportedStatus::NotRun => AttemptOutcome::NotRun,
         };
 
-        let present = task.running_attempt().map(|attempt| (attempt.token, Arc::clone(&attempt.worker_id)));
-        let holds_lease = present
-            .as_ref()
-            .is_some_and(|(live_token, holder)| live_token == token && **holder == **worker_id);
+        let holds_lease =
+            task.running_attempt().is_some_and(|attempt| lease_matches(attempt, worker_id, *token));
         if !holds_lease {
-            // A worker that missed the reply sends its result again, and gets the same answer as the first time.
-            let is_same_report =
-                |a: &&Attempt| a.token == *token && *a.worker_id == **worker_id && a.outcome == Some(outcome);
-            if let Some(state) = task.attempts.iter().find(is_same_report).and_then(|a| a.led_to) {
-                return Reply::Task { state };
-            }
-
-            let lease_status = match present {
-                Some((token, worker)) => format!("its lease has token {token} and is held by `{worker}`"),
-                None => format!("it is {} and has no lease", task.state),
-            };
-            let detail = format!(
-                "token {token} of `{worker_id}` does not hold the lease of task `{task_id}`: {lease_status}"
-            );
-            return refused(ErrorCode::StaleToken, detail);
+            return reply_to_result_without_lease(task, task_id, worker_id, *token, outcome);
         }
 
         let end = AttemptEnd {
@@ -257,39 +264,28 @@ impl Machine {
         self.end_attempt(seq, end, at, effects);
     }
 
-    /// Ends the live attempt of a task and decides what follows. Returns the task's new state.
+    /// Ends the running attempt of a task, and then requeues or finishes the task. Returns the task's new state.
     pub(super) fn end_attempt(
         &mut self,
         seq: u64,
-        end: AttemptEnd,
+        mut end: AttemptEnd,
         at: Stamp,
         effects: &mut Vec<Effect>,
     ) -> TaskState {
         self.grade_attempt(seq, &end, at, effects);
-        let Some(task) = self.tasks.get(seq) else { return TaskState::Cancelled };
-        let Some(present) = task.running_attempt() else { return task.state };
-        let spec = Arc::clone(&task.spec);
-        let token = present.token;
-        let worker_id = Arc::clone(&present.worker_id);
-        let run_ms = at.log_ms.saturating_sub(present.assigned_log_ms);
-        let counted_attempts = task.attempt - task.uncounted;
-        let attempt_number = task.attempt;
 
-        // Decide the task's next state. A task that this worker could not run is *passed on* if another worker can try
-        // it. An attempt has no *verdict* if it says nothing about the task: the task was passed on, or the lease was
-        // lost or handed back. Such an attempt costs no retry.
-        let not_run = end.outcome == AttemptOutcome::NotRun;
-        let passed_on = not_run && self.passes_on(task, &worker_id);
-        let counts_as = match end.outcome {
-            AttemptOutcome::LeaseExpired if self.format1_rules => AttemptOutcome::Failed,
-            outcome => outcome,
-        };
-        let state = if passed_on { TaskState::Pending } else { self.state_after(task, counts_as) };
-        let no_verdict =
-            passed_on || matches!(counts_as, AttemptOutcome::LeaseExpired | AttemptOutcome::HandedBack);
+        let Some(task) = self.tasks.get(seq) else { return TaskState::Cancelled };
+        let Some(running) = task.running_attempt() else { return task.state };
+        let spec = Arc::clone(&task.spec);
+        let token = running.token;
+        let worker_id = Arc::clone(&running.worker_id);
+        let run_ms = at.log_ms.saturating_sub(running.assigned_log_ms);
         let earlier_not_run_on = task.not_run_on.clone();
 
-        self.remember_end(&spec, &worker_id, &end, state, at);
+        let next = self.decide_next_step(task, &worker_id, end.outcome, at);
+        self.remember_end(&spec, &worker_id, &end, next.state, at);
+
+        // Take the lease from the worker.
         self.leases.remove(&token);
         if let Some(worker) = self.workers.get_mut(&worker_id) {
             worker.remove_lease(token, seq, &spec.demand);
@@ -297,64 +293,108 @@ impl Machine {
 
         // The error counts against this worker only if the task is passed on. With no other worker to try the task,
         // nothing shows that this worker is at fault.
-        let error_against_worker = passed_on.then(|| end.error.as_deref().unwrap_or_default());
+        let error_against_worker = next.is_passed_on.then(|| end.error.as_deref().unwrap_or_default());
         self.judge_workers(&worker_id, end.outcome, error_against_worker, &earlier_not_run_on, at, effects);
 
-        // An attempt without a verdict says nothing against the task, so the next one need not wait.
-        let delay_ms = if no_verdict {
-            0
-        } else {
-            backoff_ms(
-                spec.retry_backoff_ms,
-                counted_attempts,
-                self.limits.backoff_cap_ms,
-                &spec.id,
-                attempt_number,
-            )
-        };
-        let ready_at_ms = at.log_ms.saturating_add(delay_ms);
+        // The result of the last attempt becomes the task's result. Any other result is only in the attempt's effect.
+        let retried = next.state == TaskState::Pending;
+        let result = end.result.take();
+        let (task_result, attempt_result) = if retried { (None, result) } else { (result, None) };
+        let tests = end.tests;
 
+        if let Some(attempt) = self.write_end_to_task(seq, worker_id, end, &next) {
+            let spec = Arc::clone(&spec);
+            effects.push(Effect::AttemptEnded { spec, attempt, retried, run_ms, result: attempt_result });
+        }
+
+        // The tests of an attempt that is retried are not counted, because the next attempt runs them again.
+        if !retried && let Some(tally) = tests {
+            self.count_tests(spec.run, tally, effects);
+        }
+
+        match self.tasks.get(seq) {
+            Some(task) if retried => self.queue.push(task, at.log_ms),
+            _ => self.finish(seq, next.state, task_result, at, effects),
+        }
+        next.state
+    }
+
+    /// Decides what follows when the task's running attempt, which is on `worker_id`, ends with this outcome.
+    fn decide_next_step(
+        &self,
+        task: &Task,
+        worker_id: &Arc<str>,
+        outcome: AttemptOutcome,
+        at: Stamp,
+    ) -> NextStep {
+        let is_passed_on = outcome == AttemptOutcome::NotRun && self.passes_on(task, worker_id);
+
+        // In log entries of format 1, a lost lease is a failure like any other (see `format1`).
+        let counts_as = match outcome {
+            AttemptOutcome::LeaseExpired if self.format1_rules => AttemptOutcome::Failed,
+            other => other,
+        };
+        let state = if is_passed_on { TaskState::Pending } else { self.state_after(task, counts_as) };
+        let has_verdict =
+            !is_passed_on && !matches!(counts_as, AttemptOutcome::LeaseExpired | AttemptOutcome::HandedBack);
+
+        // An attempt without a verdict says nothing against the task, so the next one need not wait.
+        let delay_ms = if has_verdict { self.retry_delay_ms(task) } else { 0 };
+        NextStep { state, is_passed_on, has_verdict, ready_at_ms: at.log_ms.saturating_add(delay_ms) }
+    }
+
+    /// How long the task must wait for a retry if its running attempt fails.
+    fn retry_delay_ms(&self, task: &Task) -> u64 {
+        let spec = &task.spec;
+        let counted_attempts = task.attempt - task.uncounted;
+        backoff_ms(
+            spec.retry_backoff_ms,
+            counted_attempts,
+            self.limits.backoff_cap_ms,
+            &spec.id,
+            task.attempt,
+        )
+    }
+
+    /// Writes the end of the running attempt into the task's record, and returns a copy of the ended attempt.
+    ///
+    /// A task that gets another attempt becomes pending here. A final state is left for `finish` to set.
+    fn write_end_to_task(
+        &mut self,
+        seq: u64,
+        worker_id: Arc<str>,
+        end: AttemptEnd,
+        next: &NextStep,
+    ) -> Option<Box<Attempt>> {
+        let was_not_run = end.outcome == AttemptOutcome::NotRun;
         let mut ended = None;
         self.change_task(seq, |task| {
             if let Some(attempt) = task.attempts.last_mut() {
                 attempt.started_wall_ms = end.started_wall_ms;
                 attempt.finished_wall_ms = Some(end.finished_wall_ms);
                 attempt.outcome = Some(end.outcome);
-                attempt.led_to = Some(state);
+                attempt.led_to = Some(next.state);
                 attempt.error = end.error;
                 attempt.used = end.used;
                 ended = Some(Box::new(attempt.clone()));
             }
-            task.uncounted += u32::from(no_verdict);
-            if not_run && !task.not_run_on.contains(&worker_id) && task.not_run_on.len() < MAX_TRIED {
+
+            if !next.has_verdict {
+                task.uncounted += 1;
+            }
+            if was_not_run && !task.not_run_on.contains(&worker_id) && task.not_run_on.len() < MAX_TRIED {
                 task.not_run_on.push(worker_id);
             }
-            if state == TaskState::Pending {
-                task.state = state;
-                task.ready_at_ms = ready_at_ms;
+            if next.state == TaskState::Pending {
+                task.state = TaskState::Pending;
+                task.ready_at_ms = next.ready_at_ms;
             }
         });
-
-        let retried = state == TaskState::Pending;
-        let (task_result, attempt_result) = if retried { (None, end.result) } else { (end.result, None) };
-        if let Some(attempt) = ended {
-            let spec = Arc::clone(&spec);
-            effects.push(Effect::AttemptEnded { spec, attempt, retried, run_ms, result: attempt_result });
-        }
-
-        // The tests of an attempt that is retried are not counted, because the next attempt runs them again.
-        if !retried && let Some(tally) = end.tests {
-            self.count_tests(spec.run, tally, effects);
-        }
-
-        match self.tasks.get(seq) {
-            Some(task) if retried => self.queue.push(task, at.log_ms),
-            _ => self.finish(seq, state, task_result, at, effects),
-        }
-        state
+        ended
     }
 
-    /// Records the end of an attempt in the history of turns and results. `state` is the task's new state.
+    /// Records the end of an attempt in the recent history from which trends are detected (see `past`). `state` is the
+    /// task's new state.
     fn remember_end(
         &mut self,
         spec: &Arc<Spec>,
@@ -371,6 +411,7 @@ impl Machine {
             return;
         }
 
+        // `is_overdue` only tells a timeout from a failure. Both are recorded alike below, so its value doesn't matter.
         let is_overdue = false;
         let grade = Grade::of(end.outcome, end.tests, is_overdue);
         let could_run_nowhere = end.outcome == AttemptOutcome::NotRun && state == TaskState::Failed;
@@ -387,7 +428,7 @@ impl Machine {
         }
     }
 
-    /// Records what the end of a task's live attempt says about its worker.
+    /// Records what the end of a task's running attempt says about its worker.
     fn grade_attempt(&mut self, seq: u64, end: &AttemptEnd, at: Stamp, effects: &mut Vec<Effect>) {
         let Some(task) = self.tasks.get(seq) else { return };
         let Some(attempt) = task.running_attempt() else { return };
@@ -395,18 +436,22 @@ impl Machine {
         let assigned_ms = attempt.assigned_log_ms;
 
         let is_overdue = at.log_ms.saturating_sub(assigned_ms) >= task.spec.timeout_ms;
-        // A held worker that could not run its trial task has failed the trial.
-        let missed_trial = end.outcome == AttemptOutcome::NotRun && self.holds.trials(&worker_id).is_some();
-        if let Some(grade) =
-            Grade::of(end.outcome, end.tests, is_overdue).or(missed_trial.then_some(Grade::Failed))
-        {
+        let mut grade = Grade::of(end.outcome, end.tests, is_overdue);
+
+        // An attempt that could not be run usually has no grade. But a worker under an automatic hold gets each task as
+        // a trial, to show that it works again (see `worker_holds`). If it can't run the task, it has failed the trial.
+        if end.outcome == AttemptOutcome::NotRun && self.holds.trials(&worker_id).is_some() {
+            grade = Some(Grade::Failed);
+        }
+
+        if let Some(grade) = grade {
             let ending = Ending { worker_id, seq, grade, assigned_ms, ended_ms: at.log_ms };
             self.judge_trial(&ending, at, effects);
             self.record_ending(ending);
         }
     }
 
-    /// A task's state once its live attempt has ended with this outcome.
+    /// A task's state once its running attempt has ended with this outcome.
     ///
     /// An attempt that failed, timed out or could not run counts against `max_retries`. A lost lease counts against the
     /// separate limit `max_lost_leases`. A lease that was handed back counts against no limit. The caller deals with a
@@ -458,6 +503,37 @@ impl Machine {
         }
         self.evict_surplus();
     }
+}
+
+/// Whether the attempt's lease has this token, and was given to this worker.
+fn lease_matches(attempt: &Attempt, worker_id: &str, token: u64) -> bool {
+    attempt.token == token && *attempt.worker_id == *worker_id
+}
+
+/// Answers a worker that reports a result, but does not hold the task's live lease.
+fn reply_to_result_without_lease(
+    task: &Task,
+    task_id: &str,
+    worker_id: &str,
+    token: u64,
+    outcome: AttemptOutcome,
+) -> Reply {
+    // A worker that missed the reply sends its result again, and gets the same answer as the first time.
+    let has_this_result =
+        |attempt: &&Attempt| lease_matches(attempt, worker_id, token) && attempt.outcome == Some(outcome);
+    if let Some(state) = task.attempts.iter().find(has_this_result).and_then(|attempt| attempt.led_to) {
+        return Reply::Task { state };
+    }
+
+    let lease_status = match task.running_attempt() {
+        Some(running) => {
+            format!("its lease has token {} and is held by `{}`", running.token, running.worker_id)
+        }
+        None => format!("it is {} and has no lease", task.state),
+    };
+    let detail =
+        format!("token {token} of `{worker_id}` does not hold the lease of task `{task_id}`: {lease_status}");
+    refused(ErrorCode::StaleToken, detail)
 }
 
 /// Truncates `error` to at most `limit` bytes, at a character boundary.

@@ -1,8 +1,14 @@
 //! Explains why pending tasks wait.
 //!
-//! A pending task is *due* unless it waits for its retry time. A *demand* is what a task requires of its worker, and a
-//! *misfit* is a demand that no running worker could ever meet. A *limited* worker takes only the tasks that ask for
-//! one of its labels.
+//! Terms:
+//!
+//! - A pending task is *due* unless it waits for its retry time.
+//! - A *demand* is what a task requires of its worker. A worker *fits* a demand if it would take such a task when idle.
+//! - A worker is *running* if it is active or busy, as opposed to lost or draining, for example.
+//! - A *limited* worker takes only the tasks that ask for one of its labels.
+//! - A demand is *unmet* if no running worker fits it.
+//! - Due tasks are *unplaceable* in two cases. Either their demand is unmet, or all running workers that fit have
+//!   failed to start them, and they wait for a lost worker.
 //!
 //! Invariant: only references are copied under the machine's lock. Demands are compared with workers after the lock is
 //! released, so that reports and metrics delay neither the applying of entries nor heartbeats.
@@ -25,6 +31,7 @@ const MAX_UNPLACEABLE: usize = 20;
 const MAX_COMPARED: usize = 16;
 /// The maximum number of demands that [`Waiting`] lists. The other demands are counted together.
 const MAX_NAMED_DEMANDS: usize = 5;
+/// The key under which those other demands are counted.
 const OTHER_DEMANDS: &str = "other";
 
 /// Pending tasks by what they wait for.
@@ -32,7 +39,7 @@ const OTHER_DEMANDS: &str = "other";
 pub struct Waiting {
     /// The longest time for which any task has been due.
     pub longest_ms: u64,
-    /// Tasks that no running worker could ever take.
+    /// Tasks whose demand is unmet.
     pub no_worker: u64,
     /// The tasks in `no_worker`, counted by the description of their demand.
     pub asked_for: BTreeMap<String, u64>,
@@ -61,7 +68,7 @@ pub struct Backlog {
 }
 
 impl Machine {
-    /// The backlog at that log time, or at the last entry's if that is later.
+    /// Returns the backlog at the log time `now_log_ms`. If the last applied entry has a later time, that time is used.
     pub fn backlog(&self, now_log_ms: u64) -> Backlog {
         let now_log_ms = now_log_ms.max(self.log_ms);
         let due = self.queue.due_by_demand(now_log_ms, MAX_DEMANDS);
@@ -81,8 +88,8 @@ impl Machine {
 }
 
 impl Backlog {
-    /// The demands that no running worker could ever meet, with the number of tasks that are due.
-    fn misfits(&self) -> impl Iterator<Item = (&Demand, u64)> {
+    /// The unmet demands, each with its number of due tasks.
+    fn unmet_demands(&self) -> impl Iterator<Item = (&Demand, u64)> {
         let running = Fleet::new(self.workers.iter().filter(is_running).map(|worker| &*worker.spec));
         self.due
             .iter()
@@ -90,16 +97,16 @@ impl Backlog {
             .filter(move |(demand, _)| running.find(demand).is_none())
     }
 
-    /// Tasks that are due, though no running worker could ever take them or start them.
+    /// Returns the groups of unplaceable tasks, each with an explanation.
     pub fn unplaceable(&self) -> Vec<Unplaceable> {
-        let mut unplaceable = self.explained_misfits();
-        unplaceable.extend(self.not_started.iter().filter_map(|group| self.waits_for_lost_worker(group)));
+        let mut unplaceable = self.explain_unmet_demands();
+        unplaceable
+            .extend(self.not_started.iter().filter_map(|group| self.explain_wait_for_lost_worker(group)));
         unplaceable.truncate(MAX_UNPLACEABLE);
         unplaceable
     }
 
-    /// Whether tasks are due, no worker is running, and none of the other registered workers could take a due task
-    /// either.
+    /// Whether tasks are due, no worker is running, and no other registered worker fits a due task either.
     pub fn lacks_any_worker(&self) -> bool {
         if self.due.is_empty() || self.workers.iter().any(|worker| is_running(&worker)) {
             return false;
@@ -108,13 +115,13 @@ impl Backlog {
         self.due.keys().all(|demand| known.find(demand).is_none())
     }
 
-    /// Explains the wait if every running worker that fits these tasks has tried them, and a lost worker that fits has
-    /// not.
-    fn waits_for_lost_worker(&self, group: &NotStarted) -> Option<Unplaceable> {
+    /// Explains that the tasks wait for a lost worker. That is the case if every running worker that fits has tried
+    /// them, and a lost worker that fits has not. Otherwise returns `None`.
+    fn explain_wait_for_lost_worker(&self, group: &NotStarted) -> Option<Unplaceable> {
         let fitting = || self.workers.iter().filter(|worker| worker.spec.would_take(&group.demand));
         let has_tried = |worker: &WorkerView| group.tried.iter().any(|id| **id == *worker.spec.worker_id);
 
-        // Tasks that no running worker fits are explained as misfits.
+        // If no running worker fits, the demand is unmet, and `explain_unmet_demands` covers these tasks.
         let running = fitting().find(is_running)?;
         if !fitting().filter(is_running).all(has_tried) {
             return None;
@@ -128,10 +135,10 @@ impl Backlog {
         Some(Unplaceable { tasks: group.tasks, why })
     }
 
-    /// Explains, for each misfit, why no running worker meets it.
-    fn explained_misfits(&self) -> Vec<Unplaceable> {
-        let misfits: Vec<_> = self.misfits().take(MAX_UNPLACEABLE).collect();
-        if misfits.is_empty() {
+    /// Explains, for each unmet demand, why no running worker fits it.
+    fn explain_unmet_demands(&self) -> Vec<Unplaceable> {
+        let unmet: Vec<_> = self.unmet_demands().take(MAX_UNPLACEABLE).collect();
+        if unmet.is_empty() {
             return Vec::new();
         }
 
@@ -140,31 +147,47 @@ impl Backlog {
         let not_running_fleet = Fleet::new(not_running.iter().map(|worker| &*worker.spec));
         let compared = self.workers_to_compare();
 
-        // If a worker that no longer takes tasks fits the demand, the explanation is based on that worker.
-        let explained = misfits.into_iter().filter_map(|(demand, tasks)| {
+        let mut explained = Vec::new();
+        for (demand, tasks) in unmet {
+            // A worker that fits but is not running is the best explanation, so `misfit` is given only that worker. It
+            // then returns a sentence such as "no running worker has X; w1 has, but is lost".
             let why = match not_running_fleet.find(demand) {
-                Some(at) => misfit(&demand.kind, &demand.requirements(), &[not_running[at].record()]),
+                Some(position) => {
+                    misfit(&demand.kind, &demand.requirements(), &[not_running[position].record()])
+                }
                 None => why_none_fits(demand, &compared),
             };
-            Some(Unplaceable { tasks, why: why? })
-        });
-        explained.collect()
+            if let Some(why) = why {
+                explained.push(Unplaceable { tasks, why });
+            }
+        }
+        explained
     }
 
-    /// Returns up to `MAX_COMPARED` running workers to compare demands with. In a larger fleet, workers that differ
-    /// only in id and host count as one. Limited workers come last, so that they are the first to be left out.
+    /// Returns up to `MAX_COMPARED` running workers, among which an explanation looks for the closest to a demand.
     fn workers_to_compare(&self) -> Vec<WorkerRecord> {
+        // Limited workers come last, so that they are the first to be left out.
         let mut running: Vec<_> = self.workers.iter().filter(is_running).collect();
         running.sort_by_key(|worker| worker.spec.is_limited());
+        if self.workers.len() <= MAX_COMPARED {
+            return running.into_iter().map(WorkerView::record).collect();
+        }
 
-        let mut kinds = BTreeSet::new();
-        let different = running.into_iter().filter(|worker| {
+        // There are too many workers. Of those that differ only in id and host, take just the first.
+        let mut kinds_seen = BTreeSet::new();
+        let mut compared = Vec::new();
+        for worker in running {
             let spec = &*worker.spec;
             let labels = spec.labels.iter().filter(|(key, _)| ![ID_LABEL, "host"].contains(&key.as_str()));
-            self.workers.len() <= MAX_COMPARED
-                || kinds.insert((Vec::from_iter(labels), &spec.resources, &spec.types))
-        });
-        different.take(MAX_COMPARED).map(WorkerView::record).collect()
+            let is_new_kind = kinds_seen.insert((Vec::from_iter(labels), &spec.resources, &spec.types));
+            if is_new_kind {
+                compared.push(worker.record());
+            }
+            if compared.len() == MAX_COMPARED {
+                break;
+            }
+        }
+        compared
     }
 
     /// Why pending tasks wait, and for how long.
@@ -173,14 +196,17 @@ impl Backlog {
         if self.maintenance {
             return Waiting { maintenance: self.pending, ..waiting };
         }
-        for (demand, tasks) in self.misfits() {
-            let text = wanted(&demand.kind, &demand.requirements());
+
+        for (demand, tasks) in self.unmet_demands() {
+            let description = wanted(&demand.kind, &demand.requirements());
             let is_named =
-                waiting.asked_for.len() < MAX_NAMED_DEMANDS || waiting.asked_for.contains_key(&text);
-            *waiting.asked_for.entry(if is_named { text } else { OTHER_DEMANDS.into() }).or_default() +=
-                tasks;
+                waiting.asked_for.len() < MAX_NAMED_DEMANDS || waiting.asked_for.contains_key(&description);
+            let key = if is_named { description } else { OTHER_DEMANDS.to_owned() };
+            *waiting.asked_for.entry(key).or_default() += tasks;
             waiting.no_worker += tasks;
         }
+
+        // Every other due task waits for a free slot.
         let free_slot = self.pending.saturating_sub(self.not_due + waiting.no_worker);
         Waiting { retry_time: self.not_due, free_slot, ..waiting }
     }

@@ -53,15 +53,15 @@ impl TaskCut {
         }
     }
 
-    /// Returns the next `max` tasks, or fewer if they are large. `current` has the machine's current tasks.
-    pub(crate) fn read(&mut self, current: &BTreeMap<u64, Box<Task>>, max: usize) -> Vec<Task> {
+    /// Returns the next `max` tasks, or fewer if they are large. `live_tasks` are the tasks as the machine has them.
+    pub(crate) fn read(&mut self, live_tasks: &BTreeMap<u64, Box<Task>>, max: usize) -> Vec<Task> {
         if self.cursor >= self.last_seq {
             return Vec::new();
         }
 
         // Merge the live tasks with the kept ones by number. Where both have a task, the kept version counts.
         let range = (Excluded(self.cursor), Included(self.last_seq));
-        let mut live = current.range(range).peekable();
+        let mut live = live_tasks.range(range).peekable();
         let mut tasks = Vec::with_capacity(max.min(4096));
         let mut bytes = 0;
         while tasks.len() < max && bytes < READ_BYTES {
@@ -80,6 +80,7 @@ impl TaskCut {
             self.cursor = next;
         }
 
+        // The last numbers may belong to tasks that were evicted before the cut. Then nothing is left to read.
         if tasks.is_empty() {
             self.cursor = self.last_seq;
         }
@@ -100,7 +101,7 @@ pub struct Cut {
 }
 
 impl Cut {
-    /// Whether its snapshot will replace files of format 1.
+    /// Whether a snapshot that is written from this cut will replace files of format 1.
     pub fn is_migrating(&self) -> bool {
         self.migrating
     }

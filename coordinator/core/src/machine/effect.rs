@@ -96,9 +96,9 @@ pub enum EventKind {
     WorkerLost,
     /// A worker has drained and ended.
     WorkerStopped,
-    /// A worker could not run what others could, and is held back.
+    /// A worker was throttled, or was taken out of service by a hold.
     WorkerHeld,
-    /// A worker that was held back has run a task.
+    /// A worker's throttling or hold has ended.
     WorkerReleased,
     /// A worker that was gone was forgotten.
     WorkerForgotten,

@@ -15,7 +15,7 @@ use crate::command::{Reply, Stamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The most tasks that are evicted when one task ends.
+/// The maximum number of tasks that one call of `evict_surplus` evicts.
 const MAX_SURPLUS: usize = 64;
 
 /// All that the machine remembers of its evicted tasks: their number and a hash.
@@ -54,7 +54,7 @@ impl Machine {
     pub fn evictable(&self, before_log_ms: u64, now_log_ms: u64) -> bool {
         self.task_is_due(before_log_ms)
             || self.workers.values().any(|worker| self.worker_is_due(worker, now_log_ms))
-            || self.key_is_due(now_log_ms)
+            || self.has_expired_key(now_log_ms)
     }
 
     /// Whether the oldest finished task must be evicted, because it ended before `before_log_ms` or a limit is
@@ -66,7 +66,7 @@ impl Machine {
     /// Whether the finished tasks exceed the limit on their number or on their size. Format 1 had no limit on the size.
     fn has_surplus(&self) -> bool {
         self.tasks.finished_len() > self.limits.finished_tasks
-            || self.tasks.finished_bytes() > self.limits.finished_bytes && !self.format1_rules
+            || (self.tasks.finished_bytes() > self.limits.finished_bytes && !self.format1_rules)
     }
 
     /// Whether the worker has been gone for so long that its record must be removed.
@@ -102,9 +102,9 @@ impl Machine {
         for id in old {
             if let Some(worker) = self.workers.remove(&id) {
                 self.records_hash = self.records_hash.wrapping_sub(worker.hash);
-                // Drop an automatic hold, which is the kind that has trials. An operator's hold stays, in case the
-                // worker returns.
-                if self.holds.trials(&id).is_some() {
+                // An automatic hold ends with the record. An operator's hold stays, in case the worker returns.
+                let has_automatic_hold = self.holds.trials(&id).is_some();
+                if has_automatic_hold {
                     self.holds.by_worker.remove(&*id);
                 }
                 effects.push(event(EventKind::WorkerForgotten, &id, String::new(), at));

@@ -2,9 +2,9 @@
 //!
 //! A worker with the label `ONLY_LABEL` is *limited*: it takes only the tasks that ask for one of its labels.
 //!
-//! Invariant: `apply` must use [`WorkerSpec::could_run`], which ignores that limit. Earlier versions of the program
-//! don't know the label, and every node must reach the same state. The leader's planning and reports use
-//! [`WorkerSpec::would_take`], which respects the limit.
+//! Invariant: `apply` must use [`WorkerSpec::could_run`], which treats a limited worker like any other. Earlier
+//! releases don't know the label, and every node must reach the same state. The leader's planning and reports use
+//! [`WorkerSpec::would_take`], which respects the label.
 
 use super::queue::Demand;
 use crate::command::WorkerSpec;
@@ -16,10 +16,12 @@ use std::collections::BTreeMap;
 /// Most workers are alike, so this many are tried before an index is built.
 const TRIED_FIRST: usize = 8;
 
-/// A set of workers, indexed on demand.
+/// A list of workers, with an index that is built when a search first needs it. A worker's *position* is its place in
+/// the list.
 pub(crate) struct Fleet<'a> {
     workers: Vec<&'a WorkerSpec>,
-    /// For each trait, the positions in `workers` of the workers that have it.
+    /// For each trait, the positions of the workers that have it. A resource's list is sorted by the workers' amounts
+    /// of that resource, the largest first.
     index: OnceCell<BTreeMap<Trait<'a>, Vec<usize>>>,
 }
 
@@ -36,56 +38,66 @@ impl<'a> Fleet<'a> {
         Fleet { workers: workers.collect(), index: OnceCell::new() }
     }
 
-    /// Returns the position of a worker that would take the demand. In a large fleet, the index narrows the search to
-    /// the workers that have the rarest trait that the demand asks for.
+    /// Returns the position of a worker that would take the demand.
     pub(crate) fn find(&self, demand: &'a Demand) -> Option<usize> {
-        let fits = |at: &usize| self.workers[*at].would_take(demand);
-        let first = (0..self.workers.len().min(TRIED_FIRST)).find(fits);
+        let first = self.workers.iter().take(TRIED_FIRST).position(|worker| worker.would_take(demand));
         if first.is_some() || self.workers.len() <= TRIED_FIRST {
             return first;
         }
 
-        let index = self.index.get_or_init(|| self.build_index());
-
-        // These two return the positions of the workers that have a trait, or enough of a resource.
-        let having = |wanted: Trait<'a>| index.get(&wanted).map_or(&[][..], Vec::as_slice);
-        let having_enough = |(name, amount): (&'a String, &u64)| {
-            let all = having(Trait::Resource(name));
-            &all[..all.partition_point(|at| self.workers[*at].resources.get(name) >= Some(amount))]
-        };
-
-        // A worker that fits is in the list of every trait that is asked for, so search only the shortest list.
-        let find_with_labels = |alternative: &'a BTreeMap<String, String>| {
-            let labels =
-                demand.labels.iter().chain(alternative).map(|(key, value)| having(Trait::Label(key, value)));
-            let lists = labels
-                .chain(demand.resources.iter().map(having_enough))
-                .chain([having(Trait::Type(&demand.kind))]);
-            lists.min_by_key(|list| list.len())?.iter().copied().find(fits)
-        };
-
         if demand.any_of.is_empty() {
-            find_with_labels(&demand.labels)
-        } else {
-            demand.any_of.iter().find_map(find_with_labels)
+            return self.find_in_index(demand, None);
         }
+        demand.any_of.iter().find_map(|alternative| self.find_in_index(demand, Some(alternative)))
     }
 
-    /// The workers with each trait; for a resource, those with the most of it first.
+    /// Uses the index to find a worker that would take the demand. `alternative` is one of the sets of labels in the
+    /// demand's `any_of`, and narrows the search further.
+    fn find_in_index(
+        &self,
+        demand: &'a Demand,
+        alternative: Option<&'a BTreeMap<String, String>>,
+    ) -> Option<usize> {
+        let labels = demand.labels.iter().chain(alternative.into_iter().flatten());
+        let by_label = labels.map(|(key, value)| self.workers_with(Trait::Label(key, value)));
+        let by_resource =
+            demand.resources.iter().map(|(name, amount)| self.workers_with_enough(name, *amount));
+        let by_type = self.workers_with(Trait::Type(&demand.kind));
+
+        // A worker that has all these traits is in each of the lists, so it is enough to search the shortest list.
+        let shortest = by_label.chain(by_resource).chain([by_type]).min_by_key(|list| list.len())?;
+        shortest.iter().copied().find(|position| self.workers[*position].would_take(demand))
+    }
+
+    /// The positions of the workers that have this trait.
+    fn workers_with(&self, wanted: Trait<'a>) -> &[usize] {
+        let index = self.index.get_or_init(|| self.build_index());
+        index.get(&wanted).map_or(&[][..], Vec::as_slice)
+    }
+
+    /// The positions of the workers that have at least `amount` of the resource `name`.
+    fn workers_with_enough(&self, name: &'a str, amount: u64) -> &[usize] {
+        // The list begins with the largest amounts, so the workers that have enough are at its start.
+        let positions = self.workers_with(Trait::Resource(name));
+        let has_enough = |position: &usize| self.workers[*position].resources.get(name) >= Some(&amount);
+        &positions[..positions.partition_point(has_enough)]
+    }
+
     fn build_index(&self) -> BTreeMap<Trait<'a>, Vec<usize>> {
         let mut index: BTreeMap<Trait<'a>, Vec<usize>> = BTreeMap::new();
-        for (at, worker) in self.workers.iter().enumerate() {
+        for (position, worker) in self.workers.iter().enumerate() {
             let types = worker.types.iter().map(|kind| Trait::Type(kind));
             let labels = worker.labels.iter().map(|(key, value)| Trait::Label(key, value));
-            for offered in
-                types.chain(labels).chain(worker.resources.keys().map(|name| Trait::Resource(name)))
-            {
-                index.entry(offered).or_default().push(at);
+            let resources = worker.resources.keys().map(|name| Trait::Resource(name));
+            for offered in types.chain(labels).chain(resources) {
+                index.entry(offered).or_default().push(position);
             }
         }
-        for (offered, workers) in &mut index {
+
+        for (offered, positions) in &mut index {
             if let Trait::Resource(name) = offered {
-                workers.sort_by_cached_key(|at| Reverse(self.workers[*at].resources.get(*name)));
+                positions
+                    .sort_by_cached_key(|position| Reverse(self.workers[*position].resources.get(*name)));
             }
         }
         index
@@ -93,8 +105,8 @@ impl<'a> Fleet<'a> {
 }
 
 impl WorkerSpec {
-    /// Whether the worker has the task type, labels and resources that the demand asks for. Resources that are in use
-    /// count too.
+    /// Whether the worker has the task type, labels and resources that the demand asks for. It does not matter whether
+    /// other tasks occupy those resources at present.
     pub(crate) fn could_run(&self, demand: &Demand) -> bool {
         let carries = |wanted: &BTreeMap<String, String>| {
             wanted.iter().all(|(key, value)| self.labels.get(key) == Some(value))

@@ -5,7 +5,7 @@
 //! is applied by the rules of the format that it was written in. The rules of format 1 differ from the current rules:
 //!
 //! - A lost lease costs a retry and waits for the backoff, like any failure.
-//! - A worker that registers again keeps its leases. One that drained and fell silent is lost, not stopped.
+//! - A worker that registers again keeps its leases. A draining worker that falls silent counts as lost, not stopped.
 //! - Finished tasks are evicted by count and age, not by size, and enter the eviction hash with their old hash.
 //!
 //! Invariant: reading an old snapshot gives the same state as replaying the old entries before it. Otherwise nodes
@@ -59,7 +59,7 @@ impl Machine {
         reply
     }
 
-    /// Notes that a verified snapshot in today's format holds the state.
+    /// Notes that the state is saved in a verified snapshot of the current format.
     pub fn finish_migration(&mut self) {
         self.migrating = false;
     }
@@ -75,8 +75,9 @@ impl Machine {
             Command::Expire { leases } => {
                 let mut count = 0;
                 for (task_id, token, reason) in leases {
-                    if let Some(seq) =
-                        self.tasks.seq_of(task_id).filter(|seq| self.leases.get(token) == Some(seq))
+                    // Skip a lease that has ended since the leader found it overdue.
+                    if let Some(seq) = self.tasks.seq_of(task_id)
+                        && self.leases.get(token) == Some(&seq)
                     {
                         self.expire_format1(seq, *reason, at, effects);
                         count += 1;
@@ -100,6 +101,7 @@ impl Machine {
                 Some(Reply::Done)
             }
             Command::ChangeSettings { changes } => {
+                // If format 1 knew all of the settings, this returns `None`, and the current rules apply.
                 let unknown = changes.keys().find(|name| !SETTINGS.contains(&name.as_str()))?;
                 Some(refused(ErrorCode::Validation, format!("there is no setting `{unknown}`")))
             }

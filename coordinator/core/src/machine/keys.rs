@@ -19,12 +19,24 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The maximum number of expired keys that one command removes, so that it does not block the machine for long.
 const MAX_FORGOTTEN: usize = 1000;
 
-/// The reply to a request, in the form in which it is remembered.
+/// The reply to a request, in the form in which it is remembered. Only the replies to successful writes have this form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 enum Answer {
     Submitted(u64),
     Task(TaskState),
     Retried { count: u64, more: bool },
+}
+
+impl Answer {
+    /// Returns `None` for a reply that is not remembered, such as a refusal.
+    fn of(reply: &Reply) -> Option<Answer> {
+        match reply {
+            Reply::Submitted { created } => Some(Answer::Submitted(*created as u64)),
+            Reply::Task { state } => Some(Answer::Task(*state)),
+            Reply::Retried { count, more } => Some(Answer::Retried { count: *count as u64, more: *more }),
+            _ => None,
+        }
+    }
 }
 
 /// A request that was done.
@@ -51,6 +63,7 @@ impl DoneRequest {
         canon.hash()
     }
 
+    /// The reply to a repetition of this request.
     fn reply(&self) -> Reply {
         let reply = match &self.answer {
             Answer::Submitted(count) => Reply::Submitted { created: *count as usize },
@@ -106,33 +119,15 @@ impl Machine {
     pub(super) fn keyed(
         &mut self,
         index: u64,
-        key: &RequestKey,
+        request: &RequestKey,
         write: &KeyedWrite,
         at: Stamp,
         effects: &mut Vec<Effect>,
     ) -> Reply {
-        let expired_before_ms = at.log_ms.saturating_sub(self.limits.request_key_ttl_ms);
-        match self.keys.done.get(&key.key).filter(|done| done.done_log_ms >= expired_before_ms) {
-            Some(done) if done.request_hash == key.request_hash => return done.reply(),
-            Some(done) => {
-                let detail = format!(
-                    "Idempotency-Key `{}` was used for another request, at index {}; use a new key for a new request",
-                    key.key, done.index
-                );
-                return refused(ErrorCode::IdempotencyKeyReused, detail);
-            }
-            None => {}
+        if let Some(reply) = self.reply_to_known_key(request, at) {
+            return reply;
         }
-
-        // Expired keys that `forget_keys` removes below don't count against the limit.
-        let expired = self
-            .keys
-            .order
-            .iter()
-            .take(MAX_FORGOTTEN)
-            .filter(|(done_log_ms, _)| *done_log_ms < expired_before_ms)
-            .count();
-        if (self.keys.done.len() - expired) as u64 >= self.limits.request_keys {
+        if !self.has_room_for_key(at) {
             let detail = format!(
                 "the limit of {} idempotency keys is reached (setting request_keys); wait, or send the request without a key",
                 self.keys.done.len()
@@ -145,26 +140,55 @@ impl Machine {
             KeyedWrite::Retry { task_id } => self.retry(task_id, at, effects),
             KeyedWrite::RetryMany { filter } => self.retry_many(filter, at, effects),
         };
-        let answer = match &reply {
-            Reply::Submitted { created } => Answer::Submitted(*created as u64),
-            Reply::Task { state } => Answer::Task(*state),
-            Reply::Retried { count, more } => Answer::Retried { count: *count as u64, more: *more },
-            _ => return reply,
-        };
+        if let Some(answer) = Answer::of(&reply) {
+            self.remember_request(index, request, answer, at);
+        }
+        reply
+    }
 
-        // Also remove this key by name: it may have an expired entry that `forget_keys` did not reach within its bound.
+    /// Answers a request whose key was used before. Returns `None` if the key is new, or has expired.
+    fn reply_to_known_key(&self, request: &RequestKey, at: Stamp) -> Option<Reply> {
+        let done = self.keys.done.get(&request.key)?;
+        if self.key_has_expired(done.done_log_ms, at.log_ms) {
+            return None;
+        }
+        if done.request_hash == request.request_hash {
+            return Some(done.reply());
+        }
+
+        let detail = format!(
+            "Idempotency-Key `{}` was used for another request, at index {}; use a new key for a new request",
+            request.key, done.index
+        );
+        Some(refused(ErrorCode::IdempotencyKeyReused, detail))
+    }
+
+    /// Whether one more key stays within the limit on the number of keys.
+    fn has_room_for_key(&self, at: Stamp) -> bool {
+        // Before `remember_request` adds a key, it removes up to `MAX_FORGOTTEN` expired keys. So those don't count.
+        let oldest = self.keys.order.iter().take(MAX_FORGOTTEN);
+        let removable =
+            oldest.filter(|(done_log_ms, _)| self.key_has_expired(*done_log_ms, at.log_ms)).count();
+        let remaining = (self.keys.done.len() - removable) as u64;
+        remaining < self.limits.request_keys
+    }
+
+    /// Removes expired keys, and then remembers the request that was done at this log index.
+    fn remember_request(&mut self, index: u64, request: &RequestKey, answer: Answer, at: Stamp) {
         self.forget_keys(at);
-        self.forget_key(&key.key);
+        // The key may have been used before, and have expired. `forget_keys` misses it if too many older keys have
+        // expired too, so remove it by name.
+        self.forget_key(&request.key);
+
         let done = DoneRequest {
-            request_hash: key.request_hash,
-            salt: key.salt,
+            request_hash: request.request_hash,
+            salt: request.salt,
             index,
             done_log_ms: at.log_ms,
             answer,
         };
-        let hash = self.keys.insert(&key.key, done);
+        let hash = self.keys.insert(&request.key, done);
         self.records_hash = self.records_hash.wrapping_add(hash);
-        reply
     }
 
     fn forget_key(&mut self, key: &str) {
@@ -176,20 +200,24 @@ impl Machine {
     /// Removes up to [`MAX_FORGOTTEN`] expired keys, the oldest first.
     pub(super) fn forget_keys(&mut self, at: Stamp) {
         for _ in 0..MAX_FORGOTTEN {
-            match self.keys.order.first() {
-                Some((_, key)) if self.key_is_due(at.log_ms) => {
-                    let key = key.clone();
-                    self.forget_key(&key);
-                }
-                _ => return,
-            }
+            let Some(key) = self.oldest_expired_key(at.log_ms).map(str::to_owned) else { return };
+            self.forget_key(&key);
         }
     }
 
-    /// Whether the oldest key has expired.
-    pub(super) fn key_is_due(&self, log_ms: u64) -> bool {
-        let expired_before_ms = log_ms.saturating_sub(self.limits.request_key_ttl_ms);
-        self.keys.order.first().is_some_and(|(done_log_ms, _)| *done_log_ms < expired_before_ms)
+    /// Whether `forget_keys` would remove a key at this log time.
+    pub(super) fn has_expired_key(&self, log_ms: u64) -> bool {
+        self.oldest_expired_key(log_ms).is_some()
+    }
+
+    fn oldest_expired_key(&self, log_ms: u64) -> Option<&str> {
+        let (done_log_ms, key) = self.keys.order.first()?;
+        self.key_has_expired(*done_log_ms, log_ms).then_some(key.as_str())
+    }
+
+    /// Whether the key of a request that was done at `done_log_ms` has expired by `now_log_ms`.
+    fn key_has_expired(&self, done_log_ms: u64, now_log_ms: u64) -> bool {
+        done_log_ms < now_log_ms.saturating_sub(self.limits.request_key_ttl_ms)
     }
 
     /// How many idempotency keys are remembered.

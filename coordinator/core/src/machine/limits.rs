@@ -14,7 +14,7 @@ pub struct Limits {
     pub finished_tasks: u64,
     /// The maximum number of tasks that have not ended. Beyond it, a submission is refused as overloaded.
     pub unfinished_tasks: u64,
-    /// Attempts kept with a task; older ones are only in DuckDB.
+    /// How many attempts are kept with a task. Older attempts are only in DuckDB.
     pub attempts_per_task: u32,
     /// Bytes of an attempt's error that are kept once another attempt has followed it.
     pub superseded_error_bytes: u32,
@@ -26,7 +26,7 @@ pub struct Limits {
     pub backoff_cap_ms: u64,
     /// How long a worker's record is kept after the worker is gone. `worker_lost_ms` decides when a worker is lost.
     pub lost_worker_ms: u64,
-    /// Checkpoints that are remembered.
+    /// How many checkpoints are remembered.
     pub checkpoints: u32,
     /// A checkpoint is recorded at every log index that is a multiple of this number.
     pub checkpoint_interval: u64,
@@ -54,7 +54,7 @@ pub struct Limits {
     pub default_retry_backoff_ms: u64,
     /// The maximum number of tasks in one submission.
     pub batch_tasks: u64,
-    /// Idempotency keys that are remembered.
+    /// The maximum number of idempotency keys that are remembered.
     pub request_keys: u64,
     /// How long an idempotency key is remembered.
     pub request_key_ttl_ms: u64,

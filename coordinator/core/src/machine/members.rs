@@ -145,7 +145,7 @@ impl Membership {
         Membership { voters: records.keys().copied().collect(), records, ..Membership::default() }
     }
 
-    /// True between the two halves of a change that took several steps at once.
+    /// Whether the members are in a joint configuration.
     pub fn joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
@@ -172,11 +172,11 @@ impl Membership {
         }
     }
 
-    /// The Raft id under which a node votes, or follows if it has no vote.
+    /// Returns the Raft id of a node. If the node has two Raft ids, a voter's id is preferred to a learner's.
     pub fn id_of(&self, node_id: &str) -> Option<u64> {
-        let named = |id: &&u64| self.records.get(id).is_some_and(|r| r.node_id == node_id);
-        let mut ranked = self.voters.iter().chain(&self.outgoing).chain(&self.learners);
-        ranked.find(named).copied()
+        let is_of_node = |id: &&u64| self.records.get(id).is_some_and(|r| r.node_id == node_id);
+        let mut voters_first = self.voters.iter().chain(&self.outgoing).chain(&self.learners);
+        voters_first.find(is_of_node).copied()
     }
 
     /// True for a node that was taken out, as far back as that is remembered.

@@ -5,7 +5,7 @@
 //! differs between processes. It tells the rest of the node what happened through a [`Reply`] and [`Effect`]s.
 //!
 //! Two terms recur. *Log time* is the clock that the leader stamps on each entry, which never goes back. A task's `seq`
-//! is its sequence number, in the order of submission.
+//! is its sequence number, in the order of submission. Runs have numbers too, and run number 0 means "no run".
 //!
 //! Invariants:
 //! - No fencing token is issued twice. Tasks' leases and named leases draw from one counter.
@@ -291,7 +291,7 @@ impl Machine {
     }
 
     /// Hashes the members, the machine version, the worker holds and the revocations. Each part adds 0 while it is
-    /// unused.
+    /// unused, so that the checksum agrees with that of an earlier release which lacks the part.
     fn cluster_state_hash(&self) -> u128 {
         let version = match self.version {
             0 | 1 => 0,
@@ -343,7 +343,8 @@ impl Machine {
         self.last_token
     }
 
-    /// Skips the next `count` tokens: another log may already have issued them.
+    /// Skips the next `count` tokens. This is needed after a lost quorum is recovered, because entries that were lost
+    /// with the other nodes may have issued these tokens.
     pub fn skip_tokens(&mut self, count: u64) {
         self.last_token += count;
     }
@@ -355,8 +356,8 @@ impl Machine {
         at: Stamp,
         effects: &mut Vec<Effect>,
     ) -> Reply {
-        // A restored cluster starts in maintenance. When that maintenance ends, skip the run numbers and tokens that
-        // the old cluster may have issued (see `restore`).
+        // A restored cluster is *held back*: it starts in maintenance. When that maintenance ends, skip the run numbers
+        // and tokens that the old cluster may have issued (see `restore`).
         if !enabled && self.is_held_back() && self.version >= version::SKIPS_NUMBERS_SINCE {
             self.skip_lost_numbers(at.wall_ms);
         }

@@ -3,10 +3,14 @@
 //! A lost worker matters only to the tasks that it could have run, and only if no other worker has replaced it. A
 //! worker that was lost long before tasks began to wait is not blamed: the smaller fleet counts as normal by then.
 //!
-//! Losses that follow each other within `RETURN_MS` form one *wave*.
+//! For each *demand* (what a task requires of its worker), the code compares two numbers: the slots of the *fleet*,
+//! which is the set of workers that would take such a task, and the slots that the fleet had before the losses. No
+//! earlier fleet is stored. It is reconstructed from the times at which workers joined and were lost.
+//!
+//! Losses that follow each other within `WAVE_GAP_MS` form one *wave*.
 
 use crate::command::WorkerSpec;
-use crate::machine::{Demand, Machine, Worker, WorkerStatus};
+use crate::machine::{Demand, Lane, Machine, Worker, WorkerStatus};
 use api::past::LostCapacity;
 use api::work::MAX_NAMED_WORKERS;
 use std::collections::VecDeque;
@@ -14,18 +18,21 @@ use std::sync::Arc;
 
 /// The maximum number of losses that are remembered.
 const MAX_LOSSES: usize = 256;
-/// An older loss is ignored.
+/// A loss is ignored once it is this old.
 const MAX_AGE_MS: u64 = 24 * 3_600_000;
 /// If tasks begin to wait later than this after a loss, the loss is not considered the cause.
 const CONSEQUENCE_MS: u64 = 10 * 60_000;
-/// A worker that restarts is back within this time after it was declared lost.
+/// A loss is ignored until it is this old, because a worker that only restarts is back within this time.
 const RETURN_MS: u64 = 10_000;
-/// A shorter wait is not reported.
+/// The longest time between two losses of one wave.
+const WAVE_GAP_MS: u64 = RETURN_MS;
+/// Nothing is reported until a task has waited this long.
 const MIN_WAIT_MS: u64 = 20_000;
 /// A loss is reported only if at least `1 / MIN_LOST_ONE_IN` of the slots are gone.
 const MIN_LOST_ONE_IN: u64 = 4;
-/// The maximum numbers of queue classes and of waves of losses that are examined.
+/// The maximum number of classes that are examined. A *class* is a group of waiting tasks with the same demand.
 const MAX_CLASSES: usize = 64;
+/// The maximum number of waves that are examined for one class.
 const MAX_WAVES: usize = 8;
 
 /// A worker that was declared lost. Its times are log times.
@@ -67,36 +74,53 @@ impl Losses {
     }
 }
 
+/// A fleet as it was before a wave of losses.
+struct FormerFleet<'a> {
+    slots: u64,
+    /// Its workers that have been lost since, the earliest first.
+    losses: Vec<&'a Loss>,
+}
+
 impl Machine {
     /// Returns the largest loss of slots that keeps tasks waiting.
     pub(super) fn lost_capacity(&self, now_ms: u64) -> Option<LostCapacity> {
-        let is_current =
+        let is_relevant =
             |loss: &&Loss| (RETURN_MS..MAX_AGE_MS).contains(&now_ms.saturating_sub(loss.lost_ms));
-        let losses = Vec::from_iter(self.past.losses.0.iter().filter(is_current));
+        let losses = Vec::from_iter(self.past.losses.0.iter().filter(is_relevant));
         if losses.is_empty() {
             return None;
         }
 
         let mut found = Vec::new();
         for class in self.queue.ready(now_ms).into_iter().take(MAX_CLASSES) {
-            let next_tasks = class.lanes.into_iter().filter_map(|mut lane| lane.next());
-            let waited_ms =
-                next_tasks.map(|(_, seq)| now_ms.saturating_sub(self.pending().ready_at_ms(seq))).max();
-            if let Some(waited_ms) = waited_ms
-                && waited_ms >= MIN_WAIT_MS
-                && !class.demand.names_workers()
-                && let Some(mut lost) = self.loss_for(class.demand, &losses, now_ms)
-            {
-                lost.waited_ms = waited_ms;
-                found.push(lost);
+            // Tasks that ask for particular workers by id say nothing about the size of the fleet.
+            if class.demand.names_workers() {
+                continue;
+            }
+            let Some(waited_ms) = self.longest_wait_ms(class.lanes, now_ms) else { continue };
+            if waited_ms >= MIN_WAIT_MS {
+                found.extend(self.capacity_lost_for(class.demand, waited_ms, &losses, now_ms));
             }
         }
         found.into_iter().max_by_key(|lost| (lost.slots_before - lost.slots_left, lost.waited_ms))
     }
 
-    /// Returns the capacity that the tasks with this demand have lost. Returns `None` if the loss is small, or if no
-    /// worker is left for these tasks, which is a different incident.
-    fn loss_for(&self, demand: &Demand, losses: &[&Loss], now_ms: u64) -> Option<LostCapacity> {
+    /// The longest wait among the tasks that are next in line. A class has one queue for each run, called a *lane*.
+    fn longest_wait_ms(&self, lanes: Vec<Lane<'_>>, now_ms: u64) -> Option<u64> {
+        let next_tasks = lanes.into_iter().filter_map(|mut lane| lane.next());
+        next_tasks.map(|(_, seq)| now_ms.saturating_sub(self.pending().ready_at_ms(seq))).max()
+    }
+
+    /// Returns the capacity that the tasks with this demand have lost. They have waited for `waited_ms`.
+    ///
+    /// Returns `None` if the loss is small, or if no worker is left for these tasks, which is a different incident.
+    fn capacity_lost_for(
+        &self,
+        demand: &Demand,
+        waited_ms: u64,
+        losses: &[&Loss],
+        now_ms: u64,
+    ) -> Option<LostCapacity> {
         let losses = Vec::from_iter(losses.iter().copied().filter(|loss| loss.spec.would_take(demand)));
         let is_remaining =
             |worker: &&Worker| worker.standing == WorkerStatus::Active && worker.spec.would_take(demand);
@@ -107,42 +131,61 @@ impl Machine {
         if !remaining.iter().any(|worker| worker.changed_log_ms + MIN_WAIT_MS <= now_ms) {
             return None;
         }
+
+        let former = self.largest_former_fleet(&losses, &remaining)?;
         let slots_left: u64 = remaining.iter().map(|worker| u64::from(worker.spec.slots)).sum();
-
-        // Reconstructs the fleet at the last sign of life of `losses[first]`. Returns that fleet's number of slots, and
-        // its workers that were lost since. A worker that joined later is a replacement, and does not count even if it
-        // was lost too.
-        let fleet_before = |first: usize| {
-            let last_contact_ms = losses[first].lost_ms.saturating_sub(self.limits.worker_lost_ms);
-            let lost_since = losses[first..].iter().filter(move |loss| loss.joined_ms <= last_contact_ms);
-            let stayed = remaining.iter().filter(|worker| worker.form.joined_ms <= last_contact_ms);
-            let specs = lost_since.clone().map(|loss| &loss.spec).chain(stayed.map(|worker| &worker.spec));
-            (specs.map(|spec| u64::from(spec.slots)).sum::<u64>(), lost_since)
-        };
-
-        // Reconstruct the fleet only before the first loss of each wave, to keep the time under the machine's lock
-        // short.
-        let begins_wave = |at: &usize| *at == 0 || losses[*at].lost_ms > losses[at - 1].lost_ms + RETURN_MS;
-        let wave_starts = Vec::from_iter((0..losses.len()).filter(begins_wave).take(MAX_WAVES));
-
-        // Compare with the largest of these fleets. On a tie, take the earliest fleet, which lists the most lost
-        // workers.
-        let (slots_before, lost_since) =
-            wave_starts.into_iter().rev().map(fleet_before).max_by_key(|(slots, _)| *slots)?;
-        let lost_since = Vec::from_iter(lost_since);
-        if slots_before.saturating_sub(slots_left) * MIN_LOST_ONE_IN < slots_before {
+        let slots_lost = former.slots.saturating_sub(slots_left);
+        if slots_lost * MIN_LOST_ONE_IN < former.slots {
             return None;
         }
 
         let mut lost = LostCapacity::default();
-        lost.waiting_before = lost_since.first()?.waiting;
+        lost.waiting_before = former.losses.first()?.waiting;
         lost.waiting = self.queue.waiting_len();
-        lost.lost_workers = lost_since.len() as u64;
+        lost.waited_ms = waited_ms;
+        lost.lost_workers = former.losses.len() as u64;
         lost.worker_ids =
-            lost_since.iter().take(MAX_NAMED_WORKERS).map(|loss| loss.spec.worker_id.clone()).collect();
+            former.losses.iter().take(MAX_NAMED_WORKERS).map(|loss| loss.spec.worker_id.clone()).collect();
         lost.worker_ids.sort();
-        lost.slots_before = slots_before;
+        lost.slots_before = former.slots;
         lost.slots_left = slots_left;
         Some(lost)
+    }
+
+    /// Reconstructs the fleet before each wave of `losses`, and returns the fleet with the most slots.
+    ///
+    /// Doing so before every single loss would hold the machine's lock for too long.
+    fn largest_former_fleet<'a>(
+        &self,
+        losses: &[&'a Loss],
+        remaining: &[&Worker],
+    ) -> Option<FormerFleet<'a>> {
+        let begins_wave = |at: &usize| *at == 0 || losses[*at].lost_ms > losses[at - 1].lost_ms + WAVE_GAP_MS;
+        let wave_starts = (0..losses.len()).filter(begins_wave).take(MAX_WAVES);
+
+        // On a tie, the earliest fleet stays, because it lists the most lost workers.
+        let mut largest: Option<FormerFleet<'a>> = None;
+        for start in wave_starts {
+            let fleet = self.fleet_before(&losses[start..], remaining);
+            if largest.as_ref().is_none_or(|so_far| fleet.slots > so_far.slots) {
+                largest = Some(fleet);
+            }
+        }
+        largest
+    }
+
+    /// Reconstructs the fleet as it was just before the first of `losses`, which must not be empty. `remaining` are the
+    /// workers that are active at present.
+    fn fleet_before<'a>(&self, losses: &[&'a Loss], remaining: &[&Worker]) -> FormerFleet<'a> {
+        // A worker is declared lost only after `worker_lost_ms` of silence, so it failed that much earlier.
+        let failed_ms = losses[0].lost_ms.saturating_sub(self.limits.worker_lost_ms);
+
+        // A worker that joined after the failure is a replacement. It does not count, even if it was lost too.
+        let lost = Vec::from_iter(losses.iter().copied().filter(|loss| loss.joined_ms <= failed_ms));
+        let stayed = remaining.iter().filter(|worker| worker.form.joined_ms <= failed_ms);
+
+        let slots_lost: u64 = lost.iter().map(|loss| u64::from(loss.spec.slots)).sum();
+        let slots_stayed: u64 = stayed.map(|worker| u64::from(worker.spec.slots)).sum();
+        FormerFleet { slots: slots_lost + slots_stayed, losses: lost }
     }
 }
