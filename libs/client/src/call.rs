@@ -1,14 +1,19 @@
 //! One call of the client. It tries one *candidate* (an address at which a node may answer) after another, until there
 //! is an answer or the deadline passes.
 //!
-//! If the request is a change, an attempt first gets a *ticket*: a reading of the receiver's clock, from which the
-//! request's expiry time is set. Asking for a ticket changes nothing, so a frozen node, a broken proxy or a lost quorum
-//! is usually found before any change has left this process.
+//! A *change* is a request that must take effect once and never late. It carries an *order*, which is a header with an
+//! expiry time and a *key* (see [`api::order`]). Each attempt sends one *copy* of the request. All copies have the same
+//! key, by which the receiver recognizes a repetition. (A submission needs no key, because its ids are unique.)
 //!
-//! Each attempt sends one *copy* of the request. All copies of a change carry the same *key*, by which the receiver
-//! recognizes a repetition. (A submission needs no key, because its ids are unique.) Two questions are asked of each
-//! failure: may this copy have taken effect ([`may_have_happened`]), and what could another attempt bring
-//! ([`Prospect`])?
+//! To set the expiry time, an attempt first gets a *ticket*, which is a reading of the receiver's clock. Asking for a
+//! ticket changes nothing, so a frozen node, a broken proxy or a lost quorum is usually found before any change has
+//! left this process.
+//!
+//! The call asks two questions about each failure:
+//!
+//! - May this copy have taken effect ([`may_have_happened`])? If so, the copy is *in doubt*. Otherwise, whatever the
+//!   candidate has answered is a *refusal*, be it a node's error or a proxy's page.
+//! - What could another attempt bring ([`Prospect`])?
 //!
 //! Invariant: after a copy that may have taken effect, no error says that nothing was done, and a request with
 //! [`Repeat::Never`] is not sent again.
@@ -21,7 +26,6 @@ use api::ErrorCode;
 use api::order::{Change, Order, Ticket};
 use reqwest::Method;
 use serde::de::DeserializeOwned;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// The first pause between two attempts. Each further pause is twice as long.
@@ -40,8 +44,8 @@ enum Prospect {
     Elsewhere,
     /// This candidate may serve in a moment.
     Later,
-    /// The candidate did not answer, so nothing is known.
-    Unknown,
+    /// No node was reached through this candidate, so nothing is known about another attempt.
+    Unreached,
 }
 
 /// A copy of a change that has left this process.
@@ -54,10 +58,12 @@ struct SentCopy {
     ticket: Option<Ticket>,
 }
 
-/// What a call knows once at least one of its copies may have taken effect.
+/// What a call knows about its copies that may have taken effect.
 struct Doubt {
-    /// The first such copy, but with the expiry time of the latest one.
-    copy: SentCopy,
+    /// The first copy in doubt.
+    first_copy: SentCopy,
+    /// When the latest copy in doubt expires.
+    last_expires_at: Instant,
     /// The error that tells the caller that the outcome is unknown.
     error: ClientError,
 }
@@ -77,8 +83,7 @@ pub(crate) struct Call<'a> {
     /// Set once a copy may have taken effect.
     doubt: Option<Doubt>,
     /// The log index in the ticket of the first copy that may have reached a leader. Later copies send it as
-    /// `after_index`. A refused copy counts too, because a request with several steps may be refused after some of
-    /// them.
+    /// `after_index`, which tells the leader how far back to look for an earlier copy.
     first_index: Option<u64>,
     /// The name of each candidate that was tried, with the prospect after its last failure.
     prospects: Vec<(String, Prospect)>,
@@ -91,12 +96,13 @@ pub(crate) struct Call<'a> {
 impl<'a> Call<'a> {
     pub fn new(client: &'a Client, request: Request<'a>, repeat: Repeat) -> Self {
         let change = Change::of(request.method.as_str(), request.path);
+        let needs_key = change.is_some_and(|change| change != Change::Submission);
         Call {
             client,
             request,
             repeat,
             change,
-            key: change.filter(|change| *change != Change::Submission).map(|_| fresh_key()),
+            key: needs_key.then(fresh_key),
             began: Instant::now(),
             current_copy: None,
             doubt: None,
@@ -116,7 +122,7 @@ impl<'a> Call<'a> {
             let to = shared.candidates.next(self.began, self.request.suits_any_member());
             let failed = match self.attempt(&to).await {
                 Ok(answer) => {
-                    shared.suspects.is_past_first_request.store(true, Ordering::Relaxed);
+                    shared.suspects.record_answer();
                     shared.candidates.served(&to);
                     *lock(&shared.contact) = Contact::answered_now();
                     return Ok(answer);
@@ -137,7 +143,7 @@ impl<'a> Call<'a> {
                 *lock(&shared.contact) = Contact::answered_now();
                 return Err(self.final_error(error_of(&to, failed)));
             }
-            lock(&shared.contact).is_unreachable = prospect == Prospect::Unknown;
+            lock(&shared.contact).is_unreachable = prospect == Prospect::Unreached;
             self.update_shared_state(&to, &failed, prospect);
             self.record_failure(&to, failed, prospect);
             self.client.resolve(&to.address).await;
@@ -161,6 +167,7 @@ impl<'a> Call<'a> {
         self.current_copy = None;
         let held = match self.change {
             Some(change) => Box::pin(self.get_ticket(to, change)).await?,
+            // This request needs no ticket. An empty `HeldTicket` makes no order below.
             None => HeldTicket::new(None, self.began),
         };
 
@@ -169,34 +176,32 @@ impl<'a> Call<'a> {
         let copy = SentCopy { sent_at: now, expires_at: now + lifetime, ticket: held.ticket };
         self.current_copy = (self.request.method != Method::GET).then_some(copy);
 
-        // If an earlier copy may have taken effect, the order counts as sent when that copy was.
-        let first_sent_at = self.doubt.as_ref().map_or(now, |doubt| doubt.copy.sent_at);
+        // A receiver remembers only recent keys, and refuses an order that is so old that it may have forgotten the key.
+        // So the order must show the age of the first copy in doubt, and not that of this copy.
+        let first_sent_at = self.doubt.as_ref().map_or(now, |doubt| doubt.first_copy.sent_at);
         let after_index = self.first_index;
         let order = held.order(self.key, first_sent_at, copy.expires_at);
         let request = Request { order: order.map(|order| Order { after_index, ..order }), ..self.request };
 
+        // A request that can't be sent again gains nothing by leaving a slow node, so it waits until the deadline.
         if self.repeat == Repeat::Never {
             return self.client.exchange(to, request, self.time_left()).await;
         }
 
-        // For an order to the leader, stop waiting when this copy expires: by then it has either begun or never will,
-        // and the next copy finds out which. For any other request, wait until the call's deadline.
-        let limit =
-            if order.is_some() && self.change == Some(Change::Cluster) { lifetime } else { self.time_left() };
+        // Once a copy has expired, the leader has either begun to carry it out or will refuse it. The next copy has the
+        // same key, so the leader's answer to it tells which. So an order with a key stops waiting for the leader when
+        // it expires. Any other request waits until the call's deadline.
+        let is_keyed_order_to_leader = order.is_some() && self.change == Some(Change::Cluster);
+        let limit = if is_keyed_order_to_leader { lifetime } else { self.time_left() };
         self.client.exchange_unless_replaced(to, request, limit).await
     }
 
-    /// Returns a ticket for the change, from the client's cache or from the candidate. A ticket for a change to one
-    /// process is never cached, because only that process accepts it.
+    /// Returns a ticket for the change, from the client's cache or from the candidate.
     async fn get_ticket(&self, to: &Candidate, change: Change) -> Result<HeldTicket, Failed> {
-        let cache = (change != Change::Process).then_some(&self.client.shared.ticket);
-        // Use the cached answer while it is fresh. An answer without a ticket applies only to the address that gave it.
-        if let Some(cache) = cache
-            && let Some((held, asked_address)) = &*lock(cache)
-            && held.is_fresh()
-            && (held.ticket.is_some() || *asked_address == to.address)
-        {
-            return Ok(*held);
+        // A ticket for a change to one process is never cached, because only that process accepts it.
+        let uses_cache = change != Change::Process;
+        if uses_cache && let Some(held) = self.cached_ticket(to) {
+            return Ok(held);
         }
 
         // A candidate that has already failed in this call may just be slow, so it gets more time with each attempt.
@@ -205,14 +210,10 @@ impl<'a> Call<'a> {
         let question = Request::new(&Method::GET, change.ticket_path());
         let asked_at = Instant::now();
         let untraced = Client { traceparent: None, ..self.client.clone() };
-        let ticket = match untraced.exchange_unless_replaced(to, question, limit.min(self.time_left())).await
-        {
+        let answer = untraced.exchange_unless_replaced(to, question, limit.min(self.time_left())).await;
+        let ticket = match answer {
             Ok(ticket) => Some(ticket),
-            // Continue without a ticket if the route is unavailable: an earlier version lacks it, and a proxy may block
-            // it.
-            Err(Failed::Problem { problem, .. }) if problem.code == ErrorCode::UnknownEndpoint => None,
-            Err(Failed::Foreign { status, .. }) if matches!(status.as_u16(), 403..=405) => None,
-            Err(Failed::Unexpected(_)) => None,
+            Err(failed) if lacks_ticket_route(&failed) => None,
             // Send a submission even though the ticket was refused, so that the node's metrics count the refusal. The
             // default ticket is invalid, so the submission can't take effect.
             Err(Failed::Problem { .. }) if change == Change::Submission => Some(Ticket::default()),
@@ -220,20 +221,31 @@ impl<'a> Call<'a> {
         };
 
         let held = HeldTicket::new(ticket, asked_at);
-        if let Some(cache) = cache {
-            *lock(cache) = Some((held, to.address.clone()));
+        if uses_cache {
+            *lock(&self.client.shared.ticket) = Some((held, to.address.clone()));
         }
         Ok(held)
+    }
+
+    /// Returns the cached answer to the last request for a ticket, if it is fresh and applies to the candidate.
+    fn cached_ticket(&self, to: &Candidate) -> Option<HeldTicket> {
+        let cache = lock(&self.client.shared.ticket);
+        let (held, asked_address) = cache.as_ref()?;
+
+        // A ticket comes from the leader, so it is valid through every address. But if one address has given no ticket,
+        // another address may still give one.
+        let applies = held.ticket.is_some() || *asked_address == to.address;
+        (held.is_fresh() && applies).then_some(*held)
     }
 
     /// Decides what another attempt could bring after this failure of the candidate `to`.
     fn judge_failure(&self, to: &Candidate, failed: &Failed) -> Prospect {
         use ErrorCode::*;
         match failed {
-            Failed::Unconnected(_) | Failed::Broken { .. } => Prospect::Unknown,
+            Failed::Unconnected(_) | Failed::Broken { .. } => Prospect::Unreached,
             // Seen from this host, a member's address may lead to another service, whose answer says nothing about the
             // node.
-            Failed::Foreign { .. } if to.member_of.is_some() => Prospect::Unknown,
+            Failed::Foreign { .. } if to.member_of.is_some() => Prospect::Unreached,
             Failed::Foreign { status, .. } if matches!(status.as_u16(), 408 | 429 | 502..=504) => {
                 Prospect::Later
             }
@@ -267,7 +279,8 @@ impl<'a> Call<'a> {
         // After any failure other than a node's temporary refusal, the candidate is unusable.
         let is_unusable = temporary_refusal.is_none();
 
-        // Drop the cached ticket if the request expired, if the candidate is unusable, or if the change has a key.
+        // The leader may have changed, so the next attempt normally gets a new ticket. The cached ticket stays only if
+        // a request without a key, such as a submission, got a temporary refusal for a reason other than its expiry.
         if has_expired(failed) || is_unusable || self.key.is_some() {
             *lock(&shared.ticket) = None;
         }
@@ -288,36 +301,50 @@ impl<'a> Call<'a> {
         self.prospects.retain(|(known, _)| *known != name);
         self.prospects.push((name.clone(), prospect));
 
-        // Unless the connection failed, the copy may have reached a leader. Keep the index of the first valid ticket.
-        if !matches!(failed, Failed::Unconnected(_)) {
-            let ticket =
-                self.current_copy.and_then(|copy| copy.ticket).filter(|ticket| *ticket != Ticket::default());
-            self.first_index = self.first_index.or(ticket.map(|ticket| ticket.index));
-        }
-
+        self.record_first_index(&failed);
         if let Some(copy) = self.current_copy
             && may_have_happened(&failed)
         {
-            let error = match failed {
-                Failed::Problem { problem, .. } => ClientError::Problem(problem),
-                other => ClientError::UnknownOutcome { address: name, why: reason(&other).to_owned() },
-            };
-            let first_copy = self.doubt.take().map_or(copy, |doubt| doubt.copy);
-            self.doubt = Some(Doubt { copy: SentCopy { expires_at: copy.expires_at, ..first_copy }, error });
+            self.record_doubt(copy, name, failed);
+        } else if self.is_best_refusal(&failed, prospect) {
+            self.refusal = Some(error_of(to, failed));
+        }
+    }
+
+    /// Sets `first_index` if the current copy is the first with a valid ticket that may have reached a leader.
+    ///
+    /// A refused copy counts too, because a request with several steps may be refused after some of them.
+    fn record_first_index(&mut self, failed: &Failed) {
+        if self.first_index.is_some() || matches!(failed, Failed::Unconnected(_)) {
             return;
         }
+        if let Some(ticket) = self.current_copy.and_then(|copy| copy.ticket)
+            && ticket != Ticket::default()
+        {
+            self.first_index = Some(ticket.index);
+        }
+    }
 
-        // Keep the refusal that best explains the call's failure. A node's error replaces any earlier refusal, unless
-        // its code says only that the node could not answer. Any other answer is kept only if there is no refusal yet.
-        let is_best_refusal = match &failed {
+    /// Records that `copy`, which was sent to `address`, may have taken effect.
+    fn record_doubt(&mut self, copy: SentCopy, address: String, failed: Failed) {
+        let error = match failed {
+            Failed::Problem { problem, .. } => ClientError::Problem(problem),
+            other => ClientError::UnknownOutcome { address, why: reason(&other).to_owned() },
+        };
+        let first_copy = self.doubt.take().map_or(copy, |doubt| doubt.first_copy);
+        self.doubt = Some(Doubt { first_copy, last_expires_at: copy.expires_at, error });
+    }
+
+    /// Whether this failure would explain a failed call better than the refusal that is kept so far.
+    fn is_best_refusal(&self, failed: &Failed, prospect: Prospect) -> bool {
+        match failed {
+            // A node's newest error is the best, except for these codes, which name no cause.
             Failed::Problem { problem, .. } => !matches!(
                 problem.code,
                 ErrorCode::Unavailable | ErrorCode::UnknownOutcome | ErrorCode::RequestTimeout
             ),
-            _ => prospect != Prospect::Unknown && self.refusal.is_none(),
-        };
-        if is_best_refusal {
-            self.refusal = Some(error_of(to, failed));
+            // Any other answer, such as a proxy's page, is only better than nothing.
+            _ => prospect != Prospect::Unreached && self.refusal.is_none(),
         }
     }
 
@@ -345,16 +372,15 @@ impl<'a> Call<'a> {
             && to_try.iter().all(|candidate| self.last_prospect_of(candidate).is_some())
     }
 
-    /// Chooses the error to return after a final answer. This is normally `error`. But if an earlier copy may have
-    /// taken effect, the request has no key, and `error` is temporary (such as maintenance), the outcome is reported as
-    /// unknown: such a refusal does not show that the earlier copy had no effect.
+    /// Chooses the error to return when the cluster's final answer is `error`.
     fn final_error(self, error: ClientError) -> ClientError {
-        match self.doubt {
-            Some(doubt) if self.key.is_none() && error.code().is_some_and(ErrorCode::retryable) => {
-                doubt.error
-            }
-            _ => error,
-        }
+        let Some(doubt) = self.doubt else { return error };
+
+        // An earlier copy may have taken effect, and without a key the receiver does not look for that copy.
+        // For example, a submission is accepted but its answer is lost, and the second copy is refused because
+        // maintenance has begun. That refusal would claim that nothing was done, so the outcome is reported as unknown.
+        let claims_no_effect = error.code().is_some_and(ErrorCode::retryable);
+        if self.key.is_none() && claims_no_effect { doubt.error } else { error }
     }
 
     /// Chooses the error to return when no more attempts are made: an unknown outcome if a copy may have taken effect,
@@ -363,10 +389,10 @@ impl<'a> Call<'a> {
         let Some(doubt) = self.doubt else {
             return self.refusal.unwrap_or_else(|| self.client.unreachable(&self.failures, self.began));
         };
-        if self.key.is_some() && doubt.copy.ticket.is_some() {
+        if self.key.is_some() && doubt.first_copy.ticket.is_some() {
             // Wait until the last copy in doubt has expired, so that it can't take effect after the caller's next
             // change.
-            tokio::time::sleep_until(doubt.copy.expires_at.into()).await;
+            tokio::time::sleep_until(doubt.last_expires_at.into()).await;
         }
         doubt.error
     }
@@ -379,6 +405,17 @@ fn may_have_happened(failed: &Failed) -> bool {
         Failed::Broken { .. } | Failed::Unexpected(_) => true,
         Failed::Problem { problem, .. } => problem.code == ErrorCode::UnknownOutcome,
         Failed::Foreign { status, .. } => !status.is_client_error(),
+    }
+}
+
+/// Whether a failed request for a ticket shows that the candidate issues no tickets. An earlier release lacks the route,
+/// and a proxy may block it. The change is then sent without an order.
+fn lacks_ticket_route(failed: &Failed) -> bool {
+    match failed {
+        Failed::Problem { problem, .. } => problem.code == ErrorCode::UnknownEndpoint,
+        Failed::Foreign { status, .. } => matches!(status.as_u16(), 403..=405),
+        Failed::Unexpected(_) => true,
+        Failed::Unconnected(_) | Failed::Broken { .. } => false,
     }
 }
 

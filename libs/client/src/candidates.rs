@@ -5,6 +5,9 @@
 //! The client stays with its *preferred* candidate, which is usually the leader. Without a preferred candidate, it
 //! takes the candidate whose last failure is oldest. Members are a last resort and alternate with the given addresses,
 //! because a client behind a load balancer may not be able to reach the members at all.
+//!
+//! A failure makes a candidate *unusable*, unless it is a node's temporary refusal such as `no_leader`. The client then
+//! *avoids* the candidate for a while, which means that it does not prefer it even if it is the leader.
 
 use crate::{Client, connector, lock};
 use std::collections::HashMap;
@@ -14,7 +17,9 @@ use std::time::{Duration, Instant};
 
 /// How long the client avoids an unusable candidate, even if that is the leader. Other nodes forward to the leader.
 const AVOIDANCE: Duration = Duration::from_secs(30);
-/// How long the given addresses must have failed before other members are tried.
+/// How long a failure is remembered.
+const FAILURE_MEMORY: Duration = AVOIDANCE.saturating_mul(10);
+/// How long the client tries only the given addresses and their records, before it tries the members too.
 const MEMBERS_AFTER: Duration = Duration::from_secs(1);
 /// How long the members and the records of a name count as current.
 const REFRESH: Duration = Duration::from_secs(5);
@@ -31,7 +36,7 @@ pub(crate) struct Candidate {
     /// One DNS record of the host name, and an HTTP client that connects only to that IP address. TLS still verifies
     /// the host name.
     pub record: Option<(IpAddr, reqwest::Client)>,
-    /// If the address was learned as a member's, the id of the cluster that listed it. The address may since have
+    /// If the address comes from the list of members, the id of the cluster that listed it. The address may since have
     /// passed to another cluster, so the id is confirmed before each request.
     pub member_of: Option<Arc<str>>,
 }
@@ -106,6 +111,27 @@ impl Learned {
         let failure = self.failure_index(candidate).map(|index| &self.failures[index]);
         failure.is_some_and(|failure| failure.is_unusable && failure.at.elapsed() < AVOIDANCE)
     }
+
+    /// Whether the next attempt should go to a member, instead of a given address or a record.
+    fn is_members_turn(&self, best_given_or_record: &Candidate, call_began: Instant) -> bool {
+        // Earlier calls may have been failing already when this call began. Their time counts too.
+        let trying_since = self.failing_since.map_or(call_began, |since| since.min(call_began));
+        if trying_since.elapsed() < MEMBERS_AFTER {
+            return false;
+        }
+
+        // The best candidate is the one whose failure is oldest. If even that one has failed since `trying_since`, all
+        // given addresses and records have.
+        let have_all_failed = self
+            .failure_index(best_given_or_record)
+            .is_some_and(|index| self.failures[index].at >= trying_since);
+        if !have_all_failed {
+            return false;
+        }
+
+        // Members alternate with the other candidates, so no member is tried directly after a member has failed.
+        self.failures.last().is_some_and(|last| !last.is_of_member)
+    }
 }
 
 impl Candidates {
@@ -123,43 +149,34 @@ impl Candidates {
         &self.given
     }
 
-    /// The given addresses, their records, and the members. A node may be in each of the lists.
+    /// Returns `[given addresses, their records, members]`. One node may be in each of the lists.
     pub fn lists(&self) -> [Vec<Candidate>; 3] {
         let learned = lock(&self.learned);
         let given = self.given.iter().map(|address| Candidate::at(address)).collect();
         [given, learned.records.clone(), learned.members.clone()]
     }
 
-    /// Returns the candidate for the next attempt of a call. `any_member` is false if the request is about the node
-    /// that answers it, and so must not go to a learned member.
-    pub fn next(&self, call_began: Instant, any_member: bool) -> Candidate {
+    /// Returns the candidate for the next attempt of a call. `suits_any_member` is false if the request is about the
+    /// node that answers it. Such a request never goes to an address from the list of members.
+    pub fn next(&self, call_began: Instant, suits_any_member: bool) -> Candidate {
         let learned = lock(&self.learned);
-        if let Some(preferred) = learned.preferred.as_ref().filter(|it| any_member || it.member_of.is_none())
+        if let Some(preferred) = &learned.preferred
+            && (suits_any_member || preferred.member_of.is_none())
         {
             return preferred.clone();
         }
 
         let given_and_records =
             self.given.iter().map(|address| Candidate::at(address)).chain(learned.records.clone());
-        let best_given = given_and_records
+        let best_given_or_record = given_and_records
             .min_by_key(|it| learned.failure_index(it))
             .unwrap_or_else(|| Candidate::at(&self.given[0]));
-
-        // A member is tried only if the call or the failures have lasted for `MEMBERS_AFTER`, and even the best given
-        // candidate has failed in that time. After a member has failed, a given candidate is next.
-        let trying_since = learned.failing_since.map_or(call_began, |since| since.min(call_began));
-        let has_tried_long = trying_since.elapsed() >= MEMBERS_AFTER;
-        let best_given_has_failed = learned
-            .failure_index(&best_given)
-            .is_some_and(|index| learned.failures[index].at >= trying_since);
-        let given_failed_last = learned.failures.last().is_some_and(|last| !last.is_of_member);
-        let is_members_turn = any_member && has_tried_long && best_given_has_failed && given_failed_last;
-        if !is_members_turn {
-            return best_given;
+        if !suits_any_member || !learned.is_members_turn(&best_given_or_record, call_began) {
+            return best_given_or_record;
         }
 
         let other_members = learned.members.iter().filter(|it| !self.given.contains(&it.address));
-        other_members.min_by_key(|it| learned.failure_index(it)).cloned().unwrap_or(best_given)
+        other_members.min_by_key(|it| learned.failure_index(it)).cloned().unwrap_or(best_given_or_record)
     }
 
     /// Sends the next requests to this candidate, unless it was unusable a short while ago.
@@ -190,7 +207,7 @@ impl Candidates {
         let at = Instant::now();
         learned.preferred.take_if(|preferred| preferred.name() == name);
         learned.failing_since.get_or_insert(at);
-        learned.failures.retain(|failure| failure.name != name && failure.at.elapsed() < 10 * AVOIDANCE);
+        learned.failures.retain(|failure| failure.name != name && failure.at.elapsed() < FAILURE_MEMORY);
         learned.failures.push(Failure { name, at, is_unusable, is_of_member: candidate.member_of.is_some() });
     }
 
@@ -210,21 +227,30 @@ impl Candidates {
             addresses.map(|it| Candidate { member_of: member_of.clone(), ..Candidate::at(it) }).collect();
         learned.members_listed_at = Some(Instant::now());
     }
+
+    /// Records that a DNS lookup of `address` begins, and returns true. Returns false instead if the previous lookup
+    /// began less than [`REFRESH`] ago.
+    fn try_begin_lookup(&self, address: &str) -> bool {
+        let mut learned = lock(&self.learned);
+        if learned.resolved_at.get(address).is_some_and(|at| at.elapsed() < REFRESH) {
+            return false;
+        }
+        learned.resolved_at.insert(address.to_owned(), Instant::now());
+        true
+    }
 }
 
 impl Client {
-    /// Adds each DNS record of a configured host name as a candidate. Otherwise, a connection would always go to the
+    /// Adds each DNS record of a given host name as a candidate. Otherwise, a connection would always go to the
     /// first record that accepts it.
     pub(crate) async fn resolve(&self, address: &str) {
-        if address.parse::<SocketAddr>().is_ok() || !self.addresses().iter().any(|given| given == address) {
+        let is_ip_address = address.parse::<SocketAddr>().is_ok();
+        let is_given = self.addresses().iter().any(|given| given == address);
+        if is_ip_address || !is_given {
             return;
         }
-        {
-            let resolved_at = &mut lock(&self.shared.candidates.learned).resolved_at;
-            if resolved_at.get(address).is_some_and(|at| at.elapsed() < REFRESH) {
-                return;
-            }
-            resolved_at.insert(address.to_owned(), Instant::now());
+        if !self.shared.candidates.try_begin_lookup(address) {
+            return;
         }
 
         // The lookup is a task of its own, so a slow one still adds its records after we have stopped waiting.

@@ -5,7 +5,7 @@ use crate::candidates::Candidate;
 use crate::{Client, body, error_chain};
 use api::Problem;
 use api::order::Order;
-use reqwest::{Method, StatusCode};
+use reqwest::{Method, Response, StatusCode};
 use serde::de::DeserializeOwned;
 use std::time::{Duration, Instant};
 
@@ -48,9 +48,10 @@ pub(crate) enum Failed {
     Unconnected(String),
     /// The request may have arrived, but no complete answer did. `out_of_time` is true if the time limit ended the wait.
     Broken { why: String, out_of_time: bool },
-    /// A coordinator refused the request.
+    /// A node refused the request. `lacks_quorum` is true if that node has had no contact with a majority of the voters
+    /// for several seconds.
     Problem { problem: Problem, lacks_quorum: bool },
-    /// Something other than a coordinator answered, such as a proxy.
+    /// Something other than a node answered, such as a proxy.
     Foreign { status: StatusCode, why: String },
     /// The answer is too large, or is JSON of another shape.
     Unexpected(String),
@@ -74,7 +75,6 @@ impl Client {
 
         let limit = limit.saturating_sub(began.elapsed());
         let path = request.path;
-        let candidates = &self.shared.candidates;
         let url = format!("{}://{}{path}", crate::http::scheme(self.secure), to.address);
         let response = self.build_request(to, &url, request).timeout(limit).send().await.map_err(|e| {
             let out_of_time = e.is_timeout();
@@ -84,21 +84,11 @@ impl Client {
             if no_connection { Failed::Unconnected(why) } else { Failed::Broken { why, out_of_time } }
         })?;
 
-        let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
         let status = response.status();
-        let lacks_quorum = header(api::NO_QUORUM).is_some();
-        if let Some(members) = header(api::MEMBERS) {
-            candidates.replace_members(members);
-        }
-        if status.is_success()
-            && let Some(leader) = header(api::SERVED_BY)
-        {
-            candidates.prefer(Candidate::at(leader));
-        }
+        let lacks_quorum = header(&response, api::NO_QUORUM).is_some();
+        self.update_candidates(&response);
 
-        // These routes are requested from all nodes at once, so their answers get the smaller limit.
-        let is_small = matches!(path, "/api/status" | "/api/report") || path.starts_with("/api/health");
-        let read = body::read(response, if is_small { body::MAX_BYTES } else { body::MAX_PAGE_BYTES });
+        let read = body::read(response, max_answer_bytes(path));
         let bytes = read.await.map_err(|error| match error {
             body::BodyError::Broken(e) => {
                 Failed::Broken { why: error_chain(&e), out_of_time: e.is_timeout() }
@@ -107,14 +97,8 @@ impl Client {
         })?;
 
         if status.is_success() {
-            return serde_json::from_slice(&bytes).map_err(|e| match bytes.trim_ascii_start() {
-                [b'<', ..] => {
-                    let why = "it is a web page; check the port, and whether a proxy asks for a login".into();
-                    Failed::Foreign { status, why }
-                }
-                _ if e.is_data() => Failed::Unexpected(api::name::abridged(e.to_string(), 600)),
-                _ => Failed::Foreign { status, why: e.to_string() },
-            });
+            return serde_json::from_slice(&bytes)
+                .map_err(|error| unparsable_success(status, &bytes, &error));
         }
 
         if let Ok(problem) = serde_json::from_slice(&bytes) {
@@ -128,8 +112,23 @@ impl Client {
         Err(Failed::Foreign { status, why })
     }
 
-    /// Asks whether a learned address leads to this cluster. The question carries no token, because through a tunnel
-    /// the address may lead to any program.
+    /// Takes over the members and the leader's address from the headers of a response that has them.
+    fn update_candidates(&self, response: &Response) {
+        let candidates = &self.shared.candidates;
+        if let Some(members) = header(response, api::MEMBERS) {
+            candidates.replace_members(members);
+        }
+        if response.status().is_success()
+            && let Some(leader) = header(response, api::SERVED_BY)
+        {
+            candidates.prefer(Candidate::at(leader));
+        }
+    }
+
+    /// Asks whether an address from the cluster's list of members really leads to that cluster.
+    ///
+    /// The cluster lists the addresses as its nodes see them. On the client's host, the same address may lead to any
+    /// program, for example if the client reaches the cluster through an SSH tunnel. So the question carries no token.
     async fn confirm_member(&self, address: &str, cluster_id: &str, limit: Duration) -> Result<(), String> {
         let url = format!("{}://{address}/api/health/live", crate::http::scheme(self.secure));
         let question =
@@ -149,11 +148,11 @@ impl Client {
             builder = builder.header("content-type", "application/json").body(body.to_vec());
         }
 
-        // The value `?` asks the node to list the members in its answer.
         let order = request.order.map(|order| order.to_string());
         for (name, value) in [
             (api::order::HEADER, order.as_deref()),
             (api::IDEMPOTENCY_KEY, request.idempotency_key),
+            // The value `?` asks the node to list the members in its answer.
             (api::MEMBERS, self.shared.candidates.wants_members().then_some("?")),
             (api::CLUSTER, to.member_of.as_deref()),
             ("traceparent", self.traceparent.as_deref()),
@@ -164,4 +163,34 @@ impl Client {
         }
         builder
     }
+}
+
+/// Returns the value of a response header, if it is present and is text.
+fn header<'a>(response: &'a Response, name: &str) -> Option<&'a str> {
+    response.headers().get(name)?.to_str().ok()
+}
+
+/// Returns the size limit for the answer to a request for `path`.
+fn max_answer_bytes(path: &str) -> usize {
+    // A program holds the answers of all nodes in memory together, so each of those answers gets the smaller limit.
+    let is_asked_of_all_nodes =
+        matches!(path, "/api/status" | "/api/report") || path.starts_with("/api/health");
+    if is_asked_of_all_nodes { body::MAX_BYTES } else { body::MAX_PAGE_BYTES }
+}
+
+/// Classifies an answer whose status means success, but whose body could not be parsed as the expected type.
+fn unparsable_success(status: StatusCode, bytes: &[u8], error: &serde_json::Error) -> Failed {
+    let is_web_page = bytes.trim_ascii_start().starts_with(b"<");
+    if is_web_page {
+        let why = "it is a web page; check the port, and whether a proxy asks for a login".into();
+        return Failed::Foreign { status, why };
+    }
+
+    let is_json_of_another_shape = error.is_data();
+    if is_json_of_another_shape {
+        return Failed::Unexpected(api::name::abridged(error.to_string(), 600));
+    }
+
+    // The body is not JSON at all, so no node has written it.
+    Failed::Foreign { status, why: error.to_string() }
 }

@@ -6,6 +6,12 @@
 //!
 //! The questions about one suspect during that time are a *round*. All calls of a client share the round, so a healthy
 //! cluster gets only a few questions per round.
+//!
+//! The informants come from the client's three lists of addresses (see [`crate::candidates`]):
+//!
+//! - The *given addresses* are those with which the client was created.
+//! - The *records* are the IP addresses that DNS returns for a given host name.
+//! - The *members* are the addresses that the cluster has listed in a response.
 
 use crate::candidates::Candidate;
 use crate::exchange::{Failed, Request};
@@ -35,9 +41,34 @@ type Round = watch::Receiver<Option<Candidate>>;
 pub(crate) struct Suspects {
     /// The name of each suspect, with its round.
     rounds: Mutex<Vec<(String, Round)>>,
-    /// Set once the client has had an answer or has started a round. Until then, an informant may guess that an address
-    /// which the cluster does not know stands for a silent member. So the client acts on such a guess at most once.
-    pub(crate) is_past_first_request: AtomicBool,
+    /// Set once the client has had an answer or has started a round. See [`Suspects::claim_first_request`].
+    is_past_first_request: AtomicBool,
+}
+
+impl Suspects {
+    /// Records that the cluster has answered one of the client's calls.
+    pub fn record_answer(&self) {
+        self.is_past_first_request.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether a new round may set [`Suspicion::is_first_request`]. Returns true at most once, and only before
+    /// the cluster's first answer.
+    ///
+    /// A new client may know a frozen node only by an alias, which no informant recognizes. The flag allows an
+    /// informant to guess that the alias means whichever member is silent. A wrong guess makes the client leave a
+    /// healthy node, so the client allows only one guess.
+    fn claim_first_request(&self) -> bool {
+        let was_past_first_request = self.is_past_first_request.swap(true, Ordering::Relaxed);
+        !was_past_first_request
+    }
+}
+
+/// The nodes to ask about one suspect.
+struct Informants {
+    /// The informants, in the order in which to ask them.
+    in_order: Vec<Candidate>,
+    /// How many of them to ask at the same time.
+    at_once: usize,
 }
 
 impl Client {
@@ -57,79 +88,94 @@ impl Client {
         }
     }
 
-    /// Returns when an informant reports that the suspect has been replaced. The next request goes to that informant,
-    /// because the next address in the list might be another name of the suspect. `any_member` is true if any member of
-    /// the cluster can answer the waiting request.
-    async fn until_replaced(&self, suspect: &Candidate, any_member: bool) {
-        // The call joins a running round at once, but starts a round only after it has waited for `PATIENCE`.
+    /// Returns when the waiting request should leave the suspect, because an informant has reported its replacement.
+    /// `suits_any_member` is false if the request is about the node that receives it, such as `/api/status`.
+    async fn until_replaced(&self, suspect: &Candidate, suits_any_member: bool) {
+        let informant = self.wait_for_informant(suspect).await;
+
+        // A request about one node is never sent on to a member. So it can only move to another given address or to a
+        // record. If neither is in sight, the request would go to the suspect again, and may as well keep waiting.
+        let is_only_given_address = self.addresses() == [suspect.address.as_str()];
+        let can_go_elsewhere = suits_any_member || !is_only_given_address || informant.record.is_some();
+        if !can_go_elsewhere {
+            return std::future::pending().await;
+        }
+
+        // The next request goes to the informant, because the next address in the list might be an alias of the suspect.
+        self.shared.candidates.prefer(informant);
+    }
+
+    /// Waits until an informant reports that the suspect has been replaced, and returns that informant.
+    async fn wait_for_informant(&self, suspect: &Candidate) -> Candidate {
         let patience_ends_at = Instant::now() + PATIENCE;
-        let mut may_start_round = false;
+
+        // Joining another call's round costs no further question, so the call does that at once.
+        if let Some(round) = self.join_round(suspect)
+            && let Some(informant) = outcome_of(round).await
+        {
+            return informant;
+        }
+
+        // The call starts rounds of its own only after it has waited for `PATIENCE`.
+        sleep_until(patience_ends_at).await;
         loop {
-            if let Some(mut round) = self.join_or_start_round(suspect, may_start_round)
-                && let Some(informant) =
-                    round.wait_for(Option::is_some).await.ok().and_then(|found| found.clone())
-            {
-                // A request that must not go to a learned member keeps waiting if the suspect has the only given
-                // address, unless the informant is a DNS record of that address.
-                let is_only_address = self.addresses() == [suspect.address.as_str()];
-                if !any_member && is_only_address && informant.record.is_none() {
-                    return std::future::pending().await;
-                }
-                return self.shared.candidates.prefer(informant);
-            }
-            if !may_start_round {
-                sleep_until(patience_ends_at).await;
-                may_start_round = true;
+            let round = self.join_or_start_round(suspect);
+            if let Some(informant) = outcome_of(round).await {
+                return informant;
             }
         }
     }
 
-    /// Returns the running round of questions about `suspect`. If there is none and `may_start` is true, starts one.
-    fn join_or_start_round(&self, suspect: &Candidate, may_start: bool) -> Option<Round> {
+    /// Returns the running round about `suspect`, if there is one.
+    fn join_round(&self, suspect: &Candidate) -> Option<Round> {
         let mut rounds = lock(&self.shared.suspects.rounds);
-        // Drop the rounds that are over. `has_changed` fails once the channel is closed.
-        rounds.retain(|(_, round)| round.has_changed().is_ok());
-        if let Some((_, round)) = rounds.iter().find(|(known, _)| *known == suspect.name()) {
-            return Some(round.clone());
+        drop_ended_rounds(&mut rounds);
+        find_round(&rounds, suspect)
+    }
+
+    /// Returns the running round about `suspect`. If there is none, starts one.
+    fn join_or_start_round(&self, suspect: &Candidate) -> Round {
+        let mut rounds = lock(&self.shared.suspects.rounds);
+        drop_ended_rounds(&mut rounds);
+        if let Some(round) = find_round(&rounds, suspect) {
+            return round;
         }
 
-        if !may_start {
-            return None;
-        }
         let (sender, round) = watch::channel(None);
         rounds.push((suspect.name(), round.clone()));
         let client = Client { traceparent: None, ..self.clone() };
         let suspect = suspect.clone();
         tokio::spawn(async move { sender.send_replace(client.run_round(suspect).await) });
-        Some(round)
+        round
     }
 
-    /// Returns the informants to ask about the suspect, in order, and how many of them to ask at once.
-    fn informants(&self, suspect: &str) -> (Vec<Candidate>, usize) {
+    /// Chooses the informants to ask about the candidate whose name is `suspect`.
+    fn informants(&self, suspect: &str) -> Informants {
         let [given, records, mut members] = self.shared.candidates.lists();
         // Members are a last resort, and are asked only if fewer than three addresses were given.
         if given.len() >= 3 {
             members.clear();
         }
         let lists = [given, records, members];
+        let at_once = informants_at_once(&lists, suspect);
 
-        // An informant may be frozen too, so the client asks as many at once as the cluster can lose nodes: two of five,
-        // for example. It asks one more for each list that lacks the suspect, because an entry of that list may be the
-        // suspect under another name.
-        let node_count = lists.iter().map(Vec::len).max().unwrap_or(1);
-        let lists_without_suspect =
-            lists.iter().filter(|list| !list.is_empty() && list.iter().all(|it| it.name() != suspect));
-        let at_once = ((node_count - 1) / 2).max(1) + lists_without_suspect.count();
+        // Take each candidate once, and leave out the suspect.
+        let mut seen_names = HashSet::from([suspect.to_owned()]);
+        let mut in_order = Vec::new();
+        for candidate in lists.into_iter().flatten() {
+            let is_new = seen_names.insert(candidate.name());
+            if is_new {
+                in_order.push(candidate);
+            }
+        }
 
-        let mut names = HashSet::from([suspect.to_owned()]);
-        let mut informants: Vec<Candidate> =
-            lists.into_iter().flatten().filter(|it| names.insert(it.name())).collect();
-        // Different processes begin at different nodes.
-        let first = std::process::id() as usize % informants.len().max(1);
-        informants.rotate_left(first);
-        // Informants that were unusable a short while ago come last. Within each group, given addresses precede members.
-        informants.sort_by_key(|it| (self.shared.candidates.avoids(it), it.member_of.is_some()));
-        (informants, at_once)
+        // Different processes begin at different nodes, which spreads their questions over the cluster.
+        let first = std::process::id() as usize % in_order.len().max(1);
+        in_order.rotate_left(first);
+        // The informants that the client avoids after a recent failure come last. Within each of the two groups, the
+        // members come last.
+        in_order.sort_by_key(|it| (self.shared.candidates.avoids(it), it.member_of.is_some()));
+        Informants { in_order, at_once }
     }
 
     /// Runs one round. Returns the first informant that reports the replacement, or `None` if the round ends without
@@ -137,15 +183,15 @@ impl Client {
     async fn run_round(&self, suspect: Candidate) -> Option<Candidate> {
         let ends_at = Instant::now() + ROUND_DURATION;
         self.resolve(&suspect.address).await;
-        let (informants, at_once) = self.informants(&suspect.name());
+        let Informants { in_order, at_once } = self.informants(&suspect.name());
         let address = suspect.address;
-        let is_first_request = !self.shared.suspects.is_past_first_request.swap(true, Ordering::Relaxed);
+        let is_first_request = self.shared.suspects.claim_first_request();
         let body = serde_json::to_vec(&Suspicion { address, is_first_request }).unwrap_or_default();
 
         // Deal the informants out to `at_once` tasks, each of which asks its share one after another.
         let mut questions = JoinSet::new();
         for first in 0..at_once {
-            let share: Vec<Candidate> = informants.iter().skip(first).step_by(at_once).cloned().collect();
+            let share: Vec<Candidate> = in_order.iter().skip(first).step_by(at_once).cloned().collect();
             let client = self.clone();
             let body = body.clone();
             questions.spawn(async move { client.ask_in_turn(&share, &body, ends_at).await });
@@ -178,6 +224,35 @@ impl Client {
         sleep_until(ends_at).await;
         None
     }
+}
+
+/// Waits for the end of a round. Returns the informant that has reported the replacement, or `None` if none has.
+async fn outcome_of(mut round: Round) -> Option<Candidate> {
+    let informant = round.wait_for(Option::is_some).await.ok()?;
+    informant.clone()
+}
+
+fn drop_ended_rounds(rounds: &mut Vec<(String, Round)>) {
+    // `has_changed` fails once the channel is closed.
+    rounds.retain(|(_, round)| round.has_changed().is_ok());
+}
+
+fn find_round(rounds: &[(String, Round)], suspect: &Candidate) -> Option<Round> {
+    let (_, round) = rounds.iter().find(|(name, _)| *name == suspect.name())?;
+    Some(round.clone())
+}
+
+/// Returns how many informants to ask at the same time, so that at least one of them is not frozen. `lists` has the
+/// given addresses, the records and the members.
+fn informants_at_once(lists: &[Vec<Candidate>], suspect: &str) -> usize {
+    // A cluster of five works with two frozen nodes. The suspect is one of those, so one of any two informants answers.
+    let node_count = lists.iter().map(Vec::len).max().unwrap_or(1);
+    let tolerated_failures = (node_count - 1) / 2;
+
+    // A list that lacks the suspect's name may have the suspect under an alias, and a question to that alias is wasted.
+    let lists_without_suspect =
+        lists.iter().filter(|list| !list.is_empty() && list.iter().all(|it| it.name() != suspect));
+    tolerated_failures.max(1) + lists_without_suspect.count()
 }
 
 #[cfg(test)]
