@@ -1,10 +1,14 @@
-//! PURE. Holds: operators' orders that keep the recovery daemons from repairing.
+//! PURE. Holds, with which operators keep the recovery daemons from repairing.
 //!
-//! A hold is either a *pause* of automatic repair, or a *take-over*, with which an operator claims one incident.
-//! Daemons and nodes each keep a copy of the holds, and merge it with every copy that they receive. So an order spreads
-//! without a quorum. Each order has a version, and the higher version wins.
+//! A hold is either a *pause* of automatic repair, or a *take-over*, with which an operator claims one incident. A
+//! pause for a single node is stored among the take-overs (see [`NODE_PAUSE`]).
 //!
-//! Invariant: for every version that is accepted, a higher version is accepted too, so every order can be lifted.
+//! Daemons and nodes each keep a copy of the holds, and merge it with every copy that they receive. So a hold spreads
+//! without a quorum. Each hold has a version, and the higher version wins. An operator lifts a hold by publishing a
+//! higher version of it, such as a resume after a pause.
+//!
+//! Invariant: every hold can be lifted. A hold with the highest possible version could never be lifted, so the highest
+//! accepted version is not fixed but grows with time (see [`max_version`]).
 
 use crate::service::{CheckIn, CheckedIn, RepairPause};
 use crate::witness::DaemonState;
@@ -18,7 +22,8 @@ use utoipa::{PartialSchema, ToSchema};
 pub const FILE: &str = "repair_pause.json";
 /// The most take-overs that are kept, including those that have ended. The oldest are dropped first.
 pub const MAX_TAKE_OVERS: usize = 32;
-/// The `kind` of a take-over that stands for the pause of one node. Nodes relay it like any other take-over.
+/// The `kind` of a [`TakeOver`] that names no incident, but pauses all repairs of one node. Nodes relay it like any
+/// other take-over.
 pub const NODE_PAUSE: &str = "pause";
 
 /// Returns the highest version that is accepted at the Unix time `now_ms`. The limit grows with time, so every version
@@ -70,6 +75,8 @@ pub struct Holds {
 impl Holds {
     /// Adds whatever is newer in `other`. The order of merges does not affect the result.
     pub fn merge(&mut self, other: &Holds) {
+        // Pauses and take-overs compare by their first field, `version`, so the greater one is the newer one. The other
+        // fields break a tie in the same way on every host.
         if other.pause > self.pause {
             self.pause.clone_from(&other.pause);
         }
@@ -91,7 +98,9 @@ impl Holds {
     /// come and go.
     fn drop_oldest_take_overs(&mut self) {
         let take_overs = &mut self.take_overs;
-        take_overs.sort_by(|a, b| b.cmp(a));
+        sort_newest_first(take_overs);
+
+        // Set the newest pauses aside. Any further pauses stay in the list, and compete with the other take-overs.
         let node_pauses: Vec<_> = take_overs
             .extract_if(.., |take_over| take_over.kind == NODE_PAUSE)
             .take(MAX_TAKE_OVERS / 2)
@@ -99,7 +108,7 @@ impl Holds {
 
         take_overs.truncate(MAX_TAKE_OVERS - node_pauses.len());
         take_overs.extend(node_pauses);
-        take_overs.sort_by(|a, b| b.cmp(a));
+        sort_newest_first(take_overs);
     }
 
     /// Whether `other` has nothing that is newer than these holds.
@@ -109,7 +118,7 @@ impl Holds {
         merged == *self
     }
 
-    /// Returns the holds in a form that a new order can supersede.
+    /// Returns the holds in a form that a higher version can supersede.
     ///
     /// Earlier releases accepted versions above [`max_version`]. A pause with such a version gets version 0, and a
     /// take-over with such a version is dropped.
@@ -121,6 +130,10 @@ impl Holds {
         self.take_overs.retain(|take_over| take_over.version <= max_version(now_ms));
         self
     }
+}
+
+fn sort_newest_first(take_overs: &mut [TakeOver]) {
+    take_overs.sort_by(|a, b| b.cmp(a));
 }
 
 /// The body of `POST /api/admin/check_in` as releases up to 0.2.0 know it. [`crate::check_in::FullCheckIn`] has all of

@@ -57,7 +57,7 @@ pub fn fault_of_text(value: &str, most_bytes: usize) -> Option<String> {
     None
 }
 
-/// Maximum length of the reason given for an order, in characters.
+/// The most characters of the reason that a user gives for an action, such as pausing repairs or cancelling a run.
 pub const MAX_REASON_CHARS: usize = 500;
 
 /// Makes untrusted text safe for a log line, a record or a page. The result is one line without invisible characters,
@@ -175,6 +175,7 @@ pub fn fault_of_address(address: &str) -> Option<&'static str> {
     if address.contains("://") {
         return Some("has a scheme that can't be used; give host:port");
     }
+    // These are the remains of a list such as `["a:80"]` or `[a.example:80,b.example:80]`, after splitting at commas.
     let has_list_syntax = address.contains(['"', '\'', '{', '}'])
         || (address.ends_with(']') && address.contains('.'))
         || (address.starts_with('[') && !address.contains(']'));

@@ -5,6 +5,9 @@
 //! that with the request. The order is valid only at the issuer, in the ticket's term, and until a time on the issuer's
 //! monotonic clock. No wall clock is involved.
 //!
+//! A client that gets no answer may send its request again. Each sending is a *copy*, and has an order of its own. All
+//! of these orders have the same *key*, by which the issuer recognizes a repetition.
+//!
 //! The order travels in a header, because earlier releases refuse unknown fields but ignore unknown headers.
 
 use serde::{Deserialize, Serialize};
@@ -38,15 +41,16 @@ pub struct Order {
     pub issuer: u64,
     /// The ticket's term.
     pub term: u64,
-    /// When the first copy that may have arrived was sent, on the issuer's clock.
+    /// When this copy was sent, on the issuer's clock. If earlier copies may have taken effect, this is the time of the
+    /// first of those instead. The issuer refuses an order that is so old that it may have forgotten the key.
     pub sent_ms: u64,
     /// When this copy expires, on the issuer's clock.
     pub expires_ms: u64,
     /// A random number that all copies share, by which the issuer recognizes a repetition. An order without a key still
     /// expires, but may take effect more than once.
     pub key: Option<u64>,
-    /// If an earlier copy may have taken effect, the `index` of that copy's ticket. Only the log entries after this
-    /// index can contain that copy.
+    /// Set if an earlier copy may have taken effect. It is the [`Ticket::index`] with which that copy was sent, so the
+    /// leader needs to look for that copy only in the log entries after this index.
     pub after_index: Option<u64>,
 }
 
@@ -104,18 +108,17 @@ impl Change {
             return None;
         }
 
-        // The first three segments after `/api/` decide, as in `workers/{id}/lease`.
+        // The first three segments decide, as in `/api/{resource}/{item}/{action}`.
         let without_query = path.split('?').next()?;
         let mut segments = without_query.strip_prefix("/api/")?.split('/');
-        match (segments.next()?, segments.next(), segments.next()) {
-            // These POST requests need no order. The condition applies to all three patterns.
-            ("probe" | "auth" | "backup", ..)
-            | ("admin", Some("check_in" | "conditions" | "drill"), _)
-            | (_, _, Some("heartbeat" | "lease" | "result" | "results" | "attend" | "conditions"))
-                if method == "POST" =>
-            {
-                None
-            }
+        let resource = segments.next()?;
+        let item = segments.next();
+        let action = segments.next();
+
+        if method == "POST" && is_post_without_order(resource, item, action) {
+            return None;
+        }
+        match (resource, item, action) {
             // A piece is named by its content, so a late or repeated copy changes nothing.
             ("pieces" | "trees", ..) => None,
             ("tasks", None | Some("batch"), None) | ("runs", None, None) => Some(Change::Submission),
@@ -134,6 +137,19 @@ impl Change {
             Change::Process => OWN_TICKET_PATH,
         }
     }
+}
+
+/// Whether `POST /api/{resource}/{item}/{action}` is one of the requests that need no order.
+fn is_post_without_order(resource: &str, item: Option<&str>, action: Option<&str>) -> bool {
+    let is_probe_login_or_backup = matches!(resource, "probe" | "auth" | "backup");
+    // For example, a daemon's `/api/admin/check_in`.
+    let is_announcement = resource == "admin" && matches!(item, Some("check_in" | "conditions" | "drill"));
+    // For example, `/api/workers/{id}/heartbeat` and `/api/runs/{run}/attend`.
+    let is_sign_of_life = matches!(action, Some("heartbeat" | "lease" | "attend" | "conditions"));
+    // A result carries a fencing token, which already keeps a late or repeated copy from taking effect.
+    let is_result = matches!(action, Some("result" | "results"));
+
+    is_probe_login_or_backup || is_announcement || is_sign_of_life || is_result
 }
 
 #[cfg(test)]

@@ -1,6 +1,9 @@
 //! Problems that a node finds by comparing the present with the past: repeated crashes, lost workers, tasks that have
 //! begun to fail, and runs that get no turn.
 //!
+//! A program *keeps crashing* if its latest four crashes happened within half an hour. That ends once the program has
+//! stayed up for long enough (see [`RepeatedCrashes::among`]).
+//!
 //! Releases up to 0.2.0 report none of these.
 
 use serde::{Deserialize, Serialize};
@@ -14,7 +17,7 @@ pub const CRASH_MEMORY_MS: u64 = 3_600_000;
 const REPEATS: usize = 4;
 /// The time within which [`REPEATS`] crashes must happen to count as repeated.
 const REPEAT_WITHIN_MS: u64 = 30 * 60_000;
-/// The shortest time without a crash after which a program stops counting as one that keeps crashing.
+/// A program that keeps crashing must stay up for at least this long before it counts as stable again.
 const MIN_QUIET_MS: u64 = 5 * 60_000;
 
 /// The crashes of a program that keeps crashing.
@@ -35,16 +38,23 @@ impl RepeatedCrashes {
     /// keeps crashing.
     pub fn among(ages_ms: impl IntoIterator<Item = u64>) -> Option<RepeatedCrashes> {
         let mut ages_ms = Vec::from_iter(ages_ms.into_iter().filter(|age_ms| *age_ms <= CRASH_MEMORY_MS));
+        if ages_ms.len() < REPEATS {
+            return None;
+        }
+        // The latest crash comes first.
         ages_ms.sort_unstable();
 
-        let last_ago_ms = *ages_ms.first()?;
-        // The time that the latest `REPEATS` crashes span.
-        let series_ms = ages_ms.get(REPEATS - 1)? - last_ago_ms;
+        // The latest `REPEATS` crashes are the series. They must be close together.
+        let last_ago_ms = ages_ms[0];
+        let series_ms = ages_ms[REPEATS - 1] - last_ago_ms;
+        if series_ms > REPEAT_WITHIN_MS {
+            return None;
+        }
 
-        // The program must stay up for longer than the series lasted. Otherwise, for a program that crashes every ten
-        // minutes, the incident would end and begin again between any two crashes.
-        let is_over = last_ago_ms > series_ms.max(MIN_QUIET_MS);
-        if series_ms > REPEAT_WITHIN_MS || is_over {
+        // The program is stable again once it has stayed up for longer than the series lasted. `MIN_QUIET_MS` alone
+        // would not do: a program that crashes every ten minutes would count as stable between any two crashes.
+        let is_stable_again = last_ago_ms > series_ms.max(MIN_QUIET_MS);
+        if is_stable_again {
             return None;
         }
         Some(RepeatedCrashes { count: ages_ms.len() as u32, first_ago_ms: *ages_ms.last()?, last_ago_ms })

@@ -38,8 +38,8 @@ impl Padded {
 pub struct Suspicion {
     /// The address (`host:port`) to which the client sent its request.
     pub address: String,
-    /// True if the client has had no answer from the cluster yet. An address that the cluster does not know may then
-    /// stand for any member.
+    /// True if the client has had no answer from the cluster yet. If the answering node does not know `address`, it may
+    /// then assume that the address is an alias of a member that is silent.
     pub is_first_request: bool,
 }
 

@@ -25,7 +25,7 @@ pub enum Safeguard {
     Restart,
     /// The subject would be started when its host boots.
     Reboot,
-    /// The subject's files would start it as it runs now.
+    /// After a restart, the subject's files would bring it back as it is running now.
     Files,
     /// Prometheus collects the subject's metrics.
     Prometheus,
@@ -45,7 +45,7 @@ pub enum Safeguard {
     Agreement,
     /// No host or zone has so many voters that its loss would cost the quorum.
     Spread,
-    /// The test alert of a drill has passed the path that is the subject.
+    /// A drill's test alert has arrived. The subject names the path that the alert took, such as a receiver.
     TestAlert,
     /// A safeguard that a later release has added.
     #[serde(other)]

@@ -41,8 +41,8 @@ impl Repair {
     pub fn note(&self) -> IncidentNote {
         let status = one_line(&self.explanation.to_string(), MAX_NOTE_CHARS - 1);
 
-        // Releases up to 0.2.0 have no `blocker`. They conclude that a restart was refused if there is host evidence for
-        // a cause that usually has none. So a refusal is sent as host evidence.
+        // Releases up to 0.2.0 have no `blocker`. For most causes, they read any `host_evidence` as the daemon's refusal
+        // to restart the node. So the daemon's refusal is sent in that field.
         let refusal = self.must_not_restart().then(|| status.clone());
         IncidentNote {
             cause: self.cause.clone(),

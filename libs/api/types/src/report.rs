@@ -143,10 +143,10 @@ pub struct NodeFacts {
     /// the connection is broken.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub link_faults: BTreeMap<String, LinkFault>,
-    /// The limit because of which the node refuses tasks now, or refused them during the flood in `stated.work.flood`.
+    /// The limit that makes the node refuse tasks now, or that did so during the flood in `stated.work.flood`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refusing_limit: Option<ReachedLimit>,
-    /// The limit because of which the last failed submission was refused. Absent if it failed for another reason.
+    /// The limit that the last failed submission ran into. Absent if that submission failed for another reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_error_limit: Option<ReachedLimit>,
     /// Whether the node's writes fail because its user's disk quota is used up.

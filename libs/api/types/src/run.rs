@@ -151,6 +151,7 @@ impl RunRecord {
 
         // A run of tests is complete if every test that it listed has a result.
         if self.spec.tests > 0 {
+            // Tests that were found beyond the listed ones must not make up for listed tests without a result.
             let with_result = self.outcomes.ended().saturating_sub(self.more_tests);
             if with_result < self.spec.tests {
                 return Some(RunResult::Incomplete);
@@ -394,8 +395,8 @@ pub struct TestBatch {
     pub places: Vec<String>,
     /// The names of the tests, as the runner gives them.
     pub tests: Vec<String>,
-    /// Set if the batch is a rerun, to the tests' earlier outcome: `failed` or `error`. A test that passes in a rerun
-    /// is flaky.
+    /// The tests' earlier outcome, `failed` or `error`. Absent unless the batch is a rerun. A test that passes in a
+    /// rerun is flaky.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub again: Option<TestOutcome>,
     /// A name that batches share if they have the same arguments, directory and environment. A worker may then collect
@@ -497,7 +498,7 @@ impl TestResult {
     }
 }
 
-/// Where a test belongs if only the runner's report names it, and the batch does not.
+/// The file or package that contains a test. It is given if the batch listed that file or package instead of the test.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Case {
     /// The name that the batch listed, such as a file or a package.

@@ -23,7 +23,8 @@ pub const NO_METRICS: &str = "no metrics are served";
 /// The beginning of the instruction at the end of `role_detail`, while a node still votes although its log is lost.
 pub const BACK_UP_FIRST: &str = "Take a backup first";
 
-/// The answer to `GET /api/report`, up to the field `service`. [`crate::report::FullReport`] has all of its fields.
+/// A part of the answer to `GET /api/report`: the basic report and the field `service`. [`crate::report::FullReport`]
+/// has the whole answer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ServiceReport {
     /// The node's status, health and counters.
@@ -184,7 +185,8 @@ pub struct Containment {
 /// A request that replaces a node's containment (`POST /api/admin/contain`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Contain {
-    /// On whose authority the caller acts. No epoch is required, because there may be no leader to grant one.
+    /// On whose authority the caller acts. The caller need not hold the lease `recovery` and send its epoch, because
+    /// there may be no leader to grant that lease.
     #[serde(default)]
     pub call: AdminCall,
     /// The measures to take.
@@ -216,7 +218,7 @@ pub struct RepairPause {
     pub why: Option<String>,
 }
 
-/// The fields that a recovery daemon of any release sends to a node once a second (`POST /api/admin/check_in`).
+/// The basic fields of a check-in, which a recovery daemon sends to a node once a second (`POST /api/admin/check_in`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(default)]
 pub struct CheckIn {
@@ -260,8 +262,8 @@ pub struct DaemonContact {
     pub age_ms: u64,
 }
 
-/// The fields with which a node of any release answers a check-in. The node can give them without a quorum, and while
-/// its state machine is busy.
+/// The basic fields of a node's answer to a check-in. The node can give them without a quorum, and while its state
+/// machine is busy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(default)]
 pub struct CheckedIn {

@@ -369,6 +369,8 @@ pub const ID_LABEL: &str = "worker";
 pub const ONLY_LABEL: &str = "holdfast/only";
 
 /// Whether a worker's [`ONLY_LABEL`], if it has one, lets it take a task that requires these labels.
+///
+/// This only checks that the task requires the named label at all. [`satisfies`] also compares the label's value.
 pub fn is_within_limit(required: &BTreeMap<String, String>, labels: &BTreeMap<String, String>) -> bool {
     labels.get(ONLY_LABEL).is_none_or(|key| required.contains_key(key))
 }
