@@ -1,5 +1,8 @@
 //! Queries of the embedded history, on their own connection.
 //!
+//! A *series* is the samples of one metric, for one node and peer if the metric has them. A query divides its period
+//! into *steps* of equal length, and its answer has one point for each series and step.
+//!
 //! Samples are stored at several resolutions, called *tiers* ([`tier`]). One answer may combine several tiers.
 
 use super::error::{HistoryContext, HistoryError};
@@ -21,12 +24,12 @@ struct RequestedSeries {
     peer: Option<String>,
 }
 
-/// The aggregates of a series in one step.
-struct Cell {
+/// The aggregates of one series in one step. It is a row of the result of [`aggregation_sql`].
+struct StepRow {
     /// The series' id.
     series: u32,
     /// The number of the step, counted from the Unix epoch.
-    bucket: i64,
+    step_number: i64,
     min: f64,
     max: f64,
     mean: f64,
@@ -60,24 +63,26 @@ pub(super) fn answer_query(
 
     let sql = aggregation_sql(&wanted, &parts, query.step_seconds);
     let mut statement = connection.prepare(&sql).tried("ask for samples")?;
-    let cell = |row: &Row| {
-        Ok(Cell {
+    let read_row = |row: &Row| {
+        Ok(StepRow {
             series: row.get(0)?,
-            bucket: row.get(1)?,
+            step_number: row.get(1)?,
             min: row.get(2)?,
             max: row.get(3)?,
             mean: row.get(4)?,
             last: row.get(5)?,
         })
     };
-    let cells: Vec<Cell> = statement.query_map([], cell).and_then(Iterator::collect).tried("read samples")?;
-    if cells.len() > MAX_ANSWER_POINTS {
+    let rows: Vec<StepRow> =
+        statement.query_map([], read_row).and_then(Iterator::collect).tried("read samples")?;
+    if rows.len() > MAX_ANSWER_POINTS {
         return Err(HistoryError::TooLong { most: MAX_ANSWER_POINTS });
     }
-    Ok(answer(cells_to_series(&wanted, &cells, query.step_seconds, shared)))
+    Ok(answer(group_by_series(&wanted, &rows, query.step_seconds, shared)))
 }
 
-/// The stored series that belong to the query's metrics, and to its node if it names one.
+/// The stored series of the query's metrics. If the query names a node, the series of other nodes are left out, but
+/// those that belong to no node are kept.
 fn requested_series(shared: &Shared, query: &Query) -> Vec<RequestedSeries> {
     let known = shared.series();
     let mut wanted = Vec::new();
@@ -124,46 +129,64 @@ fn aggregation_sql(wanted: &[RequestedSeries], parts: &[Part], step_seconds: u64
     )
 }
 
-/// Groups the cells by series. A series of a state also gets the name of each value that occurs in it.
-fn cells_to_series(
+/// Groups the rows by series, in the order of `wanted`. A series without rows is left out.
+fn group_by_series(
     wanted: &[RequestedSeries],
-    cells: &[Cell],
+    rows: &[StepRow],
     step_seconds: u64,
     shared: &Shared,
 ) -> Vec<Series> {
-    let names = shared.names();
-    let mut by_id: BTreeMap<u32, Vec<&Cell>> = BTreeMap::new();
-    for cell in cells {
-        by_id.entry(cell.series).or_default().push(cell);
+    let stored_names = shared.names();
+    let mut rows_by_series: BTreeMap<u32, Vec<&StepRow>> = BTreeMap::new();
+    for row in rows {
+        rows_by_series.entry(row.series).or_default().push(row);
     }
-    wanted
-        .iter()
-        .filter_map(|requested| {
-            let cells = by_id.get(&requested.id)?;
-            let is_state = requested.metric.kind == Kind::State;
-            let point = |cell: &&Cell| {
-                let at = Timestamp::from_millisecond(cell.bucket * step_seconds as i64 * 1_000).ok()?;
-                let mean = if is_state { cell.last } else { cell.mean };
-                Some(Point { at, mean, min: cell.min, max: cell.max, last: cell.last })
-            };
-            let points: Vec<Point> = cells.iter().filter_map(point).collect();
-            let mut states = BTreeMap::new();
-            if is_state {
-                for value in points.iter().map(|p| p.last as u64) {
-                    let fixed = requested.metric.states.get(value as usize).map(|name| (*name).to_owned());
-                    let name = fixed.or_else(|| names.get(&value).cloned());
-                    states.entry(value).or_insert_with(|| name.unwrap_or_else(|| value.to_string()));
-                }
-            }
-            Some(Series {
-                metric: requested.metric,
-                node: requested.node.clone(),
-                peer: requested.peer.clone(),
-                points,
-                states,
-            })
-        })
-        .collect()
+
+    let mut all_series = Vec::new();
+    for requested in wanted {
+        let Some(own_rows) = rows_by_series.get(&requested.id) else { continue };
+        let metric = requested.metric;
+        let points: Vec<Point> =
+            own_rows.iter().filter_map(|row| to_point(row, metric, step_seconds)).collect();
+        let states = state_names(metric, &points, &stored_names);
+        all_series.push(Series {
+            metric,
+            node: requested.node.clone(),
+            peer: requested.peer.clone(),
+            points,
+            states,
+        });
+    }
+    all_series
+}
+
+/// Converts a row into the point at the start of its step. None if that time is out of range.
+fn to_point(row: &StepRow, metric: &Metric, step_seconds: u64) -> Option<Point> {
+    let at = Timestamp::from_millisecond(row.step_number * step_seconds as i64 * 1_000).ok()?;
+    // The values of a state stand for names, such as roles. Their mean has no meaning, so the last value replaces it.
+    let mean = if metric.kind == Kind::State { row.last } else { row.mean };
+    Some(Point { at, mean, min: row.min, max: row.max, last: row.last })
+}
+
+/// The name of each value that occurs in `points`. It is empty unless the metric is a state.
+///
+/// A name comes from the metric's declaration, or else from `stored_names`. A value without a name is shown as a number.
+fn state_names(
+    metric: &Metric,
+    points: &[Point],
+    stored_names: &BTreeMap<u64, String>,
+) -> BTreeMap<u64, String> {
+    let mut states = BTreeMap::new();
+    if metric.kind != Kind::State {
+        return states;
+    }
+
+    for value in points.iter().map(|point| point.last as u64) {
+        let declared_name = metric.states.get(value as usize).map(|name| (*name).to_owned());
+        let name = declared_name.or_else(|| stored_names.get(&value).cloned());
+        states.entry(value).or_insert_with(|| name.unwrap_or_else(|| value.to_string()));
+    }
+    states
 }
 
 /// Parses a column that holds a JSON array of strings.
@@ -175,7 +198,7 @@ fn timestamp_from_ms(ms: i64) -> Timestamp {
     Timestamp::from_millisecond(ms).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
-/// Events of that time, the latest first; all, or only of these kinds.
+/// The events between `from` and `to`, the latest first. If `kinds` is not empty, only events of those kinds are listed.
 pub(super) fn events(
     connection: &Connection,
     from: Timestamp,
@@ -183,7 +206,7 @@ pub(super) fn events(
     limit: usize,
     kinds: &[&str],
 ) -> Result<Vec<PastEvent>, HistoryError> {
-    // Only our own names go into the SQL text.
+    // The kinds need no escaping, because they come from the monitor's code and never from a request.
     let quoted: Vec<String> = kinds.iter().map(|kind| format!("'{kind}'")).collect();
     let only = if quoted.is_empty() { String::new() } else { format!("AND kind IN ({})", quoted.join(", ")) };
     let sql = format!(
@@ -227,13 +250,14 @@ pub(super) fn last_round(
     Ok(None)
 }
 
-/// Findings that were open at any moment in that range, newest first.
+/// The findings that were open at any moment between `from` and `to`, the newest first.
 pub(super) fn findings(
     connection: &Connection,
     from: Timestamp,
     to: Timestamp,
     limit: usize,
 ) -> Result<Vec<PastFinding>, HistoryError> {
+    // A finding that is still open has no `ended_at`, and counts as ending at `i64::MAX`.
     let sql = format!(
         "SELECT kind, nodes, severity, since, found_at, ended_at, evidence FROM findings
          WHERE since < ? AND coalesce(ended_at, 9223372036854775807) >= ?
@@ -251,21 +275,22 @@ pub(super) fn findings(
             evidence: parse_string_list(row.get(6)?),
         })
     };
-    let span = [to.as_millisecond(), from.as_millisecond()];
-    statement.query_map(span, row).and_then(Iterator::collect).tried("read findings")
+    // A finding overlaps the period if it began before `to`, and did not end before `from`.
+    let bounds = [to.as_millisecond(), from.as_millisecond()];
+    statement.query_map(bounds, row).and_then(Iterator::collect).tried("read findings")
 }
 
 /// What can be exported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Export {
-    /// Samples, from the finest tier that has the time.
+    /// Samples, each from the finest tier that still covers its time.
     Samples,
     Events,
     Findings,
 }
 
-/// Writes a Parquet file of that time. Returns the rows in it.
+/// Writes the rows between `from` and `to` to a Parquet file at `path`. Returns their number.
 pub(super) fn export(
     connection: &Connection,
     shared: &Shared,

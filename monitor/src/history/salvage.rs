@@ -4,8 +4,8 @@
 //! Invariants:
 //! - The damaged file is never deleted, and keeps its name until the draft is complete. After a kill, or a failure
 //!   for lack of memory or space, the next attempt starts over.
-//! - A sample is kept only if the rows of `series` and `names` that explain it are kept. The ids of lost rows are
-//!   assigned again, so the sample would otherwise get a wrong meaning.
+//! - A sample is kept only if the tables `series` and `names`, whose ids it uses, are kept. The ids of lost rows are
+//!   assigned again, so the sample would otherwise be taken for one of another series or name.
 
 use super::error::{HistoryContext, HistoryError};
 use super::metric::{self, Kind};
@@ -19,7 +19,7 @@ use std::{fs, io};
 /// Rows that are copied at once: one of DuckDB's row groups.
 const CHUNK_ROWS: u64 = 122_880;
 /// Rows that are copied at once within a chunk that has damage.
-const PIECE_ROWS: u64 = 4_096;
+const SMALL_CHUNK_ROWS: u64 = 4_096;
 /// The suffix of the draft's name.
 const DRAFT: &str = ".salvaged";
 /// The suffix of a second name for the damaged file, under which DuckDB finds no write-ahead log.
@@ -47,44 +47,68 @@ fn ignore_not_found(done: io::Result<()>) -> io::Result<()> {
     done.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
-/// The newest damaged predecessor of this file that an operator has not removed.
+/// The newest damaged file that was set aside from `path`, and that an operator has not removed.
 pub(super) fn last_set_aside(path: &Path) -> Option<SetAside> {
     let prefix = format!("{}.damaged-", path.file_name()?.to_str()?);
-    let found = fs::read_dir(path.with_file_name(".")).ok()?.flatten().filter_map(|entry| {
-        let path = path.with_file_name(entry.file_name().to_str().filter(|name| name.starts_with(&prefix))?);
-        Some(SetAside { note: fs::read_to_string(with_suffix(&path, NOTE)).ok()?, path })
-    });
-    found.max_by(|a, b| a.path.cmp(&b.path))
+    let folder = path.with_file_name(".");
+
+    let mut found = Vec::new();
+    for entry in fs::read_dir(folder).ok()?.flatten() {
+        let file_name = entry.file_name();
+        let Some(name) = file_name.to_str().filter(|name| name.starts_with(&prefix)) else { continue };
+        // The notes and the write-ahead logs have the prefix too, but only a damaged file has a note beside it.
+        let damaged = path.with_file_name(name);
+        if let Ok(note) = fs::read_to_string(with_suffix(&damaged, NOTE)) {
+            found.push(SetAside { path: damaged, note });
+        }
+    }
+
+    // Each name ends with a timestamp, so the newest sorts last.
+    found.into_iter().max_by(|a, b| a.path.cmp(&b.path))
 }
 
 /// Replaces the file, which must be closed. `why` is the evidence of its damage.
 pub(super) fn replace(path: &Path, why: &str, memory_limit_mb: u64) -> Result<(), HistoryError> {
-    let aside = with_suffix(path, &Timestamp::now().strftime(".damaged-%Y%m%dT%H%M%S%.3fZ").to_string());
-    let attempt = || {
-        let failed = |source| HistoryError::File { path: aside.clone(), source };
-        finish_replacement(path).map_err(failed)?;
-        let note = copy_readable_rows(path, memory_limit_mb)?;
-        fs::write(with_suffix(&aside, NOTE), &note)
-            .and_then(|()| fs::rename(path, &aside))
-            .and_then(|()| ignore_not_found(fs::rename(with_suffix(path, WAL), with_suffix(&aside, WAL))))
-            .and_then(|()| finish_replacement(path))
-            .map_err(failed)?;
-        program::passing!(error, aside = %aside.display(), why, note, "the damaged history was set aside");
-        Ok(())
-    };
-    attempt().map_err(|error: HistoryError| {
-        // The next attempt reports it if this fails too.
+    try_replace(path, why, memory_limit_mb).map_err(|error| {
+        // Clean up after the failed attempt. If that fails too, the next attempt reports it.
         let _ = finish_replacement(path);
         let why = format!("it is damaged ({why}), and its readable rows can't be copied yet: {error}");
         HistoryError::Unavailable { path: path.to_owned(), why }
     })
 }
 
-/// Renames the draft to `path` if the damaged file has been moved away. Then removes an attempt's temporary files.
+/// Writes the draft, sets the damaged file aside, and puts the draft in its place.
+fn try_replace(path: &Path, why: &str, memory_limit_mb: u64) -> Result<(), HistoryError> {
+    let aside = with_suffix(path, &Timestamp::now().strftime(".damaged-%Y%m%dT%H%M%S%.3fZ").to_string());
+    let failed = |source| HistoryError::File { path: aside.clone(), source };
+
+    // An interrupted attempt may have left files behind.
+    finish_replacement(path).map_err(failed)?;
+
+    let note = copy_readable_rows(path, memory_limit_mb)?;
+    move_aside(path, &aside, &note).map_err(failed)?;
+    finish_replacement(path).map_err(failed)?;
+
+    program::passing!(error, aside = %aside.display(), why, note, "the damaged history was set aside");
+    Ok(())
+}
+
+/// Moves the damaged file and its write-ahead log to `aside`. The note is written first, because [`last_set_aside`]
+/// ignores a file that has none.
+fn move_aside(path: &Path, aside: &Path, note: &str) -> io::Result<()> {
+    fs::write(with_suffix(aside, NOTE), note)?;
+    fs::rename(path, aside)?;
+    ignore_not_found(fs::rename(with_suffix(path, WAL), with_suffix(aside, WAL)))
+}
+
+/// Completes a replacement or abandons it, depending on how far it got.
+///
+/// If the damaged file has been moved away, the draft is complete, and is renamed to `path`. Otherwise the draft is
+/// deleted. The other temporary files are deleted in both cases.
 pub(super) fn finish_replacement(path: &Path) -> io::Result<()> {
     let draft = with_suffix(path, DRAFT);
     if draft.exists() && !path.exists() {
-        // This log belongs to the damaged file.
+        // A write-ahead log that is still here belongs to the damaged file, and must not be replayed into the draft.
         ignore_not_found(fs::remove_file(with_suffix(path, WAL)))?;
         fs::rename(&draft, path)?;
     }
@@ -92,7 +116,7 @@ pub(super) fn finish_replacement(path: &Path) -> io::Result<()> {
     leftovers.iter().filter(|file| file.exists()).try_for_each(fs::remove_file)
 }
 
-/// Writes the new file, and returns a note that says what was kept and what was lost.
+/// Writes the draft, and returns a note that says what was kept and what was lost.
 fn copy_readable_rows(path: &Path, memory_limit_mb: u64) -> Result<String, HistoryError> {
     let mut copier = Copier {
         source: path.to_owned(),
@@ -117,9 +141,9 @@ fn copy_readable_rows(path: &Path, memory_limit_mb: u64) -> Result<String, Histo
 
     let mut kept = 0;
     for (table, condition) in tables() {
-        let (copied, rows) = copier.copy_table(table, &condition)?;
+        let CopiedTable { copied, source_rows } = copier.copy_table(table, &condition)?;
         kept += copied;
-        match rows {
+        match source_rows {
             Some(rows) if rows == copied => {}
             Some(rows) => losses.push(format!("{} of {rows} rows of {table}", rows - copied)),
             None => losses.push(format!("all rows of {table}")),
@@ -140,13 +164,21 @@ fn tables() -> impl Iterator<Item = (&'static str, String)> {
     let quoted = metrics_with_names.map(|metric| format!("'{}'", metric.name)).collect::<Vec<_>>().join(", ");
 
     // A sample is kept if its series was copied and, where it needs the table `names`, that table was copied too.
-    let is_explained =
+    let has_known_ids =
         format!("series IN (SELECT id FROM series WHERE metric NOT IN ({quoted}) OR EXISTS (FROM names))");
-    let samples = (0..tier::COUNT).map(move |tier| (tier::table(tier), is_explained.clone()));
+    let samples = (0..tier::COUNT).map(move |tier| (tier::table(tier), has_known_ids.clone()));
 
     let incident_tables = incidents::AGED_BY.map(|(table, _)| table);
     let others = ["series", "names", "events", "findings"].into_iter().chain(incident_tables);
     others.map(|table| (table, "true".to_owned())).chain(samples)
+}
+
+/// How much of one table was copied.
+struct CopiedTable {
+    /// The number of rows that the draft got.
+    copied: u64,
+    /// The number of rows in the damaged file. None if not even that can be read.
+    source_rows: Option<u64>,
 }
 
 /// Copies the readable rows of the damaged file, the *source*, into the draft.
@@ -167,11 +199,12 @@ impl Copier {
 
     /// Whether DuckDB can attach the source without meeting damage.
     fn can_attach_source(&mut self) -> Result<bool, HistoryError> {
-        Ok(self.read(|_| Ok(()))?.is_some())
+        // `with_source` does the attaching, so the closure has nothing left to do.
+        Ok(self.with_source(|_| Ok(()))?.is_some())
     }
 
-    /// Runs a statement that reads the source. Returns none if it meets damage.
-    fn read<T>(
+    /// Calls `run` with a connection to the draft, to which the source is attached. Returns none if DuckDB meets damage.
+    fn with_source<T>(
         &mut self,
         run: impl FnOnce(&Connection) -> duckdb::Result<T>,
     ) -> Result<Option<T>, HistoryError> {
@@ -191,20 +224,13 @@ impl Copier {
         }
     }
 
-    /// Returns how many rows were copied, and how many the table has if that can be read.
-    fn copy_table(&mut self, table: &str, condition: &str) -> Result<(u64, Option<u64>), HistoryError> {
-        let size = self.read(|connection| {
-            let sql =
-                "SELECT count(*) > 0 FROM duckdb_tables() WHERE database_name = 'damaged' AND table_name = ?";
-            // A file of an earlier release has fewer tables.
-            if !connection.query_row(sql, [table], |row| row.get::<_, bool>(0))? {
-                return Ok((0, 0));
-            }
-            let sql = format!("SELECT count(*), coalesce(max(rowid) + 1, 0) FROM damaged.{table}");
-            connection.query_row(&sql, [], |row| Ok((row.get(0)?, row.get(1)?)))
-        })?;
-        let Some((rows, end)) = size else { return Ok((0, None)) };
-        Ok((self.copy_rows(table, condition, 0..end, CHUNK_ROWS)?, Some(rows)))
+    /// Copies the table's readable rows that meet `condition`.
+    fn copy_table(&mut self, table: &str, condition: &str) -> Result<CopiedTable, HistoryError> {
+        let Some(size) = self.with_source(|connection| size_in_source(connection, table))? else {
+            return Ok(CopiedTable { copied: 0, source_rows: None });
+        };
+        let copied = self.copy_rows(table, condition, 0..size.rowid_end, CHUNK_ROWS)?;
+        Ok(CopiedTable { copied, source_rows: Some(size.rows) })
     }
 
     /// Copies the rows with these `ids` that meet `condition`, `step` rows at a time. Returns how many were copied.
@@ -215,18 +241,18 @@ impl Copier {
         ids: Range<u64>,
         step: u64,
     ) -> Result<u64, HistoryError> {
-        // A damaged chunk is retried in smaller pieces, except in `series` and `names`, whose ids must have no gaps.
+        // A damaged chunk is retried in small chunks, except in `series` and `names`, whose ids must have no gaps.
         // Each of those two tables fits in one chunk, so it is copied completely or not at all.
-        let may_split = step > PIECE_ROWS && !["series", "names"].contains(&table);
+        let may_split = step > SMALL_CHUNK_ROWS && !["series", "names"].contains(&table);
         let mut copied = 0;
         for from in ids.clone().step_by(step as usize) {
             let to = ids.end.min(from + step);
             let sql = format!(
                 "INSERT INTO {table} FROM damaged.{table} WHERE rowid >= {from} AND rowid < {to} AND {condition}"
             );
-            copied += match self.read(|connection| connection.execute(&sql, []))? {
+            copied += match self.with_source(|connection| connection.execute(&sql, []))? {
                 Some(rows) => rows as u64,
-                None if may_split => self.copy_rows(table, condition, from..to, PIECE_ROWS)?,
+                None if may_split => self.copy_rows(table, condition, from..to, SMALL_CHUNK_ROWS)?,
                 None => 0,
             };
         }
@@ -238,4 +264,23 @@ impl Copier {
         let connection = self.connection.take().map_or_else(|| self.open_draft(), Ok)?;
         connection.execute_batch("CHECKPOINT").tried("complete the new file")
     }
+}
+
+struct TableSize {
+    rows: u64,
+    /// One more than the highest `rowid`. It exceeds `rows` if deleted rows have left gaps.
+    rowid_end: u64,
+}
+
+/// The size of a table of the attached source. A table that the source lacks counts as empty, because a file of an
+/// earlier release has fewer tables.
+fn size_in_source(connection: &Connection, table: &str) -> duckdb::Result<TableSize> {
+    let sql = "SELECT count(*) > 0 FROM duckdb_tables() WHERE database_name = 'damaged' AND table_name = ?";
+    let exists: bool = connection.query_row(sql, [table], |row| row.get(0))?;
+    if !exists {
+        return Ok(TableSize { rows: 0, rowid_end: 0 });
+    }
+
+    let sql = format!("SELECT count(*), coalesce(max(rowid) + 1, 0) FROM damaged.{table}");
+    connection.query_row(&sql, [], |row| Ok(TableSize { rows: row.get(0)?, rowid_end: row.get(1)? }))
 }

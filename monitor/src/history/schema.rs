@@ -1,4 +1,8 @@
-//! The file: its tables, and how it is opened.
+//! The history's DuckDB file: its tables, and how it is opened.
+//!
+//! Each [`tier`] has a table of samples. A sample refers by id to its row in `series`, which has its metric, node and
+//! peer. If the sample's value is a name, such as the leader's, it may be an id in `names`. The table `tiers` has the time
+//! range that each aggregated tier covers. [`super::incidents`] adds the tables of the incidents.
 //!
 //! A damaged file is replaced by what can be read of it ([`salvage`]). A file that another monitor has open, or that
 //! is another program's, is refused. After any other failure, the file stays as it is and is tried again.
@@ -24,7 +28,7 @@ pub(super) type SeriesKey = (String, Option<String>, Option<String>);
 /// The id of each series. Ids count from 1, and a series is never removed.
 pub(super) type SeriesIds = BTreeMap<SeriesKey, u32>;
 
-/// An open file with what is known of it.
+/// A connection to the database, with the state that the writer keeps in memory about it.
 pub(super) struct OpenDatabase {
     pub(super) connection: Connection,
     pub(super) series: SeriesIds,
@@ -52,6 +56,7 @@ pub(super) fn open(path: Option<&Path>, memory_limit_mb: u64) -> Result<OpenData
         std::fs::create_dir_all(folder)
             .map_err(|source| HistoryError::File { path: folder.to_owned(), source })?;
     }
+    // The monitor may have been killed while it replaced a damaged file, just after moving that file away.
     if !path.exists() {
         salvage::finish_replacement(path)
             .map_err(|source| HistoryError::File { path: path.to_owned(), source })?;
@@ -85,6 +90,8 @@ impl OpenFailure {
         let why = error.to_string();
         let text = why.to_lowercase();
         let mentions_any = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
+
+        // If the file is locked, the message names the holder: "... lock is held in /usr/bin/monitor (PID 7) ...".
         if mentions_any(&["/monitor (pid"]) {
             OpenFailure::Unusable("another monitor has it open; give another --output-dir".into())
         } else if let Some((holder, _)) =
@@ -114,10 +121,14 @@ fn open_file(path: &Path, memory_limit_mb: u64) -> Result<OpenDatabase, OpenFail
     if path.metadata().is_ok_and(|found| found.is_file() && found.len() == 0) {
         let _ = std::fs::remove_file(path);
     }
+
     let config = config(memory_limit_mb).map_err(|e| OpenFailure::Unusable(e.to_string()))?;
-    let opened = program::descriptors::with_one_free(|| Connection::open_with_flags(path, config));
-    let connection =
-        opened.map_err(|e| OpenFailure::Unusable(e.to_string()))?.map_err(OpenFailure::classify)?;
+    // DuckDB ends the process if it finds no free file descriptor at its start. The outer error means that none could
+    // be freed, and the inner error is DuckDB's own.
+    let opened = program::descriptors::with_one_free(|| Connection::open_with_flags(path, config))
+        .map_err(|e| OpenFailure::Unusable(e.to_string()))?;
+    let connection = opened.map_err(OpenFailure::classify)?;
+
     let foreign = why_foreign(&connection).map_err(OpenFailure::classify)?;
     if let Some(why) = foreign {
         return Err(OpenFailure::Unusable(why));
@@ -210,62 +221,83 @@ pub(super) fn prepare(connection: Connection) -> Result<OpenDatabase, HistoryErr
         connection,
     };
     read_series(&mut open).tried("read the series")?;
+    read_tiers_from_samples(&mut open)?;
+    place_empty_tiers(&mut open);
+    apply_saved_tier_ranges(&mut open).tried("read the tiers")?;
 
+    end_open_findings(&open)?;
+    super::incidents::prepare(&open.connection)?;
+    Ok(open)
+}
+
+/// Counts each tier's rows, and derives the tier's range from its first and last row. Also sets `newest_ms`.
+fn read_tiers_from_samples(open: &mut OpenDatabase) -> Result<(), HistoryError> {
     for tier in 0..tier::COUNT {
         let sql = format!("SELECT count(*), min(at_ms), max(at_ms) FROM {}", tier::table(tier));
         let row = |row: &Row| Ok((row.get(0)?, row.get(1)?, row.get(2)?));
         let (rows, first, last): (u64, Option<i64>, Option<i64>) =
             open.connection.query_row(&sql, [], row).tried("read the tiers")?;
-        let width_ms = tier::SECONDS[tier] as i64 * 1_000;
         open.rows[tier] = rows;
-        open.tier_ranges[tier] = match (tier, first, last) {
-            // The tier of raw samples has no end.
-            (0, first, last) => {
-                open.newest_ms = last.unwrap_or(i64::MIN);
-                TierRange { from_ms: first.unwrap_or(i64::MIN), to_ms: i64::MAX }
-            }
-            (_, Some(first), Some(last)) => TierRange { from_ms: first, to_ms: last + width_ms },
-            // An empty tier gets its range from `place_empty_tiers`.
-            _ => TierRange { from_ms: i64::MIN, to_ms: i64::MIN },
-        };
-    }
-    place_empty_tiers(&mut open);
 
-    // The table `tiers` overrides these ranges, because a bucket without a sample leaves no row.
-    let sql = "SELECT tier, from_ms, to_ms FROM tiers";
-    let mut statement = open.connection.prepare(sql).tried("read the tiers")?;
+        if tier == 0 {
+            open.newest_ms = last.unwrap_or(i64::MIN);
+            // The tier of raw samples has no end.
+            open.tier_ranges[tier] = TierRange { from_ms: first.unwrap_or(i64::MIN), to_ms: i64::MAX };
+        } else if let (Some(first), Some(last)) = (first, last) {
+            let width_ms = tier::SECONDS[tier] as i64 * 1_000;
+            open.tier_ranges[tier] = TierRange { from_ms: first, to_ms: last + width_ms };
+        } else {
+            // An empty tier gets its range from `place_empty_tiers`.
+            open.tier_ranges[tier] = TierRange { from_ms: i64::MIN, to_ms: i64::MIN };
+        }
+    }
+    Ok(())
+}
+
+/// Gives each empty tier a range that fits the other tiers. With a wrong range, queries would read the empty tier for
+/// times that another tier has, and aggregation would not resume at the right time.
+fn place_empty_tiers(open: &mut OpenDatabase) {
+    // If all tiers are empty, the writer sets their ranges at the first round.
+    if open.rows == [0; tier::COUNT] {
+        return;
+    }
+
+    // An empty tier of raw samples begins where the aggregated tiers end. The last round counts as just before that.
+    if open.rows[0] == 0 {
+        let aggregated_to_ms =
+            open.tier_ranges[1..].iter().map(|range| range.to_ms).max().unwrap_or_default();
+        open.newest_ms = aggregated_to_ms - 1;
+        open.tier_ranges[0].from_ms = aggregated_to_ms;
+    }
+
+    // Any other empty tier begins and ends where the next finer tier begins, so aggregation resumes from there.
+    for tier in (1..tier::COUNT).filter(|tier| open.rows[*tier] == 0) {
+        let from_ms = tier::complete_to(tier, open.tier_ranges[tier - 1].from_ms);
+        open.tier_ranges[tier] = TierRange { from_ms, to_ms: from_ms };
+    }
+}
+
+/// Replaces the derived ranges with those in the table `tiers`, where it has any. The saved ranges are more exact: a
+/// bucket without a sample leaves no row, so a tier may cover more time than its rows show.
+fn apply_saved_tier_ranges(open: &mut OpenDatabase) -> duckdb::Result<()> {
+    let mut statement = open.connection.prepare("SELECT tier, from_ms, to_ms FROM tiers")?;
     let row = |row: &Row| Ok((row.get(0)?, row.get(1)?, row.get(2)?));
-    let rows: Vec<(u32, i64, i64)> =
-        statement.query_map([], row).and_then(Iterator::collect).tried("read the tiers")?;
-    drop(statement);
+    let rows: Vec<(u32, i64, i64)> = statement.query_map([], row)?.collect::<duckdb::Result<_>>()?;
+
     for (tier, from_ms, to_ms) in rows {
         if let Some(range) = open.tier_ranges.get_mut(tier as usize) {
             *range = TierRange { from_ms, to_ms };
         }
     }
-
-    // Findings that were still open when the monitor stopped end at its last round.
-    let newest = open.newest_ms.max(0);
-    let sql = "UPDATE findings SET ended_at = greatest(found_at, ?) WHERE ended_at IS NULL";
-    open.connection.execute(sql, [newest]).tried("end what was found before")?;
-    super::incidents::prepare(&open.connection)?;
-    Ok(open)
+    Ok(())
 }
 
-/// Gives each empty tier a range that fits the other tiers, so that it hides none of their rows from queries and
-/// aggregation into it resumes.
-fn place_empty_tiers(open: &mut OpenDatabase) {
-    if open.rows == [0; tier::COUNT] {
-        return;
-    }
-    if open.rows[0] == 0 {
-        open.newest_ms = open.tier_ranges[1..].iter().map(|range| range.to_ms).max().unwrap_or_default() - 1;
-        open.tier_ranges[0].from_ms = open.newest_ms + 1;
-    }
-    for tier in (1..tier::COUNT).filter(|tier| open.rows[*tier] == 0) {
-        let from_ms = tier::complete_to(tier, open.tier_ranges[tier - 1].from_ms);
-        open.tier_ranges[tier] = TierRange { from_ms, to_ms: from_ms };
-    }
+/// Ends the findings that were still open when the monitor stopped. They end at the time of its last round.
+fn end_open_findings(open: &OpenDatabase) -> Result<(), HistoryError> {
+    let last_round_ms = open.newest_ms.max(0);
+    let sql = "UPDATE findings SET ended_at = greatest(found_at, ?) WHERE ended_at IS NULL";
+    open.connection.execute(sql, [last_round_ms]).tried("end what was found before")?;
+    Ok(())
 }
 
 /// Loads the tables `series` and `names`.

@@ -67,8 +67,9 @@ fn add_older_parts(
         return;
     }
     add_older_parts(ranges, coarser, from_ms, to_ms.min(ranges[coarser].from_ms), parts);
-    // Skip the coarser tier unless it has a whole bucket from before this tier's start. A history's first bucket begins
-    // before the first sample, so a chart would draw a point at a time when nothing was observed.
+    // Skip the coarser tier unless it has a complete bucket from before this tier's start. For example, if the first
+    // sample was taken at 12:40, its hourly bucket begins at 12:00. A chart that used this bucket would draw a point at
+    // 12:00, when nothing was observed.
     if ranges[coarser].from_ms + SECONDS[coarser] as i64 * 1_000 > ranges[tier].from_ms {
         return;
     }

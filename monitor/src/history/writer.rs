@@ -2,10 +2,12 @@
 //!
 //! A round is written as soon as it arrives, but at least a second after the last transaction unless the batch is
 //! full. A committed transaction is on disk, so data that a query has returned survives a kill. Rounds that can't be
-//! written wait in a bounded queue. While the file can't be opened or is being salvaged, a database in memory answers
-//! the queries.
+//! written wait in a bounded queue.
 //!
-//! To *join* a tier is to aggregate the next finer tier's rows into its buckets ([`super::tier`]).
+//! While the file can't be opened or is being salvaged, the writer is in *fallback*: a database in memory answers the
+//! queries, and the rounds also wait in the queue until the file is open again.
+//!
+//! The thread also aggregates the samples into the coarser [tiers](super::tier), and deletes old rows (*retention*).
 
 use super::error::{HistoryContext, HistoryError};
 use super::sample::{Sample, Value};
@@ -41,17 +43,18 @@ pub(super) enum WriterMessage {
 
 /// The state of the writer thread.
 pub(super) struct Writer {
-    /// The database in use: the file, or the one in memory.
+    /// The open database: the file, or the one in memory.
     pub(super) open: OpenDatabase,
     pub(super) settings: Settings,
     pub(super) shared: Arc<Shared>,
     last_commit: Option<Instant>,
     unsaved: UnsavedRounds,
-    /// While history falls back to memory: when to try the file again.
+    /// When to try to open the file again. It is set if and only if the writer is in fallback.
     pub(super) reopen_at: Option<Instant>,
     retention_checked_at: Instant,
-    /// The time that both the monitor's clock and the nodes' had reached in the last round; none if no node reported.
-    agreed_ms: Option<i64>,
+    /// The time from which retention measures a row's age. It is the earlier of the monitor's time and the nodes' time
+    /// in the last round, so that one clock that is ahead deletes nothing. None if no node reported.
+    retention_now_ms: Option<i64>,
     /// The series and names that the open transaction has added, so that a rollback can remove them.
     added_series: Vec<SeriesKey>,
     added_names: Vec<String>,
@@ -68,7 +71,7 @@ impl Writer {
             unsaved: UnsavedRounds::default(),
             reopen_at: None,
             retention_checked_at: Instant::now(),
-            agreed_ms: None,
+            retention_now_ms: None,
             added_series: Vec::new(),
             added_names: Vec::new(),
         }
@@ -110,39 +113,68 @@ impl Writer {
         }
     }
 
+    fn is_in_fallback(&self) -> bool {
+        self.reopen_at.is_some()
+    }
+
     /// Writes the batch, after any earlier rounds that are still unsaved.
     fn write_batch(&mut self, batch: Vec<Record>, closing: bool) {
+        // A damaged file must be closed before it can be salvaged.
         let is_damaged = self.shared.damage.lock().is_some();
         if is_damaged {
-            self.close_file(Duration::ZERO);
+            self.enter_fallback(Duration::ZERO);
         }
 
-        // While the file is closed, the database in memory gets the batch too, so that queries see it.
-        if self.reopen_at.is_some() && self.write_transaction(&batch).is_ok() {
-            self.shared.publish(&self.open);
+        // In fallback, the database in memory gets the batch too, so that queries see it.
+        if self.is_in_fallback() {
+            let written = self.write_transaction(&batch);
+            if written.is_ok() {
+                self.shared.publish(&self.open);
+            }
         }
 
-        self.shared.note_lost(self.unsaved.add(batch));
+        // Every batch passes through the queue. If the queue is full, its oldest rounds lose their samples.
+        let lost_rounds = self.unsaved.add(batch);
+        self.shared.note_lost(lost_rounds);
+
+        // In fallback, the queue waits until it is time to try the file again, or until the writer closes.
         let is_due = self.reopen_at.is_none_or(|at| closing || at <= Instant::now());
         if is_due && let Err(error) = self.write_unsaved_rounds() {
             self.shared.note_failure(&error);
             // After a failed checkpoint, DuckDB refuses everything until the file is opened again.
             if error.to_string().contains("invalidated") {
-                self.close_file(REOPEN_INTERVAL);
+                self.enter_fallback(REOPEN_INTERVAL);
             }
         }
         self.last_commit = Some(Instant::now());
     }
 
-    /// Falls back to memory for at least `pause`, if the file is open.
-    fn close_file(&mut self, pause: Duration) {
-        if self.shared.path.is_some() && self.reopen_at.is_none() && self.switch_to(None).is_ok() {
+    /// Closes the file, and uses a database in memory for at least `pause`. Does nothing unless the file is open.
+    fn enter_fallback(&mut self, pause: Duration) {
+        let is_file_open = self.shared.path.is_some() && !self.is_in_fallback();
+        if !is_file_open {
+            return;
+        }
+
+        let switched = self.switch_to(None);
+        if switched.is_ok() {
             self.reopen_at = Some(Instant::now() + pause);
         }
     }
 
-    /// Returns to the file, after replacing it if it is damaged.
-    fn reopen(&mut self) -> Result<(), HistoryError> {
+    /// Tries to return to the file. If that fails, it schedules the next attempt.
+    fn leave_fallback(&mut self) -> Result<(), HistoryError> {
+        let began = Instant::now();
+        let reopened = self.reopen_file();
+
+        // Wait ten times as long as the attempt took, so that a salvage that keeps failing does not keep the host busy.
+        let pause = REOPEN_INTERVAL.max(10 * began.elapsed());
+        self.reopen_at = reopened.is_err().then(|| Instant::now() + pause);
+        reopened
+    }
+
+    /// Switches to the file, after replacing it if it is damaged.
+    fn reopen_file(&mut self) -> Result<(), HistoryError> {
         let Some(path) = self.shared.path.clone() else { return Ok(()) };
         let damage = self.shared.damage.lock().clone();
         if let Some(why) = damage
@@ -158,36 +190,40 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes the waiting rounds. If history has fallen back to memory, it reopens the file first.
+    /// Writes the rounds in the queue. In fallback, it returns to the file first.
     fn write_unsaved_rounds(&mut self) -> Result<(), HistoryError> {
-        let reopens = self.reopen_at.is_some();
-        if reopens {
-            let began = Instant::now();
-            let reopened = self.reopen();
-            // Wait ten times as long as the attempt took, so that a salvage that keeps failing does not keep the host
-            // busy.
-            let pause = REOPEN_INTERVAL.max(10 * began.elapsed());
-            self.reopen_at = reopened.is_err().then(|| Instant::now() + pause);
-            reopened?;
+        let was_in_fallback = self.is_in_fallback();
+        if was_in_fallback {
+            self.leave_fallback()?;
         }
 
+        // Take the queue out of `self` for a moment, because the closure needs `&mut self`.
         let mut unsaved = std::mem::take(&mut self.unsaved);
         let saved = unsaved.save(BATCH_ROUNDS, |rounds| {
-            // After reopening, skip the rounds that the file has already. A commit that reported a failed checkpoint
-            // has stored its rounds all the same.
-            let last_stored =
-                rounds.iter().position(|round| reopens && round.at.as_millisecond() == self.open.newest_ms);
-            let first_new = last_stored.map_or(0, |index| index + 1);
-            self.write_transaction(&rounds[first_new..])?;
+            let already_stored = if was_in_fallback { self.count_already_stored(rounds) } else { 0 };
+            self.write_transaction(&rounds[already_stored..])?;
             self.shared.publish(&self.open);
             self.shared.note_written(rounds.len() as u64);
             Ok(())
         });
         self.unsaved = unsaved;
-        saved.inspect(|()| self.shared.has_past.store(true, Ordering::Relaxed))
+
+        if saved.is_ok() {
+            self.shared.has_past.store(true, Ordering::Relaxed);
+        }
+        saved
     }
 
-    /// Switches to that file, or to memory, and closes the previous database.
+    /// How many rounds at the start of `rounds` the reopened file has already.
+    ///
+    /// A commit can store its rounds, and still report an error because its checkpoint failed. The rounds then stay in
+    /// the queue, and the writer reopens the file. The last of those rounds has the time of the file's newest sample.
+    fn count_already_stored(&self, rounds: &[Record]) -> usize {
+        let last_stored = rounds.iter().position(|round| round.at.as_millisecond() == self.open.newest_ms);
+        last_stored.map_or(0, |index| index + 1)
+    }
+
+    /// Switches to the file at `path`, or to memory if there is no path, and closes the previous database.
     fn switch_to(&mut self, path: Option<&std::path::Path>) -> Result<(), HistoryError> {
         let open = schema::open(path, self.settings.memory_limit_mb)?;
         let mut reader = self.shared.reader.lock();
@@ -217,7 +253,7 @@ impl Writer {
                 add_findings(&self.open.connection, &record.begun, &record.ended)?;
                 super::incidents::store(&self.open.connection, &record.incidents).tried("write incidents")?;
             }
-            self.join_tiers()?;
+            self.aggregate_tiers()?;
             self.open.connection.execute_batch("COMMIT").tried("commit")
         });
 
@@ -251,13 +287,13 @@ impl Writer {
         if at_ms < self.open.newest_ms {
             self.rewind_tiers(at_ms)?;
         }
-        self.agreed_ms = record.cluster_at.map(|cluster_at| cluster_at.as_millisecond().min(at_ms));
+        self.retention_now_ms = record.cluster_at.map(|cluster_at| cluster_at.as_millisecond().min(at_ms));
 
         let mut rows = Vec::with_capacity(record.samples.len());
         let already_inserted = self.added_series.len();
         for sample in &record.samples {
             let Some(series) = self.get_or_add_series_id(sample)? else { continue };
-            let Some(value) = self.stored_number(sample)? else { continue };
+            let Some(value) = self.encode_value(sample)? else { continue };
             rows.push((series, value));
         }
 
@@ -275,9 +311,11 @@ impl Writer {
         Ok(())
     }
 
-    /// The number that is stored for a sample, or none if the sample must be dropped. A name is stored as its index
-    /// among the metric's states. If the metric lists no states, a name is stored as its id in the table `names`.
-    fn stored_number(&mut self, sample: &Sample) -> Result<Option<f64>, HistoryError> {
+    /// The number that is stored for a sample, or none if the sample must be dropped.
+    ///
+    /// A name is stored as its index among the metric's states. If the metric lists no states, a name is stored as its
+    /// id in the table `names`, and a new name is added to that table.
+    fn encode_value(&mut self, sample: &Sample) -> Result<Option<f64>, HistoryError> {
         match &sample.value {
             Value::Number(number) => Ok(Some(*number)),
             Value::Name(name) if sample.metric.states.is_empty() => {
@@ -287,8 +325,8 @@ impl Writer {
         }
     }
 
-    /// Makes aggregation continue from `at_ms`, after the clock was set back. Rows with later times stay, since the
-    /// clock may have been right either before or after the step.
+    /// Makes aggregation continue from `at_ms`, after the clock was set back. Rows with later times are kept, because
+    /// nobody knows whether the clock was wrong before the change or is wrong after it.
     fn rewind_tiers(&mut self, at_ms: i64) -> Result<(), HistoryError> {
         for tier in 1..tier::COUNT {
             let bucket_ms = tier::complete_to(tier, at_ms);
@@ -347,11 +385,13 @@ impl Writer {
     }
 
     /// Aggregates the complete buckets of each tier from the next finer tier.
-    fn join_tiers(&mut self) -> Result<(), HistoryError> {
+    fn aggregate_tiers(&mut self) -> Result<(), HistoryError> {
         if self.open.newest_ms == i64::MIN {
             return Ok(());
         }
-        let mut moved = false;
+
+        let mut has_aggregated = false;
+        // The time up to which the next finer tier has all its rows.
         let mut available_ms = self.open.newest_ms;
         for tier in 1..tier::COUNT {
             let from_ms = self.open.tier_ranges[tier].to_ms;
@@ -359,13 +399,14 @@ impl Writer {
             if to_ms <= from_ms {
                 break;
             }
-            let added = self.open.connection.execute(&join_sql(tier), params![from_ms, to_ms]);
+            let added = self.open.connection.execute(&aggregation_sql(tier), params![from_ms, to_ms]);
             self.open.rows[tier] += added.tried("join samples")? as u64;
             self.open.tier_ranges[tier].to_ms = to_ms;
             available_ms = to_ms;
-            moved = true;
+            has_aggregated = true;
         }
-        if moved {
+
+        if has_aggregated {
             self.save_tier_ranges()?;
         }
         Ok(())
@@ -403,53 +444,73 @@ impl Writer {
         if self.open.newest_ms == i64::MIN {
             return Ok(());
         }
-        let settings =
-            if self.reopen_at.is_some() { self.settings.in_memory() } else { self.settings.clone() };
+        let settings = if self.is_in_fallback() { self.settings.in_memory() } else { self.settings.clone() };
         begin(&self.open.connection)?;
 
         for tier in 0..tier::COUNT {
-            let TierRange { from_ms, .. } = self.open.tier_ranges[tier];
-            let age_ms = settings.age_ms(tier);
-            // Rows before this time are deleted.
-            let mut keep_from_ms = from_ms;
-            // Delete only once the oldest row is 5 % past its age limit: many small deletions cost more than a few
-            // large ones.
-            if let Some(now_ms) = self.agreed_ms
-                && now_ms.saturating_sub(from_ms) > age_ms + age_ms / 20
-            {
-                keep_from_ms = now_ms - age_ms;
-            }
-            if self.open.rows[tier] > settings.max_rows {
-                keep_from_ms = keep_from_ms.max(self.end_of_oldest_tenth(tier)?);
-            }
-            // Rows that the next tier has not aggregated yet must stay.
-            let joined_ms = self.open.tier_ranges.get(tier + 1).map_or(i64::MAX, |next| next.to_ms);
-            keep_from_ms = tier::complete_to(tier, keep_from_ms.min(joined_ms));
-            if keep_from_ms > from_ms {
-                let sql = format!("DELETE FROM {} WHERE at_ms < ?", tier::table(tier));
-                let gone = self.open.connection.execute(&sql, [keep_from_ms]).tried("drop old samples")?;
-                self.open.rows[tier] = self.open.rows[tier].saturating_sub(gone as u64);
-                self.open.tier_ranges[tier].from_ms = keep_from_ms;
-            }
+            self.delete_old_samples(tier, &settings)?;
         }
         self.save_tier_ranges()?;
+        self.delete_old_rows_of_other_tables(&settings)?;
 
-        // The other tables are kept as long as the coarsest tier, and only up to their row limit.
-        let oldest_ms = self.agreed_ms.map_or(0, |now_ms| now_ms - settings.age_ms(tier::COUNT - 1));
-        for (table, time) in [("events", "at_ms"), ("findings", "coalesce(ended_at, found_at)")]
-            .into_iter()
-            .chain(super::incidents::AGED_BY)
+        self.open.connection.execute_batch("COMMIT").tried("commit")
+    }
+
+    /// Deletes a tier's rows that are too old or exceed the row limit, and moves the start of the tier's range.
+    fn delete_old_samples(&mut self, tier: usize, settings: &Settings) -> Result<(), HistoryError> {
+        let keep_from_ms = self.oldest_time_to_keep(tier, settings)?;
+        if keep_from_ms > self.open.tier_ranges[tier].from_ms {
+            let sql = format!("DELETE FROM {} WHERE at_ms < ?", tier::table(tier));
+            let deleted = self.open.connection.execute(&sql, [keep_from_ms]).tried("drop old samples")?;
+            self.open.rows[tier] = self.open.rows[tier].saturating_sub(deleted as u64);
+            self.open.tier_ranges[tier].from_ms = keep_from_ms;
+        }
+        Ok(())
+    }
+
+    /// The time before which retention deletes a tier's rows. It is always the start of a bucket.
+    fn oldest_time_to_keep(&self, tier: usize, settings: &Settings) -> Result<i64, HistoryError> {
+        let from_ms = self.open.tier_ranges[tier].from_ms;
+        let max_age_ms = settings.age_ms(tier);
+        let mut keep_from_ms = from_ms;
+
+        // Delete only once the oldest row is 5 % past its age limit: many small deletions cost more than a few large
+        // ones.
+        if let Some(now_ms) = self.retention_now_ms
+            && now_ms.saturating_sub(from_ms) > max_age_ms + max_age_ms / 20
         {
+            keep_from_ms = now_ms - max_age_ms;
+        }
+
+        if self.open.rows[tier] > settings.max_rows {
+            keep_from_ms = keep_from_ms.max(self.end_of_oldest_tenth(tier)?);
+        }
+
+        // Rows that the next tier has not aggregated yet must stay.
+        let aggregated_to_ms = self.open.tier_ranges.get(tier + 1).map_or(i64::MAX, |next| next.to_ms);
+        Ok(tier::complete_to(tier, keep_from_ms.min(aggregated_to_ms)))
+    }
+
+    /// Deletes old rows from the tables of events, findings and incidents. These tables have the age limit of the
+    /// coarsest tier, and a row limit too.
+    fn delete_old_rows_of_other_tables(&self, settings: &Settings) -> Result<(), HistoryError> {
+        let oldest_ms = self.retention_now_ms.map_or(0, |now_ms| now_ms - settings.age_ms(tier::COUNT - 1));
+
+        // Each table, with the SQL expression for the time of a row.
+        let tables = [("events", "at_ms"), ("findings", "coalesce(ended_at, found_at)")];
+        for (table, time) in tables.into_iter().chain(super::incidents::AGED_BY) {
             // A log line takes the room of about forty samples.
-            let most =
+            let max_rows =
                 if table == "log_lines" { (settings.max_rows / 40).max(1_000) } else { settings.max_rows };
+            // The subquery finds the time of the newest row beyond the row limit. Delete the rows before that time or
+            // before `oldest_ms`, whichever is later.
             let sql = format!(
                 "DELETE FROM {table} WHERE {time} < greatest(?, coalesce((SELECT {time} FROM {table}
-                 ORDER BY 1 DESC LIMIT 1 OFFSET {most}), ?))"
+                 ORDER BY 1 DESC LIMIT 1 OFFSET {max_rows}), ?))"
             );
             self.open.connection.execute(&sql, [oldest_ms, oldest_ms]).tried("drop old events")?;
         }
-        self.open.connection.execute_batch("COMMIT").tried("commit")
+        Ok(())
     }
 
     /// The time before which about a tenth of a tier's rows lie. This counts rows and not time: if a wrong clock has
@@ -467,7 +528,7 @@ fn begin(connection: &Connection) -> Result<(), HistoryError> {
 }
 
 /// The statement that aggregates the next finer tier's rows between `$1` and `$2` into the buckets of `tier`.
-fn join_sql(tier: usize) -> String {
+fn aggregation_sql(tier: usize) -> String {
     let width_ms = tier::SECONDS[tier] * 1_000;
     let source = tier::table(tier - 1);
     let target = tier::table(tier);
@@ -476,7 +537,8 @@ fn join_sql(tier: usize) -> String {
         _ => "min(min), max(max), sum(sum), sum(count), arg_max(last, at_ms)",
     };
 
-    // After the clock was set back, a bucket may come up a second time. It is joined only once.
+    // After the clock was set back, a bucket may be aggregated a second time. The `ANTI JOIN` leaves out the buckets that
+    // the target has already.
     format!(
         "INSERT INTO {target} SELECT joined.* FROM (
              SELECT (at_ms // {width_ms}) * {width_ms} AS bucket, series, {aggregates}
