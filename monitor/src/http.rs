@@ -223,8 +223,8 @@ async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
     .into_response()
 }
 
-/// Which page an event stream updates. `node` selects a node's page, and `page` another page than the overview. `last`
-/// is the id of the last event that the page has.
+/// Which page an event stream updates. `node` selects a node's page, and `page` selects a page by its name. The default
+/// is the overview. `last` is the id of the last event that the page has received.
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
 struct StreamQuery {
     node: Option<String>,

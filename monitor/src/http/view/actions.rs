@@ -1,5 +1,10 @@
 //! IO: the pages of operators' actions, such as pausing repairs. A GET shows a form that describes the action, and only
 //! the POST of that form carries the action out.
+//!
+//! An [`Order`] is an action that is ready to be sent: the request to a node or a recovery daemon, and the texts that
+//! describe it. An operator logs in at the cluster through the form. The monitor keeps that login's token in a *session*,
+//! which a cookie identifies. Only a *local user*, whose browser is on the monitor's own host, may act without a login,
+//! and only if no program requires one.
 
 use super::{last_round, message, or_answer, page};
 use crate::access::guard::local_path;
@@ -62,7 +67,7 @@ fn prepare_order(
         .map_err(|why| Box::new(message(shared, StatusCode::CONFLICT, "That can't be done now", &why)))
 }
 
-/// The page that describes an order and asks for its confirmation. `operator` is none until someone may act.
+/// The page that describes an order and asks for its confirmation. `operator` is none if the visitor must log in first.
 fn action_form(
     model: &PageModel,
     action: Action,
@@ -103,11 +108,39 @@ async fn confirm(
     Query(fields): Query<Fields>,
 ) -> Response {
     let model = or_answer!(last_round(&shared));
+    // This order is only described and never sent, so it needs no operator's name.
     let order = or_answer!(prepare_order(&shared, &model, action, &fields, ""));
-    page(
-        StatusCode::OK,
-        &action_form(&model, action, &order, &fields, shared.actions.operator(&headers, &model).as_ref()),
-    )
+    let operator = shared.actions.operator(&headers, &model);
+    page(StatusCode::OK, &action_form(&model, action, &order, &fields, operator.as_ref()))
+}
+
+/// An operator who may act.
+struct Admitted {
+    operator: Operator,
+    /// The secret for the session's cookie, if this request has started the session.
+    new_session_secret: Option<String>,
+}
+
+/// Admits the sender of a form who has a session or is a local user. Any other sender is logged in with the form's name
+/// and password. An error says why the sender may not act.
+async fn admit(
+    shared: &Shared,
+    model: &PageModel,
+    headers: &HeaderMap,
+    fields: &Fields,
+) -> Result<Admitted, String> {
+    if let Some(operator) = shared.actions.operator(headers, model) {
+        return Ok(Admitted { operator, new_session_secret: None });
+    }
+    if has_no_logins(model) {
+        return Err(NO_LOGINS.to_owned());
+    }
+    if fields.username.is_empty() {
+        return Err("Log in to act.".to_owned());
+    }
+
+    let (operator, secret) = shared.actions.log_in(model, &fields.username, &fields.password).await?;
+    Ok(Admitted { operator, new_session_secret: Some(secret) })
 }
 
 /// Carries out the action of a submitted form. If the operator has no session yet, the form's login starts one.
@@ -128,26 +161,13 @@ async fn act(
     }
 
     let model = or_answer!(last_round(&shared));
-    // The operator, and the secret of a session if this request has started one.
-    let admitted = match shared.actions.operator(&headers, &model) {
-        Some(operator) => Ok((operator, None)),
-        None if has_no_logins(&model) => Err(NO_LOGINS.to_owned()),
-        None if fields.username.is_empty() => Err("Log in to act.".to_owned()),
-        None => shared
-            .actions
-            .log_in(&model, &fields.username, &fields.password)
-            .await
-            .map(|(operator, secret)| (operator, Some(secret))),
-    };
-    let order = or_answer!(prepare_order(
-        &shared,
-        &model,
-        action,
-        &fields,
-        admitted.as_ref().map_or("", |(operator, _)| &operator.name)
-    ));
+    let admitted = admit(&shared, &model, &headers, &fields).await;
 
-    let (operator, secret) = match admitted {
+    // Prepare the order even if the sender was refused, because the page of the refusal shows the form again.
+    let operator_name = admitted.as_ref().map_or("", |admitted| admitted.operator.name.as_str());
+    let order = or_answer!(prepare_order(&shared, &model, action, &fields, operator_name));
+
+    let Admitted { operator, new_session_secret } = match admitted {
         Ok(admitted) => admitted,
         Err(why) => {
             program::passing!(warn, action = order.title, why, "an action was refused");
@@ -158,8 +178,9 @@ async fn act(
         }
     };
     let form = action_form(&model, action, &order, &fields, Some(&operator));
-    let cookie =
-        secret.map(|secret| (header::SET_COOKIE, shared.gate.cookie(COOKIE, &secret, COOKIE_SECONDS)));
+    let cookie = new_session_secret
+        .map(|secret| (header::SET_COOKIE, shared.gate.cookie(COOKIE, &secret, COOKIE_SECONDS)));
+
     // A spawned task finishes and records the action even if the browser disconnects.
     let done = tokio::spawn(async move { shared.actions.carry_out(&order, &operator).await }).await;
     let answer = match done.unwrap_or_else(|error| Err(error.to_string())) {

@@ -190,7 +190,8 @@ impl CoordinatorReader {
             }
         }
 
-        // One node's "not found" decides. The route counts as unsupported only if every node that was asked lacks it.
+        // No node has sent the data. If any node said "not found", the data counts as unknown to the cluster. The route
+        // counts as unsupported only if every node that was asked lacks it.
         let failure = if is_not_found {
             LookupFailure::Unknown
         } else if unsupported_count > 0 && unsupported_count == missing.len() {

@@ -1,4 +1,6 @@
-//! IO: the page of log lines, from the nodes' memory or from history.
+//! IO: the page of log lines, from the nodes' memory or from the monitor's history.
+//!
+//! A *source* of lines is a node, the recovery daemon or the monitor. The URL's parameter `node` can name any of them.
 
 use super::{RangeAddress, TEXT_CHARS, bad_address, last_round, or_answer, page};
 use crate::history::LineFilter;
@@ -22,6 +24,7 @@ const LINES_BYTES: usize = 8 << 20;
 /// How many lines a text search reads. A node keeps no more than this many in memory.
 const SEARCHED_LINES: usize = 2_000;
 
+/// The query parameters of the page's URL. `q` is the text to search for.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct LogsAddress {
@@ -35,6 +38,7 @@ pub(super) struct LogsAddress {
 }
 
 impl LogsAddress {
+    /// Validates the parameters. `range` is the parsed form of `self.range`.
     fn query(self, range: Option<Range>) -> Result<LogQuery, String> {
         let level = match self.level.to_ascii_uppercase().as_str() {
             "" => logs::DEFAULT_LEVEL.to_owned(),
@@ -42,7 +46,8 @@ impl LogsAddress {
             other => return Err(format!("There is no log level {}.", shorten(other, 60))),
         };
         let limit = self.limit.parse().ok().filter(|limit| logs::LIMITS.contains(limit));
-        // Only a named range ends at the present, so a range with fixed bounds gets no new lines.
+        // A range with a name, such as `15m`, ends at the present. A range with fixed bounds has an empty name. It gets
+        // no new lines, so the page need not follow it.
         let reaches_present = range.is_none_or(|range| !range.name.is_empty());
         Ok(LogQuery {
             level,
@@ -107,49 +112,70 @@ pub(super) async fn logs_page(
     page(StatusCode::OK, &logs::logs_page(&model, &wanted, &sources))
 }
 
-/// The stored lines of the node or program `source`, or of all nodes and programs if `source` is empty.
+/// The lines that the history has of `source`, or of all sources if `source` is empty. `wanted` gives only the level,
+/// the text and the limit.
 async fn stored_lines(shared: &Shared, wanted: &LogQuery, source: &str, range: Range) -> Vec<NodeLines> {
     let now = jiff::Timestamp::now();
-    let rank = logs::LEVELS.iter().position(|level| *level == wanted.level);
     let filter = LineFilter {
         from: range.start(now),
         to: range.end(now),
-        levels: &logs::LEVELS[..=rank.unwrap_or_default()],
+        levels: levels_at_least(&wanted.level),
         source: source.to_owned(),
         text: wanted.text.clone(),
-        // One extra line shows whether there are more than the limit.
-        limit: (wanted.limit + 1).max(if wanted.text.is_empty() { 0 } else { SEARCHED_LINES }),
+        limit: stored_lines_to_read(wanted),
     };
     match shared.history.log_lines(filter).await {
         Ok(lines) => NodeLines::stored(lines),
         Err(error) => {
+            // The page shows errors by source. This error concerns no single source, so its source has no name.
             let why = format!("The stored lines can't be read: {error}");
             vec![NodeLines { node: String::new(), lost_lines: 0, outcome: Err((why, Vec::new())) }]
         }
     }
 }
 
+/// `level` and all levels that are more severe.
+fn levels_at_least(level: &str) -> &'static [&'static str] {
+    // `LEVELS` has the most severe level first.
+    let index = logs::LEVELS.iter().position(|known| *known == level);
+    &logs::LEVELS[..=index.unwrap_or_default()]
+}
+
+/// How many lines to read from the history.
+fn stored_lines_to_read(wanted: &LogQuery) -> usize {
+    // One extra line shows whether there are more than the limit.
+    let lines = wanted.limit + 1;
+    // A search reads more lines. The history matches the text against a line's entire JSON, and the page then drops the
+    // lines in which the match is not visible.
+    if wanted.text.is_empty() { lines } else { lines.max(SEARCHED_LINES) }
+}
+
 /// Fetches the lines of all wanted nodes concurrently. Nodes that sent no report are asked too, because their lines may
-/// say why. If a node does not answer, the result has the last lines that the monitor kept of it.
+/// say why.
 async fn fetch_node_lines(shared: &Shared, model: &PageModel, wanted: &LogQuery) -> Vec<NodeLines> {
+    // The request has no search text. For a search, fetch all lines, and let the page filter them.
     let limit = if wanted.text.is_empty() { wanted.limit } else { SEARCHED_LINES };
     let path = format!("/api/logs?level={}&limit={limit}", wanted.level);
-    let nodes = model.view.nodes.iter().filter(|n| wanted.node.is_empty() || n.name() == wanted.node);
-    let ask = |node: &NodeView| {
-        let node = node.clone();
-        let path = path.clone();
-        let address = node.address.clone();
-        async move {
-            let answer = shared.reader.ask::<LogLines>(&node, &path, LINES_BYTES).await;
-            let name = node.name().to_owned();
-            match answer {
-                Ok(lines) => NodeLines::of(name, lines),
-                Err(error) => {
-                    let kept = shared.last_lines.lines_of(&address, &wanted.level);
-                    NodeLines { node: name, lost_lines: 0, outcome: Err((error.to_string(), kept)) }
-                }
-            }
+
+    let mut requests = Vec::new();
+    for node in &model.view.nodes {
+        if wanted.node.is_empty() || node.name() == wanted.node {
+            requests.push(fetch_from_node(shared, node, &path, &wanted.level));
         }
-    };
-    futures_util::future::join_all(nodes.map(ask)).await
+    }
+    futures_util::future::join_all(requests).await
+}
+
+/// Requests `path` from one node. If the node does not answer, the result has the error, and the last lines of at least
+/// `level` that the monitor kept of that node.
+async fn fetch_from_node(shared: &Shared, node: &NodeView, path: &str, level: &str) -> NodeLines {
+    let answer = shared.reader.ask::<LogLines>(node, path, LINES_BYTES).await;
+    let name = node.name().to_owned();
+    match answer {
+        Ok(lines) => NodeLines::of(name, lines),
+        Err(error) => {
+            let kept = shared.last_lines.lines_of(&node.address, level);
+            NodeLines { node: name, lost_lines: 0, outcome: Err((error.to_string(), kept)) }
+        }
+    }
 }

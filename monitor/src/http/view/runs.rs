@@ -1,7 +1,5 @@
 //! IO: the pages of runs and their tests, and the search page.
 //!
-//! A run's *former* runs are the earlier ones with the same name and project.
-//!
 //! A page fetches its data when it is viewed. Only the newest runs are also fetched in the background, so that the
 //! overview can still say how many tests are waiting after the cluster has lost its majority.
 
@@ -157,11 +155,12 @@ async fn run_page(
         worker: clean_search_text(&address.worker),
         after: address.after,
     };
-    let former_path = run::path_of_former(&run);
-    let former_lookup = shared.reader.ask_any::<RunPage>(&model, &former_path, LIST_BYTES);
+    // The page also needs the earlier runs that have the same name and project.
+    let earlier_path = run::path_of_former(&run);
+    let earlier_lookup = shared.reader.ask_any::<RunPage>(&model, &earlier_path, LIST_BYTES);
     let question = wanted.question(&run, model.view.leader.is_some());
-    let (former, answer) = tokio::join!(former_lookup, fetch_tab(&shared, &model, question));
-    page(StatusCode::OK, &run::run_page(&model, &run, former.value(), &wanted, &answer))
+    let (earlier, answer) = tokio::join!(earlier_lookup, fetch_tab(&shared, &model, question));
+    page(StatusCode::OK, &run::run_page(&model, &run, earlier.value(), &wanted, &answer))
 }
 
 /// Fetches the list that the selected tab of a run's page shows.
@@ -230,15 +229,15 @@ async fn earlier_results(
     wanted: &TestQuery,
 ) -> Vec<RunTest> {
     let lookup = shared.reader.ask_any::<RunPage>(model, &run::path_of_former(run), LIST_BYTES).await;
-    let former = lookup.value().map_or(&[][..], |page| &page.runs);
-    let result_in = |former_run: &RunRecord| {
-        let number = former_run.run;
+    let earlier = lookup.value().map_or(&[][..], |page| &page.runs);
+    let result_in = |earlier_run: &RunRecord| {
+        let number = earlier_run.run;
         async move {
             let lookup = fetch_page_with_test(shared, model, number, wanted).await;
             lookup.value().and_then(|page| wanted.pick(page)).cloned()
         }
     };
-    let results = futures_util::future::join_all(runs::earlier_runs(run, former).map(result_in)).await;
+    let results = futures_util::future::join_all(runs::earlier_runs(run, earlier).map(result_in)).await;
     results.into_iter().flatten().collect()
 }
 

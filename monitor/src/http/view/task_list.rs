@@ -1,6 +1,7 @@
 //! IO: the list of tasks, from the nodes' memory and their history.
 //!
-//! The list consists of several [`Part`]s, each of which takes its own request. A [`Cursor`] is a position in one part.
+//! The list consists of several [`Part`]s, such as the running, the pending and the finished tasks. Each part takes its
+//! own request. A [`Cursor`] is a position in one part.
 
 use super::{LIST_BYTES, bad_address, last_round, or_answer, page};
 use crate::pages::PageModel;
@@ -83,6 +84,7 @@ async fn read_parts(shared: &Shared, model: &PageModel, wanted: &TaskQuery) -> C
                 return ClusterLookup { outcome: Err(failure), missing };
             }
             Err(_) => {
+                // Move the nodes' errors from `missing` to `partial`, so that they are reported only once.
                 found.partial = Some(format!("the rest of the list can't be read: {}", missing.join("; ")));
                 missing.clear();
                 break;
