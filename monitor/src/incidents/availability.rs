@@ -1,7 +1,7 @@
 //! PURE. Whether the cluster accepted tasks during the last 24 hours.
 //!
-//! A *span* is a stretch of time in which the service had one state. A gap between two spans is time that the monitor
-//! did not observe.
+//! A *span* is a stretch of time in which the service had one state. An *outage* is a span in the state `NotServing`. A
+//! gap between two spans is time that the monitor did not observe.
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use triage::evidence::report::seconds_between;
 
 /// How far back the spans reach.
 pub const DAY: SignedDuration = SignedDuration::from_hours(24);
-/// If two rounds are further apart than the interval plus this time, the monitor counts as stalled between them.
+/// A round that comes more than this long after it was due is late. The monitor counts as stalled before such a round.
 pub(crate) const LATE: SignedDuration = SignedDuration::from_secs(4);
 
 /// The longest pause of writes that can go unnoticed. A pause is seen only if it has already lasted [`OUTAGE_MS`]
@@ -80,13 +80,7 @@ impl Availability {
                 return false;
             }
 
-            // The state changed between two rounds, so assume that it changed half-way. An outage begins earlier if the
-            // leader says that its writes have failed for longer. The last span keeps at least 1 ms.
-            from = at.min(last.to + at.duration_since(last.to) / 2);
-            if state == ServiceState::NotServing {
-                from = from.min(at - failing_for(view));
-            }
-            from = from.max(last.from + SignedDuration::from_millis(1));
+            from = estimate_change_time(last, state, at, view);
             last.to = from;
         }
 
@@ -98,22 +92,20 @@ impl Availability {
     fn state_to_record(&self, view: &ClusterView) -> ServiceState {
         match view.service.state {
             ServiceState::ServingWithoutSpare => ServiceState::Serving,
-            // A cluster without known voters or commits may just be starting, together with its first monitor. So this
-            // counts as an outage only if the monitor has seen the cluster in a known state before.
+            // A cluster that has no known voters or no commit may only be starting, together with its first monitor.
+            // That is no outage. But if the monitor has known the service's state before, the cluster is not new.
             ServiceState::NotServing if view.quorum.voters.is_empty() || view.highest_commit == 0 => {
-                if self.spans.iter().all(|span| span.state == ServiceState::Unknown) {
-                    ServiceState::Unknown
-                } else {
-                    ServiceState::NotServing
-                }
+                let may_be_new = self.spans.iter().all(|span| span.state == ServiceState::Unknown);
+                if may_be_new { ServiceState::Unknown } else { ServiceState::NotServing }
             }
             state => state,
         }
     }
 
-    /// When the monitor last knew the service's state. None unless that state was `Serving` or `NotServing`.
+    /// When the monitor lost sight of the service, which is the end of the last span with a known state. A blackout
+    /// ([`super::blackout`]) begins at that time. None unless the state was `Serving` or `NotServing`.
     pub(super) fn unknown_since(&self) -> Option<Timestamp> {
-        // Skip a last span of unknown state, if it follows its predecessor without a gap.
+        // If the last span is of unknown state and follows its predecessor without a gap, use the predecessor.
         let known = match &self.spans[..] {
             [.., before, last] if last.state == ServiceState::Unknown && before.to == last.from => before,
             [.., last] => last,
@@ -125,16 +117,21 @@ impl Availability {
     /// Records the time between `from` and `to` as an outage, and returns the new span. That span absorbs the outages
     /// that it touches, and all spans that begin within that time.
     pub(super) fn record_outage(&mut self, from: Timestamp, to: Timestamp) -> ServiceSpan {
+        let is_absorbed = |span: &ServiceSpan| {
+            let is_touching_outage =
+                span.state == ServiceState::NotServing && span.to >= from && span.from <= to;
+            let begins_within = span.from >= from && span.from < to;
+            is_touching_outage || begins_within
+        };
+
         let mut outage = ServiceSpan { from, to, state: ServiceState::NotServing };
-        self.spans.retain(|span| {
-            let touches = span.state == ServiceState::NotServing && span.to >= from && span.from <= to;
-            let is_part = touches || (span.from >= from && span.from < to);
-            if is_part {
+        for span in &self.spans {
+            if is_absorbed(span) {
                 outage.from = outage.from.min(span.from);
                 outage.to = outage.to.max(span.to);
             }
-            !is_part
-        });
+        }
+        self.spans.retain(|span| !is_absorbed(span));
 
         let index = self.spans.partition_point(|span| span.from < outage.from);
         self.spans.insert(index, outage);
@@ -158,6 +155,26 @@ impl Availability {
     pub fn last_span(&self) -> Option<ServiceSpan> {
         self.spans.last().copied()
     }
+}
+
+/// Estimates when the service changed from the state of the span `last` to `new_state`, which the round at `at` shows.
+fn estimate_change_time(
+    last: &ServiceSpan,
+    new_state: ServiceState,
+    at: Timestamp,
+    view: &ClusterView,
+) -> Timestamp {
+    // The change happened between two rounds, so assume that it happened half-way.
+    let half_way = last.to + at.duration_since(last.to) / 2;
+    let mut changed_at = at.min(half_way);
+
+    // An outage began earlier than that if the leader says that its writes have failed for longer.
+    if new_state == ServiceState::NotServing {
+        changed_at = changed_at.min(at - failing_for(view));
+    }
+
+    // Leave the last span at least 1 ms, because the history identifies a span by its start time.
+    changed_at.max(last.from + SignedDuration::from_millis(1))
 }
 
 /// For how long the leader's writes have waited or failed, by its own count, up to a minute.

@@ -1,9 +1,10 @@
-//! PURE. Decides afterwards whether a *blackout*, a time in which the monitor saw no node, was an outage.
+//! PURE. Decides afterwards whether a *blackout*, a time in which the monitor saw no node, was an *outage*, a time in
+//! which the cluster accepted no tasks.
 //!
 //! A monitor that reaches no node can't tell a power failure from a failure of its own network, and a monitor that lost
 //! power too has seen nothing. Afterwards each node reports its uptime, which shows whether it has restarted or is a
 //! *survivor*. The blackout was an outage if the restarted voters were down together, and the other voters were too few
-//! for a majority.
+//! for a majority. The outage is then *charged* to an incident's record, which adds it to that incident's impact.
 //!
 //! A *span* is a stretch of time in which the service was in one state. A *boot nonce* identifies one process of a node.
 //!
@@ -21,7 +22,7 @@ use triage::{Cause, ClusterView, Finding, ScrapeFailure, Severity};
 
 /// Nodes that start within this time of each other were down together. A rolling restart takes longer.
 const MAX_START_SPREAD: SignedDuration = SignedDuration::from_secs(3);
-/// A node's start explains the silence before it only if the monitor gets an answer within this time of the start.
+/// A node's restart explains a blackout only if the monitor gets an answer within this time of the start.
 const MAX_ANSWER_DELAY: SignedDuration = SignedDuration::from_secs(60);
 /// If the first node starts more than this long after the monitor crashed, the two failures may be unrelated.
 const MAX_RELATED_DELAY: SignedDuration = SignedDuration::from_mins(10);
@@ -38,7 +39,7 @@ pub enum AbruptEnd {
 /// A time in which no node was seen. It is tracked until it is proven to be an outage, or the cluster serves again.
 #[derive(Debug)]
 pub(super) struct Blackout {
-    /// When the blackout began.
+    /// When the blackout began. Once it is proven to be an outage, this is when the outage began.
     pub(super) from: Timestamp,
     /// How the previous monitor ended. None if the monitor kept running during the blackout.
     monitor_end: Option<AbruptEnd>,
@@ -64,8 +65,8 @@ impl Blackout {
         }
     }
 
-    /// Classifies each node that reports again as restarted or as a survivor. `boot_nonces` has each node's previous boot
-    /// nonce, which identifies its process.
+    /// Classifies each node that reports again as restarted or as a survivor. `boot_nonces` has the boot nonce that each
+    /// node reported before this round.
     fn classify_nodes(&mut self, view: &ClusterView, boot_nonces: &BTreeMap<String, String>) {
         self.saw_outage |= view.service.is_out();
         for (node, report) in view.reporting() {
@@ -101,25 +102,39 @@ impl Blackout {
             return None;
         }
 
+        // The survivors alone are no majority, as the check above has shown. Find the start that completed one.
         let survivors = voters.iter().filter(|voter| self.survivors.contains(*voter)).count();
-        let first = *starts.first()?;
-        // This start completed the majority, together with the survivors and the nodes that started before it.
-        let majority_start = *starts.get(view.quorum.majority - survivors - 1)?;
+        let starts_needed = view.quorum.majority - survivors;
+        let majority_start = *starts.get(starts_needed - 1)?;
 
-        // Rule out a rolling restart, and a silence that went on long after the nodes had started. If the monitor was
-        // down itself, the silence needs no other explanation.
-        let were_down_together = self.saw_outage || starts.last()?.duration_since(first) <= MAX_START_SPREAD;
-        let explains_silence =
-            self.monitor_end.is_some() || self.answered_at?.duration_since(first) <= MAX_ANSWER_DELAY;
-        (were_down_together && explains_silence).then_some(majority_start)
+        let first_start = *starts.first()?;
+        let last_start = *starts.last()?;
+        let is_proven =
+            self.were_down_together(first_start, last_start) && self.is_explained_by_start(first_start);
+        is_proven.then_some(majority_start)
     }
 
-    /// When the outage began, which is normally when the blackout began.
+    /// Whether the restarted voters were down at the same time, and not one after another as in a rolling restart. That
+    /// is so if a round has shown the cluster refusing tasks, or if the voters all started at nearly the same time.
+    fn were_down_together(&self, first_start: Timestamp, last_start: Timestamp) -> bool {
+        self.saw_outage || last_start.duration_since(first_start) <= MAX_START_SPREAD
+    }
+
+    /// Whether the nodes' restart can be the reason why the monitor saw no node.
     ///
-    /// If only the monitor's process ended and the nodes started much later, they may have been up for most of the
-    /// blackout: a start shows when a node came up, not when it went down. The outage then begins at the first start if
-    /// the cluster was seen refusing tasks, and is unproven otherwise.
-    fn proven_beginning(&self) -> Option<Timestamp> {
+    /// If a running monitor still got no answer long after the first node had started, something else kept it from
+    /// seeing the nodes. A monitor that was down itself could get no answer anyway, so the delay says nothing then.
+    fn is_explained_by_start(&self, first_start: Timestamp) -> bool {
+        self.monitor_end.is_some()
+            || self.answered_at.is_some_and(|at| at.duration_since(first_start) <= MAX_ANSWER_DELAY)
+    }
+
+    /// When the outage began, which is normally when the blackout began. None if the outage is unproven after all.
+    ///
+    /// A start shows when a node came up, but not when it went down. So if only the monitor's process ended and the nodes
+    /// started much later, they may have been up for most of the blackout. In that case there was an outage only if a
+    /// round has shown the cluster refusing tasks, and the outage counts from the first start.
+    fn outage_start(&self) -> Option<Timestamp> {
         let first_start = *self.starts.values().min()?;
         let may_be_unrelated = self.monitor_end == Some(AbruptEnd::Process)
             && first_start.duration_since(self.from) > MAX_RELATED_DELAY;
@@ -129,26 +144,45 @@ impl Blackout {
         self.saw_outage.then_some(first_start)
     }
 
+    /// When the outage ended. `current_span` is the span that reaches up to this round.
+    fn outage_end(&self, majority_started_at: Timestamp, current_span: ServiceSpan) -> Timestamp {
+        let monitor_came_back_after_nodes = self.monitor_end.is_some() && !self.saw_outage;
+        let end = if monitor_came_back_after_nodes {
+            // The monitor does not know what the nodes did after they started, so only the time until then counts.
+            majority_started_at.min(current_span.from)
+        } else {
+            // The monitor has watched the cluster return, so the outage lasted until the current span began.
+            current_span.from
+        };
+        end.max(self.from)
+    }
+
     /// Builds a finding that names the restarted nodes, and every other voter that is not a known survivor. Its
-    /// cause is `Unreachable` if anything shows that the hosts were down, and `Crashed` otherwise.
+    /// cause is `Unreachable` if anything shows that the hosts were down, and `Crashed` otherwise. `were_unreachable`
+    /// means that a record already says that hosts were unreachable.
     fn finding(&self, view: &ClusterView, were_unreachable: bool) -> Finding {
-        let other_voters = view.quorum.voters.iter().filter(|voter| !self.survivors.contains(*voter));
-        let nodes = Vec::from_iter(BTreeSet::from_iter(self.starts.keys().chain(other_voters).cloned()));
+        let maybe_down_voters = view.quorum.voters.iter().filter(|voter| !self.survivors.contains(*voter));
+        let nodes = Vec::from_iter(BTreeSet::from_iter(self.starts.keys().chain(maybe_down_voters).cloned()));
         let evidence = self
             .starts
             .iter()
             .map(|(node, at)| format!("{node} started again at {}", at.strftime("%Y-%m-%d %H:%M:%S UTC")));
-        let mut finding = Finding::first_seen(Cause::Crashed, nodes, evidence.collect(), view.at);
 
-        let changes = triage::changes::before(view, &finding);
-        let has_booted =
-            changes.iter().any(|change| change.kind == ChangeKind::Reboot && change.at > self.from);
-        let is_host_silent = finding.nodes.iter().filter_map(|name| view.node(name)).any(takes_no_connection);
-        if were_unreachable || has_booted || is_host_silent {
+        // Assume a crash at first, because the search for reboots needs a finding.
+        let mut finding = Finding::first_seen(Cause::Crashed, nodes, evidence.collect(), view.at);
+        if were_unreachable || self.shows_hosts_were_down(view, &finding) {
             finding.cause = Cause::Unreachable;
             finding.kind = finding.cause.kind();
         }
         Finding { since: self.from, severity: Severity::Critical, ..finding }
+    }
+
+    /// Whether a host has booted since the blackout began, or one of the finding's nodes still takes no connection.
+    fn shows_hosts_were_down(&self, view: &ClusterView, finding: &Finding) -> bool {
+        let changes = triage::changes::before(view, finding);
+        let has_booted =
+            changes.iter().any(|change| change.kind == ChangeKind::Reboot && change.at > self.from);
+        has_booted || finding.nodes.iter().filter_map(|name| view.node(name)).any(takes_no_connection)
     }
 }
 
@@ -166,44 +200,53 @@ impl Recorder {
         self.blackout = self.availability.unknown_since().map(|from| Blackout::new(from, Some(end)));
     }
 
-    /// Follows a blackout, and returns the outage if this round has shown that it was one.
+    /// Begins or updates a blackout. If this round proves that the blackout was an outage, records and returns that outage.
     pub(super) fn track_blackout(&mut self, view: &ClusterView, runs: &[RunRecord]) -> Option<ServiceSpan> {
         let current_span = self.availability.last_span()?;
-        if self.blackout.is_none()
-            && current_span.state == ServiceState::Unknown
-            && view.reporting().next().is_none()
-        {
+        let sees_no_node = current_span.state == ServiceState::Unknown && view.reporting().next().is_none();
+        if self.blackout.is_none() && sees_no_node {
             self.blackout = self.availability.unknown_since().map(|from| Blackout::new(from, None));
         }
+
+        // Classify the nodes first, because that needs the boot nonces from before this round.
         if let Some(blackout) = &mut self.blackout {
             blackout.classify_nodes(view, &self.boot_nonces);
         }
+        self.remember_boot_nonces(view);
 
+        self.decide_blackout(current_span, view, runs)
+    }
+
+    fn remember_boot_nonces(&mut self, view: &ClusterView) {
         self.boot_nonces.retain(|name, _| view.node(name).is_some());
         for (node, report) in view.reporting() {
             self.boot_nonces.insert(node.name().to_owned(), report.status.boot_nonce.clone());
         }
+    }
 
-        let mut blackout = self.blackout.take()?;
-        let Some(majority_started_at) = blackout.majority_started_at(view) else {
-            let is_over = matches!(current_span.state, ServiceState::Serving | ServiceState::Maintenance);
-            if !is_over {
-                self.blackout = Some(blackout);
+    /// Ends the blackout if it can be decided. Returns the outage if the blackout was one.
+    fn decide_blackout(
+        &mut self,
+        current_span: ServiceSpan,
+        view: &ClusterView,
+        runs: &[RunRecord],
+    ) -> Option<ServiceSpan> {
+        let Some(majority_started_at) = self.blackout.as_ref()?.majority_started_at(view) else {
+            // Nothing is proven yet. Wait for more nodes to report, unless the cluster is back already.
+            if matches!(current_span.state, ServiceState::Serving | ServiceState::Maintenance) {
+                self.blackout = None;
             }
             return None;
         };
 
-        blackout.from = blackout.proven_beginning()?;
-
-        // The outage lasts until the current span began, if the monitor watched the cluster return. A monitor that came
-        // back after the nodes does not know what they did meanwhile, so it counts only until a majority had started.
-        let has_seen_return = blackout.monitor_end.is_none() || blackout.saw_outage;
-        let until =
-            if has_seen_return { current_span.from } else { majority_started_at.min(current_span.from) };
-        Some(self.record_blackout(&blackout, until.max(blackout.from), view, runs))
+        // The blackout ends here. If the outage has no proven start, its time remains unobserved.
+        let mut blackout = self.blackout.take()?;
+        blackout.from = blackout.outage_start()?;
+        let until = blackout.outage_end(majority_started_at, current_span);
+        Some(self.record_blackout(&blackout, until, view, runs))
     }
 
-    /// The index of the newest record with this cause that was current during the blackout, or just before it.
+    /// The index of the newest record with this cause that began or was last seen during the blackout, or just before it.
     fn newest_record_during(&self, blackout: &Blackout, cause: Cause) -> Option<usize> {
         self.tracked.iter().rposition(|tracked| {
             tracked.record.cause == Some(cause)
@@ -211,7 +254,7 @@ impl Recorder {
         })
     }
 
-    /// Records the blackout as an outage that ended at `until`, and charges it to one record that names all its nodes.
+    /// Records the blackout as an outage that ended at `until`, and charges it to one record that names all affected nodes.
     fn record_blackout(
         &mut self,
         blackout: &Blackout,
@@ -229,8 +272,8 @@ impl Recorder {
             Some(index) => index,
             None => {
                 let index = self.open(&finding, until, None);
-                // End the new record at once if the service and all nodes are back. Otherwise the ledger continues the
-                // incident, and ends it later.
+                // End the new record at once if the service and all nodes are back. Otherwise later rounds continue the
+                // record, and end it.
                 if !view.service.is_out() && finding.nodes.iter().all(|node| view.report_of(node).is_some()) {
                     self.tracked[index].record.end(until, IncidentOutcome::Resolved);
                 }
@@ -239,7 +282,7 @@ impl Recorder {
         };
 
         // Turn the unobserved time into an outage, and merge it with the outages that it touches.
-        let observed = self.availability.clone();
+        let before_extension = self.availability.clone();
         let outage = self.availability.record_outage(blackout.from, until);
         for tracked in &mut self.tracked {
             tracked.record.impact.join_outages(&outage);
@@ -247,7 +290,7 @@ impl Recorder {
 
         let tracked = &mut self.tracked[index];
         tracked.extend_to_blackout(&finding, &blackout.starts);
-        tracked.meter.prepare_recharge(&mut tracked.record, &outage, &observed);
+        tracked.meter.prepare_recharge(&mut tracked.record, &outage, &before_extension);
         tracked.meter.charge(&mut tracked.record, &self.availability, &self.refusals, runs);
 
         let text = "The nodes' start times show that no majority was running, so the time that was not observed counts as an outage";

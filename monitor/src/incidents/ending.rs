@@ -1,8 +1,11 @@
-//! PURE. Ends a record, but not before the history of its nodes is complete.
+//! PURE. Ends an incident's record, but not before the history of its nodes is complete.
 //!
-//! Here, "history" is a node's database of finished tasks and runs. A node reports its database as rebuilt while it is
-//! still copying that history, and a daemon of an earlier version reports the node as repaired just as early. Such an
-//! end is kept as a `PendingEnd`. If the copying turns out to be blocked or the history lost, nothing was repaired.
+//! Here, "history" is a node's database of finished tasks and runs. A node that rebuilds this database reports the repair
+//! as done while it is still copying the history from its peers. A recovery daemon of an earlier version does the same.
+//! But the copying may yet be blocked, or the history may be lost, and then nothing was repaired.
+//!
+//! So a reported end is first kept as a [`PendingEnd`]. Each round then checks the history, and decides whether to write
+//! that end into the record.
 
 use super::recorder::TrackedIncident;
 use super::{EntryKind, IncidentOutcome, IncidentRecord, MARGIN, TimelineEntry};
@@ -30,13 +33,14 @@ impl IncidentRecord {
         (self.ended_at.is_none() && storage::is_copying(&history)).then(|| storage::describe(node, &history))
     }
 
-    /// Whether the record's evidence says that a node's history is incomplete.
+    /// Whether a round has found a node's history incomplete, and the record's evidence still says so.
     fn has_lacked_history(&self) -> bool {
         self.missing_history.is_some()
     }
 
-    /// Replaces the line of evidence that says what a node's history lacks. `None` removes the line.
-    fn set_missing_history(&mut self, partial: Option<&(&str, HistoryStatus)>) {
+    /// Replaces the line of evidence that says what a node's history lacks. `partial` is that node with the status of its
+    /// history. `None` removes the line.
+    fn set_missing_history(&mut self, partial: Option<(&str, &HistoryStatus)>) {
         let earlier = self.missing_history.take();
         self.evidence.retain(|line| Some(line) != earlier.as_ref());
 
@@ -49,14 +53,13 @@ impl IncidentRecord {
 
 impl TrackedIncident {
     /// Notes that the incident is reported to have ended. `apply_pending_end` applies that end later.
-    ///
-    /// `Resolved` says only that the fault is gone, so it never replaces another end. A repair does replace an earlier
-    /// end, unless the record has ended with an incomplete history.
     pub(super) fn report_end(&mut self, at: Timestamp, outcome: IncidentOutcome) {
         let has_ended = self.record.ended_at.is_some();
         let keeps_earlier_end = if outcome == IncidentOutcome::Resolved {
+            // `Resolved` says only that the fault is gone, so it replaces neither a recorded end nor a pending one.
             has_ended || self.pending_end.is_some()
         } else {
+            // A repair does replace an earlier end. But a record that ended with an incomplete history stays unrepaired.
             has_ended && self.record.has_lacked_history()
         };
         if !keeps_earlier_end {
@@ -71,68 +74,87 @@ impl TrackedIncident {
         view: &ClusterView,
         is_unsaved: bool,
     ) -> Option<TimelineEntry> {
-        let record = &mut self.record;
-        let nodes = record.history_holders().to_vec();
-        let has_waited_for_history = record.has_lacked_history();
+        // The daemon's audit and the nodes' logs also report incidents of the past. The record of such an incident has
+        // either just been opened, or has ended already. The present history has no bearing on it.
+        let may_be_past_incident = is_unsaved || self.record.ended_at.is_some();
+        if may_be_past_incident {
+            self.apply_end_if_old(view.at);
+        }
 
-        // The audit and the logs also report old incidents, on which the present history has no bearing. So if the end
-        // is older than `MARGIN` and the record is unsaved or has already ended, apply the end without checking the
-        // history.
-        if let Some(pending) = self.pending_end
-            && (is_unsaved || record.ended_at.is_some())
-            && pending.at + MARGIN < view.at
+        // Without a pending end, only an open record whose fault has disappeared needs a decision.
+        if self.pending_end.is_none() && (self.record.ended_at.is_some() || self.is_shown_by(view)) {
+            return None;
+        }
+
+        let nodes = self.record.history_holders().to_vec();
+        if let Some((node, history)) = view.partial_history(&nodes) {
+            return self.wait_or_end_unrepaired(node, &history, view.at);
+        }
+
+        if let Some(end) = self.pending_end
+            && !self.must_delay_end(end, view)
         {
-            record.end(pending.at, pending.outcome);
+            // If the record had to wait for a history, the incident has lasted until this round.
+            let ended_at = if self.record.has_lacked_history() { view.at } else { end.at };
+            self.record.set_missing_history(None);
+            self.record.end(ended_at, end.outcome);
             self.pending_end = None;
         }
-
-        let round_shows_fault = self.seen_at == view.at;
-        // Without a pending end, there is nothing to decide if the record has ended or this round still shows the
-        // fault.
-        if self.pending_end.is_none() && (record.ended_at.is_some() || round_shows_fault) {
-            return None;
-        }
-
-        // An incomplete history keeps the record open if the node is still copying, or if the incident is about the
-        // degraded database itself. Otherwise the record ends, but not as repaired.
-        let partial = view.partial_history(&nodes);
-        if let Some((node, history)) = &partial {
-            record.set_missing_history(partial.as_ref());
-            if storage::is_copying(history) || record.kind == FaultKind::DatabaseDegraded {
-                record.ended_at = None;
-                record.outcome = IncidentOutcome::Ongoing;
-                return self.note_once(
-                    view.at,
-                    EntryKind::Repair,
-                    format!("Waiting until the history of {node} is complete"),
-                );
-            }
-
-            record.end(view.at, IncidentOutcome::Resolved);
-            self.pending_end = None;
-            return self.note_once(
-                view.at,
-                EntryKind::Repair,
-                format!("Not repaired: {}", storage::describe(node, history)),
-            );
-        }
-
-        let end = self.pending_end?;
-        let is_self_repair = end.outcome == IncidentOutcome::SelfRepaired;
-
-        // No history is known to be incomplete, but the end still waits in two cases:
-        // - The record has waited for a history or the node has repaired itself, and some node's history is unknown.
-        // - The record has waited for a history, and this round still shows the fault.
-        let awaits_report = (has_waited_for_history || is_self_repair)
-            && nodes.iter().any(|name| has_unknown_history(view, name, end));
-        if (has_waited_for_history && round_shows_fault) || awaits_report {
-            return None;
-        }
-
-        record.set_missing_history(None);
-        record.end(if has_waited_for_history { view.at } else { end.at }, end.outcome);
-        self.pending_end = None;
         None
+    }
+
+    /// Whether this round still shows the incident's fault.
+    fn is_shown_by(&self, view: &ClusterView) -> bool {
+        self.seen_at == view.at
+    }
+
+    /// Applies the pending end without checking the history, if that end lies more than [`MARGIN`] before `now`.
+    fn apply_end_if_old(&mut self, now: Timestamp) {
+        if let Some(pending) = self.pending_end
+            && pending.at + MARGIN < now
+        {
+            self.record.end(pending.at, pending.outcome);
+            self.pending_end = None;
+        }
+    }
+
+    /// Handles the incomplete `history` of `node`, and returns a line for the timeline.
+    ///
+    /// The record waits if the node is still copying, or if the incident is about the degraded database itself. A record
+    /// that has ended is reopened for that. In any other case the record ends, but not as repaired.
+    fn wait_or_end_unrepaired(
+        &mut self,
+        node: &str,
+        history: &HistoryStatus,
+        at: Timestamp,
+    ) -> Option<TimelineEntry> {
+        self.record.set_missing_history(Some((node, history)));
+
+        let must_wait = storage::is_copying(history) || self.record.kind == FaultKind::DatabaseDegraded;
+        let text = if must_wait {
+            self.record.ended_at = None;
+            self.record.outcome = IncidentOutcome::Ongoing;
+            format!("Waiting until the history of {node} is complete")
+        } else {
+            self.record.end(at, IncidentOutcome::Resolved);
+            self.pending_end = None;
+            format!("Not repaired: {}", storage::describe(node, history))
+        };
+        self.note_once(at, EntryKind::Repair, text)
+    }
+
+    /// Whether `end` stays pending, although no node's history is known to be incomplete.
+    fn must_delay_end(&self, end: PendingEnd, view: &ClusterView) -> bool {
+        // A record that has waited for a history also waits until its fault has disappeared.
+        let has_lacked_history = self.record.has_lacked_history();
+        if has_lacked_history && self.is_shown_by(view) {
+            return true;
+        }
+
+        // A history is in doubt if it was incomplete earlier, or if its node has just repaired itself. Each of the nodes
+        // must then show that its history is complete.
+        let is_in_doubt = has_lacked_history || end.outcome == IncidentOutcome::SelfRepaired;
+        is_in_doubt && self.record.history_holders().iter().any(|name| has_unknown_history(view, name, end))
     }
 }
 

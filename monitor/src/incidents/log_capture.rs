@@ -48,6 +48,7 @@ impl LogCapture {
             self.renew_budget(at);
         }
 
+        // The audit has its latest record first, so reverse it to get the new lines in order of time.
         let mut daemon_lines = Vec::new();
         if let Some(audit) = audit.filter(|audit| *audit != self.audit) {
             daemon_lines
@@ -55,13 +56,15 @@ impl LogCapture {
             self.audit = audit.to_vec();
         }
 
-        let spend_budget = |node_line: &NodeLine| {
+        let mut selected = Vec::new();
+        for node_line in daemon_lines.into_iter().chain(lines) {
             let reserved = if node_line.line.level == "INFO" { RESERVED_LINES } else { 0 };
-            let fits = self.stored_lines + reserved < BUDGET_LINES;
-            self.stored_lines += usize::from(fits);
-            fits
-        };
-        daemon_lines.into_iter().chain(lines).filter(spend_budget).map(bounded).collect()
+            if self.stored_lines + reserved < BUDGET_LINES {
+                self.stored_lines += 1;
+                selected.push(bounded(node_line));
+            }
+        }
+        selected
     }
 }
 

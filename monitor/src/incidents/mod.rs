@@ -179,7 +179,7 @@ impl IncidentRecord {
         self.id == id || self.repair_ids.iter().any(|repair_id| repair_id == id)
     }
 
-    /// Lets a daemon's id for the incident or its repair lead to this record.
+    /// Adds an id that a daemon has given to the incident or its repair, so that the record can be found by that id.
     fn add_id(&mut self, id: &str) {
         if !id.is_empty() && !self.has_id(id) {
             self.repair_ids.push(id.to_owned());
@@ -189,6 +189,7 @@ impl IncidentRecord {
     /// Adds the changes that preceded the incident. It is called repeatedly, because a node that was down reports its
     /// changes late.
     fn add_preceding_changes(&mut self, view: &ClusterView) {
+        // The search for changes takes a finding, so build one with the record's nodes and start time.
         let finding = Finding::first_seen(Cause::Unknown, self.nodes.clone(), Vec::new(), self.started_at);
         self.changes = changes::merge(&self.changes, &changes::before(view, &finding), &finding);
     }
@@ -245,7 +246,7 @@ pub struct TimelineEntry {
     /// The operator who did it, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
-    /// The state of the service from this line on, if the line reports a state.
+    /// The state that the service entered at this time, if the line reports a change of state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<ServiceState>,
     /// Whether the line reports that tasks are accepted but no worker fetches them.

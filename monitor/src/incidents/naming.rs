@@ -1,10 +1,12 @@
-//! PURE. The cause, the nodes and the title of a record.
+//! PURE. Decides which cause, nodes and title an incident's record has.
 //!
-//! An incident shows what is wrong now, and its record says what happened. On its way back a node passes through
-//! stages that look like other causes: its host is up before it is started, and it is started before it answers. So a
-//! record keeps a proven cause, and the widest extent that the cause has had.
+//! Each round's [`Incident`] and its [`Finding`] say what is wrong at present. The [`IncidentRecord`] says what happened,
+//! so it must not follow every round. A node that recovers passes through stages that look like other causes. For
+//! example, an unreachable node looks crashed once its host is up, and looks hung while it starts. So a record keeps its
+//! cause through those stages, and keeps the nodes that have recovered already.
 //!
-//! A record's *name* is its cause together with its nodes. An *account* is the message to operators about an incident.
+//! A record's *name* is its cause together with its nodes, and to *rename* a record is to change either of them. An
+//! *account* is the message to operators about an incident.
 
 use super::recorder::TrackedIncident;
 use super::{IncidentRecord, MARGIN};
@@ -26,10 +28,23 @@ pub(super) struct NamingState {
     is_blackout: bool,
     /// When each node's host was last known to be unreachable.
     unreached_at: BTreeMap<String, Timestamp>,
-    /// Since when the rounds have described a network fault differently than its record does.
+    /// Since when the rounds have shown a network fault with another cause or other nodes than the record has.
     contradicted_since: Option<Timestamp>,
-    /// When the record last took another cause or other nodes.
+    /// When the record was last renamed.
     renamed_at: Option<Timestamp>,
+}
+
+/// A copy of a record's name, with which to tell whether an update has renamed the record.
+#[derive(PartialEq)]
+struct RecordName {
+    cause: Option<Cause>,
+    nodes: Vec<String>,
+}
+
+impl RecordName {
+    fn of(record: &IncidentRecord) -> RecordName {
+        RecordName { cause: record.cause, nodes: record.nodes.clone() }
+    }
 }
 
 impl IncidentRecord {
@@ -43,10 +58,10 @@ impl IncidentRecord {
     /// earlier nodes, unless the fault is in a network link.
     pub(super) fn update_from_finding(&mut self, finding: &Finding) {
         let is_same_cause = self.cause == Some(finding.cause);
-        // The first rounds of a broken link may blame the wrong end, so there the latest nodes are the best known.
-        let is_located_later = finding.cause.place() == Place::Network && finding.cause != Cause::Unreachable;
+        // The first rounds after a link breaks may blame the wrong end of it. So the latest finding replaces the nodes.
+        let is_link_fault = finding.cause.place() == Place::Network && finding.cause != Cause::Unreachable;
         let mut nodes = BTreeSet::from_iter(finding.nodes.iter().cloned());
-        if is_same_cause && !is_located_later {
+        if is_same_cause && !is_link_fault {
             nodes.extend(self.nodes.drain(..));
         }
         if !is_same_cause {
@@ -55,6 +70,7 @@ impl IncidentRecord {
 
         self.nodes = Vec::from_iter(nodes);
         self.kind = finding.kind;
+        // A finding whose cause does not fit its kind has no known cause. Its `cause` is only a placeholder.
         self.cause = Some(finding.cause).filter(|cause| cause.kind() == finding.kind);
         self.severity = self.severity.max(finding.severity);
         self.evidence.clone_from(&finding.evidence);
@@ -78,17 +94,18 @@ impl IncidentRecord {
 
     /// Updates the record from the incident's finding, and copies the incident's account.
     fn update_from_incident(&mut self, incident: &Incident) {
-        let earlier_name = (self.cause, self.nodes.clone());
+        let earlier_name = RecordName::of(self);
         let earlier_title = self.account.as_ref().map(|account| account.title.clone());
         self.update_from_finding(&incident.finding);
         self.account = Some(incident.account.clone());
 
-        // The account's title names only the nodes that are still affected, so it may lack some of the record's nodes.
+        // The account's title mentions only the nodes that are still affected. If the record has more nodes than that,
+        // keep the earlier title. If the record was renamed too, the earlier title is outdated, so make a new one.
         let names_all_nodes = self.nodes.len() == incident.finding.nodes.len();
         let title = if names_all_nodes {
             incident.account.title.clone()
         } else if let Some(title) = earlier_title
-            && earlier_name == (self.cause, self.nodes.clone())
+            && earlier_name == RecordName::of(self)
         {
             title
         } else {
@@ -132,91 +149,118 @@ impl TrackedIncident {
     /// Updates the record from this round's incident, unless the record already has the better name.
     pub(super) fn update_name(&mut self, incident: &Incident, view: &ClusterView) {
         let finding = &incident.finding;
-        if self.delays_network_rename(incident, view.at) {
+
+        // Measure how long the record has been contradicted. Only rounds whose detectors found the fault count: after a
+        // fault has returned, the ledger repeats its last finding for a while without detecting it.
+        let is_contradicted = self.is_network_fault_contradicted(finding);
+        if is_contradicted && incident.is_detected {
+            self.naming.contradicted_since.get_or_insert(view.at);
+        } else {
+            self.naming.contradicted_since = None;
+        }
+
+        if is_contradicted && !self.has_contradiction_lasted(view.at) {
+            // The record keeps its name for the time being, and only its severity may rise.
             self.record.severity = self.record.severity.max(finding.severity);
-        } else if !self.keeps_name(finding) {
-            let earlier_name = (self.record.cause, self.record.nodes.clone());
+        } else if !self.keeps_cause(finding) {
+            let earlier_name = RecordName::of(&self.record);
             self.record.update_from_incident(incident);
-            if earlier_name != (self.record.cause, self.record.nodes.clone()) {
+            if earlier_name != RecordName::of(&self.record) {
                 self.naming.renamed_at = Some(view.at);
                 self.naming.contradicted_since = None;
             }
         }
 
         if finding.cause == Cause::Unreachable {
-            // An observer that reaches no node names none.
-            let names = view.nodes.iter().map(|node| node.name());
-            let unreached = names.filter(|name| finding.nodes.is_empty() || finding.names(name));
-            self.naming.unreached_at.extend(unreached.map(|name| (name.to_owned(), view.at)));
+            self.note_unreachable_hosts(finding, view);
         }
     }
 
-    /// Whether the record keeps its name for now, although the incident describes the network fault differently. This
-    /// also updates `contradicted_since`.
-    ///
-    /// Links heal one by one. A host that returns answers the monitor before its peers hear it, which looks like a
-    /// partition. So the new description has to last as long as the recorded one did, up to [`MARGIN`].
-    fn delays_network_rename(&mut self, incident: &Incident, at: Timestamp) -> bool {
-        let finding = &incident.finding;
+    /// Notes that the finding's nodes are unreachable in this round. If the monitor reaches no node at all, the finding
+    /// lists none, and applies to all of them.
+    fn note_unreachable_hosts(&mut self, finding: &Finding, view: &ClusterView) {
+        let all_nodes = view.nodes.iter().map(|node| node.name());
+        let unreached = all_nodes.filter(|node| finding.nodes.is_empty() || finding.names(node));
+        self.naming.unreached_at.extend(unreached.map(|node| (node.to_owned(), view.at)));
+    }
+
+    /// Whether the record and the finding are both about a network fault, but differ in its cause or its nodes.
+    fn is_network_fault_contradicted(&self, finding: &Finding) -> bool {
         let record = &self.record;
         let is_network = |cause: Cause| cause.place() == Place::Network;
-        let stays_on_network = record.cause.is_some_and(is_network) && is_network(finding.cause);
-        // Hosts that become unreachable one after another only add to the record.
+        let both_are_network = record.cause.is_some_and(is_network) && is_network(finding.cause);
+
+        // Hosts may become unreachable one after another. Such a finding adds nodes, and contradicts nothing.
         let agrees = record.cause == Some(finding.cause)
             && (record.nodes == finding.nodes || finding.cause == Cause::Unreachable);
-        if !stays_on_network || agrees {
-            self.naming.contradicted_since = None;
-            return false;
-        }
-
-        // After a relapse, the ledger repeats the last description for a while. That time does not count.
-        if !incident.is_detected {
-            self.naming.contradicted_since = None;
-            return true;
-        }
-
-        let contradicted_since = *self.naming.contradicted_since.get_or_insert(at);
-        let named_at = self.naming.renamed_at.unwrap_or(record.detected_at);
-        let name_lasted = contradicted_since.duration_since(named_at);
-        at.duration_since(contradicted_since) < name_lasted.min(MARGIN)
+        both_are_network && !agrees
     }
 
-    /// Whether the record keeps its cause, because the finding's other cause is only a later stage of it.
-    fn keeps_name(&self, finding: &Finding) -> bool {
-        let record = &self.record;
-        let Some(recorded_cause) = record.cause.filter(|recorded_cause| *recorded_cause != finding.cause)
-        else {
-            return false;
-        };
+    /// Whether the rounds have contradicted the record's network fault for long enough to rename the record.
+    ///
+    /// Links recover one by one. For example, a host that returns answers the monitor before it reaches its peers, which
+    /// briefly looks like a partition. So the contradiction must last as long as the record's name had lasted before it,
+    /// but no longer than [`MARGIN`].
+    fn has_contradiction_lasted(&self, now: Timestamp) -> bool {
+        let Some(contradicted_since) = self.naming.contradicted_since else { return false };
+        let named_at = self.naming.renamed_at.unwrap_or(self.record.detected_at);
+        let name_lasted = contradicted_since.duration_since(named_at);
+        now.duration_since(contradicted_since) >= name_lasted.min(MARGIN)
+    }
 
-        // On its way out, a crash loop looks like a crash and a full disk like a low one.
-        let is_milder_stage = record.kind == finding.kind
-            && recorded_cause.explains(finding.cause)
-            && recorded_cause.place() != Place::Network;
-        let is_starting = matches!(recorded_cause, Cause::Crashed | Cause::CrashLoop)
-            && matches!(finding.cause, Cause::Hung | Cause::Partition | Cause::Unknown);
-        // Once its disk works again, the node is still down until it is started.
-        let awaits_start =
-            recorded_cause == Cause::DiskFailing && matches!(finding.cause, Cause::Crashed | Cause::Stopped);
-        // Operators often reboot the host of a node that keeps failing.
-        let is_rebooting = recorded_cause == Cause::CrashLoop && finding.cause == Cause::Unreachable;
-        let was_killed_to_repair = record.kind == FaultKind::Deadlock
-            && self.naming.daemon_has_acted
-            && finding.cause == Cause::Crashed;
-        // If it is proven which nodes failed, a finding about fewer nodes shows only those that are not back yet.
-        let has_proven_extent =
-            self.naming.is_blackout || matches!(recorded_cause, Cause::CrashLoop | Cause::CannotStart);
-        let is_remainder = has_proven_extent && finding.nodes.len() < record.nodes.len();
-        is_milder_stage
-            || is_starting
-            || is_rebooting
-            || awaits_start
-            || was_killed_to_repair
-            || is_remainder
+    /// Whether the record keeps its cause although the finding has another one, because the finding shows only a later
+    /// stage of the same failure.
+    fn keeps_cause(&self, finding: &Finding) -> bool {
+        let Some(recorded_cause) = self.record.cause else { return false };
+        if recorded_cause == finding.cause {
+            return false;
+        }
+
+        self.is_milder_form(recorded_cause, finding)
+            || self.is_stage_of_recovery(recorded_cause, finding.cause)
+            || self.lists_only_remaining_nodes(recorded_cause, finding)
             || self.is_host_back(finding)
     }
 
-    /// Whether the finding only says that a host of this record is back, and has yet to start its node.
+    /// Whether the finding shows a milder form of the recorded cause. As a failure subsides, a crash loop looks like a
+    /// single crash, and a full disk like one that is low on space. Network faults have their own rule, in
+    /// `has_contradiction_lasted`.
+    fn is_milder_form(&self, recorded_cause: Cause, finding: &Finding) -> bool {
+        self.record.kind == finding.kind
+            && recorded_cause.explains(finding.cause)
+            && recorded_cause.place() != Place::Network
+    }
+
+    /// Whether `found_cause` is how a node looks while it recovers from `recorded_cause`.
+    fn is_stage_of_recovery(&self, recorded_cause: Cause, found_cause: Cause) -> bool {
+        // A node that starts again after a crash does not answer the monitor or its peers at once.
+        let is_starting = matches!(recorded_cause, Cause::Crashed | Cause::CrashLoop)
+            && matches!(found_cause, Cause::Hung | Cause::Partition | Cause::Unknown);
+
+        // Once its disk works again, the node is still down until it is started.
+        let awaits_start =
+            recorded_cause == Cause::DiskFailing && matches!(found_cause, Cause::Crashed | Cause::Stopped);
+
+        // Operators often reboot the host of a node that keeps failing.
+        let is_rebooting = recorded_cause == Cause::CrashLoop && found_cause == Cause::Unreachable;
+
+        // A daemon repairs a deadlock by ending the node's process, which looks like a crash.
+        let was_killed_to_repair = self.record.kind == FaultKind::Deadlock
+            && self.naming.daemon_has_acted
+            && found_cause == Cause::Crashed;
+
+        is_starting || awaits_start || is_rebooting || was_killed_to_repair
+    }
+
+    /// Whether the finding only lists those of the failed nodes that are not back yet. That is assumed if the finding has
+    /// fewer nodes than the record, and it is certain which nodes failed: their start times or their failed starts show it.
+    fn lists_only_remaining_nodes(&self, recorded_cause: Cause, finding: &Finding) -> bool {
+        let are_nodes_certain =
+            self.naming.is_blackout || matches!(recorded_cause, Cause::CrashLoop | Cause::CannotStart);
+        are_nodes_certain && finding.nodes.len() < self.record.nodes.len()
+    }
+
+    /// Whether the finding only says that an unreachable host of this record is back, and has yet to start its node.
     pub(super) fn is_host_back(&self, finding: &Finding) -> bool {
         let has_just_returned = |node: &String| {
             self.naming.unreached_at.get(node).is_some_and(|at| finding.since <= *at + MARGIN)
@@ -229,7 +273,8 @@ impl TrackedIncident {
             && finding.nodes.iter().all(has_just_returned)
     }
 
-    /// Whether a daemon's finding shows that the silence in this record was the start after a crash.
+    /// Whether this record's hang was really a slow start after a crash. The monitor saw only that the node did not
+    /// answer, but a daemon's `finding` shows that the node had crashed at about the time when the record began.
     pub(super) fn was_slow_start(&self, finding: &Finding) -> bool {
         let record = &self.record;
         record.cause == Some(Cause::Hung)
@@ -239,7 +284,8 @@ impl TrackedIncident {
             && (record.started_at - MARGIN..=record.detected_at).contains(&finding.since)
     }
 
-    /// Gives the record the extent that the nodes' start times have shown.
+    /// Adds a blackout ([`super::blackout`]) to the record. `finding` has the nodes that were down and the time when the
+    /// outage began. `starts` has the time at which each node started again.
     pub(super) fn extend_to_blackout(&mut self, finding: &Finding, starts: &BTreeMap<String, Timestamp>) {
         self.record.update_from_finding(finding);
         self.record.started_at = self.record.started_at.min(finding.since);
