@@ -3,8 +3,8 @@
 //!
 //! A *place* is the trace context of one of the entry's commands; see [`super::entry`].
 
-use super::Traces;
 use super::entry::{Places, replicate_id};
+use super::{Traces, record};
 use otlp::SpanKind;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -18,6 +18,7 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(10);
 /// check per turn of the Raft loop.
 #[derive(Debug, Default)]
 pub struct InFlight {
+    /// The entries in the order in which they were proposed.
     entries: VecDeque<TracedEntry>,
 }
 
@@ -55,16 +56,17 @@ impl InFlight {
         }
     }
 
-    /// Records the `raft.commit` spans of the entry at `index`. A span is recorded when it is dropped.
+    /// Records the `raft.commit` spans of the entry at `index`.
     pub fn committed(&mut self, traces: &Traces, index: u64) {
         for entry in self.entries.iter_mut().filter(|entry| entry.index == index && !entry.committed) {
             entry.committed = true;
             for place in entry.places.firsts() {
                 let waited_ms = entry.proposed_at.duration_since(entry.arrived_at).as_secs_f64() * 1_000.0;
                 let span = traces.span_from("raft.commit", SpanKind::Internal, place, entry.arrived_at);
-                drop(span.map(|span| {
-                    span.with("holdfast.raft.index", index as i64).with("holdfast.raft.queued_ms", waited_ms)
-                }));
+                let Some(span) = span else { continue };
+                record(
+                    span.with("holdfast.raft.index", index as i64).with("holdfast.raft.queued_ms", waited_ms),
+                );
             }
         }
     }
@@ -79,34 +81,41 @@ impl InFlight {
         match_indexes: &[(u64, u64)],
         name_of: impl Fn(u64) -> Option<String>,
     ) {
+        let peers = || match_indexes.iter().copied().filter(move |(raft_id, _)| *raft_id != own_raft_id);
+
         for entry in &mut self.entries {
-            for (peer, match_index) in match_indexes.iter().filter(|(peer, _)| *peer != own_raft_id) {
-                if *match_index >= entry.index && !entry.acknowledged.contains(peer) {
-                    entry.acknowledged.push(*peer);
-                    entry.record_replicate_spans(traces, *peer, name_of(*peer), None);
+            for (peer, match_index) in peers() {
+                if match_index >= entry.index && entry.waits_for(peer) {
+                    entry.acknowledged.push(peer);
+                    entry.record_replicate_spans(traces, peer, name_of(peer), None);
                 }
             }
         }
 
-        // Keep an entry while it waits for its commit or for a peer, but no longer than `ACK_TIMEOUT`. A node that does
-        // not lead gets no acknowledgements, so it keeps an entry only until the commit.
-        self.entries.retain(|entry| {
-            let lacks_entry = |peer: u64| peer != own_raft_id && !entry.acknowledged.contains(&peer);
-            let is_overdue = entry.proposed_at.elapsed() >= ACK_TIMEOUT;
-            let is_waiting = !entry.committed || match_indexes.iter().any(|(peer, _)| lacks_entry(*peer));
-            if is_waiting && is_overdue {
-                for (peer, _) in match_indexes.iter().filter(|(peer, _)| lacks_entry(*peer)) {
-                    let why = "not acknowledged in time";
-                    entry.record_replicate_spans(traces, *peer, name_of(*peer), Some(why));
-                }
+        // Give up on the overdue entries, which are the oldest. Each peer that still lacks one gets a failed span.
+        while let Some(entry) = self.entries.pop_front_if(|entry| entry.is_overdue()) {
+            for (peer, _) in peers().filter(|(peer, _)| entry.waits_for(*peer)) {
+                let why = "not acknowledged in time";
+                entry.record_replicate_spans(traces, peer, name_of(peer), Some(why));
             }
+        }
 
-            is_waiting && !is_overdue
-        });
+        // Keep an entry while it waits for its commit or for a peer. A node that does not lead has no peers in
+        // `match_indexes`, so it keeps an entry only until the commit.
+        self.entries.retain(|entry| !entry.committed || peers().any(|(peer, _)| entry.waits_for(peer)));
     }
 }
 
 impl TracedEntry {
+    /// Whether `peer` has not acknowledged this entry yet.
+    fn waits_for(&self, peer: u64) -> bool {
+        !self.acknowledged.contains(&peer)
+    }
+
+    fn is_overdue(&self) -> bool {
+        self.proposed_at.elapsed() >= ACK_TIMEOUT
+    }
+
     /// Records the `raft.replicate` spans for one peer, as failed if `failure` gives a reason.
     fn record_replicate_spans(
         &self,
@@ -125,6 +134,7 @@ impl TracedEntry {
             if let Some(why) = failure {
                 span.fail(why);
             }
+            record(span);
         }
     }
 }

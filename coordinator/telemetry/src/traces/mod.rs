@@ -17,10 +17,11 @@
 //! `raft.propose` span. The place travels with the command to the Raft thread, and with the log entry ([`entry`]) to
 //! every node. A task's place is remembered outside the state machine ([`tasks`]).
 //!
-//! A collector that samples by outcome decides soon after a trace's first span, when a long task has no outcome yet.
-//! `task.unfinished` tells it to keep such a trace. Every node emits that span, so a change of leader can't lose it.
+//! A collector may be set up to keep only some traces, such as those with a failure. It decides soon after a trace's
+//! first span. A long task has not failed yet at that time, so the collector would drop its trace. The span
+//! `task.unfinished` tells it to keep the trace. Every node emits that span, so a change of leader can't lose it.
 //!
-//! A span is recorded when it is dropped.
+//! A span is *recorded*, which means handed to the exporter, when it is dropped.
 //!
 //! Invariants:
 //! - With tracing off, each call here costs one `if`. With tracing on, a command that is not sampled costs one check of
@@ -76,13 +77,21 @@ struct Enabled {
 struct Unwritten {
     index: u64,
     applied_at: Instant,
-    /// The `machine.apply` spans of the entry's commands that had effects.
-    places: Vec<Context>,
+    /// The `machine.apply` spans of the entry's commands that had effects. `store.write` links to them.
+    apply_spans: Vec<Context>,
+}
+
+/// A traced command that is being applied. [`Traces::begin`] returns it, and [`Applying::applied`] takes it back.
+#[derive(Debug)]
+pub struct BegunCommand {
+    /// The command's `machine.apply` span. A replayed command has none.
+    span: Option<Span>,
+    place: Context,
 }
 
 /// A traced command that was applied.
 #[derive(Debug)]
-struct ApplySpan {
+struct AppliedCommand {
     /// The command's `machine.apply` span. A replayed command has none.
     span: Option<Span>,
     place: Context,
@@ -95,28 +104,29 @@ struct ApplySpan {
 pub struct Applying {
     places: Places,
     /// The traced commands that have been applied so far.
-    applied: Vec<ApplySpan>,
+    commands: Vec<AppliedCommand>,
     /// Whether the entry is applied again after a restart.
     replayed: bool,
 }
 
 impl Traces {
-    /// Spans for this tracer. If the tracer is on, this must be called on a runtime.
+    /// Makes spans with `tracer`. If the tracer is on, this spawns a task, so it must be called on a Tokio runtime.
     pub fn new(tracer: &Tracer) -> Traces {
-        let new_state = || Enabled {
+        if !tracer.is_on() {
+            return Traces(None);
+        }
+
+        let enabled = Arc::new(Enabled {
             tracer: tracer.clone(),
             raft_id: AtomicU64::new(0),
             tasks: Mutex::default(),
             unwritten: Mutex::default(),
-        };
-        let enabled = tracer.is_on().then(|| Arc::new(new_state()));
-        if let Some(enabled) = &enabled {
-            tokio::spawn(report_unfinished(Arc::downgrade(enabled)));
-        }
-        Traces(enabled)
+        });
+        tokio::spawn(report_unfinished(Arc::downgrade(&enabled)));
+        Traces(Some(enabled))
     }
 
-    /// Whether spans are taken.
+    /// Whether tracing is on.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.0.is_some()
@@ -134,7 +144,7 @@ impl Traces {
         self.0.as_ref()?.tracer.span_since(name, kind, place.into(), start.elapsed())
     }
 
-    /// The span of a request, if it is sampled. If `may_begin` is true, it may start a new trace.
+    /// The span of a request, if it is sampled. With `may_begin`, a request that is in no trace may begin one.
     #[inline]
     pub fn request(&self, request: &Request, route: &'static str, may_begin: bool) -> Option<Span> {
         self.0.as_ref()?.request(request, route, may_begin)
@@ -148,27 +158,32 @@ impl Traces {
         }
     }
 
-    /// An entry is about to be applied. One that is `replayed` after a restart gets no spans.
+    /// Reads the places of an entry that is about to be applied. An entry that is `replayed` after a restart gets no
+    /// spans.
     #[inline]
     pub fn applying(&self, entry: &Entry, replayed: bool) -> Applying {
         match &self.0 {
             Some(_) if !entry.context.is_empty() => {
-                Applying { places: Places::decode(&entry.context), applied: Vec::new(), replayed }
+                Applying { places: Places::decode(&entry.context), commands: Vec::new(), replayed }
             }
             _ => Applying::default(),
         }
     }
 
-    /// Begins the `machine.apply` span of the command at this position. Returns the span and the command's place, or
-    /// `None` if the command is not traced. A replayed command has a place but no span.
+    /// Begins the `machine.apply` span of the command at this position in the entry. Returns `None` if the command is
+    /// not traced.
     #[inline]
-    pub fn begin(&self, applying: &Applying, position: usize) -> Option<(Option<Span>, Context)> {
+    pub fn begin(&self, applying: &Applying, position: usize) -> Option<BegunCommand> {
         if applying.places.is_empty() {
             return None;
         }
+
         let place = applying.places.at(position)?;
-        let span = || self.span_from("machine.apply", SpanKind::Internal, place, Instant::now());
-        Some((if applying.replayed { None } else { span() }, place))
+        if applying.replayed {
+            return Some(BegunCommand { span: None, place });
+        }
+        let span = self.span_from("machine.apply", SpanKind::Internal, place, Instant::now());
+        Some(BegunCommand { span, place })
     }
 
     /// Writes the log lines of an applied entry, each within its task's trace, and records the entry's spans. Only the
@@ -192,7 +207,7 @@ impl Traces {
     #[inline]
     pub fn remember(&self, effects: &[Effect], applying: &Applying) {
         if let Some(enabled) = &self.0 {
-            enabled.update_task_places(effects, &applying.applied);
+            enabled.update_task_places(effects, &applying.commands);
         }
     }
 
@@ -212,7 +227,8 @@ impl Traces {
         }
     }
 
-    /// The span of a result that came with others in one request.
+    /// The `task.result` span of one result in a request that carries several. The span is in its own task's trace, and
+    /// links to the request's span.
     #[inline]
     pub fn result(&self, done: &FinishedAttempt) -> Option<Span> {
         let enabled = self.0.as_ref()?;
@@ -227,10 +243,15 @@ impl Traces {
 }
 
 impl Applying {
-    /// Ends the span of a traced command. `effects` is the range of the entry's effects that this command produced.
-    pub fn applied(&mut self, (mut span, place): (Option<Span>, Context), effects: Range<usize>) {
-        span.as_mut().map(Span::end);
-        self.applied.push(ApplySpan { span, place, effects });
+    /// Notes that a traced command was applied. `effects` is the range of the entry's effects that it produced.
+    ///
+    /// This only sets the end time of the command's span. [`Traces::log_applied`] records the span later.
+    pub fn applied(&mut self, command: BegunCommand, effects: Range<usize>) {
+        let BegunCommand { mut span, place } = command;
+        if let Some(span) = &mut span {
+            span.end();
+        }
+        self.commands.push(AppliedCommand { span, place, effects });
     }
 }
 
@@ -238,7 +259,7 @@ impl Enabled {
     fn request(&self, request: &Request, route: &'static str, may_begin: bool) -> Option<Span> {
         let header = |name: &str| str::from_utf8(request.headers().get(name)?.as_bytes()).ok();
         let forwarded_by = header(api::FORWARDED_BY);
-        // The node that forwarded it has already decided whether to sample it.
+        // A forwarded request begins no trace, because the forwarding node has already decided whether to sample it.
         let parent = self.tracer.accept(header(context::TRACEPARENT), may_begin && forwarded_by.is_none())?;
 
         let method = crate::method_label(request.method());
@@ -275,10 +296,9 @@ impl Enabled {
                     Parent::Remote(Context { span: replicate_id(place.span, own_raft_id), ..place })
                 };
                 let span = self.tracer.span_since("raft.sync", SpanKind::Internal, parent, begun.elapsed());
-                drop(span.map(|span| {
-                    span.with("holdfast.raft.index", entry.index as i64)
-                        .with("holdfast.raft.term", entry.term as i64)
-                }));
+                if let Some(span) = span {
+                    record(with_log_position(span, entry.index, entry.term));
+                }
             }
         }
     }
@@ -292,49 +312,59 @@ impl Enabled {
         applying: Applying,
         proposed_here: bool,
     ) {
-        if applying.applied.is_empty() && self.tasks.lock().is_empty() {
+        if applying.commands.is_empty() && self.tasks.lock().is_empty() {
             return task_log::applied(index, term, effects);
         }
 
-        // An effect belongs to the trace of the command that caused it, or else to the trace of its task.
-        let commands = applying.applied;
-        for (at, effect) in effects.iter().enumerate() {
-            let cause = commands.iter().find(|command| command.effects.contains(&at));
-            let command_place = cause.map(|command| command.place);
-            let place = command_place.or_else(|| self.tasks.lock().get(task_of(effect)?));
-
+        let commands = applying.commands;
+        for (effect_index, effect) in effects.iter().enumerate() {
             let write_line = || task_log::applied(index, term, std::slice::from_ref(effect));
-            match place {
-                Some(place) => {
-                    if proposed_here {
-                        self.record_queue_span(effect, place, index);
-                        self.record_failure_span(effect, place);
-                    }
-                    context::call_within(&self.tracer, place, write_line);
-                }
-                None => write_line(),
+            let Some(place) = self.place_of_effect(effect, effect_index, &commands) else {
+                write_line();
+                continue;
+            };
+            if proposed_here {
+                self.record_queue_span(effect, place, index);
+                self.record_failure_span(effect, place);
             }
+            context::call_within(&self.tracer, place, write_line);
         }
+
         self.update_task_places(effects, &commands);
         self.remember_unwritten(index, &commands);
 
-        for span in commands.into_iter().filter_map(|command| command.span) {
-            drop(span.with("holdfast.raft.index", index as i64).with("holdfast.raft.term", term as i64));
+        for apply_span in commands.into_iter().filter_map(|command| command.span) {
+            record(with_log_position(apply_span, index, term));
         }
     }
 
+    /// The place for an effect's spans and log line. This is the place of the command that caused the effect. If that
+    /// command is not traced, it is the place of the effect's task.
+    fn place_of_effect(
+        &self,
+        effect: &Effect,
+        effect_index: usize,
+        commands: &[AppliedCommand],
+    ) -> Option<Context> {
+        if let Some(cause) = commands.iter().find(|command| command.effects.contains(&effect_index)) {
+            return Some(cause.place);
+        }
+        let task_id = task_of(effect)?;
+        self.tasks.lock().get(task_id)
+    }
+
     /// Remembers the spans of the commands that had effects, so that `store.write` can link to them.
-    fn remember_unwritten(&self, index: u64, commands: &[ApplySpan]) {
+    fn remember_unwritten(&self, index: u64, commands: &[AppliedCommand]) {
         let with_effects = commands.iter().filter(|command| !command.effects.is_empty());
-        let places: Vec<Context> =
+        let apply_spans: Vec<Context> =
             with_effects.filter_map(|command| command.span.as_ref().map(Span::context)).collect();
-        if places.is_empty() {
+        if apply_spans.is_empty() {
             return;
         }
 
         let mut unwritten = self.unwritten.lock();
         if unwritten.len() < MAX_UNWRITTEN {
-            unwritten.push_back(Unwritten { index, applied_at: Instant::now(), places });
+            unwritten.push_back(Unwritten { index, applied_at: Instant::now(), apply_spans });
         }
     }
 
@@ -343,12 +373,13 @@ impl Enabled {
         let Effect::Assigned { spec, worker_id, token, waited_ms } = effect else { return };
         let waited = Duration::from_millis(*waited_ms);
         let span = self.tracer.span_since("task.queue", SpanKind::Internal, place.into(), waited);
-        drop(span.map(|span| {
+        let Some(span) = span else { return };
+        record(
             span.with("holdfast.task.id", spec.id.to_string())
                 .with("holdfast.task.token", *token as i64)
                 .with("cicd.worker.id", worker_id.to_string())
-                .with("holdfast.raft.index", index as i64)
-        }));
+                .with("holdfast.raft.index", index as i64),
+        );
     }
 
     /// If the effect ends a failed attempt, records a `task.failed` span. The node does this because the worker may be
@@ -368,9 +399,9 @@ impl Enabled {
     }
 
     /// Remembers the places of submitted and reopened tasks, and forgets the places of finished tasks.
-    fn update_task_places(&self, effects: &[Effect], applied: &[ApplySpan]) {
+    fn update_task_places(&self, effects: &[Effect], commands: &[AppliedCommand]) {
         let mut tasks = self.tasks.lock();
-        for ApplySpan { place, effects: range, .. } in applied {
+        for AppliedCommand { place, effects: range, .. } in commands {
             for effect in effects.get(range.clone()).unwrap_or_default() {
                 if let Effect::TaskSubmitted { spec } | Effect::TaskReopened { spec, .. } = effect {
                     tasks.put(&spec.id, *place);
@@ -403,9 +434,9 @@ impl Enabled {
             first.applied_at.elapsed(),
         );
         let Some(span) = span else { return };
-        let places = written.iter().flat_map(|done| &done.places).take(MAX_LINKS);
-        let span = places.fold(span, |span, place| span.linked(Some(*place)));
-        drop(span.with("holdfast.raft.index", index as i64));
+        let links = written.iter().flat_map(|entry| &entry.apply_spans).take(MAX_LINKS);
+        let span = links.fold(span, |span, link| span.linked(Some(*link)));
+        record(span.with("holdfast.raft.index", index as i64));
     }
 
     fn leased(&self, task: &mut LeasedTask, worker_id: &str) {
@@ -423,7 +454,8 @@ impl Enabled {
 
 /// Emits `task.unfinished` for the traces of long tasks, until the node ends.
 async fn report_unfinished(enabled: Weak<Enabled>) {
-    // A task is overdue if it was already known one interval ago.
+    // A task is overdue if it was already known one interval ago. `TaskPlaces` numbers the tasks as they arrive, and
+    // calls that number the serial. So the overdue tasks are those up to the last serial of the previous interval.
     let mut previous_serial = 0;
     loop {
         tokio::time::sleep(UNFINISHED_INTERVAL).await;
@@ -436,9 +468,21 @@ async fn report_unfinished(enabled: Weak<Enabled>) {
         };
         for (task_id, place) in overdue {
             let span = enabled.tracer.span("task.unfinished", SpanKind::Internal, place.into());
-            drop(span.map(|span| span.with("holdfast.task.id", task_id)));
+            if let Some(span) = span {
+                record(span.with("holdfast.task.id", task_id));
+            }
         }
     }
+}
+
+/// Records the span now, by dropping it.
+fn record(span: Span) {
+    drop(span);
+}
+
+/// Adds a log entry's index and term to the span.
+fn with_log_position(span: Span, index: u64, term: u64) -> Span {
+    span.with("holdfast.raft.index", index as i64).with("holdfast.raft.term", term as i64)
 }
 
 /// The HTTP version in OpenTelemetry's notation.
