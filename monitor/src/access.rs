@@ -52,7 +52,7 @@ pub struct AuthUser {
     pub username: String,
     /// What `coordinator hash-password` printed.
     pub password_hash: String,
-    /// Admin, operator or viewer; here all may do the same.
+    /// Admin, operator or viewer. The monitor gives all three the same right, which is to view the pages.
     #[serde(default)]
     pub role: Option<AccessRole>,
 }
@@ -182,7 +182,8 @@ impl Gate {
             Some(path) => load_token_file(path)?,
             None => Access::default(),
         };
-        // The tokens of users' commands are signed with the programs' token, or with a random secret if there is none.
+        // `holdfast login` gets signed tokens from the monitor. The secret for signing them is the token in
+        // `access_token_file`, or a random one if there is no such file.
         let login_secret = program_access.token().map_or_else(new_secret, Ok).map_err(GateError::Random)?;
 
         let users = config.auth_users.iter();
@@ -360,7 +361,7 @@ pub(crate) fn digest(text: &str) -> [u8; 32] {
     Sha256::digest(text.as_bytes()).into()
 }
 
-/// The session in a Cookie header.
+/// The session's secret in a `Cookie` header.
 pub fn session_of(cookies: &str) -> Option<&str> {
     cookie_of(COOKIE, cookies)
 }

@@ -1,7 +1,8 @@
 //! IO: polls every recovery daemon for its audit records, its plans and its status. The requests carry no token.
 //!
 //! The [`Directory`] lists the daemons to poll, each as a [`Contact`]. A daemon is either named in the config, or is
-//! discovered from its check-ins at the nodes. A [`Reading`] is the result of one poll.
+//! discovered from its check-ins at the nodes. A [`Reading`] is the result of one poll, and holds the daemon's
+//! answers as a [`Daemon`].
 
 use crate::config::MonitorConfig;
 use crate::daemon::{AuditFeed, Daemon, Reading};
@@ -10,9 +11,10 @@ use crate::shared::Shared;
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 use triage::ClusterView;
 use triage::evidence::daemon_api::{AuditRecord, DaemonHealth, Plan};
@@ -29,13 +31,9 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Keeps the [`Directory`] and the daemons' answers up to date, until the future is dropped.
 pub(crate) async fn follow(shared: Arc<Shared>, config: MonitorConfig) {
-    let file = config.output_dir.as_ref().map(|folder| folder.join(directory::FILE));
-    // An unreadable file is ignored, because everything in it can be discovered again.
-    let text = file.as_ref().and_then(|file| program::input::read_text(file).ok());
-    let mut saved: Directory = text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
-    let mut directory = saved.clone().with_configured(&config);
+    let mut file = DirectoryFile::load(&config);
+    let mut directory = file.saved.clone().with_configured(&config);
 
-    let mut saving = None::<tokio::task::JoinHandle<Option<Directory>>>;
     let mut ticks = tokio::time::interval(shared.interval.max(INTERVAL));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -50,24 +48,51 @@ pub(crate) async fn follow(shared: Arc<Shared>, config: MonitorConfig) {
         let feed = poll_all(shared.actions.http(), &mut directory, &model.view, &previous.readings).await;
         shared.note_audit(feed);
         *shared.directory.write() = Some(directory.clone());
+        file.save_if_changed(&directory).await;
+    }
+}
 
-        // The file is saved in the background, so that a disk that hangs does not stop the polling.
-        if let Some(done) = saving.take_if(|task| task.is_finished())
-            && let Ok(Some(written)) = done.await
+/// The file that keeps the discovered part of the [`Directory`] across restarts.
+///
+/// It is written in the background, so that a disk that hangs does not stop the polling.
+struct DirectoryFile {
+    /// `None` if the monitor has no output directory.
+    path: Option<PathBuf>,
+    /// What the file is known to contain.
+    saved: Directory,
+    /// The last write, until its result is collected. It returns what it wrote, or `None` if it failed.
+    write: Option<JoinHandle<Option<Directory>>>,
+}
+
+impl DirectoryFile {
+    /// Reads the file. An unreadable file counts as empty, because everything in it can be discovered again.
+    fn load(config: &MonitorConfig) -> DirectoryFile {
+        let path = config.output_dir.as_ref().map(|folder| folder.join(directory::FILE));
+        let text = path.as_ref().and_then(|path| program::input::read_text(path).ok());
+        let saved: Directory = text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
+        DirectoryFile { path, saved, write: None }
+    }
+
+    /// Starts a write if the file is out of date, unless a write is still running. It never waits for the disk.
+    async fn save_if_changed(&mut self, directory: &Directory) {
+        if let Some(finished_write) = self.write.take_if(|write| write.is_finished())
+            && let Ok(Some(written)) = finished_write.await
         {
-            saved = written;
+            self.saved = written;
         }
+
         let discovered = directory.clone().without_configured();
-        if saving.is_none()
-            && discovered != saved
-            && let Some(file) = file.clone()
+        if self.write.is_none()
+            && discovered != self.saved
+            && let Some(path) = self.path.clone()
         {
-            saving = Some(tokio::task::spawn_blocking(move || save(&file, discovered)));
+            self.write = Some(tokio::task::spawn_blocking(move || save(&path, discovered)));
         }
     }
 }
 
-/// Returns the directory if it was written. Errors are ignored, because the journal reports an unwritable folder.
+/// Writes `directory` to `file`, and returns it if that succeeded. The error is not reported, because the module
+/// `journal` writes to the same folder and reports it if that is unwritable.
 fn save(file: &Path, directory: Directory) -> Option<Directory> {
     program::durable::replace(file, &serde_json::to_vec(&directory).ok()?).ok()?;
     Some(directory)
@@ -94,30 +119,42 @@ async fn poll_all(
         }
     }
     directory.update_from_round(view, answered);
-    let distinct = readings.into_iter().filter_map(|reading| {
+
+    // Keep only the readings of the daemons that are still listed, each with its updated contact.
+    let listed = readings.into_iter().filter_map(|reading| {
         let contact = directory.daemons.iter().find(|contact| contact.url == reading.contact.url)?.clone();
         Some(Reading { contact, ..reading })
     });
-    AuditFeed::new(distinct.collect())
+    AuditFeed::new(listed.collect())
 }
 
 /// Polls one daemon. After a failure, the result keeps the answers of the `last` reading.
-///
-/// A daemon that was discovered must answer with the expected id, or with no id. A configured daemon may have any id.
 async fn poll(http: &reqwest::Client, contact: &Contact, last: Option<&Reading>) -> Reading {
     let new_reading = Reading { contact: contact.clone(), at: Timestamp::now(), ..Reading::default() };
-    let has_expected_id = |daemon: &Daemon| {
-        daemon.health.as_ref().is_ok_and(|health| health.id.is_empty() || health.id == contact.id)
+    let answers = match tokio::time::timeout(TIMEOUT, fetch(http, &contact.url)).await {
+        Ok(fetched) => fetched.and_then(|answers| check_identity(contact, answers)),
+        Err(_) => Err(format!("timed out after {} s", TIMEOUT.as_secs())),
     };
-    let why = match tokio::time::timeout(TIMEOUT, fetch(http, &contact.url)).await {
-        Ok(Ok(daemon)) if contact.is_configured || has_expected_id(&daemon) => {
-            return Reading { answers: Some(daemon.into()), ..new_reading };
-        }
-        Ok(Ok(daemon)) => daemon.health.err().unwrap_or_else(|| "another daemon has that port".into()),
-        Ok(Err(why)) => why,
-        Err(_) => format!("timed out after {} s", TIMEOUT.as_secs()),
-    };
-    Reading { failure: Some(why), ..last.cloned().unwrap_or(new_reading) }
+
+    match answers {
+        Ok(answers) => Reading { answers: Some(answers.into()), ..new_reading },
+        Err(why) => Reading { failure: Some(why), ..last.cloned().unwrap_or(new_reading) },
+    }
+}
+
+/// Returns the answers if they come from the daemon that `contact` describes.
+///
+/// A configured daemon may have any id. A discovered daemon must give its health, with the expected id or with no id.
+fn check_identity(contact: &Contact, answers: Daemon) -> Result<Daemon, String> {
+    if contact.is_configured {
+        return Ok(answers);
+    }
+
+    let health = answers.health.as_ref().map_err(String::clone)?;
+    if !health.id.is_empty() && health.id != contact.id {
+        return Err("another daemon has that port".into());
+    }
+    Ok(answers)
 }
 
 /// Fetches a daemon's audit, plans and health. Fails only if the audit can't be fetched.
@@ -177,7 +214,7 @@ fn array_items<'a>(value: &'a Value, key: &str) -> impl Iterator<Item = &'a Valu
 
 fn newest_records(answer: &Value) -> Vec<AuditRecord> {
     let mut records = AuditRecord::all(answer);
-    // Sort the newest first. The sort is stable, so reversing first does the same for records of equal time.
+    // The sort is stable, so records of equal time keep their order. Reversing puts the newest of those first, too.
     records.reverse();
     records.sort_by_cached_key(|record| std::cmp::Reverse(record.time()));
     records.truncate(ASKED_RECORDS);

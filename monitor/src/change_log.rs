@@ -1,8 +1,8 @@
 //! PURE. The changes that the monitor knows of, for the marks on its charts, its timelines and its report.
 //!
-//! A *change* is something that was installed, edited or ordered. Nodes and daemons keep a change for only a day. The
-//! monitor stores each change as a timeline entry that belongs to no single incident, so that every incident of that
-//! time shows it.
+//! A *change* is something that was installed, edited or ordered. Nodes and daemons keep a change for only a day, so the
+//! monitor stores each change itself, as a timeline entry. That entry belongs to no single incident, and every incident
+//! of that time shows it.
 
 use crate::incidents::{EntryKind, TimelineEntry};
 use api::change::{Change, ChangeKind};

@@ -23,6 +23,8 @@ pub fn main(manual: Manual) -> ExitCode {
     program::begin();
     program::private::keep_private();
     let flags = program::arguments::parse::<Flags>();
+    // If the monitor runs as root, its files should belong to the owner of the output directory. This must be set
+    // before any thread starts, so the config is read here just for that path. Its errors are reported later.
     program::owner::create_for_owner_of(|| MonitorConfig::load(flags.clone()).ok()?.output_dir);
 
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {

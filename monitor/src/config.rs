@@ -1,5 +1,6 @@
 //! The monitor's settings. Flags override the config file, which overrides the defaults. A *fault* here is an
-//! invalid setting. Each check adds its faults to one list, so that all of them are reported together.
+//! invalid setting. Each check adds its faults to one list, so that all of them are reported together. A check that has
+//! found a fault may return a placeholder, such as an empty string. It is never used, because loading then fails.
 
 use crate::access::{AccessConfig, AuthUser, PublicUrl};
 use crate::discovery::MAX_NODES;
@@ -179,13 +180,10 @@ impl Links {
     fn load(flags: &Flags, in_file: &InFile, faults: &mut Vec<ConfigError>) -> Links {
         let mut check = |key: &str, from_flag: &Option<String>, from_file: &Option<String>| {
             let text = from_flag.as_ref().or(from_file.as_ref())?;
-            let may_have_query = matches!(key, "runbooks" | "traces");
-            let url = match key {
-                "traces" if !text.contains(TRACE_ID) => Err("must contain TRACE_ID where a trace's id goes"),
-                _ => link(text, may_have_query),
-            };
-            url.map_err(|why| faults.push(ConfigError::invalid(key, why))).ok()
+            check_link(key, text, faults)
         };
+
+        // By default, the monitor's pages are at `public_url`, and the runbooks are among those pages.
         let public_url = check("public_url", &flags.public_url, &in_file.public_url);
         let cluster_view = check("cluster_view", &flags.cluster_view, &in_file.cluster_view).or(public_url);
         let own_runbooks =
@@ -202,16 +200,42 @@ impl Links {
     }
 }
 
+/// Checks the URL of the setting `key`. Returns none, and adds a fault, if it is invalid.
+fn check_link(key: &str, text: &str, faults: &mut Vec<ConfigError>) -> Option<String> {
+    if key == "traces" && !text.contains(TRACE_ID) {
+        faults.push(ConfigError::invalid(key, "must contain TRACE_ID where a trace's id goes"));
+        return None;
+    }
+
+    // These two settings name one page each, so no path is appended to them.
+    let may_have_query = matches!(key, "runbooks" | "traces");
+    match link(text, may_have_query) {
+        Ok(url) => Some(url),
+        Err(why) => {
+            faults.push(ConfigError::invalid(key, why));
+            None
+        }
+    }
+}
+
+/// Parses the setting `public_url`. Returns none, and adds a fault, if the monitor can't be served under its path.
+fn check_public_url(text: &str, faults: &mut Vec<ConfigError>) -> Option<PublicUrl> {
+    // An invalid link adds no fault here, because `Links::load` reports it.
+    let may_have_query = false;
+    let url = link(text, may_have_query).ok()?;
+    match PublicUrl::parse(&url) {
+        Ok(public_url) => Some(public_url),
+        Err(why) => {
+            faults.push(ConfigError::invalid("public_url", why));
+            None
+        }
+    }
+}
+
 /// Moves the access settings out of `in_file`, and checks them.
 fn take_access_config(flags: &Flags, in_file: &mut InFile, faults: &mut Vec<ConfigError>) -> AccessConfig {
-    // A `public_url` that is not a URL is ignored here, because `Links::load` reports it.
     let given_url = flags.public_url.as_ref().or(in_file.public_url.as_ref());
-    let may_have_query = false;
-    let valid_url = given_url.and_then(|url| link(url, may_have_query).ok());
-    let public_url = valid_url.map(|url| PublicUrl::parse(&url)).transpose().unwrap_or_else(|why| {
-        faults.push(ConfigError::invalid("public_url", why));
-        None
-    });
+    let public_url = given_url.and_then(|text| check_public_url(text, faults));
     let access = AccessConfig {
         enable_auth: in_file.enable_auth,
         auth_users: std::mem::take(&mut in_file.auth_users),
@@ -226,8 +250,10 @@ fn take_access_config(flags: &Flags, in_file: &mut InFile, faults: &mut Vec<Conf
     access
 }
 
-/// Checks a URL on which links are built. It must have no fragment, and no query unless it `may_have_query`, because a
-/// fragment or a path is appended to it.
+/// Checks a URL on which links are built, and returns it without a slash at the end.
+///
+/// A link may append a fragment, so the URL must have none. Most links append a path, so the URL must have no query
+/// either, unless it `may_have_query`.
 fn link(text: &str, may_have_query: bool) -> Result<String, &'static str> {
     let url = reqwest::Url::parse(text.trim()).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     match url {
@@ -309,34 +335,18 @@ impl MonitorConfig {
 
     /// Merges the flags, the config file and the defaults, and checks the result.
     pub fn load(flags: Flags) -> Result<Self, ConfigError> {
-        let mut in_file: InFile = match &flags.config {
-            Some(path) => config::from_object(config::read_object(path)?)?,
-            None => InFile::default(),
-        };
-        if let Some(path) = &flags.config
-            && !in_file.auth_users.is_empty()
-        {
-            program::private::warn_if_exposed("auth_users", path);
-        }
+        let mut in_file = read_config_file(&flags)?;
 
         // Every check adds to this list, so that the user learns of all faults at once.
         let mut faults = Vec::new();
         let links = Links::load(&flags, &in_file, &mut faults);
         let access = take_access_config(&flags, &mut in_file, &mut faults);
-        if let (None, Some(folder), Some(file)) = (&flags.output_dir, &in_file.output_dir, &flags.config) {
-            faults.extend(config::misplaced("output_dir", folder, file, |folder| {
-                folder.join(history::FILE).exists()
-            }));
-        }
+        check_output_dir(&flags, &in_file, &mut faults);
 
         let node_lists = if flags.nodes.is_empty() { in_file.nodes } else { flags.nodes };
         let given: Vec<String> =
             node_lists.iter().flat_map(|text| program::input::list(text)).map(Into::into).collect();
-        let secure = client::http::addresses(given.iter().cloned()).map(|(_, secure)| secure);
-        let secure = secure.unwrap_or_else(|error| {
-            faults.push(ConfigError::invalid("nodes", error.to_string()));
-            false
-        });
+        let secure = check_node_schemes(&given, &mut faults);
 
         let nodes_file = flags.nodes_file.or(in_file.nodes_file).as_deref().map(full_path);
         let dns = flags.dns.or(in_file.dns);
@@ -353,10 +363,8 @@ impl MonitorConfig {
         let (recovery, other_daemons) =
             check_daemon_urls(flags.recovery.or(in_file.recovery), &others, &mut faults);
         let recovery_token_file = flags.recovery_token_file.or(in_file.recovery_token_file);
-        let is_loopback = listen.is_none_or(|address| address.ip().is_loopback());
-        if recovery_token_file.is_some() && (recovery.is_none() || !is_loopback) {
-            let why = "works only with `recovery`, and with a loopback address in `listen`; elsewhere operators log in";
-            faults.push(ConfigError::invalid("recovery_token_file", why));
+        if recovery_token_file.is_some() {
+            check_use_of_recovery_token(recovery.as_deref(), listen, &mut faults);
         }
 
         let prometheus = flags.prometheus.or(in_file.prometheus).map(|url| PrometheusConfig {
@@ -371,33 +379,89 @@ impl MonitorConfig {
         }
         faults.extend(in_file.history.fault().map(|why| ConfigError::invalid("history", why)));
 
-        match (listen, faults.len()) {
-            (Some(listen), 0) => Ok(MonitorConfig {
-                nodes,
-                nodes_file,
-                dns,
-                follow_members: in_file.follow_members.unwrap_or(true),
-                cluster_name,
-                secure,
-                token_file: flags.token_file.or(in_file.token_file),
-                ca: flags.ca.or(in_file.ca_path),
-                interval,
-                timeout,
-                output_dir: flags.output_dir.or(in_file.output_dir).as_deref().map(full_path),
-                listen,
-                recovery,
-                recovery_token_file,
-                other_daemons,
-                prometheus,
-                links,
-                limits: in_file.limits,
-                access,
-                history: in_file.history,
-                manual: Manual::default(),
-            }),
-            (_, 1) => Err(faults.remove(0)),
-            _ => Err(ConfigError::Many(faults)),
+        // `listen` is none only if its check has added a fault.
+        let listen = match listen {
+            Some(listen) if faults.is_empty() => listen,
+            _ => return Err(combine_faults(faults)),
+        };
+        Ok(MonitorConfig {
+            nodes,
+            nodes_file,
+            dns,
+            follow_members: in_file.follow_members.unwrap_or(true),
+            cluster_name,
+            secure,
+            token_file: flags.token_file.or(in_file.token_file),
+            ca: flags.ca.or(in_file.ca_path),
+            interval,
+            timeout,
+            output_dir: flags.output_dir.or(in_file.output_dir).as_deref().map(full_path),
+            listen,
+            recovery,
+            recovery_token_file,
+            other_daemons,
+            prometheus,
+            links,
+            limits: in_file.limits,
+            access,
+            history: in_file.history,
+            manual: Manual::default(),
+        })
+    }
+}
+
+/// Reads the file that `--config` names, and warns if others can read password hashes in it. Without that flag, every
+/// key has its default.
+fn read_config_file(flags: &Flags) -> Result<InFile, ConfigError> {
+    let Some(path) = &flags.config else { return Ok(InFile::default()) };
+    let in_file: InFile = config::from_object(config::read_object(path)?)?;
+    if !in_file.auth_users.is_empty() {
+        program::private::warn_if_exposed("auth_users", path);
+    }
+    Ok(in_file)
+}
+
+/// One error for all faults. A single fault is returned as it is.
+fn combine_faults(mut faults: Vec<ConfigError>) -> ConfigError {
+    if faults.len() == 1 { faults.remove(0) } else { ConfigError::Many(faults) }
+}
+
+/// Adds a fault if the config file's `output_dir` is relative, and the history is beside that file instead of in the
+/// working directory. The monitor was then started in the wrong directory, and would begin an empty history.
+fn check_output_dir(flags: &Flags, in_file: &InFile, faults: &mut Vec<ConfigError>) {
+    if flags.output_dir.is_none()
+        && let Some(output_dir) = &in_file.output_dir
+        && let Some(config_file) = &flags.config
+    {
+        let has_history = |folder: &Path| folder.join(history::FILE).exists();
+        faults.extend(config::misplaced("output_dir", output_dir, config_file, has_history));
+    }
+}
+
+/// Returns whether the given nodes are asked by https. Adds a fault if only some of them are.
+fn check_node_schemes(given: &[String], faults: &mut Vec<ConfigError>) -> bool {
+    match client::http::addresses(given.iter().cloned()) {
+        Ok((_, is_https)) => is_https,
+        Err(error) => {
+            faults.push(ConfigError::invalid("nodes", error.to_string()));
+            false
         }
+    }
+}
+
+/// Adds a fault if the token in `recovery_token_file` could never be used. It goes only to the daemon in `recovery`,
+/// and only for users without a login, who may act only if the monitor listens on loopback.
+fn check_use_of_recovery_token(
+    recovery: Option<&str>,
+    listen: Option<SocketAddr>,
+    faults: &mut Vec<ConfigError>,
+) {
+    // An invalid `listen` has a fault of its own, so it is not held against the token.
+    let is_loopback = listen.is_none_or(|address| address.ip().is_loopback());
+    if recovery.is_none() || !is_loopback {
+        let why =
+            "works only with `recovery`, and with a loopback address in `listen`; elsewhere operators log in";
+        faults.push(ConfigError::invalid("recovery_token_file", why));
     }
 }
 
@@ -424,13 +488,16 @@ fn check_timing(
         let message = format!("{interval_seconds} s is not between {least} and {most} s");
         faults.push(ConfigError::invalid("interval", message));
     }
+
     let timeout_seconds = timeout.unwrap_or_else(|| (interval_seconds * 0.8).clamp(0.25, 2.0));
     if !(0.01..=60.0).contains(&timeout_seconds) {
         let message = format!("{timeout_seconds} s is not between 0.01 and 60 s");
         faults.push(ConfigError::invalid("timeout_seconds", message));
     }
-    let usable = |seconds: f64| Duration::try_from_secs_f64(seconds).unwrap_or_default();
-    (usable(interval_seconds), usable(timeout_seconds))
+
+    // A number that is no duration, such as a negative one, has a fault already. Zero is its placeholder.
+    let to_duration = |seconds: f64| Duration::try_from_secs_f64(seconds).unwrap_or_default();
+    (to_duration(interval_seconds), to_duration(timeout_seconds))
 }
 
 /// Parses the address to listen on. Returns none, and adds a fault, if the address is invalid.

@@ -1,5 +1,8 @@
 //! PURE. Where the recovery daemons and the nodes' metrics are, for the monitor itself and for Prometheus.
 //!
+//! A daemon is *configured* if the monitor's config names its URL. It is *discovered* if the monitor knows it only from
+//! its check-ins at the nodes.
+//!
 //! Invariant: a member stays listed while it is down, and so does a daemon whose check-in a node still remembers.
 //! Otherwise Prometheus would stop scraping the target that is down, and the alert about it would resolve.
 
@@ -81,34 +84,66 @@ impl Directory {
         let mut check_ins = view.daemons();
         // Apply the oldest check-in first, so that the later of two daemons at one address replaces the earlier.
         check_ins.sort_by_key(|(_, age_ms)| std::cmp::Reverse(*age_ms));
+        let check_ins: Vec<&CheckIn> = check_ins.into_iter().map(|(check_in, _)| check_in).collect();
 
-        // Keep every configured daemon. Keep a discovered daemon while it is on a member's host, and either the nodes
-        // list it, or it answers, or no node reports. In the last case, its absence from the list proves nothing.
+        self.drop_departed_daemons(view, &check_ins, is_answering);
+        for check_in in check_ins {
+            self.apply_check_in(view, check_in);
+        }
+        self.drop_duplicate_and_surplus_daemons();
+        self.update_metrics_ports(view);
+    }
+
+    /// Drops the discovered daemons that are on no member's host, and those of which there is no sign any more.
+    fn drop_departed_daemons(
+        &mut self,
+        view: &ClusterView,
+        check_ins: &[&CheckIn],
+        is_answering: impl Fn(&str) -> bool,
+    ) {
+        // Only the nodes know the check-ins. So while no node reports, a missing check-in proves nothing.
         let no_node_reports = view.reporting().next().is_none();
-        self.daemons.retain(|known| {
-            let is_listed = check_ins.iter().any(|(it, _)| it.id == known.id && it.listen == known.listen);
-            let is_on_a_member = view.located_members().any(|node| node.host() == known.host());
-            known.is_configured
-                || (is_on_a_member && (no_node_reports || is_listed || is_answering(&known.url)))
-        });
-        check_ins.into_iter().for_each(|(check_in, _)| self.apply_check_in(view, check_in));
 
-        // Drop duplicates and limit the number of daemons, but keep all that are configured.
+        self.daemons.retain(|known| {
+            if known.is_configured {
+                return true;
+            }
+            if !view.located_members().any(|node| node.host() == known.host()) {
+                return false;
+            }
+            let has_check_in =
+                check_ins.iter().any(|check_in| check_in.id == known.id && check_in.listen == known.listen);
+            no_node_reports || has_check_in || is_answering(&known.url)
+        });
+    }
+
+    /// Drops each discovered daemon that repeats the URL or the id of an earlier daemon, or that comes after the limit.
+    /// The configured daemons come first in the list, so a daemon that is known both ways stays as configured.
+    fn drop_duplicate_and_surplus_daemons(&mut self) {
         let mut urls = BTreeSet::new();
         let mut ids = BTreeSet::new();
-        self.daemons.retain(|known| {
+        for known in std::mem::take(&mut self.daemons) {
             let is_new_url = urls.insert(known.url.clone());
             let is_new_id = ids.insert(known.id.clone());
-            known.is_configured || (is_new_url && is_new_id && urls.len() <= 2 * MAX_DAEMONS)
-        });
+            let is_within_limit = urls.len() <= 2 * MAX_DAEMONS;
+            if known.is_configured || (is_new_url && is_new_id && is_within_limit) {
+                self.daemons.push(known);
+            }
+        }
+    }
 
-        // A member that did not report its settings in this round keeps its last known port.
-        let ports = view.located_members().filter_map(|node| {
-            let reported_port = node.stated.as_ref().map(|stated| stated.metrics_port);
-            let previous_port = self.metrics_ports.get(node.name()).copied();
-            Some((node.name().to_owned(), reported_port.or(previous_port)?))
-        });
-        self.metrics_ports = ports.collect();
+    /// Takes each member's metrics port from this round, and forgets the ports of nodes that are not members.
+    fn update_metrics_ports(&mut self, view: &ClusterView) {
+        let mut ports = BTreeMap::new();
+        for node in view.located_members() {
+            if let Some(stated) = &node.stated {
+                ports.insert(node.name().to_owned(), stated.metrics_port);
+            } else if let Some(last_known_port) = self.metrics_ports.get(node.name()) {
+                // The member has not said in this round where its metrics are.
+                ports.insert(node.name().to_owned(), *last_known_port);
+            }
+        }
+        self.metrics_ports = ports;
     }
 
     /// Adds the daemon that sent this check-in, or updates its contact.
@@ -126,7 +161,8 @@ impl Directory {
             }
         }
 
-        // An empty list does not replace the known one, because a daemon that has just started guards nothing yet.
+        // Update the nodes that the daemon guards. An empty list is ignored, because a daemon that has just started
+        // guards nothing yet.
         let Some(state) = view.state_of(check_in).filter(|state| !state.guards.is_empty()) else { return };
         for known in self.daemons.iter_mut().filter(|known| known.id == check_in.id) {
             known.guards.clone_from(&state.guards);

@@ -92,7 +92,8 @@ impl PublicUrl {
 
     /// Puts the public path before every local address in a page or a fragment.
     ///
-    /// Users' text is never changed: it can't contain a quotation mark, because the templates escape those.
+    /// The search is for text such as `href="/`, which has a quotation mark. The templates escape the quotation marks
+    /// in users' text, so that text never matches.
     pub fn localize<'a>(&self, html: &'a str) -> Cow<'a, str> {
         if self.path.is_empty() {
             return html.into();

@@ -1,16 +1,19 @@
 //! IO: carries out what an operator confirmed on a page. An *order* is the request that this sends to a daemon or to
 //! nodes.
 //!
+//! An operator is usually logged in at the cluster. The *operator's token* from that login stays in the monitor's
+//! memory, and the browser gets a session cookie. A *local user* is an operator without a login, whose browser runs on
+//! the monitor's machine.
+//!
 //! Invariants:
-//! - An order carries the token of the operator's login at the cluster, never the monitor's own token. The operator's
-//!   token stays in the monitor's memory, and the browser gets a session cookie.
-//! - A session ends when the cluster refuses its token, which happens once the user is removed.
+//! - An order carries the operator's token, and never the token with which the monitor itself polls the nodes.
+//! - A session ends when the cluster refuses the operator's token, which happens once the user is removed.
 //! - The operator's token goes to a daemon only if the config names that daemon, or over TLS with a certificate that is
 //!   verified for a member's host.
-//! - A user may act without a login only if the monitor listens on loopback, the page was opened at a loopback address,
-//!   and the nodes ask for no token. Such a user could send the same requests to the nodes directly.
-//! - For a user without a login, the configured daemon gets the token in `recovery_token_file`, but only while nodes
-//!   answer and report that they need no token. That token is sent nowhere else.
+//! - A local user may act only if the monitor listens on loopback, the page was opened at a loopback address, and the
+//!   nodes ask for no token. Such a user could send the same requests to the nodes directly.
+//! - A local user has no token, but the configured daemon may ask for one. That daemon then gets the token in
+//!   `recovery_token_file`, but only while nodes answer and report that they need no token. Nobody else gets it.
 
 mod order;
 
@@ -67,8 +70,9 @@ pub struct Actions {
     http: reqwest::Client,
     /// Whether the nodes are reached by TLS.
     secure: bool,
-    /// Whether the monitor listens on loopback, and neither asks for a token nor sends one.
-    is_private: bool,
+    /// Whether the monitor's own config allows local users: it listens on loopback, and neither asks for a token nor
+    /// sends one.
+    allows_local_users: bool,
     configured_daemon: Option<ConfiguredDaemon>,
     /// Each operator with the hash of the session's secret, the newest first.
     sessions: Mutex<VecDeque<([u8; 32], Operator)>>,
@@ -83,10 +87,12 @@ impl std::fmt::Debug for Actions {
 }
 
 impl Actions {
-    /// Actions under this config.
+    /// Builds the HTTP client, and reads the token files that the config names.
     pub fn new(config: &MonitorConfig) -> Result<Self, ScraperError> {
         let access = Access::from_flags(config.token_file.as_deref(), config.ca.as_deref())?;
-        // Try to build a client for TLS first, because a daemon may serve TLS although the nodes do not.
+
+        // A daemon may serve TLS although the nodes do not, so one client must speak both https and http. Setting up
+        // TLS can fail. That is an error only if the nodes need TLS, so the second attempt follows `config.secure`.
         let with_tls = true;
         let http = access
             .builder(with_tls)
@@ -95,6 +101,7 @@ impl Actions {
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
             .build()?;
+
         let has_authentication = access.token().is_some()
             || config.access.enable_auth
             || config.access.access_token_file.is_some();
@@ -108,7 +115,7 @@ impl Actions {
         Ok(Actions {
             http,
             secure: config.secure,
-            is_private: config.listen.ip().is_loopback() && !has_authentication,
+            allows_local_users: config.listen.ip().is_loopback() && !has_authentication,
             configured_daemon,
             sessions: Mutex::default(),
             new_timeline_entries: Mutex::default(),
@@ -129,6 +136,8 @@ impl Actions {
     pub(crate) fn operator(&self, headers: &HeaderMap, model: &PageModel) -> Option<Operator> {
         let mut sessions = self.sessions.lock();
         let key = session_key(headers);
+
+        // Drop the sessions whose login has expired, before looking for this one.
         sessions.retain(|(_, operator)| {
             operator.login.as_ref().is_some_and(|login| login.expires_at > Timestamp::now())
         });
@@ -137,8 +146,10 @@ impl Actions {
         }
 
         // Without a session, only a local user may act.
-        let needs_login = self.needs_login(model);
-        (is_local(headers) && !needs_login).then(|| Operator { name: "a local user".into(), login: None })
+        if self.needs_login(model) || !is_local(headers) {
+            return None;
+        }
+        Some(Operator { name: "a local user".into(), login: None })
     }
 
     /// Whether even a local user must log in, because the monitor, the nodes or the daemon requires it.
@@ -150,10 +161,11 @@ impl Actions {
         } else {
             daemon_asks_for_token(model)
         };
-        !self.is_private || nodes_ask_for_tokens(model) || daemon_needs_login
+        !self.allows_local_users || nodes_ask_for_tokens(model) || daemon_needs_login
     }
 
-    /// The token that goes with this operator's order.
+    /// The token that goes with this operator's order: the operator's own, or, for a local user's order to the
+    /// configured daemon, that daemon's token.
     fn token_for(&self, order: &Order, operator: &Operator) -> Option<String> {
         if let Some(login) = &operator.login {
             return Some(login.token.clone());
@@ -201,7 +213,8 @@ impl Actions {
         self.sessions.lock().retain(|(key, _)| Some(*key) != session_key(headers));
     }
 
-    /// Sends an order and records it. Returns the result as a message for the operator.
+    /// Sends an order and records it. Returns a message for the operator, which is `Ok` only if the order has had its
+    /// full effect at every recipient.
     pub(crate) async fn carry_out(&self, order: &Order, operator: &Operator) -> Result<String, String> {
         if operator.is_logged_in()
             && let Some(why) = order.reason_to_withhold_token()
@@ -209,12 +222,7 @@ impl Actions {
             return Err(why);
         }
 
-        let urls = match &order.recipient {
-            Recipient::Daemon(daemon) => vec![daemon.url.clone()],
-            Recipient::Nodes(addresses) => {
-                addresses.iter().map(|address| format!("{}://{address}", scheme(self.secure))).collect()
-            }
-        };
+        let urls = self.urls_of(&order.recipient);
         let at = Timestamp::now();
         let token = self.token_for(order, operator);
         let token = token.as_deref();
@@ -223,10 +231,7 @@ impl Actions {
         )
         .await;
 
-        let sentences = urls.iter().zip(&answers).map(|(url, answer)| match answer {
-            Ok(answer) => describe(url, answer).unwrap_or_else(|| order.result.clone()) + &notes(answer),
-            Err(why) => format!("Failed at {url}: {why}."),
-        });
+        let sentences = urls.iter().zip(&answers).map(|(url, answer)| describe_result(order, url, answer));
         let report = sentences.collect::<Vec<_>>().join(" ");
         let is_done = answers.iter().all(|answer| answer.as_ref().is_ok_and(is_complete));
 
@@ -241,6 +246,7 @@ impl Actions {
         if !is_done || matches!(order.recipient, Recipient::Nodes(_)) {
             self.new_timeline_entries.lock().push(TimelineEntry {
                 by: Some(operator.name.clone()),
+                // This mark lets a timeline drop the change that the nodes report for the same order.
                 is_order: is_done && order.is_listed_as_change(),
                 ..TimelineEntry::new(at, EntryKind::Operator, format!("{}. {report}", order.title))
             });
@@ -248,12 +254,22 @@ impl Actions {
         if is_done { Ok(report) } else { Err(report) }
     }
 
+    /// The base URLs to which an order for `recipient` is posted.
+    fn urls_of(&self, recipient: &Recipient) -> Vec<String> {
+        match recipient {
+            Recipient::Daemon(daemon) => vec![daemon.url.clone()],
+            Recipient::Nodes(addresses) => {
+                addresses.iter().map(|address| format!("{}://{address}", scheme(self.secure))).collect()
+            }
+        }
+    }
+
     /// Posts `body`, and returns the JSON answer or the reason for the failure. If the recipient refuses `token` with a
     /// 401, the sessions with that token end.
     async fn post(&self, url: String, body: &Value, token: Option<&str>) -> Result<Value, String> {
-        let is_check = url.ends_with("/verify");
+        let is_integrity_check = url.ends_with("/verify");
         let failed = |error: reqwest::Error| {
-            if is_check && error.is_timeout() {
+            if is_integrity_check && error.is_timeout() {
                 let seconds = ANSWER_TIMEOUT.as_secs();
                 return format!(
                     "no result within {seconds} s. A check that has begun continues, and the node's page shows its progress"
@@ -288,7 +304,7 @@ impl Actions {
     }
 }
 
-/// Whether an accepted order has had its whole effect: every daemon has it, and every check has run.
+/// Whether an accepted order has had its full effect: every daemon has it, and every integrity check has run.
 fn is_complete(answer: &Value) -> bool {
     let has_missed_a_daemon = !OrderAnswer::read(answer).unreached().is_empty();
     let checks = serde_json::from_value::<Verification>(answer.clone());
@@ -296,17 +312,28 @@ fn is_complete(answer: &Value) -> bool {
     !has_missed_a_daemon && !has_missed_a_check
 }
 
-/// What a daemon says of other operators' pauses, as sentences.
-fn notes(answer: &Value) -> String {
+/// Tells the operator what became of `order` at the recipient `url`.
+fn describe_result(order: &Order, url: &str, answer: &Result<Value, String>) -> String {
+    match answer {
+        Ok(answer) => {
+            let result = describe_answer(url, answer).unwrap_or_else(|| order.result.clone());
+            result + &notes_on_other_pauses(answer)
+        }
+        Err(why) => format!("Failed at {url}: {why}."),
+    }
+}
+
+/// What a daemon's answer says of other operators' pauses, as sentences that each begin with a space.
+fn notes_on_other_pauses(answer: &Value) -> String {
     let notes = OrderAnswer::read(answer).notes.into_iter().flatten();
     notes.map(|note| format!(" {}.", program::capital(&note))).collect()
 }
 
-/// What an answer says beyond the fact that the order was carried out.
-fn describe(url: &str, answer: &Value) -> Option<String> {
-    let checks = serde_json::from_value::<Verification>(answer.clone()).ok();
-    let worst = checks.and_then(|checks| checks.parts.into_iter().max_by_key(CheckResult::outcome));
-    if let Some(result) = worst.filter(|result| result.outcome() == CheckOutcome::CouldNotRun) {
+/// What an answer says beyond the fact that the order was carried out. `None` if it says nothing more.
+///
+/// The kind of answer is recognized by its fields.
+fn describe_answer(url: &str, answer: &Value) -> Option<String> {
+    if let Some(result) = check_that_could_not_run(answer) {
         return Some(format!(
             "The {} check of {url} {}",
             result.check.part,
@@ -314,7 +341,7 @@ fn describe(url: &str, answer: &Value) -> Option<String> {
         ));
     }
 
-    // An integrity check says whether it found damage, and a transfer of leadership names the new leader.
+    // An integrity check says whether it found damage.
     if let Some(is_undamaged) = answer["sound"].as_bool() {
         return Some(if is_undamaged {
             format!("No damage was found on {url}.")
@@ -322,10 +349,20 @@ fn describe(url: &str, answer: &Value) -> Option<String> {
             format!("{url} found damage.")
         });
     }
+
+    // A transfer of leadership names the new leader.
     if let Some(leader) = answer["leader"].as_str() {
         return Some(format!("{leader} leads now."));
     }
     describe_unreached_daemons(url, &OrderAnswer::read(answer))
+}
+
+/// If `answer` is that of an integrity check, a part of the check that could not run. `None` if another part found
+/// damage, because damage is the worse outcome and is reported instead.
+fn check_that_could_not_run(answer: &Value) -> Option<CheckResult> {
+    let checks = serde_json::from_value::<Verification>(answer.clone()).ok()?;
+    let worst = checks.parts.into_iter().max_by_key(CheckResult::outcome)?;
+    (worst.outcome() == CheckOutcome::CouldNotRun).then_some(worst)
 }
 
 /// Says which other daemons did not get the order from the daemon at `url`. `None` if there is nothing to report.
@@ -394,7 +431,7 @@ mod tests {
     #[test]
     fn an_order_is_done_only_if_every_daemon_has_it() {
         let said = |relayed: bool, unreached: &[&str]| {
-            describe("http://a:8070", &json!({"relayed": relayed, "unreached": unreached}))
+            describe_answer("http://a:8070", &json!({"relayed": relayed, "unreached": unreached}))
                 .unwrap_or_default()
         };
         assert!(is_complete(&json!({"unreached": []})) && !is_complete(&json!({"unreached": ["b"]})));

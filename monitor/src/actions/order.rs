@@ -1,11 +1,17 @@
-//! PURE. What each action says it will do, and the requests that do it.
+//! PURE. Turns an action into an order.
+//!
+//! An [`Action`] is what a button on a page offers, such as a pause of repairs. An [`Order`] is that action for one
+//! target: the texts that the operator reads, and the request that goes to a recovery daemon or to nodes.
+//!
+//! A *hold* here takes a worker out of service. The daemons' API calls a pause a `brake`, and a take-over an `ack`.
 
 use crate::directory::Contact;
 use crate::pages::PageModel;
 use program::{percent_encode, shell_word};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::num::NonZeroU16;
+use std::num::{NonZeroU16, NonZeroU32};
+use triage::NodeView;
 use triage::evidence::daemon_orders::PauseRequest;
 
 /// What an operator can do from a page.
@@ -79,8 +85,16 @@ pub(crate) struct Choices<'a> {
     pub target: &'a str,
     /// The reason for a pause or a hold.
     pub note: &'a str,
-    /// How long a pause lasts; none until it is resumed.
+    /// How long a pause lasts. `None` means that it lasts until an operator resumes repairs.
     pub minutes: Option<NonZeroU16>,
+}
+
+/// The parts of an [`Order`] for nodes that each action fills in itself.
+struct NodeRequest {
+    title: String,
+    command: String,
+    path: String,
+    body: Value,
 }
 
 const MAX_WORKER_ID_BYTES: usize = 256;
@@ -96,13 +110,15 @@ impl Action {
         operator_name: &str,
     ) -> Result<Order, String> {
         match self {
-            Action::Pause | Action::Resume => self.pause_or_resume(model, choices),
+            Action::Pause => self.pause(model, choices),
+            Action::Resume => self.resume(model, choices),
             Action::TakeOver | Action::HandBack | Action::Retry => self.for_incident(model, choices.target),
-            Action::HoldWorker | Action::ReleaseWorker | Action::EnableAutoHold | Action::DisableAutoHold => {
-                self.for_workers(model, choices, operator_name)
-            }
-            Action::Transfer | Action::Verify | Action::StartMaintenance | Action::EndMaintenance => {
-                self.for_nodes(model, choices.target, operator_name)
+            Action::HoldWorker | Action::ReleaseWorker => self.hold_or_release(model, choices, operator_name),
+            Action::EnableAutoHold | Action::DisableAutoHold => self.switch_auto_hold(model),
+            Action::Verify => self.verify(model, choices.target),
+            Action::Transfer => self.transfer(model, choices.target),
+            Action::StartMaintenance | Action::EndMaintenance => {
+                self.switch_maintenance(model, choices.target, operator_name)
             }
         }
     }
@@ -180,41 +196,60 @@ impl Action {
         }
     }
 
-    /// The order that pauses or resumes automatic repair, for the node `choices.target` or else for all nodes.
-    fn pause_or_resume(self, model: &PageModel, choices: &Choices<'_>) -> Result<Order, String> {
-        let is_pause = self == Action::Pause;
-        let (title_verb, verb) = if is_pause { ("Pause", "pause") } else { ("Resume", "resume") };
+    /// An order for the nodes at `addresses`.
+    fn for_nodes(self, addresses: Vec<String>, request: NodeRequest) -> Order {
+        Order {
+            title: request.title,
+            effect: self.effect(),
+            result: self.result().to_owned(),
+            command: request.command,
+            recipient: Recipient::Nodes(addresses),
+            path: request.path,
+            body: request.body,
+        }
+    }
+
+    /// The order that pauses automatic repair, for the node `choices.target` or else for all nodes.
+    fn pause(self, model: &PageModel, choices: &Choices<'_>) -> Result<Order, String> {
+        let node = node_of_pause(model, choices.target)?;
+        let minutes = choices.minutes.map(|minutes| u32::from(minutes.get()));
+        let seconds = minutes.and_then(|minutes| NonZeroU32::new(minutes * 60));
+        let request = PauseRequest::pause(node.map(str::to_owned), choices.note.trim(), seconds);
+        let mut order = self.for_pause_request(model, &request)?;
+
+        // Replace the general texts with ones that fit the node and the duration.
+        let of_node = node.map(|node| format!(" of {node}")).unwrap_or_default();
+        let end = minutes.map_or("until you resume it".into(), |minutes| format!("for {minutes} minutes"));
+        order.result = format!("Automatic repair{of_node} is paused {end}.");
+        if node.is_some() {
+            order.effect = PAUSE_OF_NODE;
+        }
+        Ok(order)
+    }
+
+    /// The order that resumes automatic repair, for the node `choices.target` or else for all nodes.
+    fn resume(self, model: &PageModel, choices: &Choices<'_>) -> Result<Order, String> {
+        let node = node_of_pause(model, choices.target)?;
+        // `PauseRequest::resume` takes no note, so start from a pause and turn it off.
+        let mut request = PauseRequest::pause(node.map(str::to_owned), choices.note.trim(), None);
+        request.on = false;
+        self.for_pause_request(model, &request)
+    }
+
+    /// The order that sends a pause or a resume to one daemon, which passes it on to the others.
+    fn for_pause_request(self, model: &PageModel, request: &PauseRequest) -> Result<Order, String> {
+        let (title_verb, verb) = if request.on { ("Pause", "pause") } else { ("Resume", "resume") };
         let mut title = format!("{title_verb} automatic repair");
         let mut arguments = verb.to_owned();
-        let node = Some(choices.target).filter(|node| !node.is_empty());
-        if let Some(node) = node {
-            if model.view.node(node).is_none() && !model.paused_nodes().any(|(paused, _)| paused == node) {
-                return Err("This monitor watches no node of that name.".into());
-            }
+        if let Some(node) = &request.node {
             title.push_str(&format!(" of {node}"));
             arguments.push_str(&format!(" --node {}", shell_word(node)));
         }
 
-        let minutes = if is_pause { choices.minutes.map(|minutes| u32::from(minutes.get())) } else { None };
-        let seconds = minutes.and_then(|minutes| std::num::NonZeroU32::new(minutes * 60));
-        let mut request = PauseRequest::pause(node.map(str::to_owned), choices.note.trim(), seconds);
-        request.on = is_pause;
-        let body = json!(request);
-
         let daemon = model.audit.as_ref().and_then(|feed| feed.recipient());
         let daemon = daemon
             .ok_or("This monitor reaches no recovery daemon. Use holdfast repair on a daemon's host.")?;
-        let mut order = Order { body, ..self.for_daemon(daemon, title, &arguments, "/api/brake".into()) };
-        if is_pause {
-            let of_node = node.map(|node| format!(" of {node}")).unwrap_or_default();
-            let end =
-                minutes.map_or("until you resume it".into(), |minutes| format!("for {minutes} minutes"));
-            order.result = format!("Automatic repair{of_node} is paused {end}.");
-            if node.is_some() {
-                order.effect = PAUSE_OF_NODE;
-            }
-        }
-        Ok(order)
+        Ok(Order { body: json!(request), ..self.for_daemon(daemon, title, &arguments, "/api/brake".into()) })
     }
 
     /// The order that takes over, hands back or retries the open incident with the id `target`.
@@ -230,146 +265,166 @@ impl Action {
             None => record.title.clone(),
         };
 
-        let (title, verb, route) = match self {
-            Action::TakeOver => ("Take over", "ack", "ack"),
-            Action::HandBack => ("Hand back", "hand-back", "retry"),
-            _ => ("Retry the repair", "retry", "retry"),
-        };
         // The daemons pass a take-over or a hand-back on to each other, but not a retry.
         let is_passed_on = self != Action::Retry;
         let recipient = model.audit.as_ref().and_then(|feed| feed.recipient_for(target, is_passed_on));
         let (daemon, id) =
             recipient.ok_or("No daemon that answers has this repair open. Go back and reload the page.")?;
 
+        let (title_verb, verb) = match self {
+            Action::TakeOver => ("Take over", "ack"),
+            Action::HandBack => ("Hand back", "hand-back"),
+            // `Action::Retry`, the only other action that gets here.
+            _ => ("Retry the repair", "retry"),
+        };
+        // A daemon has one route for both a hand-back and a retry.
+        let route = if self == Action::TakeOver { "ack" } else { "retry" };
+
         let arguments = format!("{verb} {}", shell_word(id));
         let path = format!("/api/{route}/{}", percent_encode(id));
-        Ok(self.for_daemon(daemon, format!("{title}: {incident_title}"), &arguments, path))
+        Ok(self.for_daemon(daemon, format!("{title_verb}: {incident_title}"), &arguments, path))
     }
 
-    /// The order for the leader that holds or releases a worker, or that turns the automatic hold on or off.
-    fn for_workers(
+    /// The order for the leader that holds or releases the worker `choices.target`.
+    fn hold_or_release(
         self,
         model: &PageModel,
         choices: &Choices<'_>,
         operator_name: &str,
     ) -> Result<Order, String> {
-        let (leader, _) =
-            model.view.acting_leader().ok_or("The cluster has no leader that could do this.")?;
-        let scheme = if model.view.secure { "https://" } else { "" };
-        let cluster_flag = format!("--coordinators {}", shell_word(&format!("{scheme}{}", leader.address)));
+        let leader = acting_leader(model)?;
+        let worker = choices.target;
+        if let Some(fault) = api::name::fault(worker, MAX_WORKER_ID_BYTES) {
+            return Err(format!("A worker's id {fault}."));
+        }
 
-        let (title, arguments, path, body) = if matches!(self, Action::HoldWorker | Action::ReleaseWorker) {
-            let worker = choices.target;
-            if let Some(fault) = api::name::fault(worker, MAX_WORKER_ID_BYTES) {
-                return Err(format!("A worker's id {fault}."));
+        let (title_verb, verb) =
+            if self == Action::HoldWorker { ("Hold", "hold") } else { ("Release", "release") };
+        let cluster_flag = cluster_flag(model, leader);
+        // Without `--`, the command would read such an id as a flag.
+        let separator = if worker.starts_with('-') { "-- " } else { "" };
+        let request = NodeRequest {
+            title: format!("{title_verb} worker {worker}"),
+            command: format!("holdfast workers {verb} {cluster_flag} {separator}{}", shell_word(worker)),
+            path: format!("/api/workers/{}/{verb}", percent_encode(worker)),
+            body: json!({"by": operator_name, "why": choices.note}),
+        };
+        Ok(self.for_nodes(vec![leader.address.clone()], request))
+    }
+
+    /// The order for the leader that turns the automatic hold of workers on or off.
+    fn switch_auto_hold(self, model: &PageModel) -> Result<Order, String> {
+        let leader = acting_leader(model)?;
+
+        let enabled = self == Action::EnableAutoHold;
+        let state = if enabled { "on" } else { "off" };
+        let request = NodeRequest {
+            title: format!("Turn the automatic hold {state}"),
+            command: format!("holdfast workers auto-hold {state} {}", cluster_flag(model, leader)),
+            path: "/api/work/automatic_hold".to_owned(),
+            body: json!({"enabled": enabled}),
+        };
+        Ok(self.for_nodes(vec![leader.address.clone()], request))
+    }
+
+    /// The order that makes the node `target` check its data. If `target` is empty, it goes to every node that answers.
+    fn verify(self, model: &PageModel, target: &str) -> Result<Order, String> {
+        let nodes = require_answering_nodes(model, target)?;
+
+        let commands: Vec<_> =
+            nodes.iter().map(|node| format!("holdfast node verify {}", quoted_url(model, node))).collect();
+        let request = NodeRequest {
+            title: format!("Verify {}", if target.is_empty() { "all nodes" } else { target }),
+            command: commands.join("; "),
+            path: "/api/admin/verify".to_owned(),
+            body: json!({}),
+        };
+        Ok(self.for_nodes(nodes.iter().map(|node| node.address.clone()).collect(), request))
+    }
+
+    /// The order for the leader that transfers leadership to the node `target`, or to any other if `target` is empty.
+    fn transfer(self, model: &PageModel, target: &str) -> Result<Order, String> {
+        require_answering_nodes(model, target)?;
+        let leader = acting_leader(model)?;
+
+        let cluster_flag = cluster_flag(model, leader);
+        let path = "/api/cluster/transfer".to_owned();
+        let request = if target.is_empty() {
+            NodeRequest {
+                title: format!("Transfer leadership away from {}", leader.name()),
+                command: format!("holdfast transfer {cluster_flag}"),
+                path,
+                body: json!({}),
             }
-            let (title, verb) =
-                if self == Action::HoldWorker { ("Hold", "hold") } else { ("Release", "release") };
-            // Without `--`, the command would read such an id as a flag.
-            let separator = if worker.starts_with('-') { "-- " } else { "" };
-            (
-                format!("{title} worker {worker}"),
-                format!("{verb} {cluster_flag} {separator}{}", shell_word(worker)),
-                format!("/api/workers/{}/{verb}", percent_encode(worker)),
-                json!({"by": operator_name, "why": choices.note}),
-            )
         } else {
-            let enabled = self == Action::EnableAutoHold;
-            let state = if enabled { "on" } else { "off" };
-            (
-                format!("Turn the automatic hold {state}"),
-                format!("auto-hold {state} {cluster_flag}"),
-                "/api/work/automatic_hold".to_owned(),
-                json!({"enabled": enabled}),
-            )
+            NodeRequest {
+                title: format!("Transfer leadership to {target}"),
+                command: format!("holdfast transfer --to {} {cluster_flag}", shell_word(target)),
+                path,
+                body: json!({"to": target}),
+            }
         };
-
-        Ok(Order {
-            title,
-            effect: self.effect(),
-            result: self.result().to_owned(),
-            command: format!("holdfast workers {arguments}"),
-            recipient: Recipient::Nodes(vec![leader.address.clone()]),
-            path,
-            body,
-        })
+        Ok(self.for_nodes(vec![leader.address.clone()], request))
     }
 
-    /// The order that verifies nodes, transfers leadership, or starts or ends maintenance. `target` is a node's name,
-    /// or is empty. A verification goes to each chosen node, and the other orders go to the leader.
-    fn for_nodes(self, model: &PageModel, target: &str, operator_name: &str) -> Result<Order, String> {
-        let view = &model.view;
-        let chosen: Vec<_> = view
-            .reporting()
-            .map(|(node, _)| node)
-            .filter(|node| target.is_empty() || node.name() == target)
-            .collect();
-        if chosen.is_empty() {
-            return Err("No such node answers the monitor.".into());
-        }
+    /// The order for the leader that starts or ends maintenance.
+    fn switch_maintenance(
+        self,
+        model: &PageModel,
+        target: &str,
+        operator_name: &str,
+    ) -> Result<Order, String> {
+        require_answering_nodes(model, target)?;
+        let leader = acting_leader(model)?;
 
-        let scheme = if view.secure { "https://" } else { "" };
-        let quoted_url = |address: &str| shell_word(&format!("{scheme}{address}"));
-        let make_order = |title, command, addresses, path: &str, body| {
-            Ok(Order {
-                title,
-                effect: self.effect(),
-                result: self.result().to_owned(),
-                command,
-                recipient: Recipient::Nodes(addresses),
-                path: path.into(),
-                body,
-            })
+        let (title, verb) = if self == Action::StartMaintenance {
+            ("Start maintenance", "enable")
+        } else {
+            ("End maintenance", "disable")
         };
-
-        if self == Action::Verify {
-            let commands: Vec<_> = chosen
-                .iter()
-                .map(|node| format!("holdfast node verify {}", quoted_url(&node.address)))
-                .collect();
-            let title = format!("Verify {}", if target.is_empty() { "all nodes" } else { target });
-            return make_order(
-                title,
-                commands.join("; "),
-                chosen.iter().map(|node| node.address.clone()).collect(),
-                "/api/admin/verify",
-                json!({}),
-            );
-        }
-
-        let (leader, _) = view.acting_leader().ok_or("The cluster has no leader that could do this.")?;
-        let (title, arguments, path, body) = match self {
-            Action::Transfer if target.is_empty() => (
-                format!("Transfer leadership away from {}", leader.name()),
-                "transfer".into(),
-                "/api/cluster/transfer",
-                json!({}),
-            ),
-            Action::Transfer => (
-                format!("Transfer leadership to {target}"),
-                format!("transfer --to {}", shell_word(target)),
-                "/api/cluster/transfer",
-                json!({"to": target}),
-            ),
-            Action::StartMaintenance => (
-                "Start maintenance".into(),
-                "maintenance enable".into(),
-                "/api/maintenance/enable",
-                json!({"by": operator_name}),
-            ),
-            _ => (
-                "End maintenance".into(),
-                "maintenance disable".into(),
-                "/api/maintenance/disable",
-                json!({"by": operator_name}),
-            ),
+        let request = NodeRequest {
+            title: title.to_owned(),
+            command: format!("holdfast maintenance {verb} {}", cluster_flag(model, leader)),
+            path: format!("/api/maintenance/{verb}"),
+            body: json!({"by": operator_name}),
         };
-        make_order(
-            title,
-            format!("holdfast {arguments} --coordinators {}", quoted_url(&leader.address)),
-            vec![leader.address.clone()],
-            path,
-            body,
-        )
+        Ok(self.for_nodes(vec![leader.address.clone()], request))
     }
+}
+
+/// The node that a pause or a resume is for, or `None` for all nodes. The node must be watched, or be paused already.
+fn node_of_pause<'a>(model: &PageModel, target: &'a str) -> Result<Option<&'a str>, String> {
+    if target.is_empty() {
+        return Ok(None);
+    }
+    if model.view.node(target).is_none() && !model.paused_nodes().any(|(paused, _)| paused == target) {
+        return Err("This monitor watches no node of that name.".into());
+    }
+    Ok(Some(target))
+}
+
+/// The answering nodes with the name `target`, or all answering nodes if `target` is empty. Fails if there are none.
+fn require_answering_nodes<'a>(model: &'a PageModel, target: &str) -> Result<Vec<&'a NodeView>, String> {
+    let answering = model.view.reporting().map(|(node, _)| node);
+    let chosen: Vec<_> = answering.filter(|node| target.is_empty() || node.name() == target).collect();
+    if chosen.is_empty() {
+        return Err("No such node answers the monitor.".into());
+    }
+    Ok(chosen)
+}
+
+fn acting_leader(model: &PageModel) -> Result<&NodeView, String> {
+    let (leader, _) = model.view.acting_leader().ok_or("The cluster has no leader that could do this.")?;
+    Ok(leader)
+}
+
+/// The flag that makes a `holdfast` command talk to `leader`.
+fn cluster_flag(model: &PageModel, leader: &NodeView) -> String {
+    format!("--coordinators {}", quoted_url(model, leader))
+}
+
+/// The node's address as an argument of a shell command. Only https needs a scheme.
+fn quoted_url(model: &PageModel, node: &NodeView) -> String {
+    let scheme = if model.view.secure { "https://" } else { "" };
+    shell_word(&format!("{scheme}{}", node.address))
 }

@@ -1,10 +1,14 @@
 //! PURE. Merges the answers of all daemons, and chooses the daemon that gets an order.
 //!
-//! Every daemon records every fault that it sees, but a timeline should show each fault once. So the merged audit has
-//! the repair steps and orders of all daemons, but the observations of only one daemon per fault. That *primary
-//! observer* is the daemon that guards the node (can start its process), or another daemon while the guard is silent.
+//! A daemon's *audit* is its log of what it saw and did. A record in it is either an *action*, which comes from a repair
+//! or from an operator's order, or an *observation*, such as "node b has crashed". A record's `phase` says what happened,
+//! and its `by` names the operator, if there was one. The API calls a pause of repairs a `brake`.
 //!
-//! A daemon's *audit* is its log of what it saw and did. The API calls a pause of repairs a `brake`.
+//! Every daemon observes every fault of a node, but a timeline should show each fault once. So the merged audit has the
+//! actions of all daemons, but the observations of only one daemon per fault. That *primary observer* is the daemon
+//! that guards the node (can start its process), or another daemon while the guard is silent.
+//!
+//! A daemon *relays* some orders, such as a pause: it passes them on to the other daemons, through the nodes.
 
 use super::Daemon;
 use crate::directory::Contact;
@@ -49,7 +53,7 @@ impl Reading {
         self.answers.iter().flat_map(|daemon| &daemon.records)
     }
 
-    /// Whether the daemon could record an order and pass it on: it has not halted, and it reaches a node.
+    /// Whether the daemon could record an order and relay it: it has not halted, and it reaches a node.
     fn can_relay_orders(&self) -> bool {
         self.health().is_some_and(|health| health.halted.is_none() && health.nodes_reporting > 0)
     }
@@ -66,7 +70,7 @@ pub struct AuditFeed {
 impl AuditFeed {
     pub fn new(readings: Vec<Reading>) -> Self {
         let any_answers = readings.iter().any(|reading| reading.current_answers().is_some());
-        AuditFeed { joined: any_answers.then(|| join(&readings)), readings }
+        AuditFeed { joined: any_answers.then(|| merge(&readings)), readings }
     }
 
     /// If no daemon answers, the error of the first configured daemon. The silence of a daemon that was only discovered
@@ -79,7 +83,8 @@ impl AuditFeed {
         Some(format!("{}: {}", configured.contact.url, configured.failure.as_ref()?))
     }
 
-    /// The facts that each daemon has last told the monitor itself. They are known while no node answers, too.
+    /// The facts in each daemon's last answer, with their age. They come straight from the daemon, so they are known
+    /// even while no node answers.
     pub fn heard_daemons(&self, now: Timestamp) -> Vec<HeardDaemon> {
         let heard = |reading: &Reading| {
             let health = reading.answers.as_ref()?.health.as_ref().ok()?;
@@ -89,10 +94,14 @@ impl AuditFeed {
         self.readings.iter().filter_map(heard).collect()
     }
 
-    /// The daemon that should get an order to pause or resume, which it passes on to the others.
+    /// The daemon that should get an order to pause or resume, which it relays to the others.
     ///
-    /// The criteria, in order: the daemon answers, may be sent tokens, can pass the order on, and is paused. The lowest
-    /// URL breaks a tie.
+    /// Each criterion counts only if those before it leave a tie:
+    /// 1. The daemon answers.
+    /// 2. It may be sent an operator's token.
+    /// 3. It can relay the order.
+    /// 4. It is paused. A daemon whose health is unknown comes last.
+    /// 5. It has the lowest URL.
     pub fn recipient(&self) -> Option<&Contact> {
         let best = self.readings.iter().max_by_key(|reading| {
             let contact = &reading.contact;
@@ -110,15 +119,17 @@ impl AuditFeed {
 
     /// The daemon that should get an order about the plan `id`, and that daemon's id for the plan.
     ///
-    /// `spreads` means that the daemons pass this order on to each other, so it may go to any daemon that has a plan
-    /// for the same fault. A daemon that may be sent tokens is preferred, and then the daemon that made the plan.
-    pub fn recipient_for(&self, id: &str, spreads: bool) -> Option<(&Contact, &str)> {
-        let all = || self.readings.iter().flat_map(|it| it.plans().map(move |plan| (&it.contact, plan)));
-        let (_, named_plan) = all().find(|(_, plan)| plan.id == id)?;
-        all()
-            .filter(|(_, plan)| {
-                plan.id == id || (spreads && plan.kind == named_plan.kind && plan.nodes == named_plan.nodes)
-            })
+    /// `is_relayed` means that the daemons relay this order, so it may go to any daemon that has a plan for the same
+    /// fault. A daemon that may be sent tokens is preferred, and then the daemon that made the plan.
+    pub fn recipient_for(&self, id: &str, is_relayed: bool) -> Option<(&Contact, &str)> {
+        let all_plans = || {
+            self.readings.iter().flat_map(|reading| reading.plans().map(move |plan| (&reading.contact, plan)))
+        };
+        let (_, named_plan) = all_plans().find(|(_, plan)| plan.id == id)?;
+        let is_for_same_fault = |plan: &Plan| plan.kind == named_plan.kind && plan.nodes == named_plan.nodes;
+
+        all_plans()
+            .filter(|(_, plan)| plan.id == id || (is_relayed && is_for_same_fault(plan)))
             .max_by_key(|(contact, plan)| (contact.takes_tokens(), plan.id == id))
             .map(|(contact, plan)| (contact, plan.id.as_str()))
     }
@@ -136,9 +147,11 @@ fn primary_observer(readings: &[Reading], nodes: &[String], at: Timestamp) -> Op
     first_guard.or_else(|| readings.iter().position(was_answering))
 }
 
-/// Whether a record only notes the arrival of a pause, or of its end, that an operator ordered at another daemon.
-/// `recorded_by` is the daemon that wrote the record.
-fn is_relayed(record: &AuditRecord, recorded_by: &Reading, readings: &[Reading]) -> bool {
+/// Whether `record` only notes a pause or a resume that another daemon relayed to the daemon `recorded_by`.
+///
+/// Such a record names no operator. Another daemon has a record of the same order from about the same time, and that
+/// record does name the operator.
+fn is_relayed_pause(record: &AuditRecord, recorded_by: &Reading, readings: &[Reading]) -> bool {
     let is_original_order = |order: &AuditRecord| {
         let gap = || Some(order.time()?.duration_since(record.time()?).abs());
         let both_pause_or_both_resume = order.on == record.on;
@@ -149,88 +162,149 @@ fn is_relayed(record: &AuditRecord, recorded_by: &Reading, readings: &[Reading])
     is_pause_without_operator && others.flat_map(Reading::records).any(is_original_order)
 }
 
-/// Merges the records, plans and health of all daemons, as if one daemon had given them.
-fn join(readings: &[Reading]) -> Daemon {
-    let mut records = Vec::new();
-    let mut plans = Vec::new();
-    let mut merged_keys = BTreeSet::new();
-    for (index, reading) in readings.iter().enumerate() {
-        let is_primary = |nodes: &[String], at| primary_observer(readings, nodes, at) == Some(index);
-        // The plans for which this daemon began a step. It writes an `intent` record before each step.
-        let acted_plan_ids: BTreeSet<_> =
-            reading.records().filter(|it| it.phase == "intent").map(|it| &it.id).collect();
-        // The open plans for which this daemon is the primary observer at present.
-        let primary_plan_ids: BTreeSet<_> = reading
-            .plans()
-            .filter(|plan| is_primary(&plan.nodes, Timestamp::MAX))
-            .map(|plan| &plan.id)
-            .collect();
+/// Decides which of one daemon's records and plans go into the merged answers.
+struct Selection<'a> {
+    /// The readings of all daemons.
+    readings: &'a [Reading],
+    /// The index of this daemon in `readings`.
+    index: usize,
+    /// The plans for which this daemon began a step.
+    acted_plan_ids: BTreeSet<&'a String>,
+    /// The open plans for which this daemon is the primary observer at present.
+    primary_plan_ids: BTreeSet<&'a String>,
+}
 
-        // A record is kept in three cases:
-        // - It belongs to an action of this daemon, or to an operator's order.
-        // - It belongs to a plan in `primary_plan_ids`.
-        // - It is recent, this daemon was the primary observer then, and it does not repeat another daemon's pause.
-        let is_kept = |record: &&AuditRecord| {
-            let at = record.time().unwrap_or(reading.at);
-            // Sightings and take-overs don't count as actions, because every daemon records them.
-            let is_action = !matches!(record.phase.as_str(), "seen" | "acknowledged")
-                && (!record.by.is_empty() || acted_plan_ids.contains(&record.id));
-            // With several daemons, observations older than a day are dropped, because the incident recorder detects
-            // duplicates only for a day.
-            let is_recent = readings.len() == 1 || reading.at.duration_since(at) < DAY;
-            is_action
-                || primary_plan_ids.contains(&record.id)
-                || (is_recent && is_primary(&record.nodes, at) && !is_relayed(record, reading, readings))
-        };
-        // Drop identical records. A daemon of an older version does not report its id, so it may be polled at two URLs.
-        let new = reading
-            .records()
-            .filter(is_kept)
-            .filter(|&it| merged_keys.insert((&it.at, &it.id, &it.phase, &it.detail)));
-        records.extend(new.cloned());
+impl<'a> Selection<'a> {
+    fn new(readings: &'a [Reading], index: usize) -> Self {
+        let reading = &readings[index];
+        // A daemon writes an `intent` record before each step.
+        let intents = reading.records().filter(|record| record.phase == "intent");
+        // This time is later than every answer, so no daemon that is silent at present can be chosen.
+        let present = Timestamp::MAX;
+        let primary_plans =
+            reading.plans().filter(|plan| primary_observer(readings, &plan.nodes, present) == Some(index));
 
-        let shown = reading
-            .plans()
-            .filter(|plan| primary_plan_ids.contains(&plan.id) || acted_plan_ids.contains(&plan.id));
-        plans.extend(shown.map(|plan| (acted_plan_ids.contains(&plan.id), plan)));
+        Selection {
+            readings,
+            index,
+            acted_plan_ids: intents.map(|record| &record.id).collect(),
+            primary_plan_ids: primary_plans.map(|plan| &plan.id).collect(),
+        }
     }
 
-    records.sort_by_cached_key(|record| Reverse(record.time()));
-    // Put the plans that were acted on first, because a page shows only the first plan of an incident.
-    plans.sort_by_key(|(has_acted, _)| !has_acted);
-    let plans = Ok(plans.into_iter().map(|(_, plan)| plan.clone()).collect());
-    Daemon {
-        records,
-        plans,
-        health: joined_health(readings).ok_or_else(|| "no daemon gave its status".into()),
+    fn has_acted_on(&self, plan: &Plan) -> bool {
+        self.acted_plan_ids.contains(&plan.id)
+    }
+
+    fn keeps_plan(&self, plan: &Plan) -> bool {
+        self.primary_plan_ids.contains(&plan.id) || self.has_acted_on(plan)
+    }
+
+    fn keeps_record(&self, record: &AuditRecord) -> bool {
+        self.is_action(record) || self.primary_plan_ids.contains(&record.id) || self.keeps_observation(record)
+    }
+
+    /// Whether the record belongs to an operator's order, or to a plan on which this daemon has acted.
+    fn is_action(&self, record: &AuditRecord) -> bool {
+        // Every daemon records that it has seen a fault, and that an operator has taken it over (`acknowledged`). So
+        // these records always count as observations.
+        if matches!(record.phase.as_str(), "seen" | "acknowledged") {
+            return false;
+        }
+        !record.by.is_empty() || self.acted_plan_ids.contains(&record.id)
+    }
+
+    /// An observation is kept if it is recent, if this daemon was the primary observer at that time, and if it does
+    /// not repeat another daemon's pause.
+    fn keeps_observation(&self, record: &AuditRecord) -> bool {
+        let reading = &self.readings[self.index];
+        let at = record.time().unwrap_or(reading.at);
+
+        // With several daemons, the primary observer can change, which brings in another daemon's observations of the
+        // same faults. The incident recorder detects such duplicates only for a day, so older ones must stay out.
+        let is_recent = self.readings.len() == 1 || reading.at.duration_since(at) < DAY;
+        is_recent
+            && primary_observer(self.readings, &record.nodes, at) == Some(self.index)
+            && !is_relayed_pause(record, reading, self.readings)
     }
 }
 
-/// The status of the daemon that reaches the most nodes, combined with the pauses and faults of the other daemons.
-fn joined_health(readings: &[Reading]) -> Option<DaemonHealth> {
-    let mut joined = readings.iter().filter_map(Reading::health).max_by_key(|it| it.nodes_reporting)?.clone();
+/// Merges the records, plans and health of all daemons, as if one daemon had given them.
+fn merge(readings: &[Reading]) -> Daemon {
+    let selections: Vec<_> = (0..readings.len()).map(|index| Selection::new(readings, index)).collect();
+    Daemon {
+        records: merge_records(readings, &selections),
+        plans: Ok(merge_plans(readings, &selections)),
+        health: merge_health(readings).ok_or_else(|| "no daemon gave its status".into()),
+    }
+}
 
-    // These fields are rebuilt from all daemons.
-    joined.halted = None;
-    joined.config_fault = None;
-    joined.statements = Vec::new();
-    joined.watches_only = readings.iter().filter_map(Reading::health).all(|it| it.watches_only);
-
-    for (url, health) in readings.iter().filter_map(|it| Some((&it.contact.url, it.health()?))) {
-        let with_url = |why: &String| if readings.len() == 1 { why.clone() } else { format!("{url}: {why}") };
-        joined.halted = joined.halted.or_else(|| health.halted.as_ref().map(with_url));
-        joined.config_fault = joined.config_fault.or_else(|| health.config_fault.as_ref().map(with_url));
-        joined.statements.extend(health.statements.iter().cloned());
-        joined.watches_only &= health.watches_only;
-        joined.requires_token |= health.requires_token;
-        joined.nodes_startable = joined.nodes_startable.max(health.nodes_startable);
-        // Ignore the pauses of a daemon that reaches no node while another daemon does. It may have missed their end.
-        if health.nodes_reporting > 0 || joined.nodes_reporting == 0 {
-            joined.brake = joined.brake.or_else(|| health.brake.clone());
-            joined.paused_nodes.extend(health.paused_nodes.clone());
+/// The selected records of all daemons, the latest first.
+fn merge_records(readings: &[Reading], selections: &[Selection<'_>]) -> Vec<AuditRecord> {
+    let mut records = Vec::new();
+    let mut known_keys = BTreeSet::new();
+    for (reading, selection) in readings.iter().zip(selections) {
+        for record in reading.records().filter(|record| selection.keeps_record(record)) {
+            // A daemon of an older version does not report its id, so it may be polled at two URLs. Each of its
+            // records then arrives twice.
+            let is_new = known_keys.insert((&record.at, &record.id, &record.phase, &record.detail));
+            if is_new {
+                records.push(record.clone());
+            }
         }
     }
-    Some(joined)
+
+    records.sort_by_cached_key(|record| Reverse(record.time()));
+    records
+}
+
+/// The selected plans of all daemons. Those that were acted on come first, because a page shows only the first plan of
+/// an incident.
+fn merge_plans(readings: &[Reading], selections: &[Selection<'_>]) -> Vec<Plan> {
+    let mut acted_on = Vec::new();
+    let mut others = Vec::new();
+    for (reading, selection) in readings.iter().zip(selections) {
+        for plan in reading.plans().filter(|plan| selection.keeps_plan(plan)) {
+            if selection.has_acted_on(plan) {
+                acted_on.push(plan.clone());
+            } else {
+                others.push(plan.clone());
+            }
+        }
+    }
+    acted_on.into_iter().chain(others).collect()
+}
+
+/// The health of the daemon that reaches the most nodes, combined with the pauses and problems of the other daemons.
+fn merge_health(readings: &[Reading]) -> Option<DaemonHealth> {
+    let mut merged =
+        readings.iter().filter_map(Reading::health).max_by_key(|health| health.nodes_reporting)?.clone();
+
+    // The loop rebuilds these fields from all daemons, including the one that was just copied.
+    merged.halted = None;
+    merged.config_fault = None;
+    merged.statements = Vec::new();
+
+    for reading in readings {
+        let Some(health) = reading.health() else { continue };
+        let url = &reading.contact.url;
+        let with_url = |why: &String| if readings.len() == 1 { why.clone() } else { format!("{url}: {why}") };
+        merged.halted = merged.halted.or_else(|| health.halted.as_ref().map(with_url));
+        merged.config_fault = merged.config_fault.or_else(|| health.config_fault.as_ref().map(with_url));
+        merged.statements.extend(health.statements.iter().cloned());
+        merged.watches_only &= health.watches_only;
+        merged.requires_token |= health.requires_token;
+        merged.nodes_startable = merged.nodes_startable.max(health.nodes_startable);
+
+        // A daemon that reaches no node may have missed the end of a pause. So its pauses count only if no daemon
+        // reaches a node.
+        let no_daemon_reaches_a_node = merged.nodes_reporting == 0;
+        if health.nodes_reporting > 0 || no_daemon_reaches_a_node {
+            merged.brake = merged.brake.or_else(|| health.brake.clone());
+            merged.paused_nodes.extend(health.paused_nodes.clone());
+        }
+    }
+    Some(merged)
 }
 
 #[cfg(test)]
@@ -255,7 +329,7 @@ mod tests {
     #[test]
     fn a_fault_is_told_by_the_daemon_of_its_node_or_else_by_one_other() {
         let told = |b: Reading| {
-            let Daemon { records, plans, .. } = join(&[daemon_of("a"), b, daemon_of("c")]);
+            let Daemon { records, plans, .. } = merge(&[daemon_of("a"), b, daemon_of("c")]);
             let plans = plans.unwrap().into_iter().map(|plan| format!("plan {}", plan.id));
             Vec::from_iter(records.into_iter().map(|record| record.id).chain(plans))
         };
@@ -273,7 +347,7 @@ mod tests {
             Arc::make_mut(reading.answers.as_mut().unwrap()).records = vec![record];
             reading
         };
-        let told = join(&[paused("a", "", 11), paused("b", "ada", 10)]).records;
+        let told = merge(&[paused("a", "", 11), paused("b", "ada", 10)]).records;
         assert_eq!(Vec::from_iter(told.iter().map(|record| record.by.as_str())), ["ada"]);
     }
 
@@ -283,8 +357,9 @@ mod tests {
         readings[2].contact.is_configured = true;
         let feed = AuditFeed::new(readings);
         assert_eq!(feed.recipient().unwrap().url, "http://c:1");
-        let command =
-            |spreads| feed.recipient_for("b30", spreads).map(|(daemon, id)| daemon.command(id)).unwrap();
+        let command = |is_relayed| {
+            feed.recipient_for("b30", is_relayed).map(|(daemon, id)| daemon.command(id)).unwrap()
+        };
         assert_eq!(command(true), "holdfast repair c30 --recovery http://c:1");
         assert_eq!(command(false), "holdfast repair b30  # on b");
     }

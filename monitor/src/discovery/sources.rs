@@ -26,7 +26,7 @@ pub struct NodesFile {
 }
 
 impl NodesFile {
-    /// A file that was not read yet; `secure` if its nodes are asked by https.
+    /// A file that was not read yet. `secure` says whether the monitor asks the nodes by https.
     pub fn new(path: PathBuf, secure: bool) -> Self {
         NodesFile { path, secure, last_read: None }
     }

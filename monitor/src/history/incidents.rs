@@ -1,13 +1,17 @@
 //! The tables of incidents, their timelines, their log lines and the service's states.
 //!
-//! The tables are added to a file that an older monitor created, and the older monitor can still open the file
-//! afterwards. Each row holds its value as JSON, beside the columns that it is looked up by.
+//! The *service* is what the cluster offers its clients, and its state is, for example, "serving" or "not serving". A
+//! *span* is a stretch of time in which the service was in one state.
+//!
+//! Each row holds its value as JSON, beside the columns that it is looked up by. A query that needs another field
+//! searches the JSON text for it. The tables are added to a file that an older monitor created, and the older monitor
+//! can still open the file afterwards.
 
 use super::error::{HistoryContext, HistoryError};
-use super::{History, MAX_ENTRIES, PastEvent, QUERY_TIMEOUT, reader};
-use crate::incidents::availability::DAY;
+use super::{History, MAX_ENTRIES, PastEvent, PastFinding, QUERY_TIMEOUT, reader};
+use crate::incidents::availability::{DAY, ServiceSpan};
 use crate::incidents::{
-    Changes, DAEMON_LOG, EntryKind, IncidentOutcome, IncidentRecord, IncidentReport, MAX_RECENT,
+    Changes, DAEMON_LOG, EntryKind, IncidentOutcome, IncidentRecord, IncidentReport, MAX_RECENT, NodeLine,
     TimelineEntry,
 };
 use duckdb::{Connection, Params, params};
@@ -41,30 +45,39 @@ pub(super) fn prepare(connection: &Connection) -> Result<(), HistoryError> {
     }
 
     let findings = reader::findings(connection, Timestamp::MIN, Timestamp::MAX, u32::MAX as usize)?;
-    let records = findings.into_iter().filter_map(|past| {
-        let severity = [Severity::Warning, Severity::Critical]
-            .into_iter()
-            .find(|known| known.as_str() == past.severity)
-            .unwrap_or(Severity::Info);
-        let finding = Finding {
-            kind: FaultKind::parse(&past.kind)?,
-            severity,
-            detail: released::resembled_cause(&past.kind, &past.evidence)
-                .map_or(Detail::None, Detail::Resembles),
-            ..Finding::first_seen(Cause::Unknown, past.nodes, past.evidence, past.since)
-        };
-        let mut record = IncidentRecord::new(&finding, past.found_at);
-        record.end(past.ended_at?, IncidentOutcome::Resolved);
-        record.impact.unobserved_seconds = seconds_between(past.since, past.ended_at?);
-        Some(Arc::new(record))
-    });
+    let records: Vec<_> = findings.into_iter().filter_map(incident_of_finding).map(Arc::new).collect();
 
     let transaction = connection.unchecked_transaction().tried("begin a transaction")?;
     transaction
         .execute_batch(TABLES)
-        .and_then(|()| append_records(&transaction, &records.collect::<Vec<_>>()))
+        .and_then(|()| append_records(&transaction, &records))
         .and_then(|()| transaction.commit())
         .tried("add the tables of incidents")
+}
+
+/// Converts a finding that an earlier release stored into a resolved incident. Returns none if the finding has not
+/// ended, or if its kind is unknown.
+fn incident_of_finding(past: PastFinding) -> Option<IncidentRecord> {
+    let kind = FaultKind::parse(&past.kind)?;
+    let ended_at = past.ended_at?;
+    let severity = [Severity::Warning, Severity::Critical]
+        .into_iter()
+        .find(|known| known.as_str() == past.severity)
+        .unwrap_or(Severity::Info);
+    let detail =
+        released::resembled_cause(&past.kind, &past.evidence).map_or(Detail::None, Detail::Resembles);
+    let finding = Finding {
+        kind,
+        severity,
+        detail,
+        ..Finding::first_seen(Cause::Unknown, past.nodes, past.evidence, past.since)
+    };
+
+    let mut record = IncidentRecord::new(&finding, past.found_at);
+    record.end(ended_at, IncidentOutcome::Resolved);
+    // That release did not record the service's state, so all of the incident's time counts as unobserved.
+    record.impact.unobserved_seconds = seconds_between(past.since, ended_at);
+    Some(record)
 }
 
 /// A value as the JSON text that the tables store.
@@ -90,32 +103,48 @@ fn append_records(connection: &Connection, records: &[Arc<IncidentRecord>]) -> d
 /// Writes what one round changed: incident records, spans of the service's state, timeline entries and log lines.
 pub(super) fn store(connection: &Connection, changes: &Changes) -> duckdb::Result<()> {
     for record in &changes.records {
-        let sql = "UPDATE incidents SET repair_ids = ?, started_ms = ?, ended_ms = ?, value = ? WHERE id = ?";
-        let started_ms = record.started_at.as_millisecond();
-        let ended_ms = record.ended_at.map(Timestamp::as_millisecond);
-        let updated = connection.execute(
-            sql,
-            params![json(&record.repair_ids), started_ms, ended_ms, json(&**record), record.id],
-        )?;
-        if updated == 0 {
-            append_records(connection, std::slice::from_ref(record))?;
-        }
+        store_record(connection, record)?;
     }
-
     for span in &changes.spans {
-        // Delete the spans that begin inside this one: an outage that was classified afterwards replaces its parts.
-        let bounds = params![span.from.as_millisecond(), span.to.as_millisecond()];
-        connection.execute("DELETE FROM service WHERE from_ms > ? AND from_ms < ?", bounds)?;
-
-        let row = params![span.from.as_millisecond(), span.to.as_millisecond(), json(span)];
-        if connection.execute("UPDATE service SET to_ms = $2, value = $3 WHERE from_ms = $1", row)? == 0 {
-            connection.execute("INSERT INTO service VALUES (?, ?, ?)", row)?;
-        }
+        store_span(connection, span)?;
     }
+    append_entries_and_lines(connection, changes)
+}
 
+/// Replaces the stored record with the same id, or adds the record if there is none.
+fn store_record(connection: &Connection, record: &Arc<IncidentRecord>) -> duckdb::Result<()> {
+    let sql = "UPDATE incidents SET repair_ids = ?, started_ms = ?, ended_ms = ?, value = ? WHERE id = ?";
+    let started_ms = record.started_at.as_millisecond();
+    let ended_ms = record.ended_at.map(Timestamp::as_millisecond);
+    let updated = connection
+        .execute(sql, params![json(&record.repair_ids), started_ms, ended_ms, json(&**record), record.id])?;
+    if updated == 0 {
+        append_records(connection, std::slice::from_ref(record))?;
+    }
+    Ok(())
+}
+
+/// Replaces the stored span with the same start, or adds the span if there is none.
+fn store_span(connection: &Connection, span: &ServiceSpan) -> duckdb::Result<()> {
+    // The monitor may learn only afterwards that a stretch of time was one outage. That time is stored already, as
+    // shorter spans. So delete the spans that begin inside this one.
+    let bounds = params![span.from.as_millisecond(), span.to.as_millisecond()];
+    connection.execute("DELETE FROM service WHERE from_ms > ? AND from_ms < ?", bounds)?;
+
+    let row = params![span.from.as_millisecond(), span.to.as_millisecond(), json(span)];
+    let updated = connection.execute("UPDATE service SET to_ms = $2, value = $3 WHERE from_ms = $1", row)?;
+    if updated == 0 {
+        connection.execute("INSERT INTO service VALUES (?, ?, ?)", row)?;
+    }
+    Ok(())
+}
+
+/// Appends a round's new timeline entries and log lines.
+fn append_entries_and_lines(connection: &Connection, changes: &Changes) -> duckdb::Result<()> {
     if changes.entries.is_empty() && changes.lines.is_empty() {
         return Ok(());
     }
+
     let mut timeline = connection.appender("timeline")?;
     let mut lines = connection.appender("log_lines")?;
     for entry in &changes.entries {
@@ -189,12 +218,12 @@ fn report(
         params![from.as_millisecond(), to.as_millisecond(), super::period::line_prefix_of(DAEMON_LOG)],
     )?;
 
-    let (timeline, is_timeline_truncated) = timeline(connection, &record, now)?;
-    let truncated = is_timeline_truncated || logs.len() == 2 * END_LINES;
+    let timeline = timeline(connection, &record, now)?;
+    let truncated = timeline.is_truncated || logs.len() == 2 * END_LINES;
     // Remove duplicates, which arise because a monitor that restarts reads the nodes' last lines again.
-    logs.sort_by_key(|kept: &crate::incidents::NodeLine| kept.line.at);
+    logs.sort_by_key(|kept: &NodeLine| kept.line.at);
     logs.dedup();
-    Ok(IncidentReport { record, timeline, logs, truncated })
+    Ok(IncidentReport { record, timeline: timeline.entries, logs, truncated })
 }
 
 /// The SQL clauses that keep only the first and the last `END_LINES` rows of a query.
@@ -204,12 +233,21 @@ fn first_and_last_rows_sql() -> String {
     )
 }
 
-/// An incident's timeline, the oldest entry first, and whether its middle is left out.
+/// An incident's timeline.
+pub(super) struct Timeline {
+    /// The oldest entry first.
+    pub(super) entries: Vec<TimelineEntry>,
+    /// Whether a limit was reached, so that entries may be missing.
+    pub(super) is_truncated: bool,
+}
+
+/// Builds an incident's timeline. It has the incident's own entries, the entries of that time that belong to no
+/// incident, the cluster's events of that time, and the changes that the record lists.
 pub(super) fn timeline(
     connection: &Connection,
     record: &IncidentRecord,
     now: Timestamp,
-) -> Result<(Vec<TimelineEntry>, bool), HistoryError> {
+) -> Result<Timeline, HistoryError> {
     let from = record.started_at - TIMELINE_MARGIN;
     let to = record.ended_at.unwrap_or(now) + TIMELINE_MARGIN;
     let rows = format!(
@@ -223,19 +261,28 @@ pub(super) fn timeline(
         ["leader_changed", "leader_lost", "node_down", "node_unknown", "node_returned", "node_restarted"];
     let events = reader::events(connection, from, to, 2 * END_LINES, &kinds)?;
     let is_truncated = timeline.len() == 2 * END_LINES || events.len() == 2 * END_LINES;
-    timeline.extend(events.into_iter().rev().map(|PastEvent { at, kind, text, .. }| {
-        TimelineEntry::new(
-            at,
-            if kind.starts_with("leader") { EntryKind::Election } else { EntryKind::Node },
-            text,
-        )
-    }));
+    timeline.extend(events.into_iter().rev().map(entry_of_event));
 
     crate::change_log::add_to_timeline(&mut timeline, &record.changes);
     crate::change_log::drop_repeated_orders(&mut timeline);
     // Within one millisecond, a change of the service's state comes after the other entries.
     timeline.sort_by_key(|entry| (entry.at.as_millisecond(), entry.kind == EntryKind::Service));
-    Ok((timeline, is_truncated))
+    Ok(Timeline { entries: timeline, is_truncated })
+}
+
+/// The timeline entry for an event about the leader or about a node.
+fn entry_of_event(event: PastEvent) -> TimelineEntry {
+    let kind = if event.kind.starts_with("leader") { EntryKind::Election } else { EntryKind::Node };
+    TimelineEntry::new(event.at, kind, event.text)
+}
+
+/// The stored record of the incident with this id, which may also be the id of one of its repairs.
+fn find_record(connection: &Connection, id: &str) -> Result<Option<IncidentRecord>, HistoryError> {
+    // `repair_ids` is a JSON array. The id is searched with its quotes, so that it can't match a part of a longer id.
+    let quoted_id = json(&id);
+    let rows = "incidents WHERE id = ? OR contains(repair_ids, ?) LIMIT 1";
+    let mut found: Vec<IncidentRecord> = values(connection, rows, params![id, quoted_id])?;
+    Ok(found.pop().map(upgrade_record))
 }
 
 impl History {
@@ -287,21 +334,15 @@ impl History {
     ) -> Result<Option<IncidentReport>, HistoryError> {
         self.with_reader(QUERY_TIMEOUT, move |connection| {
             let record = match recent {
-                None => values(
-                    connection,
-                    "incidents WHERE id = ? OR contains(repair_ids, ?) LIMIT 1",
-                    [&id, &json(&id)],
-                )?
-                .pop()
-                .map(upgrade_record),
-                recent => recent,
+                Some(record) => Some(record),
+                None => find_record(connection, &id)?,
             };
             record.map(|record| report(connection, record, Timestamp::now())).transpose()
         })
         .await
     }
 
-    /// The changes of that time, the newest first.
+    /// The timeline entries of that time about something that was installed, edited or ordered, the newest first.
     pub async fn changes(
         &self,
         from: Timestamp,
@@ -317,7 +358,7 @@ impl History {
         .await
     }
 
-    /// What operators did in that time, the newest first.
+    /// What operators did in that time, the newest first. These are the timeline entries that have the field `by`.
     pub async fn actions(
         &self,
         from: Timestamp,

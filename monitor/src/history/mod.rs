@@ -2,7 +2,8 @@
 //!
 //! A round becomes samples ([`sample`], by the list in [`metric`]), a dedicated thread writes them to DuckDB,
 //! and queries ([`query`]) are answered on another connection. Nothing here ever delays a round:
-//! [`History::record`] queues the round and returns.
+//! [`History::record`] queues the round and returns. This DuckDB database is the *embedded* history. It keeps the
+//! samples at several resolutions, each in a table that is called a [`tier`].
 //!
 //! Invariants:
 //! - Data that a query has returned stays available until retention drops it, even after a kill -9, because queries
@@ -134,7 +135,7 @@ pub struct PastFinding {
     pub severity: String,
     /// When it was first seen.
     pub since: Timestamp,
-    /// When it was found.
+    /// When it became a finding, which may be some rounds after `since`.
     pub found_at: Timestamp,
     /// When it disappeared, or this monitor ended; none while it is open.
     pub ended_at: Option<Timestamp>,
@@ -145,7 +146,7 @@ pub struct PastFinding {
 /// The size and the health of history, for the monitor's pages and API.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct HistoryStatus {
-    /// The file; none if history is in memory or elsewhere.
+    /// The file; none if history is configured to stay in memory.
     pub file: Option<PathBuf>,
     /// The size of the file and its write-ahead log.
     pub file_bytes: u64,
@@ -153,7 +154,7 @@ pub struct HistoryStatus {
     pub rows: u64,
     /// The number of distinct series.
     pub series: usize,
-    /// The oldest sample or step.
+    /// How far back the samples reach, in any tier.
     pub oldest: Option<Timestamp>,
     /// Rounds written since the monitor started.
     pub rounds_written: u64,
@@ -248,6 +249,25 @@ impl Shared {
         self.committed.lock().tier_ranges.unwrap_or([tier::TierRange { from_ms: 0, to_ms: 0 }; tier::COUNT])
     }
 
+    /// How far back the samples reach, in any tier. None if that is unknown, as in an empty history.
+    fn oldest_sample_time(&self) -> Option<Timestamp> {
+        let ranges = self.tier_ranges();
+        let nonempty_ranges = ranges.iter().filter(|range| range.from_ms < range.to_ms);
+        let oldest_ms = nonempty_ranges.map(|range| range.from_ms).min()?;
+        // A tier that had no rows when it was opened begins at `i64::MIN`.
+        if oldest_ms == i64::MIN {
+            return None;
+        }
+        Timestamp::from_millisecond(oldest_ms).ok()
+    }
+
+    /// The size of the file and its write-ahead log; 0 if history stays in memory.
+    fn file_bytes(&self) -> u64 {
+        let Some(path) = &self.path else { return 0 };
+        let size_of_file = |path: &Path| std::fs::metadata(path).map_or(0, |found| found.len());
+        size_of_file(path) + size_of_file(Path::new(&format!("{}.wal", path.display())))
+    }
+
     fn note_written(&self, rounds: u64) {
         self.rounds_written.fetch_add(rounds, Ordering::Relaxed);
         if self.error.lock().take().is_some() {
@@ -299,12 +319,7 @@ impl History {
     /// uses memory and keeps trying the file.
     pub fn open(path: Option<&Path>, settings: &Settings) -> Result<History, HistoryError> {
         let settings = if path.is_some() { settings.clone() } else { settings.in_memory() };
-        let (open, unavailable) = match schema::open(path, settings.memory_limit_mb) {
-            Err(error @ HistoryError::Unavailable { .. }) => {
-                (schema::open(None, settings.memory_limit_mb)?, Some(error))
-            }
-            opened => (opened?, None),
-        };
+        let (open, file_error) = open_or_fall_back_to_memory(path, &settings)?;
 
         let reader = open.connection.try_clone().map_err(|error| HistoryError::Database {
             tried: "open a second connection",
@@ -314,20 +329,22 @@ impl History {
             path: path.map(Path::to_owned),
             set_aside: Mutex::new(path.and_then(salvage::last_set_aside)),
             reader: Mutex::new(Some(reader)),
-            has_past: AtomicBool::new(unavailable.is_none()),
+            has_past: AtomicBool::new(file_error.is_none()),
             ..Shared::default()
         });
 
         let (to_writer, received) = sync_channel(QUEUE_ROUNDS);
         let mut writer = Writer::new(open, settings, shared.clone());
-        if let Some(error) = unavailable {
+        if let Some(error) = file_error {
             shared.note_failure(&error);
             writer.reopen_at = Some(std::time::Instant::now() + writer::REOPEN_INTERVAL);
         }
-        let thread =
-            std::thread::Builder::new().name("history".into()).spawn(move || writer.run(&received)).map_err(
-                |source| HistoryError::File { path: path.unwrap_or(Path::new("thread")).to_owned(), source },
-            )?;
+
+        let spawned = std::thread::Builder::new().name("history".into()).spawn(move || writer.run(&received));
+        let thread = spawned.map_err(|source| {
+            // This error needs a path. If history has no file, the word "thread" stands in for one.
+            HistoryError::File { path: path.unwrap_or(Path::new("thread")).to_owned(), source }
+        })?;
         Ok(History {
             shared,
             to_writer,
@@ -350,6 +367,7 @@ impl History {
             Err(TrySendError::Full(_)) => {
                 self.shared.note_lost(1);
                 let lost = self.shared.rounds_lost.load(Ordering::Relaxed);
+                // Warn ever more rarely: at 1, 2, 4, 8, ... lost rounds.
                 if lost.is_power_of_two() {
                     program::diagnosed!(
                         "HoldfastMonitorLosesHistory",
@@ -375,19 +393,21 @@ impl History {
         let mut embedded_query = query.clone();
         embedded_query.metrics.retain(|metric| metric.promql.is_none());
         let mut answer = if embedded_query.metrics.is_empty() {
-            let series = Vec::new();
+            // The server has all requested metrics. Start with an empty answer, which is filled in below.
             Answer {
                 from: query.from,
                 to: query.to,
                 step_seconds: query.step_seconds,
                 source: String::new(),
-                series,
+                series: Vec::new(),
             }
         } else {
             self.query_embedded(embedded_query).await?
         };
+
+        // Add the server's series, and restore the order in which the query names the metrics.
         answer.series.extend(server_series);
-        answer.series.sort_by_key(|s| query.metrics.iter().position(|metric| *metric == s.metric));
+        answer.series.sort_by_key(|series| query.metrics.iter().position(|metric| *metric == series.metric));
         answer.source = server.url().to_owned();
         Ok(answer)
     }
@@ -455,6 +475,8 @@ impl History {
     }
 
     /// Runs `work` on the reader's connection, and interrupts it after `timeout`.
+    ///
+    /// The timeout applies twice: first to the wait for the connection, and then to the work itself.
     async fn with_reader<T: Send + 'static>(
         &self,
         timeout: Duration,
@@ -462,25 +484,27 @@ impl History {
     ) -> Result<T, HistoryError> {
         let permit = self.query_permits.clone().try_acquire_owned().map_err(|_| HistoryError::Busy)?;
         let shared = self.shared.clone();
-        let (started, has_started) = tokio::sync::oneshot::channel();
+
+        // Once the work has the connection, it sends the handle with which it can be interrupted.
+        let (interrupt_sender, interrupt_receiver) = tokio::sync::oneshot::channel();
         let mut answer = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let reader = shared.reader.lock();
             let connection = reader.as_ref().ok_or(HistoryError::Ended)?;
-            let _ = started.send(connection.interrupt_handle());
+            let _ = interrupt_sender.send(connection.interrupt_handle());
             work(connection).inspect_err(|error| shared.note_damage(error))
         });
 
-        let ended = |_| HistoryError::Ended;
         let slow = HistoryError::Slow { limit_seconds: timeout.as_secs() };
-        // The timeout applies once to the wait for the connection and once to the query itself. Only a query that has
-        // started can be interrupted.
-        let Ok(interrupter) = tokio::time::timeout(timeout, has_started).await else { return Err(slow) };
+        let Ok(received) = tokio::time::timeout(timeout, interrupt_receiver).await else { return Err(slow) };
+        // No handle arrives if history is closed. `answer` then has the error.
+        let interrupt_handle = received.ok();
+
         match tokio::time::timeout(timeout, &mut answer).await {
-            Ok(answer) => answer.map_err(ended)?,
+            Ok(answer) => answer.map_err(|_| HistoryError::Ended)?,
             Err(_) => {
-                if let Ok(interrupter) = interrupter {
-                    interrupter.interrupt();
+                if let Some(handle) = interrupt_handle {
+                    handle.interrupt();
                 }
                 Err(slow)
             }
@@ -495,19 +519,16 @@ impl History {
     /// The size and the health of history.
     pub fn status(&self) -> HistoryStatus {
         let shared = &self.shared;
-        // The writer clears the error last. Reading it first keeps an empty, just reopened file from looking healthy.
+        // Read the error before the counts. After reopening the file, the writer first writes the waiting rounds and
+        // then clears the error. In the other order, the status could have the counts of an empty file, but no error.
         let error = shared.moved_file_warning().or_else(|| shared.error.lock().clone());
 
-        let bytes = |path: &Path| std::fs::metadata(path).map_or(0, |found| found.len());
-        let file_bytes = shared
-            .path
-            .as_deref()
-            .map_or(0, |path| bytes(path) + bytes(Path::new(&format!("{}.wal", path.display()))));
+        let file_bytes = shared.file_bytes();
         let (rows, series) = {
             let committed = shared.committed.lock();
             (committed.rows, committed.series.len())
         };
-        let oldest_ms = shared.tier_ranges().iter().filter(|h| h.from_ms < h.to_ms).map(|h| h.from_ms).min();
+        let oldest = shared.oldest_sample_time();
         let set_aside = shared.set_aside.lock().clone().filter(|aside| aside.path.exists());
         let (put_aside, salvage) = set_aside.map(|aside| (aside.path, aside.note)).unzip();
         HistoryStatus {
@@ -515,7 +536,7 @@ impl History {
             file_bytes,
             rows,
             series,
-            oldest: oldest_ms.filter(|ms| *ms > i64::MIN).and_then(|ms| Timestamp::from_millisecond(ms).ok()),
+            oldest,
             rounds_written: shared.rounds_written.load(Ordering::Relaxed),
             rounds_lost: shared.rounds_lost.load(Ordering::Relaxed),
             error,
@@ -527,7 +548,7 @@ impl History {
     /// Writes the queued rounds and closes the file. Blocks until that is done.
     pub fn close(&self) {
         let Some(thread) = self.thread.lock().take() else { return };
-        // The queue may be full: the writer is emptying it.
+        // `send` waits if the queue is full. That wait ends, because the writer keeps emptying the queue.
         if self.to_writer.send(WriterMessage::Close).is_err() {
             program::passing!(error, "history's thread is gone");
         }
@@ -535,6 +556,22 @@ impl History {
             program::passing!(error, "history's thread failed");
         }
         *self.shared.reader.lock() = None;
+    }
+}
+
+/// Opens the database. If the file is unavailable for now, opens a database in memory, and also returns the file's
+/// error. Any other error is final.
+fn open_or_fall_back_to_memory(
+    path: Option<&Path>,
+    settings: &Settings,
+) -> Result<(schema::OpenDatabase, Option<HistoryError>), HistoryError> {
+    match schema::open(path, settings.memory_limit_mb) {
+        Ok(open) => Ok((open, None)),
+        Err(error @ HistoryError::Unavailable { .. }) => {
+            let in_memory = schema::open(None, settings.memory_limit_mb)?;
+            Ok((in_memory, Some(error)))
+        }
+        Err(error) => Err(error),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads what happened in a range of time: incidents, service, events and log lines.
+//! Reads what happened in a range of time: incidents, the service's states, events and log lines.
 
 use super::error::HistoryError;
 use super::incidents::{between, json, timeline, values};
@@ -87,8 +87,8 @@ fn stored_lines(connection: &Connection, filter: &LineFilter) -> Result<Vec<Node
     // Pages show a field as `name=value`, so also search for its stored form, `name":"value`.
     let as_field = text.replacen('=', r#"":""#, 1);
 
-    // A monitor that restarts stores the last lines again. Ask for more rows until the limit is reached without
-    // duplicates.
+    // A monitor that restarts stores the last lines again, so some rows are duplicates. If too few lines are left
+    // without them, ask again for twice as many rows.
     let mut row_limit = filter.limit;
     loop {
         let rows = format!("{matching} LIMIT {row_limit}");
@@ -126,7 +126,8 @@ fn monitor_lines(connection: &Connection, filter: &LineFilter) -> Result<Vec<Nod
 }
 
 impl History {
-    /// Stored log lines, in no order. The caller still has to match the text against the fields that it shows.
+    /// Stored log lines, in no order. The caller must filter them by `filter.text` again: the search also matches
+    /// parts of the JSON that no page shows, and it is not applied to the monitor's own lines.
     pub async fn log_lines(&self, filter: LineFilter) -> Result<Vec<NodeLine>, HistoryError> {
         self.with_reader(QUERY_TIMEOUT, move |connection| {
             let mut lines = stored_lines(connection, &filter)?;
@@ -140,7 +141,8 @@ impl History {
 
     /// The newest incidents with this text in their title, in the short name of their cause, or in one of their ids.
     pub async fn find_incidents(&self, text: String) -> Result<Vec<IncidentRecord>, HistoryError> {
-        // A record has only the wire name of its cause. So the causes that fit are passed as `<crashed><hung>`.
+        // A record stores its cause's wire name, but not the short name. So match the short names here, and give the
+        // query the wire names of the matching causes in one string, such as `<crashed><hung>`.
         let wanted = text.to_lowercase();
         let causes = Cause::ALL.iter().filter(|cause| cause.title().to_lowercase().contains(&wanted));
         let causes = Vec::from_iter(causes.map(|cause| format!("<{}>", cause.as_str()))).concat();
@@ -176,8 +178,13 @@ impl History {
             records.truncate(MAX_ENTRIES);
 
             let story = |record: &IncidentRecord| {
-                let (timeline, truncated) = timeline(connection, record, Timestamp::now())?;
-                Ok(IncidentReport { record: record.clone(), timeline, logs: Vec::new(), truncated })
+                let timeline = timeline(connection, record, Timestamp::now())?;
+                Ok(IncidentReport {
+                    record: record.clone(),
+                    timeline: timeline.entries,
+                    logs: Vec::new(),
+                    truncated: timeline.is_truncated,
+                })
             };
             let stories =
                 records.iter().take(limits.stories).map(story).collect::<Result<_, HistoryError>>()?;

@@ -93,7 +93,7 @@ impl Server {
         &self.url
     }
 
-    /// The series of those metrics that the server has.
+    /// Fetches the series of the query's metrics. Metrics without a PromQL query are skipped.
     pub(super) async fn ask(&self, query: &Query) -> Result<Vec<Series>, HistoryError> {
         let metrics: Vec<&'static Metric> =
             query.metrics.iter().copied().filter(|metric| metric.promql.is_some()).collect();
@@ -142,7 +142,8 @@ impl Server {
         Ok(seconds.get(seconds.len() / 2).copied().unwrap_or(0))
     }
 
-    /// Replaces `$j` in a query with the selector. If the selector is empty, also removes the comma before `$j`.
+    /// Puts the selector into a query, in place of the placeholder `$j`. If the selector is empty, this also removes
+    /// the comma before `$j`.
     fn with_selector(&self, promql: &str) -> String {
         let comma = if self.selector.is_empty() { "" } else { "," };
         promql.replace(",$j", &format!("{comma}$j")).replace("$j", &self.selector)
@@ -173,7 +174,7 @@ impl Server {
             ("start", format!("{start:.3}")),
             ("end", format!("{end:.3}")),
             ("step", format!("{step}s")),
-            // VictoriaMetrics moves the times to its cache's steps otherwise; Prometheus ignores it.
+            // Without this, VictoriaMetrics would shift the times to the steps of its cache. Prometheus ignores it.
             ("nocache", "1".to_owned()),
         ];
 

@@ -136,7 +136,8 @@ fn seconds_rounded_up(from: Timestamp, to: Timestamp) -> u64 {
     (to.duration_since(from).as_millis().max(0) as u64).div_ceil(1_000)
 }
 
-/// The smallest usual step that gives at most `points` points.
+/// The narrowest step that divides `seconds` into at most `points` points. It is one of `STEPS_SECONDS`, or else a
+/// number of whole days.
 pub fn fitting_step(seconds: u64, points: u64) -> u64 {
     let least = seconds.div_ceil(points.max(1));
     let usual = STEPS_SECONDS.iter().copied().find(|step| *step >= least);
