@@ -5,6 +5,12 @@
 //!
 //! An address is `host:port`, or `https://host:port` if the coordinators serve TLS. Either all nodes of a cluster serve
 //! TLS or none does. So the client also uses the scheme of the given addresses for a leader that a response names.
+//!
+//! A request may pass through two kinds of proxy:
+//!
+//! - The *environment's proxy* is a forward proxy, named by variables such as `HTTPS_PROXY`.
+//! - A *reverse proxy* stands in front of the coordinators, and may require a user and a password. These two are its
+//!   *login*, and are written into the address: `https://user:password@host:port`.
 
 use crate::proxy::Proxies;
 use program::input::without_credentials;
@@ -72,7 +78,8 @@ pub fn install_crypto() {
     let _ = rustls::crypto::ring::default_provider().install_default();
 }
 
-/// Like [`builder`], but every request carries the header [`api::BY_PROGRAM`].
+/// Like [`builder`], but every request carries the header [`api::BY_PROGRAM`]. That header tells the server that the
+/// request is not from a web page, so the server accepts it under any host name.
 pub fn marked() -> reqwest::ClientBuilder {
     use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
     let mark = (HeaderName::from_static(api::BY_PROGRAM), HeaderValue::from_static("1"));
@@ -154,7 +161,8 @@ type Authorities = Reread<Trust>;
 #[derive(Clone)]
 struct Trust {
     verifier: Arc<WebPkiServerVerifier>,
-    /// Whether the system's authorities count too. The file may then be meant for other servers.
+    /// Whether the system's authorities are trusted too. If so, an unknown issuer is not blamed on the file, because
+    /// the file may be meant only for other servers.
     includes_system: bool,
 }
 
@@ -260,7 +268,7 @@ pub struct Access {
     ca: Option<Arc<Authorities>>,
     /// Whether to connect directly even if the environment names a proxy.
     ignores_proxies: bool,
-    /// The addresses that were given with the user and password of a reverse proxy.
+    /// The given addresses that contain a login, each as a URL with its user and password.
     logins: Arc<[reqwest::Url]>,
 }
 
@@ -306,15 +314,25 @@ impl Access {
     /// Remembers the logins (`user:password@`) in these addresses, which [`addresses`] removes. Each login is sent only
     /// to its own host and port.
     pub fn with_logins_of(self, given: &[String]) -> Access {
-        let with_login =
-            given.iter().flat_map(|text| program::input::list(text)).filter(|address| address.contains('@'));
-        let logins = with_login.filter_map(|address| base_url(address).ok()?.parse().ok());
-        Access { logins: logins.chain(self.logins.iter().cloned()).collect(), ..self }
+        let mut logins = Vec::new();
+        for address in given.iter().flat_map(|text| program::input::list(text)) {
+            if address.contains('@')
+                && let Ok(url) = base_url(address)
+                && let Ok(url) = url.parse::<reqwest::Url>()
+            {
+                logins.push(url);
+            }
+        }
+
+        // The new logins come first, so they take precedence over earlier ones for the same host and port.
+        logins.extend(self.logins.iter().cloned());
+        Access { logins: logins.into(), ..self }
     }
 
     /// Adds the login that was given for the request's host and port.
     fn add_login(&self, request: reqwest::RequestBuilder) -> reqwest::RequestBuilder {
         let has_same_origin = |login: &&reqwest::Url| {
+            // A `RequestBuilder` does not reveal its URL, so build a copy of the request to read it.
             let copy = request.try_clone().and_then(|copy| copy.build().ok());
             copy.is_some_and(|copy| copy.url().origin() == login.origin())
         };
@@ -324,19 +342,19 @@ impl Access {
         }
     }
 
-    /// The token and the logins, which another program's error page may repeat.
+    /// The token and all remembered logins. An error response may repeat them, so messages must hide them.
     pub fn secrets(&self) -> Secrets {
         let credentials = self.logins.iter().filter_map(basic_login).chain(self.token());
         credentials.fold(Secrets::default(), |all, value| all.with(&value))
     }
 
-    /// The secrets that a request to `url` contains. An error response may repeat them, so messages must hide them.
+    /// Like [`Access::secrets`], but with the secrets in `url` itself in place of the remembered logins.
     pub fn secrets_sent_to(&self, url: &reqwest::Url) -> Secrets {
         let credentials = self.token().into_iter().chain(basic_login(url));
         credentials.fold(Secrets::of_url(url.as_str()), |all, value| all.with(&value))
     }
 
-    /// Trusts the system's authorities as well as those that were named.
+    /// Trusts the system's authorities as well as those in the file that was given as `ca`.
     pub fn with_system_authorities(self) -> Result<Access, AccessError> {
         let ca = self.ca.as_ref().map(|ca| Reread::new(&ca.path, read_ca_and_system)).transpose()?;
         Ok(Access { ca, ..self })
@@ -389,7 +407,7 @@ impl Access {
         serde_json::from_slice(&claims).ok()
     }
 
-    /// Adds the proxy's login and the token to a request, if there are any.
+    /// Adds the reverse proxy's login and the token to a request, if there are any.
     pub fn authorize(&self, request: reqwest::RequestBuilder) -> reqwest::RequestBuilder {
         let request = self.add_login(request);
         match self.token() {
@@ -409,35 +427,34 @@ fn basic_login(url: &reqwest::Url) -> Option<String> {
 /// Returns `host:port` of every address, and whether the addresses are https. Logins are removed, because messages show
 /// the addresses.
 pub fn addresses(given: impl IntoIterator<Item = String>) -> Result<(Vec<String>, bool), AccessError> {
-    let mut plain_hosts = Vec::new();
-    let mut secure_hosts = Vec::new();
-    let mut all = Vec::new();
     let given: Vec<String> = given.into_iter().collect();
+    let mut hosts = Vec::new();
+    // The first host with each scheme. The error names both if the schemes are mixed.
+    let mut first_plain: Option<String> = None;
+    let mut first_secure: Option<String> = None;
+
     for address in given.iter().flat_map(|text| program::input::list(text)) {
-        let address = &without_login(trimmed(address));
+        let address = without_login(trimmed(address));
         if address.is_empty() {
             continue;
         }
-        let host = match address.strip_prefix("https://") {
-            Some(host) => {
-                secure_hosts.push(host.to_owned());
-                host
-            }
-            None => {
-                let host = address.strip_prefix("http://").unwrap_or(address);
-                plain_hosts.push(host.to_owned());
-                host
-            }
-        };
-        all.push(host.to_owned());
+        if let Some(host) = address.strip_prefix("https://") {
+            first_secure.get_or_insert_with(|| host.to_owned());
+            hosts.push(host.to_owned());
+        } else {
+            let host = address.strip_prefix("http://").unwrap_or(&address);
+            first_plain.get_or_insert_with(|| host.to_owned());
+            hosts.push(host.to_owned());
+        }
     }
 
-    match (plain_hosts.first(), secure_hosts.first()) {
-        (Some(plain), Some(secure)) => {
-            Err(AccessError::Mixed { secure: without_credentials(secure), plain: without_credentials(plain) })
-        }
-        _ => Ok((all, !secure_hosts.is_empty())),
+    if let (Some(plain), Some(secure)) = (&first_plain, &first_secure) {
+        return Err(AccessError::Mixed {
+            secure: without_credentials(secure),
+            plain: without_credentials(plain),
+        });
     }
+    Ok((hosts, first_secure.is_some()))
 }
 
 /// Removes white space, quotes and trailing slashes. Quotes may be unpaired: splitting `"a,b"` gives `"a` and `b"`.
@@ -446,22 +463,30 @@ fn trimmed(address: &str) -> &str {
 }
 
 /// Turns an address into the URL of a service, without a slash at the end, or explains what is wrong with the address.
-/// The scheme and the port are optional, and the address may include a proxy's login or path.
+/// The scheme and the port are optional, and the address may include a reverse proxy's login or path.
 pub fn base_url(address: &str) -> Result<String, String> {
     let address = trimmed(address);
     let (scheme, rest) = address.split_once("://").unwrap_or(("http", address));
     let is_http = ["http", "https"].contains(&scheme.to_ascii_lowercase().as_str());
     let url = format!("{scheme}://{rest}");
-    let is_usable = |url: reqwest::Url| {
-        url.port() != Some(0) && url.host_str().is_some_and(|host| !host.contains([';', ',', '=', '$', '{']))
-    };
-    if is_http && !rest.contains("://") && reqwest::Url::parse(&url).is_ok_and(is_usable) {
+    if is_http && !rest.contains("://") && has_usable_host_and_port(&url) {
         return Ok(url);
     }
+
     let why = api::name::fault_of_address(if is_http { rest } else { address })
         .unwrap_or("the host is not a valid IP address");
     let shown = api::name::one_line(&without_credentials(address), 100);
     Err(format!("{shown:?} is not host:port or https://host:port: {why}"))
+}
+
+/// Whether `url` is a valid URL with a host and a port to which a client could connect.
+fn has_usable_host_and_port(url: &str) -> bool {
+    // The URL parser allows these characters in a host. But they point to a mistake, such as a list (`a,b`), an
+    // assignment (`HOST=a`) or a variable that was not expanded (`${HOST}`).
+    const NOT_IN_A_HOST: [char; 5] = [';', ',', '=', '$', '{'];
+
+    let Ok(url) = reqwest::Url::parse(url) else { return false };
+    url.port() != Some(0) && url.host_str().is_some_and(|host| !host.contains(NOT_IN_A_HOST))
 }
 
 /// `http` or `https`.

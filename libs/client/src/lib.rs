@@ -39,7 +39,7 @@ use std::time::{Duration, Instant};
 
 /// The client closes a connection whose packets are not acknowledged for this long. A node that is merely busy is not
 /// affected, because its kernel still acknowledges them.
-const UNACKNOWLEDGED: Duration = Duration::from_secs(4);
+const ACK_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// May the client send the request again when it does not know what became of it?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -129,8 +129,8 @@ struct Shared {
     candidates: Candidates,
     /// The nodes that keep requests waiting, and may be frozen.
     suspects: failover::Suspects,
-    /// The leader's last ticket, and the address that was asked for it. Reusing the ticket saves later changes a round
-    /// trip.
+    /// The last answer to a request for the leader's ticket, and the address to which that request was sent. Later
+    /// changes reuse the ticket, which saves them a round trip.
     ticket: Mutex<Option<(order::HeldTicket, String)>>,
     contact: Mutex<Contact>,
 }
@@ -174,9 +174,9 @@ fn connector(access: &Access, secure: bool) -> Result<reqwest::ClientBuilder, Ac
         .connect_timeout(Duration::from_secs(1))
         .pool_idle_timeout(Duration::from_secs(30))
         .tcp_nodelay(true)
-        .tcp_keepalive(UNACKNOWLEDGED / 2)
-        .tcp_keepalive_interval(UNACKNOWLEDGED / 4)
-        .tcp_user_timeout(UNACKNOWLEDGED))
+        .tcp_keepalive(ACK_TIMEOUT / 2)
+        .tcp_keepalive_interval(ACK_TIMEOUT / 4)
+        .tcp_user_timeout(ACK_TIMEOUT))
 }
 
 impl Client {
@@ -197,10 +197,10 @@ impl Client {
         if addresses.is_empty() {
             return Err(ClientError::NoAddress);
         }
-        addresses
-            .iter()
-            .try_for_each(|address| http::base_url(address).map(drop))
-            .map_err(AccessError::Client)?;
+        for address in &addresses {
+            // Only the check is needed here, not the URL.
+            http::base_url(address).map_err(AccessError::Client)?;
+        }
 
         let http = connector(&access, secure)?.build().map_err(|e| AccessError::Client(error_chain(&e)))?;
         let shared = Shared::new(Candidates::of_cluster(addresses));
@@ -314,42 +314,76 @@ impl Client {
     }
 
     /// Requests `path` from each address in turn, and returns the first successful response with its body unread.
-    /// `silence` is how long each address may take to start its response. If all addresses fail, a coordinator's
-    /// refusal is reported in preference to other errors.
-    pub async fn download(&self, path: &str, silence: Duration) -> Result<reqwest::Response, ClientError> {
+    /// `start_limit` is how long each address may take to start its response. If all addresses fail, the first refusal
+    /// by a coordinator is reported in preference to other errors.
+    pub async fn download(
+        &self,
+        path: &str,
+        start_limit: Duration,
+    ) -> Result<reqwest::Response, ClientError> {
         let started = Instant::now();
         let mut failures = FailuresByAddress::default();
         let mut refusal = None;
+
         for address in self.addresses() {
-            let url_of = |path| format!("{}://{address}{path}", crate::http::scheme(self.secure));
-            let proxy_note = || self.access.proxy_note(&url_of(path));
-            let send = async |path, limit| {
-                let sent =
-                    tokio::time::timeout(limit, self.access.authorize(self.http.get(url_of(path))).send())
-                        .await;
-                let sent = sent.map_err(|_| format!("no answer within {} s", Duration::as_secs(&limit)))?;
-                sent.map_err(|error| error_chain(&error.without_url()))
+            let why = match self.start_download(address, path, start_limit).await {
+                Ok(response) if response.status().is_success() => return Ok(response),
+                Ok(response) => {
+                    // A coordinator refuses with a `Problem`. Any other body comes from something else, such as a proxy.
+                    let status = response.status();
+                    let excerpt = body::excerpt(response).await;
+                    if let Ok(problem) = serde_json::from_slice::<Problem>(&excerpt) {
+                        refusal = refusal.or(Some(problem));
+                        continue;
+                    }
+                    format!("status {status}")
+                }
+                Err(why) => why,
             };
 
-            // Ask for liveness first, with a shorter limit, so that a frozen node does not cost all of `silence`.
-            let answer = match send("/api/health/live", self.deadline.min(silence)).await {
-                Ok(_) => send(path, silence).await,
-                failed => failed,
-            };
-            match answer {
-                Ok(answer) if answer.status().is_success() => return Ok(answer),
-                Ok(answer) => {
-                    let status = answer.status();
-                    match serde_json::from_slice::<Problem>(&body::excerpt(answer).await) {
-                        Ok(problem) => refusal = refusal.or(Some(problem)),
-                        Err(_) => failures.note(address, &format!("status {status}{}", proxy_note()), false),
-                    }
-                }
-                Err(why) => failures.note(address, &(why + &proxy_note()), false),
-            }
+            let proxy_note = self.access.proxy_note(&self.url_of(address, path));
+            let out_of_time = false;
+            failures.note(address, &format!("{why}{proxy_note}"), out_of_time);
         }
 
-        Err(refusal.map(ClientError::Problem).unwrap_or_else(|| self.unreachable(&failures, started)))
+        match refusal {
+            Some(problem) => Err(ClientError::Problem(problem)),
+            None => Err(self.unreachable(&failures, started)),
+        }
+    }
+
+    /// Requests `path` from one address, if the node there is alive. The error says why no response has arrived.
+    async fn start_download(
+        &self,
+        address: &str,
+        path: &str,
+        start_limit: Duration,
+    ) -> Result<reqwest::Response, String> {
+        // Ask for liveness first, with a shorter limit, so that a frozen node does not cost all of `start_limit`. Any
+        // response shows that the node is alive, whatever its status.
+        let liveness_limit = self.deadline.min(start_limit);
+        let _liveness = self.get_within(address, "/api/health/live", liveness_limit).await?;
+        self.get_within(address, path, start_limit).await
+    }
+
+    /// Sends one GET, and waits for at most `limit` until the response starts. Reading the body has no time limit.
+    async fn get_within(
+        &self,
+        address: &str,
+        path: &str,
+        limit: Duration,
+    ) -> Result<reqwest::Response, String> {
+        let request = self.access.authorize(self.http.get(self.url_of(address, path)));
+        match tokio::time::timeout(limit, request.send()).await {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(error)) => Err(error_chain(&error.without_url())),
+            Err(_) => Err(format!("no answer within {} s", limit.as_secs())),
+        }
+    }
+
+    /// The URL of `path` at `address` (`host:port`).
+    fn url_of(&self, address: &str, path: &str) -> String {
+        format!("{}://{address}{path}", crate::http::scheme(self.secure))
     }
 }
 

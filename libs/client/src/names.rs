@@ -11,7 +11,8 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The most lookups of one name that run at once. Others wait for their turn, so one bad name delays no other.
+/// The most lookups of one name that run at once. Further lookups of that name wait for their turn. The limit is per
+/// name, so a name whose lookups hang does not delay other names.
 const MAX_RUNNING: usize = 64;
 
 /// How many lookups of each name are running.

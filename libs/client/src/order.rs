@@ -11,7 +11,8 @@ use reqwest::{RequestBuilder, Response, StatusCode};
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
-/// How long a small request on a fast link stays valid. This bounds how late it can begin if its sender is killed.
+/// How long a small request on a fast link stays valid. If the sender is killed, the receiver can still begin to carry
+/// out the request, but only within this time.
 const LIFETIME: Duration = Duration::from_secs(5);
 /// The slowest upload for which a request's lifetime leaves room.
 const SLOWEST_BYTES_PER_MS: u64 = 10;
@@ -43,8 +44,11 @@ impl HeldTicket {
         LIFETIME + 2 * self.round_trip + Duration::from_millis(body_bytes as u64 / SLOWEST_BYTES_PER_MS)
     }
 
-    /// Makes an order, translating `sent` and `expires` to the issuer's clock. The issuer read its clock before the
-    /// ticket arrived, so the order expires no later on the issuer's clock than on ours.
+    /// Makes an order, translating `sent` and `expires` to the issuer's clock. Returns `None` if there is no ticket.
+    ///
+    /// The translation assumes that the issuer read its clock at the moment when the ticket arrived here. In fact it
+    /// read the clock a little earlier, so its clock is ahead of what we assume. The order therefore expires at the
+    /// issuer a little before `expires`, and never after it.
     pub fn order(&self, key: Option<u64>, sent: Instant, expires: Instant) -> Option<Order> {
         let Ticket { issuer, term, clock_ms, .. } = self.ticket?;
         let on_issuers_clock = |at: Instant| match at.checked_duration_since(self.received) {
@@ -69,16 +73,17 @@ pub async fn send(request: RequestBuilder, limit: Duration) -> reqwest::Result<R
     let (http, request) = request.build_split();
     let request = request?;
     let began = Instant::now();
-    let again = request.try_clone();
-    let answer = send_once(&http, request, limit).await?;
-    match again {
-        // Send the request once more, with a new ticket. Status 408 means that the order has expired or the leader has
-        // changed, and that nothing was done.
-        Some(again) if answer.status() == StatusCode::REQUEST_TIMEOUT => {
-            send_once(&http, again, limit.saturating_sub(began.elapsed())).await
-        }
-        _ => Ok(answer),
+    let retry = request.try_clone();
+    let response = send_once(&http, request, limit).await?;
+
+    // Status 408 means that the order has expired or the leader has changed, and that nothing was done. So it is safe
+    // to send the request once more, with a new ticket.
+    if response.status() == StatusCode::REQUEST_TIMEOUT
+        && let Some(retry) = retry
+    {
+        return send_once(&http, retry, limit.saturating_sub(began.elapsed())).await;
     }
+    Ok(response)
 }
 
 /// Sends the request once. If the request is a change, first fetches a ticket and adds an order.
@@ -87,32 +92,18 @@ async fn send_once(
     request: reqwest::Request,
     limit: Duration,
 ) -> reqwest::Result<Response> {
-    let asked = Instant::now();
-    let path = request.url().path();
-    // A proxy may serve the API below a prefix.
-    let (prefix, path) = path.split_at(path.find("/api/").unwrap_or(0));
+    let began = Instant::now();
+    let time_left = || limit.saturating_sub(began.elapsed());
 
     let mut order = None;
-    if let Some(change) = Change::of(request.method().as_str(), path) {
-        let mut url = request.url().clone();
-        url.set_path(&format!("{prefix}{}", change.ticket_path()));
-        url.set_query(None);
-        let logins = request.headers().get_all(AUTHORIZATION).iter();
-        let question = logins.fold(http.get(url), |question, login| question.header(AUTHORIZATION, login));
-        let answer = question.timeout(limit).send().await?;
+    if let Some(ticket_request) = ticket_request_for(http, &request) {
+        let ticket = fetch_ticket(ticket_request.timeout(limit)).await?;
+        let held = HeldTicket::new(ticket, began);
 
-        // Without a ticket, the change is sent without an order, as an old server needs. But a server error may be
-        // temporary, so it yields the all-zero ticket, which is valid nowhere. The server then refuses the change
-        // instead of applying it unprotected.
-        let fallback_ticket = answer.status().is_server_error().then(Ticket::default);
-        let ticket = match crate::body::json(answer).await {
-            Err(crate::body::BodyError::Broken(error)) => return Err(error),
-            read => read.ok().or(fallback_ticket),
-        };
-
-        let held = HeldTicket::new(ticket, asked);
         let now = Instant::now();
-        let lifetime = held.lifetime(0).min(limit.saturating_sub(asked.elapsed()));
+        // The lifetime includes no extra time for uploading the body.
+        let body_bytes = 0;
+        let lifetime = held.lifetime(body_bytes).min(time_left());
         order = held.order(Some(fresh_key()), now, now + lifetime);
     }
 
@@ -120,5 +111,39 @@ async fn send_once(
     if let Some(order) = order {
         request = request.header(HEADER, order.to_string());
     }
-    request.timeout(limit.saturating_sub(asked.elapsed())).send().await
+    request.timeout(time_left()).send().await
+}
+
+/// Builds the GET that fetches a ticket for `request`, from the same server and with the same credentials. Returns
+/// `None` if `request` needs no order.
+fn ticket_request_for(http: &reqwest::Client, request: &reqwest::Request) -> Option<RequestBuilder> {
+    // A proxy may serve the API below a prefix, as in `/holdfast/api/tasks`.
+    let path = request.url().path();
+    let (prefix, api_path) = path.split_at(path.find("/api/").unwrap_or(0));
+    let change = Change::of(request.method().as_str(), api_path)?;
+
+    let mut url = request.url().clone();
+    url.set_path(&format!("{prefix}{}", change.ticket_path()));
+    url.set_query(None);
+
+    let mut ticket_request = http.get(url);
+    for credentials in request.headers().get_all(AUTHORIZATION) {
+        ticket_request = ticket_request.header(AUTHORIZATION, credentials);
+    }
+    Some(ticket_request)
+}
+
+/// Sends the request for a ticket. Returns `None` if the change has to be sent without an order.
+async fn fetch_ticket(ticket_request: RequestBuilder) -> reqwest::Result<Option<Ticket>> {
+    let response = ticket_request.send().await?;
+    let is_server_error = response.status().is_server_error();
+    match crate::body::json::<Ticket>(response).await {
+        Ok(ticket) => Ok(Some(ticket)),
+        Err(crate::body::BodyError::Broken(error)) => Err(error),
+        // A server error may be temporary, so the server may well support orders. Use the all-zero ticket, which is
+        // valid nowhere. The server then refuses the change, instead of applying it without the protection of an order.
+        Err(_) if is_server_error => Ok(Some(Ticket::default())),
+        // The server has given no ticket, as an old version does that does not support orders.
+        Err(_) => Ok(None),
+    }
 }

@@ -1,8 +1,12 @@
 //! The calls that upload and download a run's files. The files form a *tree*, which is sent in *pieces* (`api::tree`).
 //!
-//! Any node serves them, and none needs a leader. So unlike other calls they are spread over the given addresses,
-//! which keeps large transfers from all passing through the leader. Each call tries every address once, and its caller
-//! decides how long to keep trying.
+//! Any node serves these calls, and none of them needs a leader. So unlike other calls they are spread over the *given*
+//! addresses, with which the client was created. That keeps large transfers from all passing through the leader.
+//!
+//! A given host name may stand for several nodes. So once such an address has failed, the client looks up its DNS
+//! records, and later calls also try each of those IP addresses.
+//!
+//! Each call tries every address once, and its caller decides how long to keep trying.
 
 use crate::candidates::Candidate;
 use crate::{Client, ClientError, FailuresByAddress, body, error_chain};
@@ -66,8 +70,12 @@ impl Client {
         let mut missing_route = None;
 
         for node in self.nodes_in_turn(hash) {
-            let url = format!("{}://{}{path}", crate::http::scheme(self.secure), node.address);
-            let http = node.record.as_ref().map_or(&self.http, |(_, http)| http);
+            let url = self.url_of(&node.address, path);
+            // A DNS record has its own HTTP client, which connects only to that record's IP address.
+            let http = match &node.record {
+                Some((_ip, http_of_record)) => http_of_record,
+                None => &self.http,
+            };
             let request = add_body(self.access.authorize(http.request(method.clone(), url)));
             match read_answer(request.timeout(self.deadline)).await {
                 Ok(body) => return Ok(body),
@@ -82,16 +90,26 @@ impl Client {
                     _ => refusal = Some(problem),
                 },
                 Err(Failure::NoAnswer(why)) => {
-                    self.shared.candidates.failed(&node, true);
-                    failures.note(&node.address, &why, false);
+                    let is_unusable = true;
+                    self.shared.candidates.failed(&node, is_unusable);
+                    let out_of_time = false;
+                    failures.note(&node.address, &why, out_of_time);
+
+                    // Look up the address's DNS records, for later calls.
                     self.resolve(&node.address).await;
                 }
             }
         }
 
+        if let Some(problem) = refusal {
+            return Err(ClientError::Problem(problem));
+        }
         // Report the missing route only if every node has answered. A node that has not answered may have the route.
-        let refusal = if failures.reasons.is_empty() { refusal.or(missing_route) } else { refusal };
-        Err(refusal.map_or_else(|| self.unreachable(&failures, started), ClientError::Problem))
+        let all_have_answered = failures.reasons.is_empty();
+        if all_have_answered && let Some(problem) = missing_route {
+            return Err(ClientError::Problem(problem));
+        }
+        Err(self.unreachable(&failures, started))
     }
 
     /// The nodes to ask, in order: the given addresses, starting at the one that `hash` chooses, and then their DNS
