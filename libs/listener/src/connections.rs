@@ -1,5 +1,5 @@
 //! Accepts and serves connections: limits their number, does the TLS handshake, and disconnects slow clients. A
-//! request's *head* is its request line and its headers.
+//! request's *head* is its request line and its headers. A *probe* is a health check, as a load balancer sends it.
 //!
 //! - Connections up to the [`Limit`] are served normally.
 //! - Up to [`RESERVE`] further connections are accepted, as the *reserve*. They serve a coordinator's peers,
@@ -92,9 +92,11 @@ struct Capacity {
 }
 
 impl Capacity {
-    /// PURE. Connections get half of the descriptors beyond [`FOR_FILES`], but at least an eighth of all. The log, the
-    /// snapshots and the database must never run out of descriptors, and a follower needs a second descriptor for each
-    /// request that it forwards.
+    /// PURE. Works out how many of the process's descriptors may go to connections.
+    ///
+    /// [`FOR_FILES`] descriptors are set aside, because the log, the snapshots and the database must never run out.
+    /// Connections get only half of the rest, because a follower needs a second descriptor for each request that it
+    /// forwards. With very few descriptors that would leave nothing, so connections get at least an eighth of all.
     fn for_descriptors(descriptors: u64) -> Capacity {
         let most = (descriptors.saturating_sub(FOR_FILES) / 2).max(descriptors / 8);
         let reserve = descriptors / 16;
@@ -160,12 +162,12 @@ impl Limit {
         self.open.load(Ordering::Relaxed)
     }
 
-    /// How many connections have arrived beyond the limit since the start.
+    /// How many connections have arrived beyond the limit since the start, including those that the reserve served.
     pub fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
     }
 
-    /// Counts a new connection. Returns `None` if even the reserve is full.
+    /// Counts a new connection, and returns its slot. Returns `None` if even the reserve is full.
     fn enter(self: &Arc<Self>, from: IpAddr) -> Option<OpenConnection> {
         *self.by_address.lock().entry(from).or_default() += 1;
         let open_before = self.open.fetch_add(1, Ordering::AcqRel);
@@ -174,7 +176,14 @@ impl Limit {
         if slot.is_on_reserve {
             self.refused.fetch_add(1, Ordering::Relaxed);
         }
-        (open_before < most.saturating_add(self.capacity.reserve)).then_some(slot)
+
+        let is_reserve_full = open_before >= most.saturating_add(self.capacity.reserve);
+        if is_reserve_full {
+            // Dropping the slot takes the connection out of `open` and `by_address` again.
+            drop(slot);
+            return None;
+        }
+        Some(slot)
     }
 }
 
@@ -184,6 +193,16 @@ struct OpenConnection {
     /// True if the connection arrived beyond the limit, and so is on the reserve.
     is_on_reserve: bool,
     from: IpAddr,
+}
+
+impl OpenConnection {
+    /// Whether to refuse a request on this connection because the server is overloaded. That happens only on the
+    /// reserve, and never to a request from a peer or to a probe.
+    fn must_refuse(&self, request: &Request) -> bool {
+        let path = request.uri().path();
+        let is_always_served = path.starts_with("/raft/") || probe::is_probe(path);
+        self.is_on_reserve && !is_always_served && self.limit.turns_away(request)
+    }
 }
 
 impl Drop for OpenConnection {
@@ -246,15 +265,21 @@ pub fn serve_with_local_http(
     Box::pin(accept(listener, routes, limit, tls, allows_local_http, stop))
 }
 
-/// Whether a client on this machine begins with something other than a TLS handshake.
+/// Whether the client is on this machine and begins with something other than a TLS handshake. Returns false if the
+/// client sends nothing in time.
 async fn is_local_http(tcp: &TcpStream, from: IpAddr) -> bool {
+    // The first byte of every TLS handshake.
     const HANDSHAKE_RECORD: u8 = 22;
-    // The first byte keeps this value if the client is remote or sends nothing, so such a client has to use TLS.
-    let mut first = [HANDSHAKE_RECORD];
-    if from.is_loopback() || tcp.local_addr().is_ok_and(|own| own.ip().to_canonical() == from) {
-        let _ = tokio::time::timeout(HEAD_LIMIT, tcp.peek(&mut first)).await;
+
+    let is_local = from.is_loopback() || tcp.local_addr().is_ok_and(|own| own.ip().to_canonical() == from);
+    if !is_local {
+        return false;
     }
-    first != [HANDSHAKE_RECORD]
+
+    let mut first_byte = [0_u8];
+    let peeked = tokio::time::timeout(HEAD_LIMIT, tcp.peek(&mut first_byte)).await;
+    let has_arrived = matches!(peeked, Ok(Ok(1)));
+    has_arrived && first_byte != [HANDSHAKE_RECORD]
 }
 
 /// Accepts connections until `stop`, serves each in its own task, and then waits for those tasks.
@@ -291,7 +316,8 @@ async fn accept(
             continue;
         }
 
-        // Each poll of a connection locks its token, so connections don't share one.
+        // Each poll of a `CancellationToken` takes its lock. So every connection gets a child token, and the
+        // connections don't compete for one lock.
         let stop = stop.child_token();
         let routes = routes.clone();
         let tls = tls.clone();
@@ -346,6 +372,19 @@ struct Timeouts {
 
 const TIMEOUTS: Timeouts = Timeouts { head: HEAD_LIMIT, write: WRITE_LIMIT };
 
+// The phases of a connection. `serve_http` sets the phase before and after each request. `HeadTimeoutStream` reads it,
+// because a stream sees only bytes, and can't tell whether they belong to a head.
+
+/// Waiting for the head of the next request. The head's time limit applies only in this phase.
+const WAITING: u8 = 0;
+/// A handler is working on a request.
+const SERVING: u8 = 1;
+/// The connection has switched to another protocol.
+const UPGRADED: u8 = 2;
+/// A handler is working on a probe, and the stream reads nothing until the answer is ready. Some probes, such as `nc`,
+/// close their sending side right after the request. If the server read that close, it would drop the request.
+const PROBED: u8 = 3;
+
 /// Serves the HTTP requests of one connection. `certified` is true if the client has presented a valid certificate.
 async fn serve_http<S>(
     stream: S,
@@ -373,19 +412,7 @@ async fn serve_http<S>(
         probe::options_as_get(&mut request);
         let is_probe = probe::is_probe(request.uri().path());
         phase.store(if is_probe { PROBED } else { SERVING }, Ordering::Release);
-        let is_from_peer = request.uri().path().starts_with("/raft/");
-        let is_always_served = is_from_peer || is_probe;
-        let answer = if slot.is_on_reserve && !is_always_served && slot.limit.turns_away(&request) {
-            Either::Left(std::future::ready(overloaded_response(&slot.limit)))
-        } else {
-            Either::Right(routes.answer(request, &|request| {
-                if certified {
-                    request.extensions_mut().insert(CertifiedPeer);
-                }
-                request.extensions_mut().insert(RemoteAddress(slot.from));
-                request.extensions_mut().insert(ConnectionPermit(Arc::clone(&slot)));
-            }))
-        };
+        let answer = answer_or_refuse(request, &slot, &routes, certified);
 
         let phase = Arc::clone(&phase);
         async move {
@@ -393,18 +420,16 @@ async fn serve_http<S>(
             let upgraded = response.status() == StatusCode::SWITCHING_PROTOCOLS;
             phase.store(if upgraded { UPGRADED } else { WAITING }, Ordering::Release);
             if is_probe {
-                // Wake the connection's task, so that it reads again. In the phase `PROBED`, the stream has returned
-                // `Pending` without registering a waker.
-                std::future::poll_fn(|context| {
-                    context.waker().wake_by_ref();
-                    Poll::Ready(())
-                })
-                .await;
+                // In the phase `PROBED`, the stream has returned `Pending` without registering a waker. So nothing else
+                // would make this task read the next request.
+                wake_current_task().await;
             }
             Ok::<_, Infallible>(response)
         }
     });
 
+    // hyper's timer for the head also runs while the connection is idle between two requests, so it serves as the idle
+    // limit. The shorter limit for the head itself is enforced by `HeadTimeoutStream`.
     let mut builder = hyper::server::conn::http1::Builder::new();
     builder
         .timer(TokioTimer::new())
@@ -426,6 +451,36 @@ async fn serve_http<S>(
     }
 }
 
+/// Passes a request to `routes`, or refuses it if the server is overloaded. The request's extensions tell the handlers
+/// about the connection.
+fn answer_or_refuse(
+    request: Request,
+    slot: &Arc<OpenConnection>,
+    routes: &Routes,
+    certified: bool,
+) -> impl Future<Output = Response> + use<> {
+    if slot.must_refuse(&request) {
+        return Either::Left(std::future::ready(overloaded_response(&slot.limit)));
+    }
+
+    let add_extensions = |request: &mut Request| {
+        if certified {
+            request.extensions_mut().insert(CertifiedPeer);
+        }
+        request.extensions_mut().insert(RemoteAddress(slot.from));
+        request.extensions_mut().insert(ConnectionPermit(Arc::clone(slot)));
+    };
+    Either::Right(routes.answer(request, &add_extensions))
+}
+
+/// Makes the runtime poll the current task once more. The returned future is ready at once.
+fn wake_current_task() -> impl Future<Output = ()> {
+    std::future::poll_fn(|context| {
+        context.waker().wake_by_ref();
+        Poll::Ready(())
+    })
+}
+
 /// Keeps a connection counted against the [`Limit`]. A handler that upgrades the connection holds on to this permit.
 #[derive(Clone)]
 pub struct ConnectionPermit(#[allow(dead_code)] Arc<OpenConnection>);
@@ -445,18 +500,6 @@ fn overloaded_response(limit: &Limit) -> Response {
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     response
 }
-
-// The phases of a connection. The service sets the phase, and `HeadTimeoutStream` reads it.
-
-/// Waiting for the head of the next request. The head's time limit applies only in this phase.
-const WAITING: u8 = 0;
-/// A handler is working on a request.
-const SERVING: u8 = 1;
-/// The connection has switched to another protocol.
-const UPGRADED: u8 = 2;
-/// A handler is working on a probe, and the stream reads nothing until the answer is ready. Some probes, such as `nc`,
-/// close their sending side right after the request. If the server read that close, it would drop the request.
-const PROBED: u8 = 3;
 
 /// The response to a client whose headers arrived too slowly, as it is sent.
 fn head_timeout_response(limit: Duration) -> Vec<u8> {

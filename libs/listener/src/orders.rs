@@ -3,8 +3,9 @@
 //! expired copies, and gives the same answer to all other copies of an order. A *ticket* is a reading of this process's
 //! clock, from which a client sets an order's expiry time.
 //!
-//! Invariant: a full book refuses no new order and lets none run twice. It forgets its oldest answers, and from then on
-//! refuses the orders that are old enough to have been among them.
+//! Invariant: a full book still accepts new orders, and lets no order run twice. To make room, it forgets its oldest
+//! answers. It then can't recognize the copies of those orders, so it refuses every unknown order that is old enough to
+//! be one of them.
 
 use crate::answer::refuse;
 use api::order::{HEADER, Order, Ticket};
@@ -100,7 +101,7 @@ impl OrderBook {
         self.origin.elapsed().as_millis() as u64
     }
 
-    /// Issues a ticket. Term and index are 0 for changes to this process.
+    /// Issues a ticket. `term` and `index` are 0 if the ticket is for a change to this process, and not to the cluster.
     pub fn ticket(&self, term: u64, index: u64) -> Response {
         let ticket = Ticket { issuer: self.issuer, term, clock_ms: self.clock_ms(), index };
         axum::response::IntoResponse::into_response(([("cache-control", "no-store")], axum::Json(ticket)))
@@ -143,7 +144,8 @@ impl OrderBook {
         let id = self.hasher.hash_one((order.term, key, uri.path()));
         let answer = {
             let mut entries = self.entries.lock();
-            // Refuse an unknown order that was sent no later than a forgotten order arrived. It may have run already.
+            // Every forgotten order had arrived by `up_to_ms`, and so was first sent by then. An unknown order that was
+            // first sent by then may be one of them, and may have run already.
             let may_be_forgotten =
                 entries.forgotten_up_to_ms.is_some_and(|up_to_ms| order.sent_ms <= up_to_ms);
             if may_be_forgotten && !entries.answers.contains_key(&id) {

@@ -9,7 +9,7 @@
 //! An attempt counts as failed until it succeeds, so a client gains nothing by sending many attempts at once or by
 //! disconnecting.
 //!
-//! An unknown user name takes as long as a known one.
+//! A login with an unknown user name takes as long as one with a known name, so its time reveals no names.
 
 use argon2::Argon2;
 use argon2::password_hash::phc::PasswordHash;
@@ -147,7 +147,7 @@ type Key = (String, IpAddr);
 #[derive(Debug, Clone, Copy)]
 struct FailureStreak {
     count: u32,
-    /// When the latest attempt began or was refused.
+    /// When the latest counted attempt began, or when its password turned out to be wrong. The pause starts here.
     last_at: Instant,
 }
 
@@ -217,8 +217,8 @@ impl Attempts {
                 .iter()
                 .min_by_key(|(_, streak)| (streak.count, streak.last_at))
                 .map(|(key, _)| key.clone());
-            // A new entry inherits the count of the one it evicts, so a client gains nothing by getting its
-            // own evicted.
+            // The new entry inherits the count of the evicted one. Otherwise a client could reset its own count, by
+            // getting its entry evicted and then trying again.
             inherited = least.and_then(|key| self.failures.remove(&key)).map_or(0, |streak| streak.count);
         }
         let streak =

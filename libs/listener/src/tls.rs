@@ -1,4 +1,4 @@
-//! IO: TLS, with a certificate that is read again when its files change.
+//! Loads a listener's TLS certificate and key, and reads them again when their files change.
 //!
 //! Invariant: if the new files can't be used, the previous certificate stays in use. Otherwise, new connections get the
 //! new certificate.
@@ -66,7 +66,7 @@ impl Tls {
         self.material.read().names.clone()
     }
 
-    /// When the certificate in force ends, as Unix time in seconds.
+    /// When the certificate in use expires, as Unix time in seconds.
     pub fn not_after_s(&self) -> i64 {
         self.material.read().not_after_s
     }

@@ -32,7 +32,7 @@ pub struct Preface {
     pub token_format: Option<&'static str>,
 }
 
-/// What a program says about a route, beyond what the [`Route`] holds.
+/// The parts of a route's description that the [`Route`] does not hold: its group, and who may call it.
 pub struct Terms {
     /// The route's group.
     pub tag: &'static str,
@@ -64,7 +64,7 @@ impl Document {
 
     /// Describes a route.
     pub fn add<S>(&mut self, route: &Route<S>, terms: Terms) {
-        // OpenAPI has no parameters that span several segments.
+        // OpenAPI has no parameters that span several segments, so the router's `{*rest}` becomes `{rest}`.
         let path = route.path.replace("{*", "{");
         let mut operation = OperationBuilder::new()
             .tag(terms.tag)
