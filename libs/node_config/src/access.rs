@@ -60,7 +60,7 @@ pub struct User {
     pub role: Role,
 }
 
-/// The config's access keys, with the secrets read from their files.
+/// The config's settings for authentication, with the secrets read from their files.
 pub struct Settings {
     /// The secrets that sign and verify tokens. `None` unless `enable_auth` is set.
     pub token_keys: Option<Keyring>,
@@ -135,7 +135,8 @@ pub(crate) fn fault_of_secret(secret: &str) -> Option<String> {
     })
 }
 
-/// The user's `role`, or else the role that has the user's name, or else `viewer`.
+/// The user's `role`. Without one, a user who is named after a role other than `node`, such as `admin`, gets that role.
+/// Any other user gets `viewer`.
 pub fn role_of(user: &AuthUser) -> Role {
     user.role
         .or_else(|| Role::named(&user.username).filter(|role| *role != Role::Node))
@@ -150,13 +151,12 @@ fn too_short(secret: &str) -> String {
     )
 }
 
-/// Checks the access keys, without requiring that their files exist.
+/// Checks the config keys for authentication and TLS, without requiring that their files exist.
 pub fn check(config: &Config, found: &mut Findings) {
     check_tls(config, found);
 
     let verifies_peer_certificates = config.enable_tls && config.ca_path.is_some();
-    let authenticates_peers =
-        config.names_cluster_secret() || config.enable_auth || verifies_peer_certificates;
+    let authenticates_peers = config.has_cluster_secret() || config.enable_auth || verifies_peer_certificates;
     if config.enable_redundancy && !authenticates_peers && !config.allow_insecure_network {
         found.warn(
             "cluster_secret_file",

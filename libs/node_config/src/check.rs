@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 const MAX_PEERS: usize = 1_024;
-/// Sums and multiples of a longer timer could overflow.
+/// The largest value of a timer. It keeps sums and multiples of the timers from overflowing.
 const MAX_TIMER_MS: u64 = 1_000_000_000_000_000;
 
 /// Checks every value, also against the others.
@@ -407,8 +407,8 @@ fn check_database(config: &Config, found: &mut Findings) {
 fn check_network(config: &Config, found: &mut Findings) {
     let bound = config.bind_host();
     if !config.allow_insecure_network && !config.enable_auth && !bound.is_some_and(is_loopback) {
-        // A cluster secret keeps strangers from joining, but not from doing the rest.
-        let join = if config.names_cluster_secret() { "" } else { "join, " };
+        // A cluster secret keeps strangers from joining, so the warning then omits that risk. The other risks remain.
+        let join = if config.has_cluster_secret() { "" } else { "join, " };
         found.warn(
             "allow_insecure_network",
             format!(

@@ -114,7 +114,15 @@ pub(super) fn take<T: KeyType>(
     outcome.map_err(|fault| faults.push(fault)).ok()
 }
 
-/// Declares the keys: `section { /// meaning  name: type = default, when[, recommended "…"]; }`.
+/// Declares the keys, grouped by section. Each key has a description, a type, a default ([`or`] or [`required`]), a
+/// variant of [`Reload`], and optionally its recommended values:
+///
+/// ```text
+/// "The node" {
+///     /// Port of the API, also used by peers.
+///     port: u16 = or(8080), Restart, recommended "8080 to 8089";
+/// }
+/// ```
 macro_rules! config_keys {
     ($($section:literal { $($(#[doc = $meaning:literal])+ $name:ident: $kind:ty = $default:expr, $reload:ident $(, recommended $recommended:literal)?;)+ })+) => {
         /// A node's config: the keys of its file, each of which may come from the environment.

@@ -1,9 +1,9 @@
 //! Config keys from the environment: each key as `HOLDFAST_` and its name in upper case.
 //!
-//! Shells and platforms have their own variables (`HOST`, `PORT`). So a bare name counts only if no config
-//! file is given, as in a container that is configured by its environment alone.
+//! Shells and platforms have their own variables (`HOST`, `PORT`). So a *bare* name, without the prefix, counts only if
+//! no config file is given, as in a container that is configured by its environment alone.
 
-use crate::{Grade, KEYS, Remark};
+use crate::{Grade, KEYS, Key, Remark};
 use program::config::nearest;
 use program::input::{self, unquoted};
 use serde_json::{Map, Value};
@@ -26,9 +26,6 @@ pub fn of_this_process() -> Environment {
 
 /// Overrides the keys in `object` with the variables. Returns each key that was set, with the name of its variable.
 ///
-/// A value that reads as a JSON number, boolean, list or object is taken as that, unless the key's value is text
-/// (a node id of `7` stays text). An empty variable sets nothing.
-///
 /// `has_file` says whether a config file was given. Each entry that is added to `warnings` is the name of a variable or
 /// key, and the warning about it.
 pub fn overlay(
@@ -39,49 +36,72 @@ pub fn overlay(
 ) -> BTreeMap<&'static str, String> {
     let mut sources = BTreeMap::new();
     for key in KEYS {
-        // Without a config file, the key's name also works without the prefix.
-        let bare = (!has_file).then(|| key.name.to_uppercase());
-        let first_set = [Some(key.env()), bare].into_iter().flatten().find_map(|name| {
-            let value = environment.get(&name)?;
-            (!unquoted(value).is_empty() && !is_service_variable(&name, value)).then_some((name, value))
-        });
-        let Some((name, literal)) = first_set else { continue };
-
-        // `literal` is the variable's value as it is, and `text` is the value without surrounding quotes.
-        let text = unquoted(literal);
-        let value = match serde_json::from_str::<Value>(text) {
-            Ok(value) if !key.text && !value.is_string() && !value.is_null() => value,
-            _ if key.kind == "path" => {
-                let (path, warning) = input::path(literal);
-                warnings.extend(warning.map(|warning| (name.clone(), warning)));
-                path.to_string_lossy().into()
-            }
-            // The secret keeps its quotes and white space, so that tokens that were signed with them stay valid.
-            _ if key.name == "jwt_secret" && text != literal => {
-                warnings.push((
-                    name.clone(),
-                    "has quotes or white space around it, which count as part of the secret".into(),
-                ));
-                literal.as_str().into()
-            }
-            _ => text.into(),
-        };
+        let Some((name, raw_value)) = find_variable(key, environment, has_file) else { continue };
+        let (value, warning) = parse_value(key, raw_value);
+        if let Some(warning) = warning {
+            warnings.push((name.clone(), warning));
+        }
         object.insert(key.name.to_owned(), value);
         sources.insert(key.name, name);
     }
 
     // A node id keeps its quotes if the data directory was created with them. Otherwise the node's id would change.
-    if let Some(literal) = sources.get("node_id").map(|name| &environment[name])
-        && literal != unquoted(literal)
-        && data_dir_has_node_id(literal, object)
+    // This comes last, because `data_dir` may come from the environment too.
+    if let Some(raw_id) = sources.get("node_id").map(|name| &environment[name])
+        && raw_id != unquoted(raw_id)
+        && data_dir_has_node_id(raw_id, object)
     {
         warnings.push((
             "node_id".into(),
             "keeps its quotes, because the cluster knows the node with them".into(),
         ));
-        object.insert("node_id".into(), literal.as_str().into());
+        object.insert("node_id".into(), raw_id.as_str().into());
     }
     sources
+}
+
+/// Returns the name and the value of the variable that sets `key`, if there is one. The name with the prefix takes
+/// precedence over the bare name. A variable sets nothing if it is empty, or if Kubernetes has set it for a Service.
+fn find_variable<'a>(key: &Key, environment: &'a Environment, has_file: bool) -> Option<(String, &'a str)> {
+    let mut names = vec![key.env()];
+    if !has_file {
+        names.push(key.name.to_uppercase());
+    }
+
+    for name in names {
+        let Some(value) = environment.get(&name) else { continue };
+        if !unquoted(value).is_empty() && !is_service_variable(&name, value) {
+            return Some((name, value.as_str()));
+        }
+    }
+    None
+}
+
+/// Turns a variable's value into the JSON value for `key`. Also returns a warning about the variable, if there is one.
+fn parse_value(key: &Key, raw_value: &str) -> (Value, Option<String>) {
+    let unquoted_value = unquoted(raw_value);
+
+    // A JSON number, boolean, list or object is taken as that, unless the key needs text. A node id of `7` stays text.
+    if !key.text
+        && let Ok(json) = serde_json::from_str::<Value>(unquoted_value)
+        && !json.is_string()
+        && !json.is_null()
+    {
+        return (json, None);
+    }
+
+    if key.kind == "path" {
+        let (path, warning) = input::path(raw_value);
+        return (Value::from(path.to_string_lossy()), warning);
+    }
+
+    // The secret keeps its quotes and white space, so that tokens that were signed with them stay valid.
+    if key.name == "jwt_secret" && unquoted_value != raw_value {
+        let warning = "has quotes or white space around it, which count as part of the secret";
+        return (Value::from(raw_value), Some(warning.to_owned()));
+    }
+
+    (Value::from(unquoted_value), None)
 }
 
 /// True if `identity.json` in the config's data directory contains exactly this node id.
@@ -99,18 +119,11 @@ pub(super) fn ignored(environment: &Environment, has_file: bool) -> Vec<Remark> 
     let mut service_variables = Vec::new();
     let mut remarks = Vec::new();
     for (name, value) in environment {
-        let after_prefix = name.strip_prefix(PREFIX);
-        let key = after_prefix.unwrap_or(name).to_lowercase();
-        let is_key = known.contains(&key);
-        // A name without the prefix can set a key only if there is no config file.
-        let looks_like_ours = after_prefix.is_some() || (is_key && !has_file);
-        if is_service_variable(name, value) && looks_like_ours {
+        let has_prefix = name.starts_with(PREFIX);
+        let is_bare_key = !has_file && known.contains(&name.to_lowercase());
+        if (has_prefix || is_bare_key) && is_service_variable(name, value) {
             service_variables.push(name.clone());
-        } else if let Some(after_prefix) = after_prefix
-            && !is_key
-            && !CLIENT_VARIABLES.contains(&after_prefix)
-            && let Some(meant) = nearest(&after_prefix.to_lowercase(), &known)
-        {
+        } else if let Some(meant) = misspelled_key(name, &known) {
             let text = format!("sets no key; did you mean `{PREFIX}{}`?", meant.to_uppercase());
             remarks.push(warn(name.clone(), text));
         }
@@ -121,20 +134,40 @@ pub(super) fn ignored(environment: &Environment, has_file: bool) -> Vec<Remark> 
         let text = format!(
             "{verb} ignored: Kubernetes sets such variables for a Service; `enableServiceLinks: false` in the pod's spec turns them off"
         );
-        remarks.push(warn(service_variables.join("`, `"), text));
+        // A remark prints its key between backticks, so this gives each of the names its own pair.
+        let names = service_variables.join("`, `");
+        remarks.push(warn(names, text));
     }
     remarks
 }
 
-/// True if Kubernetes has set this variable for a Service. It describes each Service to every pod of the namespace, in
-/// variables that begin with the Service's name. A Service called `holdfast` causes
-/// `HOLDFAST_PORT=tcp://10.0.0.1:8080`.
+/// If the variable `name` has our prefix but is not one of our variables, returns the key that was probably meant.
+fn misspelled_key(name: &str, known_keys: &[String]) -> Option<String> {
+    let after_prefix = name.strip_prefix(PREFIX)?;
+    let key = after_prefix.to_lowercase();
+    if known_keys.contains(&key) || CLIENT_VARIABLES.contains(&after_prefix) {
+        return None;
+    }
+    nearest(&key, known_keys)
+}
+
+/// True if Kubernetes has set this variable for a Service. Kubernetes describes each Service to every pod of the
+/// namespace, in variables that begin with the Service's name. A Service called `holdfast` causes these, among others:
+///
+/// ```text
+/// HOLDFAST_SERVICE_HOST=10.0.0.1
+/// HOLDFAST_SERVICE_PORT=8080
+/// HOLDFAST_PORT_8080_TCP_PORT=8080
+/// HOLDFAST_PORT=tcp://10.0.0.1:8080
+/// ```
 fn is_service_variable(name: &str, value: &str) -> bool {
-    let is_url = || ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme));
-    name.ends_with("_SERVICE_HOST")
-        || name.contains("_SERVICE_PORT")
-        || name.contains("_PORT_")
-        || name.ends_with("PORT") && is_url()
+    if name.ends_with("_SERVICE_HOST") || name.contains("_SERVICE_PORT") || name.contains("_PORT_") {
+        return true;
+    }
+
+    // Our own variables can end with `PORT` too, but they hold a number and not a URL.
+    let is_url = ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme));
+    name.ends_with("PORT") && is_url
 }
 
 #[cfg(test)]

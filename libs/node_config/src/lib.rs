@@ -3,6 +3,9 @@
 //! `keys` declares the keys, each of which may also come from the [`environment`]. [`check`] reports every
 //! invalid value at once, and [`access`] reads the secrets. [`reload`] works out what a changed file changes in a
 //! running node. [`effective`] shows the config without its secrets.
+//!
+//! Reading a config yields *faults*, which keep the node from starting, and *remarks*, which don't. A remark is either a
+//! warning or a note.
 
 pub mod access;
 pub mod check;
@@ -87,26 +90,20 @@ impl Config {
         let Some(path) = path.filter(|path| path.is_file()) else { return Ok(()) };
         let Some(config) = Config::read_as_written(Some(path), environment).config else { return Ok(()) };
 
-        // A folder holds this node's data if it has an identity or a Raft log, unless the identity names another node.
-        // That happens when several nodes share one config, each in its own working directory.
-        let has_own_data = |folder: &Path| match std::fs::read(folder.join("identity.json")) {
-            Ok(text) => serde_json::from_slice::<Value>(&text)
-                .ok()
-                .is_none_or(|found| found["node_id"] == config.node_id),
-            Err(_) => folder.join("identity.json").exists() || folder.join("raft").exists(),
-        };
+        let has_own_data = |folder: &Path| holds_data_of(&config.node_id, folder);
+        let is_new_node = !has_own_data(&config.data_dir);
+        if let Some(error) = misplaced("data_dir", &config.data_dir, path, has_own_data) {
+            return Err(error);
+        }
 
         // `db_path` is checked only for a node that has data. A new node is expected to have no database.
-        let is_new = !has_own_data(&config.data_dir);
-        let database_error = || {
-            if is_new {
-                return None;
-            }
-            misplaced("db_path", config.db_path.as_ref()?, path, Path::exists)
-        };
-        misplaced("data_dir", &config.data_dir, path, has_own_data)
-            .or_else(database_error)
-            .map_or(Ok(()), Err)
+        if !is_new_node
+            && let Some(db_path) = &config.db_path
+            && let Some(error) = misplaced("db_path", db_path, path, Path::exists)
+        {
+            return Err(error);
+        }
+        Ok(())
     }
 
     /// Makes every path absolute, except `-`, which stands for standard output.
@@ -132,11 +129,13 @@ impl Config {
 
     /// Like [`Config::read`], but leaves relative paths as they are.
     fn read_as_written(path: Option<&Path>, environment: &Environment) -> Reading {
+        // The warnings about the file and the environment, each as a key or variable and a text. They become remarks.
         let mut warnings = Vec::new();
         let object = match path.map(|path| read_with_warnings(path, &mut warnings)).transpose() {
             Ok(object) => object.unwrap_or_default(),
             Err(fault) => return Reading { config: None, faults: vec![fault], remarks: Vec::new() },
         };
+
         let mut reading = read_with_environment(object, environment, path.is_some(), &mut warnings);
         reading.remarks.extend(warnings.into_iter().map(|(key, text)| Remark {
             grade: Grade::Warning,
@@ -208,7 +207,8 @@ impl Config {
         [of_cluster, (token_key, if self.enable_auth { token_file } else { None })]
     }
 
-    fn names_cluster_secret(&self) -> bool {
+    /// Whether the config names a file with one or more cluster secrets.
+    fn has_cluster_secret(&self) -> bool {
         self.cluster_secret_file.is_some() || self.cluster_keyring_file.is_some()
     }
 
@@ -245,12 +245,12 @@ impl Config {
 
     /// True if `peer` is this node under a longer name, such as `node-1.holdfast` for the host `node-1`.
     fn is_own_full_name(&self, peer: &Peer) -> bool {
-        let beyond = peer.host.strip_prefix(self.host.as_str());
-        self.host == self.node_id
-            && !self.host.contains('.')
-            && peer.port == self.port
-            && peer.id.as_ref().is_none_or(|id| *id == self.node_id)
-            && beyond.is_some_and(|rest| rest.len() > 1 && rest.starts_with('.'))
+        let host_is_short_name = self.host == self.node_id && !self.host.contains('.');
+        let peer_may_be_this_node =
+            peer.port == self.port && peer.id.as_ref().is_none_or(|id| *id == self.node_id);
+        let suffix = peer.host.strip_prefix(self.host.as_str());
+        let peer_adds_domain = suffix.is_some_and(|suffix| suffix.len() > 1 && suffix.starts_with('.'));
+        host_is_short_name && peer_may_be_this_node && peer_adds_domain
     }
 }
 
@@ -266,6 +266,22 @@ impl TryFrom<Map<String, Value>> for Config {
             Some(config) if faults.is_empty() => Ok(config),
             _ => Err(ConfigError::Many(faults)),
         }
+    }
+}
+
+/// Whether `folder` holds the data of the node `node_id`. It may hold another node's data, when several nodes share one
+/// config and each has its own working directory.
+fn holds_data_of(node_id: &str, folder: &Path) -> bool {
+    let identity_file = folder.join("identity.json");
+    let Ok(bytes) = std::fs::read(&identity_file) else {
+        // The identity is unreadable or missing, so the owner is unknown. Any identity or Raft log counts as this node's.
+        return identity_file.exists() || folder.join("raft").exists();
+    };
+
+    match serde_json::from_slice::<Value>(&bytes) {
+        Ok(identity) => identity["node_id"].as_str() == Some(node_id),
+        // A damaged identity counts as this node's too.
+        Err(_) => true,
     }
 }
 
@@ -292,14 +308,15 @@ fn exposed_files<'a>(
 }
 
 /// Returns a fault for each key that is left after the known keys were removed, and suggests the most similar known
-/// key.
+/// key. To keep the list short, it has no more faults than there are known keys.
 fn unknown_key_faults(left: &Map<String, Value>) -> Vec<ConfigError> {
     let known: Vec<String> = KEYS.iter().map(|key| key.name.to_owned()).collect();
     let fault = |key: &String| ConfigError::UnknownKey { key: key.clone(), nearest: nearest(key, &known) };
     left.keys().take(KEYS.len()).map(fault).collect()
 }
 
-/// Overrides the file's keys in `object` with the environment, reads the result as a config, and checks it.
+/// Overrides the file's keys in `object` with the environment, reads the result as a config, and checks it. Warnings
+/// about the environment's values are added to `warnings`, which the caller turns into remarks.
 fn read_with_environment(
     mut object: Map<String, Value>,
     environment: &Environment,
@@ -311,16 +328,11 @@ fn read_with_environment(
     let mut faults = Vec::new();
     peer::expand(&mut object, &mut faults);
 
-    // OpenTelemetry's standard variables apply only where the config sets nothing. Note what it sets before
-    // `take_from` removes the keys and fills in defaults.
-    let given = |key: &str| object.get(key).unwrap_or(&Value::Null);
-    let preset = otlp::Preset {
-        endpoint: given("otlp_endpoint").as_str().map(str::to_owned),
-        ratio: given("trace_sample_ratio").as_f64(),
-        interval_seconds: given("otlp_metrics_interval_seconds").as_u64(),
-        default_ratio: 0.0,
-    };
+    // OpenTelemetry's standard variables (`OTEL_*`) apply only where the config sets nothing. So find out what the
+    // config sets before `take_from` removes the keys from `object` and fills in the defaults.
+    let preset = explicit_otlp_settings(&object);
     let mut config = Config::take_from(&mut object, &mut faults);
+
     let standard_variables = otlp::Environment::read(environment, &preset);
     warnings.extend(standard_variables.ignored);
     if let (Some(config), Some(settings)) = (&mut config, standard_variables.settings) {
@@ -343,6 +355,16 @@ fn read_with_environment(
         name_the_source(fault, &sources);
     }
     Reading { config, faults, remarks }
+}
+
+/// The export settings that the config's keys in `object` set explicitly. A key that is not set yields `None`.
+fn explicit_otlp_settings(object: &Map<String, Value>) -> otlp::Preset {
+    otlp::Preset {
+        endpoint: object.get("otlp_endpoint").and_then(Value::as_str).map(str::to_owned),
+        ratio: object.get("trace_sample_ratio").and_then(Value::as_f64),
+        interval_seconds: object.get("otlp_metrics_interval_seconds").and_then(Value::as_u64),
+        default_ratio: 0.0,
+    }
 }
 
 /// Copies the values that OpenTelemetry's standard variables (`OTEL_*`) have set into the config. Returns each changed

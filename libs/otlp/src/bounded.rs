@@ -1,5 +1,6 @@
 //! Limits and counts the exported items, by wrapping the SDK's batch processors and exporters. An *item* is a span, a
-//! log record, or one collection of all metrics. A *signal* is one of these three kinds of data.
+//! log record, or one collection of all metrics. A *signal* is one of these three kinds of data. A *message*
+//! is one request to the collector, with a batch of items of one signal.
 //!
 //! The SDK's own queues are bounded too, but they don't report what they drop, and the SDK logs a line for
 //! each failed batch. So every item is counted here as *sent*, *failed* (the collector did not accept it) or

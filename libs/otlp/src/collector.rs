@@ -1,4 +1,7 @@
-//! The HTTP client to the OpenTelemetry collector. A *signal* is one kind of exported data: traces, logs or metrics.
+//! The HTTP client through which the OpenTelemetry SDK sends its exports to the collector.
+//!
+//! A *signal* is one kind of exported data: traces, logs or metrics. A *message* is the protobuf body of one request,
+//! with a batch of one signal's data. In a message, a *resource* holds the attributes that describe the sending process.
 //!
 //! Only the SDK's own threads wait for the collector's answers. The requests run on the program's Tokio runtime, with
 //! the HTTP client that the rest of the program uses.
@@ -57,6 +60,7 @@ impl HttpClient for Collector {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         let pause = self.paused_until.lock().and_then(|end| end.checked_duration_since(Instant::now()));
         if let Some(pause) = pause {
+            // Answer in the collector's place, with the rest of the pause in whole seconds, rounded up.
             return Ok(Response::builder()
                 .status(429)
                 .header(RETRY_AFTER, pause.as_secs() + 1)
@@ -66,34 +70,31 @@ impl HttpClient for Collector {
         let url = request.uri().to_string();
         let secrets = secrets_of(&request);
         let answer = self.send(request).await;
-        let why = match &answer {
-            Ok(answer) if answer.status().is_success() => {
-                self.count_rejected(answer.body(), &secrets);
-                None
+        match &answer {
+            Ok(success) if success.status().is_success() => self.count_rejected(success.body(), &secrets),
+            Ok(refusal) => {
+                self.set_pause(retry_after(refusal));
+                self.record_failure(&url, &describe_refusal(refusal, &secrets));
             }
-            Ok(answer) => {
-                *self.paused_until.lock() =
-                    retry_after(answer).map(|pause| Instant::now() + pause.min(MAX_PAUSE));
-                let explanation: String = secrets
-                    .hide(&String::from_utf8_lossy(answer.body()))
-                    .chars()
-                    .take(MAX_QUOTED_CHARS)
-                    .collect();
-                Some(format!("answered {}: {explanation:?}", answer.status()))
-            }
-            Err(error) => Some(format!("failed: {error}")),
-        };
-
-        if let Some(why) = why {
-            let shown = program::input::without_credentials(&url);
-            let proxy = client::http::proxy_note(&url);
-            self.counts.record_failure_reason(self.signal, format!("{shown} {why}{proxy}"));
+            Err(error) => self.record_failure(&url, &format!("failed: {error}")),
         }
         answer
     }
 }
 
 impl Collector {
+    /// Starts the pause that the collector has asked for, or ends any pause if it has asked for none.
+    fn set_pause(&self, pause: Option<Duration>) {
+        *self.paused_until.lock() = pause.map(|pause| Instant::now() + pause.min(MAX_PAUSE));
+    }
+
+    /// Records why a message to `url` was not delivered, for the log line about the failing export.
+    fn record_failure(&self, url: &str, why: &str) {
+        let shown = program::input::without_credentials(url);
+        let proxy = client::http::proxy_note(url);
+        self.counts.record_failure_reason(self.signal, format!("{shown} {why}{proxy}"));
+    }
+
     /// Counts the items that a successful response lists as rejected. The response is always decoded as one for traces,
     /// because `partial_success` has the same encoding for all three signals.
     fn count_rejected(&self, body: &[u8], secrets: &Secrets) {
@@ -136,14 +137,29 @@ impl Collector {
     }
 }
 
+/// Describes an error response by its status and the start of its body, with the `secrets` hidden.
+fn describe_refusal(refusal: &Response<Bytes>, secrets: &Secrets) -> String {
+    let body = secrets.hide(&String::from_utf8_lossy(refusal.body()));
+    let explanation: String = body.chars().take(MAX_QUOTED_CHARS).collect();
+    format!("answered {}: {explanation:?}", refusal.status())
+}
+
 /// The parts of the URL and the headers that come from the config. They may be secret, and a collector's error may
 /// repeat them.
 fn secrets_of(request: &Request<Bytes>) -> Secrets {
+    // The signal's path, such as `/v1/traces`, was appended to the configured endpoint, and is no secret.
     let url = request.uri().to_string();
-    let base = SIGNALS.iter().find_map(|signal| url.strip_suffix(&format!("/v1/{signal}"))).unwrap_or(&url);
-    let given =
-        request.headers().iter().filter(|(name, _)| !matches!(name.as_str(), "content-type" | "user-agent"));
-    given.fold(Secrets::of_url(base), |all, (_, value)| all.with(&String::from_utf8_lossy(value.as_bytes())))
+    let endpoint =
+        SIGNALS.iter().find_map(|signal| url.strip_suffix(&format!("/v1/{signal}"))).unwrap_or(&url);
+
+    let mut secrets = Secrets::of_url(endpoint);
+    for (name, value) in request.headers() {
+        let is_set_by_sdk = matches!(name.as_str(), "content-type" | "user-agent");
+        if !is_set_by_sdk {
+            secrets = secrets.with(&String::from_utf8_lossy(value.as_bytes()));
+        }
+    }
+    secrets
 }
 
 /// Sends a request, and returns the response with only the start of its body.
@@ -160,15 +176,13 @@ async fn fetch_response(request: reqwest::RequestBuilder) -> reqwest::Result<Res
 /// Reads the header `Retry-After`, which holds either seconds or a date.
 fn retry_after(answer: &Response<Bytes>) -> Option<Duration> {
     let text = answer.headers().get(RETRY_AFTER)?.to_str().ok()?;
-    let until_date = || {
-        jiff::fmt::rfc2822::parse(text)
-            .ok()?
-            .timestamp()
-            .duration_since(jiff::Timestamp::now())
-            .try_into()
-            .ok()
-    };
-    text.parse().ok().map(Duration::from_secs).or_else(until_date)
+    if let Ok(seconds) = text.parse::<u64>() {
+        return Some(Duration::from_secs(seconds));
+    }
+
+    let end = jiff::fmt::rfc2822::parse(text).ok()?.timestamp();
+    // For a date in the past, the difference is negative and the conversion fails.
+    Duration::try_from(end.duration_since(jiff::Timestamp::now())).ok()
 }
 
 /// Adds the cluster's id to the attributes of a message's resources, unless the user has set one.
