@@ -105,7 +105,7 @@ fn without_cut_end(bytes: &[u8]) -> &[u8] {
     bytes
 }
 
-/// The bytes without the rest of a character at their start.
+/// The bytes without an incomplete character at their start, whose first byte was dropped.
 fn without_cut_start(bytes: &[u8]) -> &[u8] {
     let continuation = bytes.iter().take(3).take_while(|b| (0x80..=0xBF).contains(*b)).count();
     &bytes[continuation..]

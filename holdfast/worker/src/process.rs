@@ -3,8 +3,9 @@
 //! The *child* is the task's first process. It leads its own process group, and its parent is a *reaper*, a small
 //! process that adopts the task's orphans. The *guard* is a shell that kills the group if the worker is killed.
 //!
-//! A descendant that has left the group is *detached*. What happens to the descendants depends
-//! on how the child ends:
+//! The child is forked first, and its program *begins* only later, with `exec`.
+//!
+//! A descendant that has left the group is *detached*. What happens to the descendants depends on how the child ends:
 //!
 //! - If the child is stopped (by the time limit, a cancellation or the worker's end), all descendants are stopped too.
 //!   Only [`Stop::overdue`] can spare the detached descendants.
@@ -54,6 +55,9 @@ use trees::namespace::Namespace;
 
 /// How long the output pipes may stay open after the child has ended.
 pub const PIPE_GRACE: Duration = Duration::from_secs(1);
+/// How long the output pipes may stay open after the group was killed. It is short, because a detached process survives
+/// that kill and may never close them.
+const PIPE_GRACE_AFTER_KILL: Duration = Duration::from_millis(200);
 /// How long a child may take to end after SIGKILL; only one stuck in the kernel takes longer.
 const KILL_LIMIT: Duration = Duration::from_secs(10);
 /// The pause between two searches for the processes that are left of a stopped task. It doubles up to the longest.
@@ -61,7 +65,7 @@ const FIRST_SEARCH_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_SEARCH_PAUSE: Duration = Duration::from_millis(250);
 /// The exit code of a child whose program could not be started, which the standard library chooses.
 const FAILED_START_CODE: i32 = 1;
-/// The thread that waits for a child needs next to no stack.
+/// The thread of a [`Waiter`] needs next to no stack.
 const WAITER_STACK_BYTES: usize = 128 * 1024;
 
 /// Describes a process to run, and its limits.
@@ -90,8 +94,8 @@ pub struct Spec {
     /// Whether some processes live on as [`ProcessOutcome::leftovers`]. If the child exits by itself, they are the rest
     /// of its group. After [`Stop::overdue`], they are its detached descendants.
     pub keeps_leftovers: bool,
-    /// Whether stopping the process also stops its detached descendants. False for a collection, whose forks belong to
-    /// other tasks.
+    /// Whether stopping the process also stops its detached descendants. False for a *collection*, which is a runner
+    /// that loads a test suite once and then forks for each batch. Those forks belong to their batches' tasks.
     pub owns_descendants: bool,
 }
 
@@ -138,6 +142,22 @@ pub struct ProcessOutcome {
     pub leftovers: Option<Leftovers>,
 }
 
+/// What ends a child: its own exit, or a reason for the worker to stop it.
+enum Ending {
+    /// The child has exited by itself.
+    Exited,
+    /// [`Stop::kill`] was triggered.
+    Killed,
+    /// [`Stop::cancel`] was triggered.
+    Cancelled,
+    /// [`Stop::overdue`] was triggered.
+    Overdue,
+    /// The time limit has passed while the program ran.
+    TimedOut,
+    /// The time limit has passed before the program began. The message says what the start was waiting for.
+    StartBlocked(String),
+}
+
 /// Runs `spec` to its end. Dropping the future kills it and its descendants.
 pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
     let started = Instant::now();
@@ -146,51 +166,48 @@ pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
         Err(error) => return outcome_of_failed_start(spec, error).await,
     };
 
-    let mut ran = ProcessOutcome::default();
     let begun = process.begun.clone();
-    // Wait until the child exits by itself (`None`), or has to be stopped with a signal.
-    let first_signal = tokio::select! {
+    let ending = tokio::select! {
         biased;
-        () = process.exited() => None,
-        () = stop.kill.cancelled() => { ran.stopped = true; Some(Signal::KILL) }
-        () = stop.cancel.cancelled() => { ran.stopped = true; Some(Signal::TERM) }
-        () = stop.overdue.cancelled() => {
-            ran.stopped = true;
-            process.spares_detached = spec.keeps_leftovers;
-            Some(Signal::TERM)
-        }
-        why_not_started = time_limit(spec, &begun) => {
-            ran.timed_out = why_not_started.is_none();
-            ran.not_started = why_not_started;
-            Some(Signal::TERM)
-        }
+        () = process.exited() => Ending::Exited,
+        () = stop.kill.cancelled() => Ending::Killed,
+        () = stop.cancel.cancelled() => Ending::Cancelled,
+        () = stop.overdue.cancelled() => Ending::Overdue,
+        ending = wait_for_time_limit(spec, &begun) => ending,
     };
-    if let Some(signal) = first_signal {
-        if signal == Signal::TERM {
-            ran.killed = process.ask_to_end(spec, stop).await;
+    let exited_by_itself = matches!(ending, Ending::Exited);
+    let mut ran = ProcessOutcome {
+        stopped: matches!(ending, Ending::Killed | Ending::Cancelled | Ending::Overdue),
+        timed_out: matches!(ending, Ending::TimedOut),
+        ..ProcessOutcome::default()
+    };
+    if let Ending::StartBlocked(why) = &ending {
+        ran.not_started = Some(why.clone());
+    }
+
+    // Stop the child if it still runs. It gets a grace period, unless it must be killed at once.
+    process.spares_detached = matches!(ending, Ending::Overdue) && spec.keeps_leftovers;
+    match ending {
+        Ending::Exited => {}
+        Ending::Killed => process.kill().await,
+        Ending::Cancelled | Ending::Overdue | Ending::TimedOut | Ending::StartBlocked(_) => {
+            let has_outlasted_grace = process.ask_to_end(spec, stop).await;
+            process.kill().await;
+            ran.killed = has_outlasted_grace;
         }
-        process.kill().await;
     }
     ran.duration = started.elapsed();
 
-    // Read the rest of the output. Unless the group may live on, kill it, which closes its ends of the pipes.
-    let pipes_closed = async { tokio::join!(stdout.ended(), stderr.ended()) };
-    if tokio::time::timeout(PIPE_GRACE, pipes_closed).await.is_err() {
+    // Read the rest of the output. Unless the group lives on, kill it, which closes its ends of the pipes.
+    if !pipes_close_within(PIPE_GRACE, &stdout, &stderr).await {
         tracing::debug!(group = ?process.group, "a process left behind holds the output open");
     }
-    let keeps_leftovers = spec.keeps_leftovers && first_signal.is_none() && process.may_signal_group;
-    if !keeps_leftovers {
+    let group_lives_on = spec.keeps_leftovers && exited_by_itself && process.may_signal_group;
+    if !group_lives_on {
         process.signal_group(Signal::KILL);
-        let pipes_closed = async { tokio::join!(stdout.ended(), stderr.ended()) };
-        // A detached process survives the kill and may keep the pipes open, so wait only briefly.
-        let _ = tokio::time::timeout(Duration::from_millis(200), pipes_closed).await;
+        pipes_close_within(PIPE_GRACE_AFTER_KILL, &stdout, &stderr).await;
     }
-
-    let out = stdout.kept.lock().captured();
-    let err = stderr.kept.lock().captured();
-    ran.dropped_bytes = out.dropped_bytes + err.dropped_bytes;
-    ran.stdout = out.text;
-    ran.stderr = err.text;
+    record_output(&mut ran, &stdout, &stderr);
     drop(guarded_group);
 
     // If detached descendants were spared, return without reaping the child. The zombie and its reaper are needed to
@@ -201,7 +218,7 @@ pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
     }
 
     // The verdict tells the reaper what to do with the descendants that still run.
-    let verdict = if first_signal.is_some() { Verdict::Kill } else { Verdict::Keep };
+    let verdict = if exited_by_itself { Verdict::Keep } else { Verdict::Kill };
     match process.reap(verdict).await {
         Ok((status, cpu)) => {
             ran.exit_code = if ran.timed_out { None } else { status.code() };
@@ -210,6 +227,7 @@ pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
         }
         Err(error) => ran.error = Some(format!("can't read the process's exit status: {error}")),
     }
+
     // This exit code may come from the program or from a failed start. Only a failed start sends a start error.
     if ran.exit_code == Some(FAILED_START_CODE)
         && !ran.stopped
@@ -218,23 +236,43 @@ pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
         return outcome_of_failed_start(spec, error).await;
     }
 
-    if keeps_leftovers {
+    if group_lives_on {
         ran.leftovers = Leftovers::adopt(process.group, [stdout.reader, stderr.reader]);
     }
     ran
 }
 
-/// Returns when the time limit is over, with an explanation if the program had not even started by then.
-async fn time_limit(spec: &Spec, begun: &CancellationToken) -> Option<String> {
+/// Waits until both output pipes have closed. Returns false if that takes longer than `limit`.
+async fn pipes_close_within(limit: Duration, stdout: &Capture, stderr: &Capture) -> bool {
+    let pipes_closed = async { tokio::join!(stdout.ended(), stderr.ended()) };
+    tokio::time::timeout(limit, pipes_closed).await.is_ok()
+}
+
+/// Stores in `ran` what the process has printed so far.
+fn record_output(ran: &mut ProcessOutcome, stdout: &Capture, stderr: &Capture) {
+    let out = stdout.kept.lock().captured();
+    let err = stderr.kept.lock().captured();
+    ran.dropped_bytes = out.dropped_bytes + err.dropped_bytes;
+    ran.stdout = out.text;
+    ran.stderr = err.text;
+}
+
+/// Waits until the time limit has passed. Returns [`Ending::TimedOut`], or [`Ending::StartBlocked`] if the program has
+/// not even begun.
+async fn wait_for_time_limit(spec: &Spec, begun: &CancellationToken) -> Ending {
     let program = spec.argv.first().map_or("", String::as_str);
     let awaited = match &spec.cwd {
         Some(cwd) => format!("the folder {cwd} or the program {program:?}"),
         None => format!("the program {program:?}"),
     };
 
+    // `blocked` gives `None` as soon as the program begins, and a message if the time for a start runs out first.
     let blocked = begun.run_until_cancelled(blocked_start::overdue(&awaited, spec.timeout));
     let (why_not_started, ()) = tokio::join!(blocked, running_time(spec.timeout));
-    why_not_started
+    match why_not_started {
+        Some(why) => Ending::StartBlocked(why),
+        None => Ending::TimedOut,
+    }
 }
 
 /// Builds the outcome of a process that could not be started.
@@ -247,6 +285,9 @@ async fn outcome_of_failed_start(spec: &Spec, error: io::Error) -> ProcessOutcom
 
 /// Sleeps for `limit`, not counting time during which the worker is paused. When a container or virtual machine is
 /// paused, the tests are paused too, and that time must not count toward their limit.
+///
+/// It sleeps in steps of a second, and counts the steps. A pause of any length falls into one step, and so uses up at
+/// most a second of the limit.
 pub(super) async fn running_time(limit: Duration) {
     let mut left = limit;
     while !left.is_zero() {
@@ -280,7 +321,7 @@ fn cannot_start(spec: &Spec, error: &io::Error) -> String {
 /// Explains "No such file" for a script that exists: the missing file is the interpreter on its `#!` line.
 fn missing_interpreter(script: &Path) -> Option<String> {
     let mut start = Vec::new();
-    io::Read::read_to_end(&mut io::Read::take(std::fs::File::open(script).ok()?, 256), &mut start).ok()?;
+    std::fs::File::open(script).ok()?.take(256).read_to_end(&mut start).ok()?;
     let start = String::from_utf8_lossy(&start);
     let line = start.strip_prefix("#!")?.split('\n').next()?;
     if line.ends_with('\r') {
@@ -338,11 +379,11 @@ fn build_command(spec: &Spec) -> io::Result<Command> {
     Ok(command)
 }
 
-/// Has the child print into these pipes, which must stay open until it has sent its id.
+/// Makes the child print into these pipes. The caller must keep them open until the child has sent its id.
 ///
-/// With `Command::stdout`, the worker would keep the pipes' write ends open until the start has succeeded or the reaper
-/// has ended.
-#[allow(unsafe_code)] // Nothing else runs code in a child before its program.
+/// `Command::stdout` would not do, because the command then owns the write ends while `Command::spawn` blocks. After a
+/// failed start, that call blocks until the reaper has ended. The worker would wait in vain for the pipes to close.
+#[allow(unsafe_code)] // There is no safe way to run code between fork and exec.
 fn redirect(command: &mut Command, stdout: &PipeWriter, stderr: &PipeWriter) {
     let pairs = [(stdout.as_raw_fd(), libc::STDOUT_FILENO), (stderr.as_raw_fd(), libc::STDERR_FILENO)];
     let redirect = move || {
@@ -359,7 +400,7 @@ fn redirect(command: &mut Command, stdout: &PipeWriter, stderr: &PipeWriter) {
 }
 
 /// Has the child enter the task's folder. `Command::current_dir` would do that before every other step.
-#[allow(unsafe_code)] // Nothing else runs code in a child before its program.
+#[allow(unsafe_code)] // There is no safe way to run code between fork and exec.
 fn enter_folder(command: &mut Command, spec: &Spec) -> io::Result<()> {
     let Some(cwd) = &spec.cwd else { return Ok(()) };
     if let Some(namespace) = &spec.namespace {
@@ -373,7 +414,7 @@ fn enter_folder(command: &mut Command, spec: &Spec) -> io::Result<()> {
 }
 
 /// Makes the child send its process id on the returned socket, and then wait for one byte before its program begins.
-#[allow(unsafe_code)] // Nothing else runs code in a child before its program.
+#[allow(unsafe_code)] // There is no safe way to run code between fork and exec.
 fn pause_before_program(command: &mut Command) -> io::Result<UnixStream> {
     let (ours, childs) = UnixStream::pair()?;
     let inherited = ours.as_raw_fd();
@@ -389,6 +430,61 @@ fn pause_before_program(command: &mut Command) -> io::Result<UnixStream> {
     Ok(ours)
 }
 
+/// The channels to the *waiter*: the thread that calls `Command::spawn`, and later reaps the reaper.
+///
+/// That call needs its own thread, because it blocks until the program has begun. If the start fails, the call first
+/// waits for the process that it has forked, which is the reaper. So it returns the error only once the reaper has ended.
+struct Waiter {
+    /// Cancelled once the program has begun.
+    begun: CancellationToken,
+    /// Receives the error of a failed start. It closes if the program has begun.
+    start_error: oneshot::Receiver<io::Error>,
+    /// After a successful start, the thread reaps the reaper only when this is dropped. Until then no other process can
+    /// get the reaper's pid, by which the worker finds the task's descendants.
+    holds_reaper: oneshot::Sender<()>,
+}
+
+impl Waiter {
+    /// Starts the thread, which spawns `command`.
+    fn start(mut command: Command) -> io::Result<Waiter> {
+        let begun = CancellationToken::new();
+        let (start_error_sender, start_error) = oneshot::channel();
+        let (holds_reaper, reaper_released) = oneshot::channel::<()>();
+
+        let begun_in_thread = begun.clone();
+        let spawn_and_wait = move || {
+            let spawned = command.spawn();
+            // The command owns the child's and the reaper's ends of their connections to the worker. Close these copies,
+            // so that the worker notices when either process has ended.
+            drop(command);
+            match spawned {
+                Ok(mut reaper_process) => {
+                    begun_in_thread.cancel();
+                    drop(start_error_sender);
+                    let _ = reaper_released.blocking_recv();
+                    let _ = reaper_process.wait();
+                }
+                Err(error) => drop(start_error_sender.send(error)),
+            }
+        };
+        std::thread::Builder::new()
+            .name("task".into())
+            .stack_size(WAITER_STACK_BYTES)
+            .spawn(spawn_and_wait)?;
+        Ok(Waiter { begun, start_error, holds_reaper })
+    }
+}
+
+/// Reads the pids that the child and the reaper send, and returns them in that order. Returns `None` if either process
+/// has ended before it could send its pid.
+async fn read_pids(paused_child: &mut tokio::net::UnixStream, reaper: &mut Reaper) -> Option<(Pid, i32)> {
+    let mut child_bytes = [0; 4];
+    let answers = tokio::try_join!(paused_child.read_exact(&mut child_bytes), reaper.id());
+    let (_, reaper_id) = answers.ok()?;
+    let child_id = Pid::from_raw(i32::from_ne_bytes(child_bytes))?;
+    Some((child_id, reaper_id))
+}
+
 /// A child that was forked. Its program may not have begun yet.
 #[derive(Debug)]
 pub(super) struct Process {
@@ -399,19 +495,19 @@ pub(super) struct Process {
     spares_detached: bool,
     /// Cancelled once its program has begun.
     begun: CancellationToken,
-    /// Why its program could not be started. That is known only after [`Process::reap`].
+    /// Why its program could not be started. The error arrives only after [`Process::reap`] (see [`Waiter`]).
     start_error: oneshot::Receiver<io::Error>,
     has_exited: bool,
     /// True until the child is reaped or its reaper is killed. After that, an unrelated process may reuse the group's
     /// id.
     may_signal_group: bool,
-    /// Dropping this lets the waiting thread reap the reaper, which frees its number too.
+    /// Keeps the reaper's pid from being reused (see [`Waiter::holds_reaper`]).
     _holds_reaper: oneshot::Sender<()>,
 }
 
 impl Process {
-    /// Forks the reaper and the child on a thread that then waits for the reaper. The child's program starts once the
-    /// guard knows its group.
+    /// Forks the reaper and the child. The child's program begins once the guard knows its group. Also returns the
+    /// readers of stdout and stderr, and the group's entry with the guard.
     async fn spawn<'a>(
         spec: &Spec,
         guard: &'a Guard,
@@ -427,32 +523,15 @@ impl Process {
         redirect(&mut command, &stdout_writer, &stderr_writer);
         enter_folder(&mut command, spec)?;
 
-        let begun = CancellationToken::new();
-        let (failed, start_error) = oneshot::channel();
-        let (holds_reaper, released) = oneshot::channel::<()>();
-        let has_begun = begun.clone();
-        std::thread::Builder::new().name("task".into()).stack_size(WAITER_STACK_BYTES).spawn(move || {
-            let spawned = command.spawn();
-            // Closes the other ends of our connections, so that a child that has ended is noticed.
-            drop(command);
-            match spawned {
-                Ok(mut reaper) => {
-                    has_begun.cancel();
-                    drop(failed);
-                    let _ = released.blocking_recv();
-                    let _ = reaper.wait();
-                }
-                Err(error) => drop(failed.send(error)),
-            }
-        })?;
-
-        let mut id = [0; 4];
-        let ids = tokio::try_join!(paused_child.read_exact(&mut id), reaper.id());
-        let (Ok((_, reaper_id)), Some(group)) = (ids, Pid::from_raw(i32::from_ne_bytes(id))) else {
+        // The child leads its group, so its pid is the group's id.
+        let Waiter { begun, start_error, holds_reaper } = Waiter::start(command)?;
+        let Some((group, reaper_id)) = read_pids(&mut paused_child, &mut reaper).await else {
+            // Closing the connections ends whichever process is left, and the waiter then reports the error.
             drop((paused_child, reaper));
             return Err(start_error.await.unwrap_or_else(|_| io::Error::other("it ended before it began")));
         };
 
+        // While the child is paused, restore its limit of open files, and tell the guard about its group.
         if let Err(error) = program::descriptors::give_back(group) {
             program::passing!(warn, %error, "a task gets the worker's raised limit of open files");
         }
@@ -470,7 +549,7 @@ impl Process {
             _holds_reaper: holds_reaper,
         };
 
-        // The write fails if the child has ended meanwhile. Its exit status then says why.
+        // Let the program begin. The write fails if the child has ended meanwhile. Its exit status then says why.
         let _ = paused_child.write_all(b"!").await;
         Ok((process, output, guarded_group))
     }

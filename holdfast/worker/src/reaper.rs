@@ -5,8 +5,13 @@
 //! The task's own program can't be the subreaper, because it would not reap children that it never started. The worker
 //! can't be the subreaper either, because it could not tell which task an orphan came from.
 //!
-//! The reaper is a fork of the worker that starts no program. It reports that the task's first process has exited, and
-//! waits for a [`Verdict`]. If the connection ends instead, the worker is gone and the reaper kills the whole tree.
+//! The reaper is a fork of the worker that starts no program. It talks to the worker over a socket:
+//!
+//! 1. The reaper sends its own pid.
+//! 2. When the task's first process has exited, the reaper sends one byte.
+//! 3. The worker sends a [`Verdict`], which says whether to kill the task's other processes. If the connection ends
+//!    instead, the worker is gone, and the reaper kills them all.
+//! 4. The reaper sends the first process's exit status and processor time, and exits.
 //!
 //! Invariant: the task's first process is not reaped before the verdict. A zombie keeps its pid, so until then a signal
 //! to its group can't reach an unrelated process. Likewise, the reaper kills only its own children, whose pids can't be
@@ -37,6 +42,8 @@ const CONNECTION: c_int = 0;
 const MAX_DESCRIPTOR: c_int = 65_535;
 /// Without a descriptor for signals, the reaper checks its children this often.
 const POLL_MS: c_int = 50;
+/// The timeout with which `poll` waits for ever.
+const NO_TIMEOUT: c_int = -1;
 /// The reaper kills its children this many times, [`KILL_PAUSE_MS`] apart. What is left then is stuck in the kernel.
 const KILL_ROUNDS: u32 = 500;
 const KILL_PAUSE_MS: c_int = 10;
@@ -58,6 +65,8 @@ pub struct Reaper(tokio::net::UnixStream);
 impl Reaper {
     /// Makes the command's child the reaper, and its grandchild the program, which leads a new process group. Steps that
     /// are added to the command afterwards run in the grandchild.
+    ///
+    /// Without `adopts_orphans`, the reaper is an ordinary parent and no subreaper, so the task's orphans escape it.
     pub fn insert(command: &mut Command, adopts_orphans: bool) -> io::Result<Reaper> {
         let (ours, reapers) = UnixStream::pair()?;
         let inherited = ours.as_raw_fd();
@@ -112,11 +121,11 @@ fn fork_task(connection: c_int, adopts_orphans: bool) -> io::Result<()> {
                 libc::sigprocmask(libc::SIG_SETMASK, &previous_mask, null_mut());
                 Ok(rustix::process::setpgid(None, None)?)
             }
-            task => {
+            first_process => {
                 libc::prctl(libc::PR_SET_NAME, c"holdfast-reaper".as_ptr());
                 close_all_but(connection);
                 inherited_heap::discard();
-                serve(task);
+                serve(first_process);
                 libc::_exit(0)
             }
         }
@@ -137,14 +146,14 @@ fn close_all_but(connection: c_int) {
     }
 }
 
-/// The reaper's side of the protocol: it sends its pid, waits for the verdict, and sends the task's exit status and
-/// processor time.
-fn serve(task: pid_t) {
+/// The reaper's side of the protocol that the module comment describes.
+fn serve(first_process: pid_t) {
     send(&i64::from(std::process::id()).to_be_bytes());
-    let verdict = reap_until_verdict(task);
+    let verdict = reap_until_verdict(first_process);
 
-    // If the task still runs, the worker is not waiting for its status, so zeros will do.
-    let (status, cpu_micros) = reap(task).unwrap_or_default();
+    // The worker sends a verdict only after the first process has exited. So if that process still runs, the connection
+    // has ended, and nobody reads the zeros that stand in for its status.
+    let (status, cpu_micros) = reap(first_process).unwrap_or_default();
     if verdict == Verdict::Kill {
         kill_children();
     }
@@ -155,50 +164,81 @@ fn serve(task: pid_t) {
     send(&cpu_micros.to_be_bytes());
 }
 
-/// Reaps the orphans as they exit, and reports the exit of `task`. Returns when the worker sends its verdict.
-fn reap_until_verdict(task: pid_t) -> Verdict {
+/// Reaps the orphans as they exit, and reports the exit of the first process. Returns when the worker sends its verdict.
+fn reap_until_verdict(first_process: pid_t) -> Verdict {
+    let exit_signals = open_exit_signals();
+    let mut first_has_exited = false;
+    loop {
+        if first_has_exited {
+            reap_all_but(first_process);
+        } else if reap_until_zombie_is(first_process) {
+            first_has_exited = true;
+            send(b"!");
+        }
+
+        if let Some(verdict) = wait_for_exit_or_verdict(exit_signals) {
+            return verdict;
+        }
+    }
+}
+
+/// Opens a descriptor that becomes readable when a child exits. The result is negative if that fails.
+fn open_exit_signals() -> c_int {
     // SAFETY: the pointers are to a live local.
-    let exit_signals = unsafe {
+    unsafe {
         let mut signals = zeroed();
         libc::sigemptyset(&mut signals);
         libc::sigaddset(&mut signals, libc::SIGCHLD);
         libc::signalfd(-1, &signals, libc::SFD_NONBLOCK)
-    };
-
-    let mut task_has_exited = false;
-    loop {
-        if task_has_exited {
-            // Waiting for any child would always find the task's zombie, so each of the others is checked by its id.
-            for_each_child(|child| {
-                if child != task {
-                    reap(child);
-                }
-            });
-        }
-        while !task_has_exited && let Some(zombie @ 1..) = find_zombie(libc::P_ALL, 0) {
-            if zombie == task {
-                task_has_exited = true;
-                send(b"!");
-            } else {
-                reap(zombie);
-            }
-        }
-
-        // Sleep until a child exits or the worker sends the verdict. A closed connection counts as `Kill`.
-        let mut awaited =
-            [CONNECTION, exit_signals].map(|fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 });
-        let mut signal = [0_u8; size_of::<libc::signalfd_siginfo>()];
-        let mut verdict_byte = Verdict::Kill as u8;
-        // SAFETY: the pointers are to live locals of the given lengths.
-        unsafe {
-            libc::poll(awaited.as_mut_ptr(), 2, if exit_signals < 0 { POLL_MS } else { -1 });
-            libc::read(exit_signals, signal.as_mut_ptr().cast(), signal.len());
-            if awaited[0].revents != 0 {
-                libc::read(CONNECTION, (&raw mut verdict_byte).cast(), 1);
-                return if verdict_byte == Verdict::Keep as u8 { Verdict::Keep } else { Verdict::Kill };
-            }
-        }
     }
+}
+
+/// Reaps zombies one by one. Returns true when it meets `first_process` among them, which it leaves unreaped. Returns
+/// false if no zombie is left.
+fn reap_until_zombie_is(first_process: pid_t) -> bool {
+    while let Children::Zombie(zombie) = inspect_children(libc::P_ALL, 0) {
+        if zombie == first_process {
+            return true;
+        }
+        reap(zombie);
+    }
+    false
+}
+
+/// Reaps every zombie except `first_process`. Asking the kernel for any zombie would find that one again and again, so
+/// each of the other children is tried by its pid.
+fn reap_all_but(first_process: pid_t) {
+    for_each_child(|child| {
+        if child != first_process {
+            reap(child);
+        }
+    });
+}
+
+/// Sleeps until a child exits or the worker sends its verdict. Returns the verdict if it has come. A closed connection
+/// counts as [`Verdict::Kill`].
+fn wait_for_exit_or_verdict(exit_signals: c_int) -> Option<Verdict> {
+    let mut awaited =
+        [CONNECTION, exit_signals].map(|fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 });
+    let timeout_ms = if exit_signals < 0 { POLL_MS } else { NO_TIMEOUT };
+    let mut signal = [0_u8; size_of::<libc::signalfd_siginfo>()];
+    // SAFETY: the pointers are to live locals of the given lengths.
+    unsafe {
+        libc::poll(awaited.as_mut_ptr(), 2, timeout_ms);
+        // Consume the signal, if there is one, so that the next `poll` sleeps again.
+        libc::read(exit_signals, signal.as_mut_ptr().cast(), signal.len());
+    }
+
+    let connection_is_ready = awaited[0].revents != 0;
+    if !connection_is_ready {
+        return None;
+    }
+
+    // If the connection has closed, `read` leaves this byte as it is.
+    let mut verdict_byte = Verdict::Kill as u8;
+    // SAFETY: the pointer is to a live local of one byte.
+    unsafe { libc::read(CONNECTION, (&raw mut verdict_byte).cast(), 1) };
+    Some(if verdict_byte == Verdict::Keep as u8 { Verdict::Keep } else { Verdict::Kill })
 }
 
 /// Kills the tree from the top: the children of each killed process become ours.
@@ -222,7 +262,7 @@ fn kill_children() {
 /// Calls `visit` for each child of the reaper. It takes candidate pids from `/proc`, and asks the kernel which of them
 /// are children.
 fn for_each_child(mut visit: impl FnMut(pid_t)) {
-    let has_children = find_zombie(libc::P_ALL, 0).is_some();
+    let has_children = inspect_children(libc::P_ALL, 0) != Children::Absent;
     if !has_children {
         return;
     }
@@ -235,21 +275,41 @@ fn for_each_child(mut visit: impl FnMut(pid_t)) {
     while let Some(Ok(entry)) = entries.next() {
         let number = entry.file_name().to_str().ok().and_then(|name| name.parse::<pid_t>().ok());
         if let Some(pid) = number
-            && find_zombie(libc::P_PID, pid.unsigned_abs()).is_some()
+            && is_child(pid)
         {
             visit(pid);
         }
     }
 }
 
-/// Looks for a zombie among the children that `kind` and `id` select, without reaping it. Returns the zombie's pid,
-/// `Some(0)` if all selected children still run, or `None` if no child is selected.
-fn find_zombie(kind: libc::idtype_t, id: libc::id_t) -> Option<pid_t> {
+fn is_child(pid: pid_t) -> bool {
+    inspect_children(libc::P_PID, pid.unsigned_abs()) != Children::Absent
+}
+
+/// The state of the children that [`inspect_children`] selects.
+#[derive(PartialEq, Eq)]
+enum Children {
+    /// The reaper has no such child.
+    Absent,
+    /// All of them still run.
+    Running,
+    /// The child with this pid has exited, and is not reaped yet.
+    Zombie(pid_t),
+}
+
+/// Asks the kernel about all children (`P_ALL`), or about the child with the pid `id` (`P_PID`). It reaps nothing.
+fn inspect_children(kind: libc::idtype_t, id: libc::id_t) -> Children {
     // SAFETY: all zeros are a valid value of this C struct, and the pointer is to a live local.
     unsafe {
         let mut found: libc::siginfo_t = zeroed();
         let outcome = libc::waitid(kind, id, &mut found, libc::WEXITED | libc::WNOHANG | libc::WNOWAIT);
-        (outcome == 0).then(|| found.si_pid())
+        if outcome != 0 {
+            return Children::Absent;
+        }
+        match found.si_pid() {
+            zombie @ 1.. => Children::Zombie(zombie),
+            _ => Children::Running,
+        }
     }
 }
 

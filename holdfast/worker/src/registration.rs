@@ -111,8 +111,8 @@ impl Registration {
         }
     }
 
-    /// If `error` says that another process now has this worker's id, shuts this worker down and returns true. This
-    /// worker's leases have ended, and their tasks run elsewhere.
+    /// If `error` says that another process now has this worker's id, shuts this worker down and returns true. The
+    /// running tasks are killed, because the cluster has already ended their leases and runs them elsewhere.
     pub fn shut_down_if_replaced(&self, error: &ClientError) -> bool {
         let replaced = error.code() == Some(ErrorCode::WorkerIdTaken);
         if replaced && self.replacement_message.set(error.to_string()).is_ok() {

@@ -1,6 +1,7 @@
 //! The *remains* of a run: the processes that it has on this worker between its batches. These are runners that have
 //! paused until the next batch, and processes that tests left running. To *release* a run is to end these processes and
-//! forget the run.
+//! forget the run. The remains *linger* for a time that the client chooses. If no batch comes in that time, the worker
+//! releases the run by itself.
 //!
 //! Invariant: a slot has at most one runner, because projects name databases and ports after the slot. A batch that
 //! can't use the runner in its slot ends it first.
@@ -14,7 +15,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use runners::BatchReport;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -31,7 +32,7 @@ const MAX_LEFTOVERS: usize = 64;
 /// The remains of all runs on this worker.
 #[derive(Debug, Default)]
 pub struct Remains {
-    /// The key is the run's name, which its batches give in their field `session`.
+    /// The key is the run's name, as in `TestBatch::session`.
     runs: Mutex<BTreeMap<String, Arc<RunRemains>>>,
 }
 
@@ -68,7 +69,7 @@ struct SlotOccupant {
 
 impl PausedRunner {
     /// Makes the background task finish, and waits for that. The task ends the runner unless a batch has taken it.
-    async fn end(&self) {
+    async fn finish_background_task(&self) {
         self.stop_waiting.cancel();
         self.ended.cancelled().await;
     }
@@ -85,22 +86,30 @@ impl Remains {
         let run = Arc::<RunRemains>::default();
         runs.insert(name.to_owned(), Arc::clone(&run));
 
-        // The map holds one reference, so a count above one means that the run is in use, and zero that it is gone.
-        let remains = Arc::clone(self);
-        let name = name.to_owned();
-        let weak_run = Arc::downgrade(&run);
-        tokio::spawn(async move {
-            let mut unused_seconds = 0;
-            while weak_run.strong_count() > 0 && unused_seconds <= linger_seconds.min(MAX_LINGER_SECONDS) {
-                tokio::time::sleep(Duration::from_secs(CHECK_INTERVAL_SECONDS)).await;
-                unused_seconds =
-                    if weak_run.strong_count() > 1 { 0 } else { unused_seconds + CHECK_INTERVAL_SECONDS };
-            }
-            if weak_run.strong_count() > 0 {
-                remains.release(&name).await;
-            }
-        });
+        tokio::spawn(Arc::clone(self).release_when_unused(
+            name.to_owned(),
+            Arc::downgrade(&run),
+            linger_seconds,
+        ));
         run
+    }
+
+    /// Releases a run once it has been unused for `linger_seconds`, unless somebody else releases it first.
+    ///
+    /// The run's reference count shows its state. [`Self::runs`] holds one reference until the run is released. Each
+    /// running batch holds another, and so does the background task of each paused runner.
+    async fn release_when_unused(self: Arc<Self>, name: String, run: Weak<RunRemains>, linger_seconds: u64) {
+        let is_released = || run.strong_count() == 0;
+        let is_in_use = || run.strong_count() > 1;
+
+        let mut unused_seconds = 0;
+        while !is_released() && unused_seconds <= linger_seconds.min(MAX_LINGER_SECONDS) {
+            tokio::time::sleep(Duration::from_secs(CHECK_INTERVAL_SECONDS)).await;
+            unused_seconds = if is_in_use() { 0 } else { unused_seconds + CHECK_INTERVAL_SECONDS };
+        }
+        if !is_released() {
+            self.release(&name).await;
+        }
     }
 
     /// The runners that wait in a slot or are still ending there.
@@ -136,8 +145,9 @@ impl Remains {
     pub async fn take_slot(&self, slot: usize, run: Option<&Arc<RunRemains>>) -> Option<RunnerProcess> {
         for SlotOccupant { owner, runner_id, paused } in self.occupants_of(slot) {
             let belongs_to_run = run.is_some_and(|run| Arc::ptr_eq(&owner, run));
+            // Take a reusable runner out first. The background task then finds no runner, and so ends nothing.
             let process = paused.process.lock().take_if(|process| belongs_to_run && !process.has_exited());
-            paused.end().await;
+            paused.finish_background_task().await;
             if process.is_some() {
                 owner.paused.lock().remove(&runner_id);
                 return process;
@@ -150,7 +160,7 @@ impl Remains {
     /// left no report.
     pub async fn end_runner(&self, id: u64) -> Option<BatchReport> {
         let paused = self.runs.lock().values().find_map(|run| run.paused.lock().get(&id).cloned())?;
-        paused.end().await;
+        paused.finish_background_task().await;
         paused.report.lock().clone()
     }
 
@@ -159,7 +169,7 @@ impl Remains {
     pub async fn end_processes(&self, name: &str) {
         let Some(run) = self.runs.lock().get(name).cloned() else { return };
         let paused: Vec<Arc<PausedRunner>> = run.paused.lock().values().cloned().collect();
-        join_all(paused.iter().map(|paused| paused.end())).await;
+        join_all(paused.iter().map(|paused| paused.finish_background_task())).await;
 
         let leftovers = std::mem::take(&mut *run.leftovers.lock());
         join_all(leftovers.into_iter().map(Leftovers::end)).await;
@@ -212,10 +222,12 @@ impl RunRemains {
         tokio::spawn(async move {
             let _ended = paused.ended.clone().drop_guard();
             let _ = tokio::time::timeout(IDLE_LIMIT, paused.stop_waiting.cancelled()).await;
+
+            // The runner is gone if the next batch has taken it.
             let Some(process) = paused.process.lock().take() else { return };
-            if let Some(turn) = process.end().await {
-                run.keep_leftovers(turn.leftovers);
-                *paused.report.lock() = Some(turn.report);
+            if let Some(teardown) = process.end().await {
+                run.keep_leftovers(teardown.leftovers);
+                *paused.report.lock() = Some(teardown.report);
             }
         });
     }

@@ -1,7 +1,8 @@
 //! A test runner's process, from its first batch until it exits.
 //!
 //! Most runners run one batch and exit. A runner that *stays* pauses after each batch instead, and is resumed with the
-//! next batch. It signals the pause, and waits to be resumed, on two named pipes.
+//! next batch. It signals the pause, and waits to be resumed, on two named pipes. A *turn* lasts from the runner's
+//! start or resumption until it pauses or exits.
 //!
 //! No batch can hang forever. If the runner neither prints nor reports anything for longer than one test may take, the
 //! worker stops the runner and reports which test was running.
@@ -79,6 +80,13 @@ pub struct Turn {
     pub resources: Option<BTreeMap<String, u64>>,
     /// The processes that the tests left running.
     pub leftovers: Option<Leftovers>,
+}
+
+/// Why the worker stops a runner in the middle of a turn.
+enum StopReason {
+    LeaseTakenBack,
+    /// The runner has exceeded a time limit. The message tells the user which one.
+    Overdue(String),
 }
 
 impl RunnerProcess {
@@ -161,23 +169,26 @@ impl RunnerProcess {
             }
         };
 
-        // The first two branches return a report. In the others the runner must be stopped: either the lease was taken
-        // back (`None`), or the runner has exceeded a limit (`Some` with the message).
-        let why_stopped = tokio::select! {
+        // In the first two branches the turn is over. In the others the worker must stop the runner.
+        let stop_reason = tokio::select! {
             biased;
             outcome = &mut self.process_task => {
+                // `stopped` can only mean that the worker is being killed, and then there is no report.
                 let outcome = outcome.ok().filter(|outcome| !outcome.stopped)?;
                 return self.read_turn(Some(outcome), None, began).await;
             }
             Ok(_) = paused => return self.read_turn(None, None, began).await,
-            () = taken_back.cancelled() => None,
-            () = process::running_time(time_limit) => Some(overdue_message),
+            () = taken_back.cancelled() => StopReason::LeaseTakenBack,
+            () = process::running_time(time_limit) => StopReason::Overdue(overdue_message),
             () = wait_for_silence(&self.printed_bytes, self.folder.path(), silence_seconds) => {
-                Some(format!("stopped after {silence_seconds} s of silence (--stuck-after-seconds)"))
+                StopReason::Overdue(format!("stopped after {silence_seconds} s of silence (--stuck-after-seconds)"))
             }
         };
 
-        let stop = if why_stopped.is_some() { &self.stop.overdue } else { &self.stop.cancel };
+        let stop = match stop_reason {
+            StopReason::LeaseTakenBack => &self.stop.cancel,
+            StopReason::Overdue(_) => &self.stop.overdue,
+        };
         stop.cancel();
         let mut outcome = (&mut self.process_task).await.ok()?;
 
@@ -189,9 +200,10 @@ impl RunnerProcess {
             leftovers.end().await;
         }
 
-        // A batch whose lease was taken back gets no report.
-        let why_stopped = why_stopped?;
-        self.read_turn(Some(outcome), Some(why_stopped), began).await
+        match stop_reason {
+            StopReason::LeaseTakenBack => None,
+            StopReason::Overdue(why) => self.read_turn(Some(outcome), Some(why), began).await,
+        }
     }
 
     /// Reads the tests' results from the runner's folder. `outcome` is `None` if the process has only paused.
@@ -204,27 +216,44 @@ impl RunnerProcess {
     ) -> Option<Turn> {
         let is_paused = outcome.is_none();
         let duration = began.elapsed();
+
+        // A runner that has only paused has no outcome. Its results are read as if it had exited with code 0.
         let outcome =
             outcome.unwrap_or_else(|| ProcessOutcome { exit_code: Some(0), ..ProcessOutcome::default() });
-        // If the worker stopped the runner, the exit status says nothing about the tests.
-        let code = if why_stopped.is_some() { None } else { outcome.exit_code };
-        let signal = if why_stopped.is_some() { None } else { outcome.signal };
+        let was_stopped = why_stopped.is_some();
         let error = why_stopped.or_else(|| attempt::bad_exit(&outcome, None));
-        let text = error.clone().unwrap_or_else(|| "exit code 0".into());
-        let ended = RunnerExit { code, signal, text, output: shown_output(&outcome) };
+        let exit = RunnerExit {
+            // If the worker stopped the runner, the exit status says nothing about the tests.
+            code: if was_stopped { None } else { outcome.exit_code },
+            signal: if was_stopped { None } else { outcome.signal },
+            text: error.clone().unwrap_or_else(|| "exit code 0".into()),
+            output: shown_output(&outcome),
+        };
 
+        let mut report = self.read_report(exit, is_paused).await?;
+        self.has_failed |= has_failure(&report);
+        report.set_duration(duration.as_secs_f64());
+        report.supplement.process = self.id;
+        report.supplement.stays = is_paused;
+
+        let resources = resources_of_fork(self.folder()).or_else(|| attempt::resources(&outcome));
+        Some(Turn { report, error, resources, leftovers: outcome.leftovers })
+    }
+
+    /// Reads the report of the turn that has just ended, and adds the files that the tests have changed. Returns `None`
+    /// if the reading thread has failed.
+    async fn read_report(&mut self, exit: RunnerExit, is_paused: bool) -> Option<BatchReport> {
         let runner = self.runner;
         let batch = Arc::clone(&self.batch);
         let folder = self.folder().to_owned();
         let exited_after_failure = self.has_failed && !is_paused;
         let started_at = self.started_at;
         let view: View = self.workspace.as_ref().map(|workspace| workspace.view.clone()).unwrap_or_default();
+
         // This runs on a blocking thread, because a large report or project would delay the worker's heartbeats.
-        let read_report = move || {
-            let mut report = runner.read(&batch, &folder, &ended, &view);
-            let BatchReport { result, supplement } = &mut report;
-            let has_failed =
-                supplement.joint_failure.is_some() || result.tests.iter().any(|test| test.outcome.is_bad());
+        let read = move || {
+            let mut report = runner.read(&batch, &folder, &exit, &view);
+
             // List the files that the tests have changed, in three cases:
             // - This batch has a failure.
             // - An earlier batch had a failure, and the runner has now exited. Some plugins write their snapshot files
@@ -232,26 +261,28 @@ impl RunnerProcess {
             // - The tests run in the worker's copy of the project. Files written there are lost, and the user must
             //   learn that even if every test passes.
             let cwd = Path::new(&batch.cwd);
-            if has_failed || exited_after_failure || view.copy_with(cwd).is_some() {
-                supplement.changed = project_files::changed_in_view(cwd, &view, started_at);
+            if has_failure(&report) || exited_after_failure || view.copy_with(cwd).is_some() {
+                report.supplement.changed = project_files::changed_in_view(cwd, &view, started_at);
             }
-            (report, has_failed)
+            report
         };
-        let (mut report, has_failed) = tokio::task::spawn_blocking(read_report).await.ok()?;
-
-        self.has_failed |= has_failed;
-        report.set_duration(duration.as_secs_f64());
-        report.supplement.process = self.id;
-        report.supplement.stays = is_paused;
-
-        // If the runner is a fork of a collection, our child is only a proxy for it. The processor time then comes from
-        // a file.
-        let cpu_ms_text = std::fs::read_to_string(self.folder().join("cpu_ms")).ok();
-        let cpu_ms = cpu_ms_text.and_then(|text| text.trim().parse().ok());
-        let resources = cpu_ms.map(|cpu_ms| BTreeMap::from([("cpu_ms".to_owned(), cpu_ms)]));
-        let resources = resources.or_else(|| attempt::resources(&outcome));
-        Some(Turn { report, error, resources, leftovers: outcome.leftovers })
+        tokio::task::spawn_blocking(read).await.ok()
     }
+}
+
+/// Whether the report shows a failure, either of one test or of several tests together.
+fn has_failure(report: &BatchReport) -> bool {
+    report.supplement.joint_failure.is_some() || report.result.tests.iter().any(|test| test.outcome.is_bad())
+}
+
+/// Returns the processor time of a runner that was forked from a [`Collection`], and `None` for any other runner.
+///
+/// Such a runner is not the worker's child, so the worker can't measure it. The worker's child is only a shell that
+/// waits for the runner, and writes the runner's processor time to a file in `folder`.
+fn resources_of_fork(folder: &Path) -> Option<BTreeMap<String, u64>> {
+    let text = std::fs::read_to_string(folder.join("cpu_ms")).ok()?;
+    let cpu_ms: u64 = text.trim().parse().ok()?;
+    Some(BTreeMap::from([("cpu_ms".to_owned(), cpu_ms)]))
 }
 
 /// Makes the pipes [`PAUSED`] and [`RESUME`]. Both ends of each stay open here, so that opening them never waits.

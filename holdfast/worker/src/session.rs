@@ -19,8 +19,8 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How long a lease call waits for a task. A leader that hangs is noticed no later than this;
-/// usually a failing heartbeat ends the wait before.
+/// How long a lease call waits for a task. This also limits how long a leader that hangs can hold up the call. Usually a
+/// heartbeat fails sooner, which interrupts the call.
 const LEASE_WAIT: Duration = Duration::from_secs(10);
 /// A lease call may take this much longer than its wait.
 const LEASE_SLACK: Duration = Duration::from_secs(3);
@@ -345,8 +345,9 @@ impl Session {
                 () = tokio::time::sleep(DRAIN_CHECK_INTERVAL) => false,
             };
             if is_killed {
-                // Let the attempts kill their own processes first, since they see the kill too. An attempt can find
-                // detached descendants only while its process group exists, so the guard kills the groups last.
+                // Each attempt sees the kill too, and kills its own processes. Wait for that before the guard kills the
+                // remaining process groups. Once a task's group is gone, its attempt can't find the descendants that
+                // have left the group.
                 let _ = tokio::time::timeout(KILL_LIMIT, tracker.wait()).await;
                 self.state.guard.kill_all();
                 return self.hand_back_killed_tasks().await;
@@ -361,7 +362,8 @@ impl Session {
         }
     }
 
-    /// Hands back the attempts that the kill ended, for other workers.
+    /// Hands back the leases of the tasks that a kill has ended, so that other workers can run them. Returns `Ok` only if
+    /// there are no such tasks, as after an ordinary drain.
     async fn hand_back_killed_tasks(&self) -> Result<(), WorkerError> {
         let (tokens, tasks) = self.state.undelivered_leases();
         if tasks.is_empty() {

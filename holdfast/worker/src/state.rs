@@ -38,7 +38,7 @@ pub struct WorkerState {
     pub slot_numbers: SlotNumbers,
     pub metrics: TaskMetrics,
     pub leases: Mutex<LeaseSet>,
-    /// Wakes the lease call when a slot was freed that the coordinator can't know of.
+    /// Restarts the lease call when a slot has become free without the coordinator's knowledge (see [`Self::release`]).
     pub slot_freed: Notify,
     /// The queue of results that wait to be delivered.
     pub reporter: Reporter,
@@ -102,7 +102,8 @@ impl WorkerState {
     }
 
     /// Removes a lease that has ended. If its result was accepted, the coordinator knows that the slot is free.
-    /// Otherwise this restarts the open lease call, which offers one slot too few.
+    /// Otherwise the coordinator does not know, because the open lease call was sent while the slot was still busy. So
+    /// that call is restarted, and then offers the slot.
     pub fn release(&self, token: u64, accepted: bool) {
         self.leases.lock().release(token);
         if !accepted {

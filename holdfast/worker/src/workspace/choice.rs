@@ -124,6 +124,7 @@ pub fn difference(
 /// The difference in commit, submodules or edits, if the client's project is a checkout.
 pub fn difference_in_git(suite: &Suite) -> Option<String> {
     let fingerprints = suite.context.fingerprints.as_ref();
+    // Count an edit that only the worker has as a difference. A later check would put it down to the run's tests.
     let is_first_check_of_run = true;
     checkout::difference(
         Path::new(&suite.batch.cwd),

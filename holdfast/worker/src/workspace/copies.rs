@@ -13,7 +13,7 @@ use super::prepare::Request;
 use super::{RunFiles, Workspace, Workspaces};
 use runners::PreparedFiles;
 use std::fmt::Display;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tempfile::TempDir;
 use tokio::sync::OwnedRwLockReadGuard;
@@ -45,14 +45,13 @@ pub async fn make(
     let Some(cache) = workspaces.cache.clone() else {
         return Err(other_error("this worker has no folder for its copies: start it with --cache-dir"));
     };
-    let no_namespace = why_no_namespace(workspaces).await?;
-    let placement = if no_namespace.is_some() { Placement::InPlace } else { Placement::InCache };
+    let namespace_error = why_no_namespace(workspaces).await?;
+    let placement = if namespace_error.is_some() { Placement::InPlace } else { Placement::InCache };
     let positions: Vec<usize> =
         (0..sources.len()).filter(|position| sources[*position] == Source::Copy).collect();
 
-    let claimed = claim(workspaces, run, &cache, &request.files, &positions, placement).await?;
     let (copies, files_lock) =
-        claimed.map_err(|error| explain_claim_error(error, &request.files, no_namespace))?;
+        claim(workspaces, run, &cache, &request.files, &positions, placement, namespace_error).await?;
 
     // The blocking thread owns the read lock `files_lock`. So if this task is stopped, the run's next task waits until the
     // thread has stopped writing.
@@ -90,8 +89,8 @@ async fn why_no_namespace(workspaces: &Workspaces) -> Result<Option<NamespaceErr
 /// Claims a copy for each root in `positions`. If other runs occupy the cache space or the path, evicts them, the least
 /// recently used run first. An eviction waits for that run's current tasks to end.
 ///
-/// `positions` are indices into `files.roots`. The inner error is the cache's refusal, and the outer error means that
-/// the blocking thread has failed.
+/// `positions` are indices into `files.roots`. `namespace_error` serves only to explain a failure. Returns the copies,
+/// and the read lock that keeps other runs from taking them.
 async fn claim(
     workspaces: &Workspaces,
     run: &Arc<RunFiles>,
@@ -99,7 +98,8 @@ async fn claim(
     files: &Arc<Files>,
     positions: &[usize],
     placement: Placement,
-) -> Result<Result<(Vec<Arc<Copy>>, OwnedRwLockReadGuard<()>), CacheError>, CopyError> {
+    namespace_error: Option<NamespaceError>,
+) -> Result<(Vec<Arc<Copy>>, OwnedRwLockReadGuard<()>), CopyError> {
     let _only_claim = workspaces.claiming.lock().await;
     loop {
         let cache = cache.clone();
@@ -107,34 +107,43 @@ async fn claim(
         let try_claim = move || cache.claim(&Vec::from_iter(&roots), placement);
         let error = match spawn_blocking(try_claim).await.map_err(other_error)? {
             Ok(copies) => {
-                let files_lock = Arc::clone(&run.users).read_owned().await;
+                let files_lock = Arc::clone(&run.files_lock).read_owned().await;
                 let copies: Vec<Arc<Copy>> = copies.into_iter().map(Arc::new).collect();
                 run.copies.lock().clone_from(&copies);
-                return Ok(Ok((copies, files_lock)));
+                return Ok((copies, files_lock));
             }
             Err(error) => error,
         };
 
-        let is_in_the_way = |other_run: &&Arc<RunFiles>| match &error {
-            CacheError::InUse { .. } => !other_run.copies.lock().is_empty(),
-            CacheError::PlaceInUse(path) => other_run.copies.lock().iter().any(|copy| copy.root() == path),
-            _ => false,
+        let Some(other_run) = run_to_evict(workspaces, &error) else {
+            return Err(explain_claim_error(error, files, namespace_error));
         };
-        let runs_in_the_way: Vec<Arc<RunFiles>> =
-            workspaces.runs.lock().values().filter(is_in_the_way).cloned().collect();
-        let Some(least_recently_used) =
-            runs_in_the_way.iter().min_by_key(|other_run| *other_run.last_used.lock())
-        else {
-            return Ok(Err(error));
-        };
-        workspaces.give_up_files(least_recently_used).await;
+        workspaces.give_up_files(&other_run).await;
     }
+}
+
+/// Returns the least recently used run among those whose copies cause the cache's refusal. Returns `None` if no eviction
+/// would help.
+fn run_to_evict(workspaces: &Workspaces, refusal: &CacheError) -> Option<Arc<RunFiles>> {
+    let is_in_the_way = |run: &&Arc<RunFiles>| match refusal {
+        // The cache is full, so any run with copies can make room.
+        CacheError::InUse { .. } => !run.copies.lock().is_empty(),
+        CacheError::PlaceInUse(path) => run.copies.lock().iter().any(|copy| copy.root() == path),
+        _ => false,
+    };
+    let runs_in_the_way: Vec<Arc<RunFiles>> =
+        workspaces.runs.lock().values().filter(is_in_the_way).cloned().collect();
+    runs_in_the_way.iter().min_by_key(|run| *run.last_used.lock()).cloned()
 }
 
 /// Converts the cache's refusal. It becomes [`CopyError::NoPlace`] if the worker can't create a namespace, and a root's
 /// own path is occupied or can't be written.
-fn explain_claim_error(error: CacheError, files: &Files, no_namespace: Option<NamespaceError>) -> CopyError {
-    let Some(no_namespace) = no_namespace else { return other_error(error) };
+fn explain_claim_error(
+    error: CacheError,
+    files: &Files,
+    namespace_error: Option<NamespaceError>,
+) -> CopyError {
+    let Some(no_namespace) = namespace_error else { return other_error(error) };
     let position_of = |path: &PathBuf| files.roots.iter().position(|summary| summary.root.path == *path);
     match &error {
         CacheError::Occupied(path) => CopyError::NoPlace {
@@ -183,45 +192,57 @@ fn show_in_namespace(
 ) -> Result<(), CopyError> {
     for (summary, source) in files.roots.iter().zip(sources) {
         let path = &summary.root.path;
-        // Whether the nearest root that contains this root has the source `wanted`.
-        let is_inside = |wanted: Source| {
-            let mut outer = files.roots.iter().zip(sources).filter(|(outer, _)| outer.root.path != *path);
-            outer
-                .rfind(|(outer, _)| path.starts_with(&outer.root.path))
-                .is_some_and(|(_, source)| *source == wanted)
-        };
+        let outer_source = source_of_outer_root(path, files, sources);
 
-        if *source == Source::Copy && is_inside(Source::Own) {
-            // Create the mount point inside the worker's own folder. Otherwise the namespace would have to cover that
-            // folder with a stand-in that has the mount point.
+        // A copy inside the worker's own folder needs a mount point there. If that is missing, the namespace has to
+        // mount a folder of its own over the worker's folder. Creating the mount point avoids that detour.
+        if *source == Source::Copy && outer_source == Some(Source::Own) {
             let _ = std::fs::create_dir_all(path);
         }
+
+        // A copy of the project would hide the worker's own environment inside it, such as `.venv`. To keep that folder
+        // visible, list it as a copy of itself. It is then mounted on top of the project's copy.
         let is_own_environment = *source == Source::Substitute && summary.root.role == Role::Environment;
-        if is_own_environment && is_inside(Source::Copy) && path.is_dir() {
-            // The worker's own `.venv` would otherwise be hidden by the copy of the project.
+        if is_own_environment && outer_source == Some(Source::Copy) && path.is_dir() {
             workspace.view.copies.push((path.clone(), path.clone()));
         }
     }
+    // A folder must be mounted before the folders inside it.
     workspace.view.copies.sort();
 
-    // Create the namespace, with a temporary folder that stays visible inside it.
+    // The worker's home and the run's temporary folder must stay visible inside the namespace.
     let scratch = TempDir::with_prefix("holdfast-run-").map_err(other_error)?;
+    let home = std::env::var_os("HOME").map(PathBuf::from);
+    let visible_folders = home.into_iter().chain([scratch.path().to_owned()]).collect();
+
+    // Some roots consist only of single files. Their copies are merged with the worker's folder, instead of hiding it.
     let roots = files.roots.iter().map(|summary| &summary.root);
-    let single_files = roots.filter(|root| root.role == Role::Source && root.names_its_files());
+    let single_file_roots = roots.filter(|root| root.role == Role::Source && root.names_its_files());
+
     let plan = Plan {
-        merged: single_files.map(|root| root.path.clone()).collect(),
+        merged: single_file_roots.map(|root| root.path.clone()).collect(),
         binds: workspace.view.copies.iter().map(|(root, copy)| (copy.clone(), root.clone())).collect(),
+        // The namespace needs an empty folder for the mount points that it can't create at their real paths. Any copy
+        // can provide one.
         covers: copies[0].fresh_covers().map_err(other_error)?,
-        keep: std::env::var_os("HOME")
-            .map(PathBuf::from)
-            .into_iter()
-            .chain([scratch.path().to_owned()])
-            .collect(),
+        keep: visible_folders,
         hide: Some(cache.copies_folder()),
     };
     workspace.namespace = Some(Arc::new(Namespace::make(&plan).map_err(other_error)?));
     workspace.scratch = Some(scratch);
     Ok(())
+}
+
+/// Returns the source of the nearest other root that contains the root at `path`, if there is such a root.
+fn source_of_outer_root(path: &Path, files: &Files, sources: &[Source]) -> Option<Source> {
+    // Outer roots come first, so the last match is the nearest.
+    for (summary, source) in files.roots.iter().zip(sources).rev() {
+        let outer_path = summary.root.path.as_path();
+        if outer_path != path && path.starts_with(outer_path) {
+            return Some(*source);
+        }
+    }
+    None
 }
 
 fn other_error(cause: impl Display) -> CopyError {

@@ -3,6 +3,8 @@
 //!
 //! A *substitute* is an environment of the worker that takes the place of the client's. The files are *shared* if the
 //! worker sees the very folder that the client uses.
+//!
+//! The messages here are shown to the user. In them, "yours" is the client's environment, and "it" is this worker.
 
 use super::choice::Source;
 use super::{Request, Suite, Workspace};
@@ -40,7 +42,8 @@ pub fn why_incompatible(suite: &Suite) -> Option<String> {
         ));
     }
 
-    // An older glibc rules out the client's programs only if this worker has nextest to build its own.
+    // Programs that were built for a newer glibc may or may not run here. If this worker has nextest, it builds its own
+    // programs instead. Otherwise it has no alternative, and so tries the client's.
     let (major, minor) = client_environment.prebuilt.as_ref()?.glibc?;
     let has_older_glibc = glibc_version().is_some_and(|version| version < (major, minor));
     let installed = Runner::installed(std::env::var_os("PATH").as_deref());
@@ -58,43 +61,31 @@ pub async fn check(
     sources: &[Source],
 ) -> Result<(), String> {
     let client_environment = &suite.context.environment;
-    let is_shared = workspace.files == PreparedFiles::Shared;
-    let uses_substitute = sources.contains(&Source::Substitute);
     if suite.runner == Runner::Cargo && client_environment.architecture != std::env::consts::ARCH {
         return Err(format!("the test programs were built for {}", client_environment.architecture));
     }
+
+    let is_shared = workspace.files == PreparedFiles::Shared;
+    let uses_substitute = sources.contains(&Source::Substitute);
 
     // Use the programs that the client has built, unless the worker shares its folder or has a substitute for them.
     if !is_shared && !uses_substitute {
         workspace.view.prebuilt.clone_from(&client_environment.prebuilt);
     }
-
-    // If nextest builds in a copy, keep the build output inside that copy. Copies of different branches appear at the
-    // same path, so with a shared target folder, cargo could mistake one branch's build for another's.
-    if suite.runner == Runner::Nextest
-        && workspace.view.prebuilt.is_none()
-        && let Some((project, _)) = workspace.view.copy_with(Path::new(&suite.batch.cwd))
-    {
-        workspace.variables.insert("CARGO_TARGET_DIR".into(), project.join("target").display().to_string());
-    }
-
-    // If the runner is `bin/NAME` in a Python virtual environment, name that environment in `VIRTUAL_ENV`.
+    set_cargo_target_dir(workspace, suite);
     workspace.program = find_runner(workspace, request, suite)?;
-    let virtual_env = workspace.program.parent().and_then(Path::parent);
-    if let Some(virtual_env) =
-        virtual_env.filter(|virtual_env| workspace.view.locate(&virtual_env.join("pyvenv.cfg")).is_file())
-    {
-        workspace.variables.insert("VIRTUAL_ENV".into(), virtual_env.display().to_string());
-    }
+    set_virtual_env(workspace);
 
-    // Skip the comparison of packages if the environment is the client's own, or if the user has passed
-    // `--workers-environment`.
+    // The packages need no comparison if the tests run in the very folder that holds the client's environment. They
+    // also need none if the user has accepted whatever the workers have, with `--workers-environment`.
     let has_environment = request.files.roots.iter().any(|summary| summary.root.role == Role::Environment);
-    let is_known_equal = is_shared && has_environment && !uses_substitute;
-    if is_known_equal || client_environment.is_workers_own {
+    let shares_environment = is_shared && has_environment && !uses_substitute;
+    let user_accepts_any_environment = client_environment.is_workers_own;
+    if shares_environment || user_accepts_any_environment {
         return Ok(());
     }
 
+    // Only Python's packages can be compared.
     let Some(python) = &client_environment.python else { return Ok(()) };
     let worker_python = describe_python(workspace, request, suite, python).await?;
     let warnings = python.compare(&worker_python).map_err(|conflict| {
@@ -102,6 +93,26 @@ pub async fn check(
     })?;
     workspace.notes.extend(warnings);
     Ok(())
+}
+
+/// If nextest builds in a copy, keeps the build output inside that copy. Copies of different branches appear at the same
+/// path. So if they had one target folder, cargo could mistake one branch's build for another's.
+fn set_cargo_target_dir(workspace: &mut Workspace, suite: &Suite) {
+    if suite.runner == Runner::Nextest
+        && workspace.view.prebuilt.is_none()
+        && let Some((project, _)) = workspace.view.copy_with(Path::new(&suite.batch.cwd))
+    {
+        workspace.variables.insert("CARGO_TARGET_DIR".into(), project.join("target").display().to_string());
+    }
+}
+
+/// If the runner is `bin/NAME` in a Python virtual environment, names that environment in `VIRTUAL_ENV`.
+fn set_virtual_env(workspace: &mut Workspace) {
+    let Some(folder) = workspace.program.parent().and_then(Path::parent) else { return };
+    let is_virtual_env = workspace.view.locate(&folder.join("pyvenv.cfg")).is_file();
+    if is_virtual_env {
+        workspace.variables.insert("VIRTUAL_ENV".into(), folder.display().to_string());
+    }
 }
 
 /// Returns the path of the runner's program, as the tests see it.

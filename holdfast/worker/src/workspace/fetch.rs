@@ -15,7 +15,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// How long one piece may take to arrive, while the client sends it over a slow link for example.
 const PIECE_WAIT_LIMIT: Duration = Duration::from_secs(120);
-/// How long one node may take to answer at first. A frozen node costs this much, once.
+/// The time limit of the first request for a piece. Later requests get more time.
 const FIRST_CALL_LIMIT: Duration = Duration::from_secs(10);
 /// The pause between two requests for a piece. It grows up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(10);

@@ -8,10 +8,14 @@
 //! lasts until the client says that the run is over, until no task has come for a while, or until another run needs its
 //! cache space or its path. In the last case, the run's next task prepares the workspace again.
 //!
+//! A run *claims* its copies from the worker's cache, and *gives up* its files when it returns the copies. Whoever uses
+//! a run's files holds the run's *files lock* ([`RunFiles::files_lock`]) for reading.
+//!
 //! Invariant: a copy is given up only when no task is using it, and after the run's waiting processes have ended.
 //!
-//! Invariant: a task that holds the lock [`RunFiles::users`] never waits for the lock [`Workspaces::claiming`]. So two
-//! runs that each need the other's cache space take turns, and can't deadlock.
+//! Invariant: a task that holds a files lock never waits for the lock [`Workspaces::claiming`]. The holder of `claiming`
+//! may be waiting for that files lock, in order to evict the run, and the two would deadlock. So two runs that each need
+//! the other's cache space take turns.
 
 mod choice;
 mod copies;
@@ -67,18 +71,19 @@ pub struct Workspaces {
     runs: Mutex<BTreeMap<String, Arc<RunFiles>>>,
     /// Held while one run claims copies, and perhaps takes them from others.
     claiming: tokio::sync::Mutex<()>,
-    /// Set once a namespace has been made.
+    /// Set once this worker is known to be able to create a mount namespace.
     has_namespaces: std::sync::OnceLock<()>,
 }
 
-/// The state of one run's files on this worker.
+/// What this worker keeps for one run: its workspace, its copies and their locks. It outlives the run's workspaces. In
+/// contrast, [`Files`] is the client's description of the files.
 #[derive(Debug)]
 struct RunFiles {
     name: String,
     /// The result of the last preparation. It is locked while a new one is under way.
     prepared: tokio::sync::Mutex<Option<LastPreparation>>,
     /// Each task or preparation that uses the files holds a read lock. Giving up the files takes the write lock.
-    users: Arc<RwLock<()>>,
+    files_lock: Arc<RwLock<()>>,
     copies: Mutex<Vec<Arc<Copy>>>,
     /// Grows whenever the files are given up, which outdates the workspace.
     generation: AtomicU64,
@@ -118,9 +123,10 @@ pub struct Workspace {
     pub program: PathBuf,
     /// The environment variables that the tests need in this workspace.
     pub variables: BTreeMap<String, String>,
-    /// What the user should know, each as a sentence that follows the worker's name.
+    /// What the user should know. Each note is a sentence without its subject, which is the worker. An example is "uses
+    /// its own environment, because ...".
     pub notes: Vec<String>,
-    /// A temporary folder that is visible in the namespace, even if that covers `/tmp`.
+    /// A temporary folder that is visible in the namespace, even if a mount there hides the worker's `/tmp`.
     scratch: Option<TempDir>,
     /// The value of [`RunFiles::generation`] when this workspace was prepared.
     generation: u64,
@@ -156,7 +162,8 @@ impl Workspaces {
 
     /// Returns the workspace for a task, after preparing it if need be. None if the task was stopped meanwhile.
     pub async fn enter(self: &Arc<Self>, request: &Request<'_>) -> Option<Result<InUse, PrepareError>> {
-        if let Err(blocked) = check_own_folders_respond(request).await? {
+        let folders_respond = check_own_folders_respond(request).await?;
+        if let Err(blocked) = folders_respond {
             return Some(Err(PrepareError::Failed(blocked)));
         }
 
@@ -193,6 +200,7 @@ impl Workspaces {
             }
         }
 
+        // The workspace is missing or outdated, or the last preparation has failed. Start again from nothing.
         *prepared = None;
         self.give_up_files(run).await;
         let outcome = prepare::prepare_workspace(self, run, request).await;
@@ -222,14 +230,9 @@ impl Workspaces {
         self.runs.lock().retain(|_, other| !Arc::ptr_eq(other, &run));
     }
 
-    /// Whether a run may still send tasks that would use its files here.
+    /// Whether a run may still send tasks that would use its files here. A run whose preparation has failed does not count.
     pub fn has_open_run(&self) -> bool {
-        let has_failed = |run: &RunFiles| {
-            run.prepared
-                .try_lock()
-                .is_ok_and(|last| matches!(*last, Some(LastPreparation { outcome: Err(_), .. })))
-        };
-        self.runs.lock().values().any(|run| !has_failed(run))
+        self.runs.lock().values().any(|run| !run.preparation_has_failed())
     }
 
     /// Returns a run's entry, and creates it if necessary. The entry is freed when no task has used it for `linger`.
@@ -243,7 +246,7 @@ impl Workspaces {
         let run = Arc::new(RunFiles {
             name: name.to_owned(),
             prepared: tokio::sync::Mutex::default(),
-            users: Arc::default(),
+            files_lock: Arc::default(),
             copies: Mutex::default(),
             generation: AtomicU64::new(0),
             progress: Arc::default(),
@@ -257,8 +260,7 @@ impl Workspaces {
             loop {
                 tokio::time::sleep(CHECK_INTERVAL).await;
                 let Some(run) = weak_run.upgrade() else { return };
-                let is_unused = run.prepared.try_lock().is_ok() && run.users.try_write().is_ok();
-                if is_unused && run.last_used.lock().elapsed() > linger {
+                if run.is_unused() && run.last_used.lock().elapsed() > linger {
                     return workspaces.release(&run.name).await;
                 }
             }
@@ -268,7 +270,7 @@ impl Workspaces {
 
     /// Waits for the tasks that use a run's files, ends the processes that they have left, and frees its copies.
     async fn give_up_files(&self, run: &RunFiles) {
-        let _write_lock = run.users.write().await;
+        let _write_lock = run.files_lock.write().await;
         let generation = run.generation.fetch_add(1, Ordering::AcqRel);
         self.collections.end(&collection_name(&run.name, generation)).await;
         self.remains.end_processes(&run.name).await;
@@ -277,13 +279,24 @@ impl Workspaces {
 }
 
 impl RunFiles {
+    /// Whether the last preparation has failed, and no new one is under way. One that is under way holds the lock.
+    fn preparation_has_failed(&self) -> bool {
+        let Ok(last) = self.prepared.try_lock() else { return false };
+        matches!(*last, Some(LastPreparation { outcome: Err(_), .. }))
+    }
+
+    /// Whether no task is preparing or using the files. Such a task would hold one of these locks.
+    fn is_unused(&self) -> bool {
+        self.prepared.try_lock().is_ok() && self.files_lock.try_write().is_ok()
+    }
+
     /// Starts one task's use of `workspace`. Returns `None` if the workspace must be prepared again, because its files
     /// were given up, changed or deleted.
     async fn enter(self: &Arc<Self>, workspace: &Arc<Workspace>) -> Option<InUse> {
         // The write lock is free only if no other task of the run is using the files.
-        let (files_lock, is_between_tasks) = match Arc::clone(&self.users).try_write_owned() {
+        let (files_lock, is_between_tasks) = match Arc::clone(&self.files_lock).try_write_owned() {
             Ok(write_lock) => (write_lock.downgrade(), true),
-            Err(_) => (Arc::clone(&self.users).read_owned().await, false),
+            Err(_) => (Arc::clone(&self.files_lock).read_owned().await, false),
         };
         if workspace.generation != self.generation.load(Ordering::Acquire) {
             return None;
@@ -362,6 +375,7 @@ async fn check_own_folders_respond(request: &Request<'_>) -> Option<Result<(), S
     for summary in &files.roots {
         let folder = &summary.root.path;
         let inside = folder.join(".");
+        // It only matters that this call returns, not what it returns.
         let read_metadata = move || drop(inside.metadata());
         let access = blocked_start::read_folder_within_limit(
             worker,

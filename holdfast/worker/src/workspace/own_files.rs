@@ -28,13 +28,13 @@ pub struct OwnFiles {
     /// The project's folder and its commit, if the run uses a git checkout of the worker.
     commit: Option<(PathBuf, String)>,
     /// Says what has changed, once the files are known to be no longer the client's.
-    replacement: OnceLock<String>,
+    known_difference: OnceLock<String>,
 }
 
 impl OwnFiles {
     /// Creates a watcher without any roots.
     pub fn new(files: Arc<Files>) -> OwnFiles {
-        OwnFiles { files, stamps: Mutex::default(), commit: None, replacement: OnceLock::new() }
+        OwnFiles { files, stamps: Mutex::default(), commit: None, known_difference: OnceLock::new() }
     }
 
     /// Watches a root whose files had these stamps when they were compared.
@@ -49,21 +49,21 @@ impl OwnFiles {
     /// no task of the run is running, so that a change can't come from the tests.
     pub fn are_usable_for_next_task(&self, is_between_tasks: bool) -> bool {
         let was_changed = is_between_tasks && !self.stamps.lock().take_changes().is_empty();
-        !was_changed && self.replacement.get().is_none()
+        !was_changed && self.known_difference.get().is_none()
     }
 
     /// Fails if the task that has just ended may have tested other code than the client's.
     pub fn check_after_task(&self) -> Result<(), String> {
         // The lock is held until the end, so that a task which ends at the same time gets the same answer.
         let mut stamps = self.stamps.lock();
-        if let Some(why) = self.why_replaced(&stamps.take_changes()) {
-            let _ = self.replacement.set(why);
+        if let Some(why) = self.why_code_differs(&stamps.take_changes()) {
+            let _ = self.known_difference.set(why);
         }
-        self.replacement.get().cloned().map_or(Ok(()), Err)
+        self.known_difference.get().cloned().map_or(Ok(()), Err)
     }
 
     /// Returns why the `changed` files mean that the worker has other code than the client, or `None` if they don't.
-    fn why_replaced(&self, changed: &[PathBuf]) -> Option<String> {
+    fn why_code_differs(&self, changed: &[PathBuf]) -> Option<String> {
         if !changed.is_empty()
             && let Some((folder, commit)) = &self.commit
             && commit_of(folder).as_ref() != Some(commit)
@@ -80,7 +80,9 @@ impl OwnFiles {
             let is_code_of_root =
                 |file: &&PathBuf| is_code(file) && self.root_of(file) == Some(&summary.root);
             let Some(file) = changed.iter().find(is_code_of_root) else { continue };
-            let comparison = compare::own_folder(&self.files, summary, None, &AtomicU64::new(0));
+            // The comparison counts the bytes that it reads, but nobody shows its progress here.
+            let read_bytes = AtomicU64::new(0);
+            let comparison = compare::own_folder(&self.files, summary, None, &read_bytes);
             if !matches!(comparison, OwnFolder::Equal(_)) {
                 return Some(format!("{} was changed on this worker while the task ran", file.display()));
             }

@@ -2,7 +2,11 @@
 //!
 //! A *root* is one of the client's folders, such as the project or its virtual environment. The worker's *own folder*
 //! is whatever it has at the root's path. A *copy* is a private folder with the files that the client sends.
-//! A *substitute* is an environment of the worker that takes the place of the client's.
+//! A *substitute* is an environment of the worker that takes the place of the client's. A folder is *shared* if the
+//! worker sees the very folder that the client uses.
+//!
+//! The worker chooses a *source* for each root: its own folder, a copy or a substitute. It prefers the client's
+//! environment. If that does not work here, it chooses once more, and then substitutes its own where it can.
 
 use super::choice::{self, Source};
 use super::copies::{self, CopyError};
@@ -53,7 +57,7 @@ pub struct Suite {
 type Prepared = (Workspace, OwnedRwLockReadGuard<()>);
 
 /// Why one choice of sources did not work.
-enum AttemptError {
+enum ChoiceError {
     /// The client's environment can't be used here, for this reason. The worker's own environment may work.
     Environment(String),
     /// Another choice of sources would not help.
@@ -87,7 +91,7 @@ pub(super) async fn prepare_workspace(
     outcome
 }
 
-/// Compares the worker's own folders with the client's, and then makes at most two attempts to prepare the workspace.
+/// Compares the worker's own folders with the client's, and then tries at most two choices of sources.
 async fn compare_and_copy(
     workspaces: &Workspaces,
     run: &Arc<RunFiles>,
@@ -105,87 +109,114 @@ async fn compare_and_copy(
     };
     let (own_folders, incompatibility) = blocking(compare_folders).await?;
 
-    // Try the client's environment first, unless it is known not to run here. If it fails, try the worker's own.
-    let mut why_own_environment = incompatibility;
-    loop {
-        match try_to_prepare(workspaces, run, request, &own_folders, why_own_environment.as_deref()).await {
+    // The first choice uses the client's environment, unless that is known not to run here.
+    let why_substitute =
+        match try_to_prepare(workspaces, run, request, &own_folders, incompatibility.as_deref()).await {
             Ok(prepared) => return Ok(prepared),
-            Err(AttemptError::Final(error)) => return Err(error),
-            Err(AttemptError::Environment(why)) if why_own_environment.is_some() => {
+            Err(ChoiceError::Final(error)) => return Err(error),
+            // This choice has already used every possible substitute, so a second one would be the same.
+            Err(ChoiceError::Environment(why)) if incompatibility.is_some() => {
                 return Err(PrepareError::Failed(why));
             }
-            Err(AttemptError::Environment(why)) => why_own_environment = Some(why),
-        }
-        workspaces.give_up_files(run).await;
+            Err(ChoiceError::Environment(why)) => why,
+        };
+
+    // The client's environment has failed. Free the copies of the first choice, and try the worker's own environment.
+    workspaces.give_up_files(run).await;
+    match try_to_prepare(workspaces, run, request, &own_folders, Some(why_substitute.as_str())).await {
+        Ok(prepared) => Ok(prepared),
+        Err(ChoiceError::Final(error)) => Err(error),
+        Err(ChoiceError::Environment(why)) => Err(PrepareError::Failed(why)),
     }
 }
 
-/// Makes one attempt to prepare the workspace. `why_own_environment` is set if the client's environment is known not to
-/// work here. The worker then substitutes its own environment where it can.
+/// Chooses a source for each root, and prepares a workspace from these sources.
+///
+/// `why_substitute` says why the client's environment does not work here, if that is known. The worker then substitutes
+/// its own environment where it can.
 async fn try_to_prepare(
     workspaces: &Workspaces,
     run: &Arc<RunFiles>,
     request: &Request<'_>,
     own_folders: &[OwnFolder],
-    why_own_environment: Option<&str>,
-) -> Result<Prepared, AttemptError> {
-    let files = &request.files;
-    let sources = choice::sources(files, own_folders, request.suite.as_ref(), why_own_environment.is_some());
-    let copied_roots = || files.roots.iter().zip(&sources).filter(|(_, source)| **source == Source::Copy);
-    let copies_replaceable_environment =
-        copied_roots().any(|(summary, _)| choice::has_substitute(&summary.root, request.suite.as_ref()));
+    why_substitute: Option<&str>,
+) -> Result<Prepared, ChoiceError> {
+    let sources =
+        choice::sources(&request.files, own_folders, request.suite.as_ref(), why_substitute.is_some());
+    let (mut workspace, files_lock) = make_workspace(workspaces, run, request, own_folders, &sources).await?;
+    check_and_watch_own_folders(&mut workspace, request, own_folders, &sources).await?;
+    check_environment(&mut workspace, request, &sources, why_substitute).await?;
+    Ok((workspace, files_lock))
+}
+
+/// Creates the workspace, with a copy of each root that needs one.
+async fn make_workspace(
+    workspaces: &Workspaces,
+    run: &Arc<RunFiles>,
+    request: &Request<'_>,
+    own_folders: &[OwnFolder],
+    sources: &[Source],
+) -> Result<Prepared, ChoiceError> {
+    let Some(first_copied_root) = sources.iter().position(|source| *source == Source::Copy) else {
+        // No root needs a copy.
+        let files_lock = Arc::clone(&run.files_lock).read_owned().await;
+        let kind =
+            if own_folders.contains(&OwnFolder::Shared) { PreparedFiles::Shared } else { PreparedFiles::Own };
+        return Ok((Workspace::on_own_file_system(run, &request.files, kind), files_lock));
+    };
 
     // Refuse the run if a root needs a copy, but the client sends no files.
-    if files.tree.is_none()
-        && let Some(position) = sources.iter().position(|source| *source == Source::Copy)
-    {
-        return Err(explain_refusal(request, own_folders, position, None).await.into());
+    if request.files.tree.is_none() {
+        return Err(explain_refusal(request, own_folders, first_copied_root, None).await.into());
     }
 
-    // Make the copies, if any root needs one.
-    let (mut workspace, files_lock) = if copied_roots().next().is_none() {
-        let files_lock = Arc::clone(&run.users).read_owned().await;
-        let prepared =
-            if own_folders.contains(&OwnFolder::Shared) { PreparedFiles::Shared } else { PreparedFiles::Own };
-        (Workspace::on_own_file_system(run, files, prepared), files_lock)
-    } else {
-        match copies::make(workspaces, run, request, &sources).await {
-            Ok(prepared) => prepared,
-            Err(CopyError::NoPlace { why, .. }) if copies_replaceable_environment => {
-                return Err(AttemptError::Environment(why));
-            }
-            Err(CopyError::NoPlace { occupied: Some(position), why }) => {
-                return Err(explain_refusal(request, own_folders, position, Some(why)).await.into());
-            }
-            Err(CopyError::NoPlace { why, .. } | CopyError::Other(why)) => {
-                return Err(PrepareError::Failed(why).into());
-            }
+    match copies::make(workspaces, run, request, sources).await {
+        Ok(prepared) => Ok(prepared),
+        Err(CopyError::NoPlace { why, .. }) if has_untried_substitute(request, sources) => {
+            Err(ChoiceError::Environment(why))
         }
+        Err(CopyError::NoPlace { occupied: Some(position), why }) => {
+            Err(explain_refusal(request, own_folders, position, Some(why)).await.into())
+        }
+        Err(CopyError::NoPlace { why, .. } | CopyError::Other(why)) => Err(PrepareError::Failed(why).into()),
+    }
+}
+
+/// Whether `sources` copies a root for which the worker could use a substitute instead.
+fn has_untried_substitute(request: &Request<'_>, sources: &[Source]) -> bool {
+    request.files.roots.iter().zip(sources).any(|(summary, source)| {
+        *source == Source::Copy && choice::has_substitute(&summary.root, request.suite.as_ref())
+    })
+}
+
+/// Checks that the tests can run in the workspace's environment. A failure is final, unless a substitute is left to try.
+/// If the worker has had to use a substitute, the user learns why, from a note or from the error.
+async fn check_environment(
+    workspace: &mut Workspace,
+    request: &Request<'_>,
+    sources: &[Source],
+    why_substitute: Option<&str>,
+) -> Result<(), ChoiceError> {
+    // A shell command has no runner, and so no environment to check.
+    let Some(suite) = &request.suite else { return Ok(()) };
+    // The reason matters only if the worker has found a substitute.
+    let why_substitute = if sources.contains(&Source::Substitute) { why_substitute } else { None };
+
+    let Err(why) = environment::check(workspace, request, suite, sources).await else {
+        if let Some(why) = why_substitute {
+            workspace.notes.insert(0, format!("uses its own environment, because {why}"));
+        }
+        return Ok(());
     };
-    check_and_watch_own_folders(&mut workspace, request, own_folders, &sources).await?;
 
-    // Check the environment. If a copy of the client's environment fails the check, the caller can try a substitute.
-    // Any other failure is final.
-    if let Some(suite) = &request.suite {
-        let uses_substitute = sources.contains(&Source::Substitute);
-        let checked = environment::check(&mut workspace, request, suite, &sources).await;
-        let why_substitute = if uses_substitute { why_own_environment } else { None };
-        match (checked, why_substitute) {
-            (Ok(()), Some(why)) => {
-                workspace.notes.insert(0, format!("uses its own environment, because {why}"))
-            }
-            (Ok(()), None) => {}
-            (Err(why), _) if copies_replaceable_environment => return Err(AttemptError::Environment(why)),
-            (Err(why), Some(cause)) => {
-                return Err(PrepareError::Refused(format!(
-                    "it can't use your environment, because {cause}. With its own, {why}"
-                ))
-                .into());
-            }
-            (Err(why), None) => return Err(PrepareError::Refused(why).into()),
-        }
+    if has_untried_substitute(request, sources) {
+        return Err(ChoiceError::Environment(why));
     }
-    Ok((workspace, files_lock))
+    let refusal = match why_substitute {
+        Some(cause) => format!("it can't use your environment, because {cause}. With its own, {why}"),
+        None => why,
+    };
+    Err(PrepareError::Refused(refusal).into())
 }
 
 /// Starts watching the worker's own folders that the run uses. Adds a note for the user if a folder was not compared,
@@ -229,6 +260,7 @@ async fn check_and_watch_own_folders(
         }
     }
 
+    // `watch` runs git, so it needs a blocking thread.
     let mut own_files = OwnFiles::new(Arc::clone(&request.files));
     let watch = move || {
         equal_roots.into_iter().for_each(|(root, stamps)| own_files.watch(&root, stamps));
@@ -264,14 +296,11 @@ pub(super) async fn blocking<T: Send + 'static>(
 }
 
 impl Workspace {
-    /// A workspace on the worker's own file system. The caller must hold a read lock on [`RunFiles::users`].
-    pub(super) fn on_own_file_system(
-        run: &RunFiles,
-        described: &Arc<Files>,
-        files: PreparedFiles,
-    ) -> Workspace {
+    /// A workspace without copies or a namespace, and with no runner yet. Later steps of the preparation add those. The
+    /// caller must hold a read lock on [`RunFiles::files_lock`].
+    pub(super) fn on_own_file_system(run: &RunFiles, files: &Arc<Files>, kind: PreparedFiles) -> Workspace {
         Workspace {
-            files,
+            files: kind,
             view: View::default(),
             namespace: None,
             program: PathBuf::new(),
@@ -279,13 +308,13 @@ impl Workspace {
             notes: Vec::new(),
             scratch: None,
             generation: run.generation.load(Ordering::Acquire),
-            own_files: OwnFiles::new(Arc::clone(described)),
+            own_files: OwnFiles::new(Arc::clone(files)),
         }
     }
 }
 
-impl From<PrepareError> for AttemptError {
-    fn from(error: PrepareError) -> AttemptError {
-        AttemptError::Final(error)
+impl From<PrepareError> for ChoiceError {
+    fn from(error: PrepareError) -> ChoiceError {
+        ChoiceError::Final(error)
     }
 }

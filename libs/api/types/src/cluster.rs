@@ -307,8 +307,8 @@ pub struct StateChecksum {
     pub integrity: Option<crate::admin::IntegrityCheck>,
 }
 
-/// A disk with this many free bytes does not count as low, whatever share of it is used. A tenth of a large disk lasts
-/// for a long time.
+/// A disk with this many free bytes does not count as low, whatever share of it is used. A large disk that is
+/// 90% full still has room for a long time.
 pub const DISK_PLENTY_BYTES: u64 = 5 << 30;
 
 /// The resources that a node's process uses (`GET /api/health/resources`). In a container, percentages refer to the
