@@ -136,7 +136,8 @@ impl Journal {
 
     /// Writes the rounds that are still queued, then `report.html`.
     pub fn close(self, report_html: Option<&str>) -> Result<(), JournalError> {
-        // An error is harmless: if the file stays, the next monitor merely checks whether the nodes have restarted too.
+        // An error is harmless. If the file stays, the next monitor assumes that this one crashed. But it records an
+        // outage only if the nodes' start times prove one.
         let _ = std::fs::remove_file(self.directory.join(RUNNING_FILE));
 
         drop(self.sender);

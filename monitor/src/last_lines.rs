@@ -29,7 +29,7 @@ pub struct LastLines(Mutex<BTreeMap<String, NodeLogTail>>);
 struct NodeLogTail {
     /// Identifies the process that wrote the newest lines.
     boot_nonce: String,
-    /// The value of `since` for the next request to that process.
+    /// The position in that process's log at which the next request continues. The request names it as `since`.
     next: Option<u64>,
     lines: VecDeque<LogLine>,
     /// How many of the newest lines have not been handed to the incident recorder yet.
@@ -62,7 +62,7 @@ impl LastLines {
         fresh
     }
 
-    /// The value of `since` for the next request to a node. None if the node's process is new.
+    /// The position at which to continue reading a node's log. None if the node's process is new.
     fn next(&self, address: &str, boot_nonce: &str) -> Option<u64> {
         self.0.lock().get(address).filter(|tail| tail.boot_nonce == boot_nonce)?.next
     }

@@ -2,6 +2,9 @@
 //!
 //! Gauges whose labels come and go are kept as *rows*, one per series. Each round replaces all rows, so a series ends
 //! when its row is gone.
+//!
+//! There are two kinds of scrape. Prometheus scrapes the monitor, and the monitor scrapes the nodes' reports. The
+//! instruments named `scrape_*` measure the second kind.
 
 mod changes;
 mod series;
@@ -19,13 +22,13 @@ use instruments::{Counter, Gauge, Histogram, KeyValue, Meter, Registry, counter,
 use listener::tls::Tls;
 use parking_lot::Mutex;
 use program::text::without_markup;
-use series::{Evidence, Series, label};
+use series::{Evidence, ExportedFindings, label};
 use service_time::ServiceTime;
 use std::sync::Arc;
-use triage::NodeReport;
 use triage::evidence::cluster_view::ServiceState;
 use triage::evidence::report::seconds_between;
 use triage::observer::Round;
+use triage::{ClusterView, NodeReport};
 use unattended::Unattended;
 
 /// An incident is exported this long after its end, so that even the shortest is scraped.
@@ -43,8 +46,12 @@ pub enum MetricsError {
 
 /// A series: metric name, label values in their declared order, value.
 type Row = (&'static str, Vec<String>, u64);
-/// The series of the last round, shared with the callbacks that export them on each scrape.
+/// The series of the last round, shared with the callbacks that export them when Prometheus asks.
 type Rows = Arc<Mutex<Vec<Row>>>;
+
+fn row(metric: &declared::Metric, labels: &[&str], value: u64) -> Row {
+    (metric.name, labels.iter().map(|text| (*text).to_owned()).collect(), value)
+}
 
 /// The monitor's instruments, and the registry that exports them.
 #[derive(Debug)]
@@ -54,10 +61,12 @@ pub struct MonitorMetrics {
     round_rows: Rows,
     /// The rows made from the last verdict.
     verdict_rows: Rows,
+    /// How long the service has been in each state.
     service_time: Arc<Mutex<ServiceTime>>,
+    /// How long each incident has needed an operator.
     unattended: Mutex<Unattended>,
     /// Remembers the exported findings, so that those that have ended are exported as 0.
-    series: Mutex<Series>,
+    exported_findings: Mutex<ExportedFindings>,
     /// The evidence that is exported for each finding.
     evidence: Mutex<Evidence>,
     scrape_duration: Histogram<f64>,
@@ -73,6 +82,7 @@ impl MonitorMetrics {
     /// Creates the instruments in their own registry.
     pub fn new() -> Result<Self, MetricsError> {
         let mut registry = Registry::new("holdfast.monitor").map_err(MetricsError::Setup)?;
+        // Export these histograms even before their first observation.
         registry.empty.add(&declared::MONITOR_ROUND_DURATION, &[]);
         for kind in triage::FaultKind::ALL {
             registry.empty.add(&declared::MONITOR_DETECTION_DELAY, &[("kind", kind.as_str())]);
@@ -105,11 +115,12 @@ impl MonitorMetrics {
         }
 
         let service_time: Arc<Mutex<ServiceTime>> = Arc::default();
-        let counted = service_time.clone();
+        let shared_time = service_time.clone();
         observed::counter_f64(meter, &declared::MONITOR_SERVICE_SECONDS, move || {
             let labels = ServiceState::ALL.map(|state| vec![KeyValue::new("state", state.as_str())]);
-            counted.lock().seconds.into_iter().zip(labels).collect()
+            shared_time.lock().seconds.into_iter().zip(labels).collect()
         });
+
         let own: Arc<Mutex<OwnState>> = Arc::default();
         observe_own(meter, &own);
 
@@ -124,7 +135,7 @@ impl MonitorMetrics {
             verdict_rows,
             service_time,
             unattended: Mutex::default(),
-            series: Mutex::default(),
+            exported_findings: Mutex::default(),
             evidence: Mutex::default(),
             own,
         })
@@ -140,8 +151,8 @@ impl MonitorMetrics {
     pub fn show_links(&self, links: &Links) {
         let urls =
             [&links.cluster_view, &links.grafana, &links.runbooks].map(|url| url.clone().unwrap_or_default());
-        let row = (declared::MONITOR_LINKS.name, urls.into(), 1);
-        observe_rows(&self.registry.meter, &declared::MONITOR_LINKS, Arc::new(Mutex::new(vec![row])));
+        let rows = vec![(declared::MONITOR_LINKS.name, urls.into(), 1)];
+        observe_rows(&self.registry.meter, &declared::MONITOR_LINKS, Arc::new(Mutex::new(rows)));
     }
 
     /// Updates the metrics from one round.
@@ -154,6 +165,7 @@ impl MonitorMetrics {
     ) {
         self.round_duration.record(own.round_ms / 1_000.0, &[]);
         self.own.lock().clone_from(own);
+
         for (report, node) in reports.iter().zip(&round.view.nodes) {
             let node_label = KeyValue::new("node", label(node));
             // Adding 0 exports a series before its first failure, which `rate()` would otherwise miss.
@@ -164,6 +176,7 @@ impl MonitorMetrics {
             }
             self.scrape_duration.record(report.took_ms / 1_000.0, &[node_label]);
         }
+
         for state in ["reporting", "unknown", "down"] {
             let count = round.view.nodes.iter().filter(|n| n.state.as_str() == state).count();
             self.nodes.record(count as u64, &[KeyValue::new("state", state)]);
@@ -172,6 +185,7 @@ impl MonitorMetrics {
             let delay_seconds = seconds_between(finding.since, round.view.at);
             self.detection_delay.record(delay_seconds, &[KeyValue::new("kind", finding.kind.as_str())]);
         }
+
         self.replace_round_rows(round, records);
     }
 
@@ -183,78 +197,122 @@ impl MonitorMetrics {
 
     /// Replaces the exported rows with those of this round.
     fn replace_round_rows(&self, round: &Round, records: &[Arc<IncidentRecord>]) {
-        let mut rows = Vec::new();
-        let mut add = |metric: &declared::Metric, labels: &[&str], value| {
-            rows.push((metric.name, labels.iter().map(|text| (*text).to_owned()).collect(), value))
-        };
-        for ((kind, node, severity), count) in self.series.lock().take(&round.findings, &round.view) {
-            add(&declared::MONITOR_ANOMALIES, &[kind, &node, severity], count);
-        }
+        let view = &*round.view;
+        let mut rows = self.finding_rows(round);
+        rows.extend(self.evidence_rows(round));
+        rows.extend(start_blocked_rows(view));
+        rows.extend(condition_rows(view));
+        rows.extend(service_rows(view));
+        rows.extend(repairing_rows(round));
+        rows.extend(incident_start_rows(records, view));
+        rows.extend(changes::rows(view));
+        *self.round_rows.lock() = rows;
+    }
 
+    /// The number of findings by kind, node and severity. A finding that is over has a row with 0.
+    fn finding_rows(&self, round: &Round) -> Vec<Row> {
+        let counts = self.exported_findings.lock().count_round(&round.findings, &round.view);
+        let mut rows = Vec::new();
+        for ((kind, node, severity), count) in counts {
+            rows.push(row(&declared::MONITOR_ANOMALIES, &[kind, &node, severity], count));
+        }
+        rows
+    }
+
+    /// Updates the evidence of the findings, and returns one row for each kind and node.
+    fn evidence_rows(&self, round: &Round) -> Vec<Row> {
         let mut evidence_texts = self.evidence.lock();
-        // A finding normally keeps its first evidence. Drop the kept evidence of nodes in a crash loop, because the
-        // evidence of the first crash does not explain the loop.
+        // A finding normally keeps the evidence that it began with. Drop the kept evidence of nodes in a crash loop,
+        // because the evidence of the first crash does not explain the loop.
         let crash_loops =
             || round.findings.iter().filter(|finding| finding.cause == triage::Cause::CrashLoop);
         evidence_texts.retain(|(_, node), _| !crash_loops().any(|finding| finding.names(node)));
         *evidence_texts = series::evidence(&round.findings, &round.view, &evidence_texts);
+
         // Remove markup, because the alert rules copy the evidence into notifications.
+        let mut rows = Vec::new();
         for ((kind, node), text) in evidence_texts.iter() {
-            add(&declared::MONITOR_EVIDENCE, &[kind, node, &without_markup(text)], 1);
+            rows.push(row(&declared::MONITOR_EVIDENCE, &[kind, node, &without_markup(text)], 1));
         }
-
-        for (node, _) in round.view.reporting() {
-            let is_blocked = node.facts.start_fault.is_some();
-            add(&declared::MONITOR_START_BLOCKED, &[&label(node)], u64::from(is_blocked));
-        }
-        for statement in round.view.statements() {
-            let mut reasons =
-                Vec::from_iter(statement.conditions.iter().map(|condition| condition.reason.as_str()));
-            reasons.sort_unstable();
-            for same_reason in reasons.chunk_by(|a, b| a == b) {
-                add(
-                    &declared::MONITOR_CONDITIONS,
-                    &[statement.program.as_str(), &statement.name, same_reason[0]],
-                    same_reason.len() as u64,
-                );
-            }
-        }
-
-        for state in ServiceState::ALL {
-            add(&declared::MONITOR_SERVICE, &[state.as_str()], u64::from(state == round.view.service.state));
-        }
-        for incident in round.incidents.iter().filter(|incident| !incident.needs_operator) {
-            let finding = &incident.finding;
-            if finding.severity > triage::Severity::Info {
-                for node in series::node_labels(finding, &round.view) {
-                    add(&declared::MONITOR_REPAIRING, &[finding.kind.as_str(), &node], 1);
-                }
-            }
-        }
-
-        let is_exported = |record: &IncidentRecord| {
-            record.ended_at.is_none_or(|end| seconds_between(end, round.view.at) < EXPORT_ENDED_SECONDS)
-        };
-        for record in records.iter().filter(|record| is_exported(record)) {
-            // An incident without nodes gets one row with an empty node label.
-            let empty_label = record.nodes.is_empty().then_some("");
-            for node in record.nodes.iter().map(String::as_str).chain(empty_label) {
-                add(
-                    &declared::MONITOR_INCIDENT_START,
-                    &[record.kind.as_str(), node, &record.id],
-                    record.started_at.as_second().unsigned_abs(),
-                );
-            }
-        }
-
-        rows.extend(changes::rows(&round.view));
-        *self.round_rows.lock() = rows;
+        rows
     }
 
     /// All metrics in Prometheus's text format.
     pub fn text(&self) -> Result<String, MetricsError> {
         self.registry.text().map_err(MetricsError::Encode)
     }
+}
+
+/// One row for each node that reports. Its value is 1 if the node would fail to start again.
+fn start_blocked_rows(view: &ClusterView) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for (node, _) in view.reporting() {
+        let is_blocked = node.facts.start_fault.is_some();
+        rows.push(row(&declared::MONITOR_START_BLOCKED, &[&label(node)], u64::from(is_blocked)));
+    }
+    rows
+}
+
+/// The number of conditions that each program reports, by reason.
+fn condition_rows(view: &ClusterView) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for statement in view.statements() {
+        let mut reasons =
+            Vec::from_iter(statement.conditions.iter().map(|condition| condition.reason.as_str()));
+        reasons.sort_unstable();
+        for same_reason in reasons.chunk_by(|a, b| a == b) {
+            rows.push(row(
+                &declared::MONITOR_CONDITIONS,
+                &[statement.program.as_str(), &statement.name, same_reason[0]],
+                same_reason.len() as u64,
+            ));
+        }
+    }
+    rows
+}
+
+/// One row for each possible state of the service. The present state has the value 1.
+fn service_rows(view: &ClusterView) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for state in ServiceState::ALL {
+        rows.push(row(&declared::MONITOR_SERVICE, &[state.as_str()], u64::from(state == view.service.state)));
+    }
+    rows
+}
+
+/// One row for each node of each incident that is above `Info` and needs no operator.
+fn repairing_rows(round: &Round) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for incident in round.incidents.iter().filter(|incident| !incident.needs_operator) {
+        let finding = &incident.finding;
+        if finding.severity > triage::Severity::Info {
+            for node in series::node_labels(finding, &round.view) {
+                rows.push(row(&declared::MONITOR_REPAIRING, &[finding.kind.as_str(), &node], 1));
+            }
+        }
+    }
+    rows
+}
+
+/// The start time of each incident that is open or has just ended, with one row for each of its nodes.
+fn incident_start_rows(records: &[Arc<IncidentRecord>], view: &ClusterView) -> Vec<Row> {
+    let is_exported = |record: &IncidentRecord| {
+        record.ended_at.is_none_or(|end| seconds_between(end, view.at) < EXPORT_ENDED_SECONDS)
+    };
+
+    let mut rows = Vec::new();
+    for record in records.iter().filter(|record| is_exported(record)) {
+        // An incident without nodes gets one row with an empty node label.
+        let empty_label = record.nodes.is_empty().then_some("");
+        for node in record.nodes.iter().map(String::as_str).chain(empty_label) {
+            rows.push(row(
+                &declared::MONITOR_INCIDENT_START,
+                &[record.kind.as_str(), node, &record.id],
+                record.started_at.as_second().unsigned_abs(),
+            ));
+        }
+    }
+    rows
 }
 
 /// Exports the rows of this metric. A series whose row is gone is no longer exported.
@@ -269,7 +327,7 @@ fn observe_rows(meter: &Meter, metric: &'static declared::Metric, rows: Rows) {
     });
 }
 
-/// Registers the metrics about the monitor itself. They are read from `own` on each scrape.
+/// Registers the metrics about the monitor itself. They are read from `own` whenever Prometheus asks.
 fn observe_own(meter: &Meter, own: &Arc<Mutex<OwnState>>) {
     let register_gauge = |metric: &'static declared::Metric, read: fn(&OwnState) -> u64| {
         let own = own.clone();
@@ -285,17 +343,19 @@ fn observe_own(meter: &Meter, own: &Arc<Mutex<OwnState>>) {
     register_gauge(&declared::FORMER_PROCESS_FDS, |own| own.process.open_fds);
     register_gauge(&declared::PROCESS_THREADS, |own| own.process.threads);
     register_gauge(&declared::FORMER_PROCESS_THREADS, |own| own.process.threads);
+
     let register_counter = |metric: &'static declared::Metric, read: fn(&OwnState) -> u64| {
         let own = own.clone();
         observed::counter(meter, metric, move || plain(read(&own.lock())));
     };
     register_counter(&declared::MONITOR_ROUNDS_DROPPED, |own| own.dropped_rounds);
     register_counter(&declared::MONITOR_HISTORY_LOST, |own| own.history.rounds_lost);
-    let late = own.clone();
-    observed::gauge_f64(meter, &declared::MONITOR_ROUND_LATE, move || plain(late.lock().late_ms / 1_000.0));
+
+    let state = own.clone();
+    observed::gauge_f64(meter, &declared::MONITOR_ROUND_LATE, move || plain(state.lock().late_ms / 1_000.0));
     for metric in [&declared::PROCESS_CPU, &declared::FORMER_PROCESS_CPU] {
-        let cpu = own.clone();
-        observed::counter_f64(meter, metric, move || plain(cpu.lock().process.cpu_seconds));
+        let state = own.clone();
+        observed::counter_f64(meter, metric, move || plain(state.lock().process.cpu_seconds));
     }
 }
 

@@ -109,7 +109,7 @@ impl PageModel {
         self.audit.as_ref()?.joined.as_ref()
     }
 
-    /// The verdict, with the pauses that the daemon names.
+    /// The verdict, including a sentence about any pause of automatic repair.
     pub fn verdict(&self) -> Verdict {
         let verdict = Verdict::new(&self.view, &self.incidents);
         Verdict { paused: daemon::paused_repair(self), ..verdict }
@@ -137,7 +137,7 @@ pub struct RenderedParts {
 pub struct ClusterPageExtras {
     /// The recorded values for the chosen range.
     pub past: HistoryAnswer,
-    /// The newest runs; none if no coordinator ever gave them.
+    /// The newest runs. None if no request for them has succeeded yet.
     pub runs: Option<Arc<RunPage>>,
 }
 
@@ -198,6 +198,7 @@ pub fn node_page(model: &PageModel, name: &str, range: Range, past: &HistoryAnsw
 pub fn message_page(model: Option<&PageModel>, interval: Duration, heading: &str, text: &str) -> MessagePage {
     let frame = match model {
         Some(model) => frame(model, heading, NavSection::Nowhere, PLAIN_STREAM.into()),
+        // Nothing is known about the cluster yet, so the frame is blank and the page only reloads itself.
         None => Frame {
             title: heading.to_owned(),
             here: NavSection::Nowhere,

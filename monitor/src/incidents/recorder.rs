@@ -1,9 +1,18 @@
 //! PURE. Keeps a record of each incident in the ledger, and of incidents that ended before any round confirmed them.
 //!
-//! The records are fed back into the ledger, so an incident keeps its id when the monitor restarts.
+//! The *ledger* (`triage::ledger`) follows incidents from round to round, and gives them their ids. The records are fed
+//! back into the ledger, so an incident keeps its id when the monitor restarts.
 //!
-//! A *span* is a stretch of time in which the service was in one state. A `usize` that a method returns is an index
-//! into `Recorder::tracked`.
+//! - To *save* a record is to return it in [`Changes`], which the caller writes to the monitor's database.
+//! - An *entry* is one line of an incident's timeline. A *note* is an entry that the monitor itself writes.
+//! - A *span* is a stretch of time in which the service was in one state. An *outage* is a span in which the cluster
+//!   was not serving.
+//! - To *charge* an outage to an incident is to add it to that incident's impact.
+//! - An end is *pending* from the time when it is reported until it is written into the record. That happens at the
+//!   end of the round, or later if a node is still copying its history of tasks.
+//! - A *blackout* is a time in which the monitor saw no node.
+//!
+//! A `usize` that a method takes or returns is an index into `Recorder::tracked`.
 
 use super::availability::{Availability, DAY, resolution_seconds};
 use super::blackout::Blackout;
@@ -32,19 +41,19 @@ pub const MAX_RECENT: usize = 1_000;
 const SAVE_EVERY: SignedDuration = SignedDuration::from_secs(2);
 /// An outage this long is an incident, even if it ends before anything has named a cause.
 const MIN_NOTABLE_OUTAGE: SignedDuration = SignedDuration::from_secs(2);
-/// The most lines that the monitor itself adds to one timeline.
+/// The most notes in one timeline.
 const MAX_NOTES: usize = 40;
 
 /// What the recorder needs in addition to the round.
 #[derive(Debug, Default)]
 pub struct Inputs<'a> {
-    /// What the daemon said last, if it answers.
+    /// The recovery daemon's last answer, if it answers.
     pub daemon: Option<&'a Daemon>,
     /// Log lines since the last round.
     pub lines: Vec<NodeLine>,
     /// What operators did on the pages since the last round.
     pub actions: Vec<TimelineEntry>,
-    /// Comparisons that nodes have saved.
+    /// The results of comparisons between a diverged node's data and another node's data.
     pub divergences: Vec<Divergence>,
     /// The newest runs.
     pub runs: &'a [RunRecord],
@@ -54,17 +63,18 @@ pub struct Inputs<'a> {
 #[derive(Debug)]
 pub(super) struct TrackedIncident {
     pub(super) record: IncidentRecord,
-    /// The record as it was last handed to the history. None until the first save.
+    /// The record as it was last saved. None until the first save.
     saved: Option<Arc<IncidentRecord>>,
     /// The time of the last round that showed the incident.
     pub(super) seen_at: Timestamp,
-    /// An end that was reported, and may still wait for the history of the incident's nodes.
+    /// An end that was reported, and is not in the record yet.
     pub(super) pending_end: Option<PendingEnd>,
-    /// Adds the cost of outages and refusals to the record's impact.
+    /// Charges outages and refused submissions to the record.
     pub(super) meter: ImpactMeter,
+    /// Decides whether the record may take another cause or other nodes.
     pub(super) naming: NamingState,
-    /// The lines that the timeline already has, reduced to their letters, so that lines which differ only in their
-    /// numbers count as repeats.
+    /// The texts that the timeline already has. Only their letters are kept, so that a note counts as a repeat even if
+    /// its numbers have changed.
     noted: BTreeSet<String>,
 }
 
@@ -73,8 +83,35 @@ fn letters_of(text: &str) -> String {
     text.replace(|c: char| !c.is_alphabetic(), "")
 }
 
+/// Recovers the pending end of a saved record from its `timeline`, because pending ends are not saved.
+///
+/// A node's self-repair reports the end of an incident about its corrupt database. So if such an incident is still
+/// open although its timeline has a self-repair, its end was pending.
+fn recover_pending_end(record: &IncidentRecord, timeline: &[&TimelineEntry]) -> Option<PendingEnd> {
+    if record.ended_at.is_some() || record.kind != FaultKind::DatabaseCorruption {
+        return None;
+    }
+    let self_repair = timeline.iter().find(|entry| entry.kind == EntryKind::SelfRepair)?;
+    Some(PendingEnd { at: self_repair.at, outcome: IncidentOutcome::SelfRepaired })
+}
+
 impl TrackedIncident {
-    /// Returns a line for the timeline, unless it repeats an earlier one or the timeline has `MAX_NOTES` already.
+    /// Continues a record that the previous monitor saved. `entries` has the timelines of all incidents.
+    fn restore(record: Arc<IncidentRecord>, entries: &[TimelineEntry], now: Timestamp) -> Self {
+        let timeline: Vec<&TimelineEntry> =
+            entries.iter().filter(|entry| entry.incident.as_ref() == Some(&record.id)).collect();
+        TrackedIncident {
+            record: (*record).clone(),
+            seen_at: record.started_at,
+            pending_end: recover_pending_end(&record, &timeline),
+            saved: Some(record),
+            meter: ImpactMeter::resuming(now),
+            naming: NamingState::default(),
+            noted: timeline.iter().map(|entry| letters_of(&entry.text)).collect(),
+        }
+    }
+
+    /// Returns a note for the timeline, unless it repeats an earlier one or the timeline has `MAX_NOTES` already.
     pub(super) fn note_once(
         &mut self,
         at: Timestamp,
@@ -89,7 +126,7 @@ impl TrackedIncident {
         is_new.then(|| TimelineEntry::new(at, kind, text).for_incident(&self.record))
     }
 
-    /// Marks an ongoing incident that the announced drill accounts for.
+    /// Marks an open incident as a drill if the announced drill explains it, and returns a note that says so.
     fn mark_if_drill(&mut self, view: &ClusterView) -> Option<TimelineEntry> {
         let record = &mut self.record;
         if record.ended_at.is_some() {
@@ -101,14 +138,39 @@ impl TrackedIncident {
         self.note_once(self.record.started_at, EntryKind::Operator, program::capital(&drill.to_string()))
     }
 
-    /// The incident's end. Until the record is first saved, a pending end counts too, so that two short incidents in a
-    /// row are not merged.
+    /// The incident's end. None while the incident is open.
+    ///
+    /// Until the record is first saved, a pending end counts too. In a single round, a daemon may report one short
+    /// incident, its end, and a second incident. If the first one still looked open, the second would be merged into it.
     pub(super) fn end(&self) -> Option<End> {
         let pending = if self.saved.is_none() { self.pending_end.map(|end| end.at) } else { None };
         Some(End {
             at: self.record.ended_at.or(pending)?,
             is_repaired: self.record.outcome != IncidentOutcome::Resolved,
         })
+    }
+
+    /// Whether the record is new, or has changed since its last save in more than the values that only grow.
+    fn has_changed_state(&self) -> bool {
+        let Some(saved) = &self.saved else { return true };
+        let record = &self.record;
+        saved.ended_at != record.ended_at
+            || saved.outcome != record.outcome
+            || saved.cause != record.cause
+            || saved.nodes != record.nodes
+            || saved.drill != record.drill
+    }
+
+    /// Whether the record differs in anything from its last save.
+    fn has_unsaved_changes(&self) -> bool {
+        self.saved.as_deref() != Some(&self.record)
+    }
+
+    /// Remembers the record as saved, and returns the copy to write to the database.
+    fn save(&mut self) -> Arc<IncidentRecord> {
+        let copy = Arc::new(self.record.clone());
+        self.saved = Some(copy.clone());
+        copy
     }
 }
 
@@ -117,11 +179,11 @@ impl TrackedIncident {
 pub struct Recorder {
     pub(super) tracked: Vec<TrackedIncident>,
     pub(super) known_entries: KnownEntries,
-    /// The timeline entries of this round, which the history has yet to get.
+    /// The timeline entries of this round, which are not saved yet.
     pub(super) entries: Vec<TimelineEntry>,
     pub(super) availability: Availability,
     pub(super) refusals: Refusals,
-    /// A time in which no node was seen, until it is clear whether that time was an outage.
+    /// The last blackout, until it is clear whether it was an outage.
     pub(super) blackout: Option<Blackout>,
     /// The boot nonce that each node reported last. A new nonce means a new process.
     pub(super) boot_nonces: BTreeMap<String, String>,
@@ -135,28 +197,10 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// Restores the recorder from what the history has stored.
+    /// Restores the recorder from what the previous monitor saved.
     pub fn restore(stored: Changes, interval: SignedDuration, now: Timestamp) -> Self {
-        let tracked = stored.records.into_iter().rev().map(|record| {
-            let own_entries =
-                stored.entries.iter().filter(|entry| entry.incident.as_ref() == Some(&record.id));
-            // If a corrupt database's incident is still open after a self-repair, its end was pending. Restore
-            // that end.
-            let is_rebuilding = record.ended_at.is_none() && record.kind == FaultKind::DatabaseCorruption;
-            let rebuilt =
-                own_entries.clone().find(|entry| is_rebuilding && entry.kind == EntryKind::SelfRepair);
-            let noted = own_entries.map(|entry| letters_of(&entry.text)).collect();
-            TrackedIncident {
-                record: (*record).clone(),
-                seen_at: record.started_at,
-                pending_end: rebuilt
-                    .map(|entry| PendingEnd { at: entry.at, outcome: IncidentOutcome::SelfRepaired }),
-                saved: Some(record),
-                meter: ImpactMeter::resuming(now),
-                naming: NamingState::default(),
-                noted,
-            }
-        });
+        let oldest_first = stored.records.into_iter().rev();
+        let tracked = oldest_first.map(|record| TrackedIncident::restore(record, &stored.entries, now));
         Recorder {
             tracked: tracked.collect(),
             known_entries: KnownEntries::from_stored(&stored.entries),
@@ -178,7 +222,7 @@ impl Recorder {
         &self.availability
     }
 
-    /// What the ledger should know of the records and of the daemon's plans.
+    /// What the ledger needs in order to recognize an incident: the recent records, and the daemon's claims.
     pub fn accounts(&self, daemon: Option<&Daemon>, at: Timestamp) -> Accounts {
         let is_recent = |tracked: &&TrackedIncident| {
             tracked.end().is_none_or(|end| seconds_between(end.at, at) < REMEMBERED_SECONDS)
@@ -199,11 +243,12 @@ impl Recorder {
         }
     }
 
-    /// Updates the records from a round, and returns what the history has to store.
+    /// Updates the records from a round, and returns what has to be saved.
     pub fn record_round(&mut self, round: &Round, inputs: Inputs<'_>) -> Changes {
         let view = &*round.view;
         let at = view.at;
 
+        // Add what each source says to the records and their timelines.
         let span_began = self.record_service_state(view);
         self.refusals.update(view);
         self.entries.extend(inputs.actions);
@@ -211,51 +256,78 @@ impl Recorder {
             self.record_incident(incident, round, inputs.daemon);
         }
         self.record_repairs(view, inputs.daemon, &inputs.lines);
-        inputs.divergences.into_iter().for_each(|divergence| self.record_divergence(divergence));
+        for divergence in inputs.divergences {
+            self.record_divergence(divergence);
+        }
         let blackout_outage = self.track_blackout(view, inputs.runs);
         self.record_unexplained_outages(at);
 
+        // End the records that are over, and collect the records and spans to save.
         let is_save_due =
             span_began || blackout_outage.is_some() || at.duration_since(self.saved_at).abs() >= SAVE_EVERY;
-        let mut changes = Changes { spans: Vec::from_iter(blackout_outage), ..Changes::default() };
-        for tracked in &mut self.tracked {
-            self.entries.extend(tracked.mark_if_drill(view));
-            if round.closed.contains(&tracked.record.id) {
-                tracked.report_end(at, IncidentOutcome::Resolved);
-            }
-            self.entries.extend(tracked.apply_pending_end(view, tracked.saved.is_none()));
-
-            // A change of state is saved at once. Values that only grow wait until a save is due.
-            let record = &mut tracked.record;
-            let has_changed_state = tracked.saved.as_ref().is_none_or(|saved| {
-                (saved.ended_at, saved.outcome, saved.cause, &saved.nodes, &saved.drill)
-                    != (record.ended_at, record.outcome, record.cause, &record.nodes, &record.drill)
-            });
-            if has_changed_state {
-                self.logs.renew_budget(at);
-            }
-            // Keep updating the impact until shortly after the end, because the outage may outlast the incident.
-            if has_changed_state || record.ended_at.is_none_or(|end| at <= end + MARGIN + self.interval) {
-                record.add_preceding_changes(view);
-                tracked.meter.charge(record, &self.availability, &self.refusals, inputs.runs);
-            }
-            if has_changed_state || (is_save_due && tracked.saved.as_deref() != Some(record)) {
-                changes.records.push(tracked.saved.insert(Arc::new(record.clone())).clone());
-            }
+        let mut records = Vec::new();
+        for index in 0..self.tracked.len() {
+            self.update_drill_and_end(index, round);
+            records.extend(self.update_impact_and_save(index, view, inputs.runs, is_save_due));
         }
 
+        let mut spans = Vec::from_iter(blackout_outage);
         if is_save_due {
             self.saved_at = at;
             // Save the last span. If it has just begun, also save the span before it, whose end has moved.
-            changes.spans.extend(self.availability.spans().iter().rev().take(1 + usize::from(span_began)));
+            let changed_count = if span_began { 2 } else { 1 };
+            spans.extend(self.availability.spans().iter().rev().take(changed_count));
         }
 
         self.drop_old_records(at);
         Changes {
+            records,
+            spans,
             entries: std::mem::take(&mut self.entries),
             lines: self.logs.select(inputs.lines, inputs.daemon.map(|daemon| &daemon.records[..]), at),
-            ..changes
         }
+    }
+
+    /// Marks the record if a drill explains it, and ends it if its incident is over.
+    fn update_drill_and_end(&mut self, index: usize, round: &Round) {
+        let view = &*round.view;
+        let tracked = &mut self.tracked[index];
+        self.entries.extend(tracked.mark_if_drill(view));
+
+        if round.closed.contains(&tracked.record.id) {
+            tracked.report_end(view.at, IncidentOutcome::Resolved);
+        }
+        let is_unsaved = tracked.saved.is_none();
+        self.entries.extend(tracked.apply_pending_end(view, is_unsaved));
+    }
+
+    /// Updates the record's impact, and returns the record if it has to be saved in this round.
+    ///
+    /// A change of state is saved at once. Values that only grow wait until a save is due.
+    fn update_impact_and_save(
+        &mut self,
+        index: usize,
+        view: &ClusterView,
+        runs: &[RunRecord],
+        is_save_due: bool,
+    ) -> Option<Arc<IncidentRecord>> {
+        let tracked = &mut self.tracked[index];
+        let has_changed_state = tracked.has_changed_state();
+        if has_changed_state {
+            // Only a limited number of log lines is kept per period. Begin a new period, so that the lines about this
+            // change are kept.
+            self.logs.renew_budget(view.at);
+        }
+
+        // Keep updating the impact until shortly after the end, because the outage may outlast the incident.
+        let record = &mut tracked.record;
+        if has_changed_state || record.ended_at.is_none_or(|end| view.at <= end + MARGIN + self.interval) {
+            record.add_preceding_changes(view);
+            tracked.meter.charge(record, &self.availability, &self.refusals, runs);
+        }
+
+        let must_save = has_changed_state || (is_save_due && tracked.has_unsaved_changes());
+        must_save.then(|| tracked.save())
     }
 
     /// Drops the records that ended over a day ago, and further ended ones while there are more than [`MAX_RECENT`].
@@ -268,7 +340,7 @@ impl Recorder {
         });
     }
 
-    /// Notes a change of the service in the timeline, and returns whether a span began.
+    /// Adds an entry to the timeline if the state of the service has changed. Returns whether a span began.
     fn record_service_state(&mut self, view: &ClusterView) -> bool {
         let before = self.availability.last_span();
         let began = self.availability.record_round(view, self.interval);
@@ -282,7 +354,8 @@ impl Recorder {
                 ));
             }
 
-            // The return of service gets the time of its round, like the election that caused it.
+            // If the service has returned, use the time of this round. The entry about the election that brought the
+            // service back has that time too.
             let at = if span.state.accepts_tasks() { view.at } else { span.from };
             self.entries.push(TimelineEntry {
                 service: Some(view.service.state),
@@ -327,59 +400,68 @@ impl Recorder {
         self.tracked.len() - 1
     }
 
-    /// Finds or opens the record of the ledger's incident `id`.
+    /// Finds or opens the record that the ledger's incident `id` should update.
     ///
-    /// Returns none if the finding only shows that an unreachable host is back and has yet to start its node. The open
-    /// record about that host then gets `id` as an additional id.
+    /// Returns none if the incident is only a returning host (see `index_of_returning_host`) whose record is still
+    /// open. That record then gets `id` as an additional id, and must not be updated from the finding.
     fn find_or_open(&mut self, id: &String, finding: &Finding, at: Timestamp) -> Option<usize> {
         if let Some(index) = self.tracked.iter().rposition(|tracked| tracked.record.id == *id) {
             return Some(index);
         }
-        if let Some(index) =
-            self.index_of_returning_host(finding).filter(|index| self.tracked[*index].end().is_none())
+        if let Some(index) = self.index_of_returning_host(finding)
+            && self.tracked[index].end().is_none()
         {
             self.tracked[index].record.add_id(id);
             return None;
         }
 
-        // The incident gets a record of its own. If an earlier round added its id to a record about unreachable hosts,
-        // remove the id there.
-        for tracked in
-            self.tracked.iter_mut().filter(|tracked| tracked.record.cause == Some(Cause::Unreachable))
-        {
-            tracked.record.repair_ids.retain(|other| other != id);
+        // The incident gets a record of its own. An earlier round may have taken it for a returning host, and added
+        // its id to a record about unreachable hosts. Remove the id there, so that it leads to only one record.
+        for tracked in &mut self.tracked {
+            if tracked.record.cause == Some(Cause::Unreachable) {
+                tracked.record.repair_ids.retain(|other| other != id);
+            }
         }
         Some(self.track(IncidentRecord { id: id.clone(), ..IncidentRecord::new(finding, at) }))
     }
 
-    /// Finds the record about unreachable hosts that explains this finding. A host that is back but has yet to
-    /// start its node looks like a crash.
+    /// If the finding is only a returning host, finds the record about that host's being unreachable.
+    ///
+    /// A *returning host* was unreachable and is back, but has yet to start its node. That looks like a crash of the
+    /// node, but is a part of the same incident.
     pub(super) fn index_of_returning_host(&self, finding: &Finding) -> Option<usize> {
-        // During a blackout, any open record about unreachable hosts explains a crash that began later. A monitor that
-        // lost power too never saw the first returning hosts as unreachable, so `is_host_back` would miss them.
+        // `is_host_back` recognizes only hosts that the monitor saw as unreachable. If the monitor lost power too, some
+        // hosts may have returned before the monitor did. So a crash that began after the start of a blackout belongs
+        // to any open record about unreachable hosts.
         let follows_blackout =
             self.blackout.as_ref().is_some_and(|blackout| finding.since > blackout.from + FLICKER);
+        let is_crash_after_blackout = follows_blackout && finding.cause == Cause::Crashed;
+
         self.tracked.iter().rposition(|tracked| {
-            let is_open = tracked.record.cause == Some(Cause::Unreachable) && tracked.end().is_none();
-            tracked.is_host_back(finding) || (is_open && follows_blackout && finding.cause == Cause::Crashed)
+            let is_open_and_unreachable =
+                tracked.record.cause == Some(Cause::Unreachable) && tracked.end().is_none();
+            tracked.is_host_back(finding) || (is_crash_after_blackout && is_open_and_unreachable)
         })
     }
 
-    /// Updates or opens the record of one of this round's incidents, and adds lines to its timeline.
+    /// Updates or opens the record of one of this round's incidents, and adds notes to its timeline.
     fn record_incident(&mut self, incident: &Incident, round: &Round, daemon: Option<&Daemon>) {
         let finding = &incident.finding;
         let at = round.view.at;
-        let has_audit = daemon.is_some();
         let Some(id) = &incident.id else { return };
         let Some(index) = self.find_or_open(id, finding, at) else { return };
-        if let Some(other) = round.view.daemons_id(finding.subject()).filter(|id| self.is_unused_id(id)) {
-            self.tracked[index].record.add_id(&other);
+
+        // The daemons may know the incident by another id, which should lead to this record too.
+        if let Some(daemons_id) = round.view.daemons_id(finding.subject())
+            && self.is_unused_id(&daemons_id)
+        {
+            self.tracked[index].record.add_id(&daemons_id);
         }
 
         let tracked = &mut self.tracked[index];
         tracked.seen_at = at;
-        // This round shows the fault, so drop a pending `Resolved`. Drop a pending repair only if it is older than
-        // `FLICKER`: right after a repair, a round may still show the old fault.
+        // This round shows the fault, so a pending end is wrong and is dropped. The exception is a repair within the
+        // last few seconds (`FLICKER`), because right after a repair a round may still show the old fault.
         tracked.pending_end.take_if(|end| end.outcome == IncidentOutcome::Resolved || at > end.at + FLICKER);
         if incident.stops_service {
             tracked.meter.blamed_outage_from = self.availability.last_span().map(|span| span.from);
@@ -392,21 +474,17 @@ impl Recorder {
             record.ended_at = None;
             record.outcome = IncidentOutcome::Ongoing;
         }
-
-        let mut notes =
-            vec![(EntryKind::Detection, format!("The monitor detected it: {}", incident.summary))];
-        notes.extend(incident.symptoms.iter().map(|symptom| (EntryKind::Symptom, symptom.clone())));
-        if !has_audit && let Some(status) = &incident.repair {
-            notes.push((EntryKind::Repair, status.clone()));
-        }
         if incident.needs_operator {
             record.instruction = Some(incident.instruction.clone());
-            notes.push((EntryKind::Operator, "An operator is needed".into()));
         }
-        self.entries.extend(notes.into_iter().filter_map(|(kind, text)| tracked.note_once(at, kind, text)));
+
+        for (kind, text) in notes_about(incident, daemon) {
+            self.entries.extend(tracked.note_once(at, kind, text));
+        }
     }
 
-    /// Adds a node's comparison to the newest record that lacks it, unless the comparison predates that incident.
+    /// Adds the comparison of a diverged node's data to the newest record that lacks it. A comparison from before that
+    /// record's start belongs to an earlier incident, and is ignored.
     fn record_divergence(&mut self, divergence: Divergence) {
         let mut records = self.tracked.iter_mut().map(|tracked| &mut tracked.record);
         if let Some(record) =
@@ -419,7 +497,8 @@ impl Recorder {
 
     /// Opens and ends a record for each notable outage that is over, and that no incident was charged with.
     fn record_unexplained_outages(&mut self, at: Timestamp) {
-        // Skip the newest span, which still lasts. Wait `MARGIN` after an outage, so that an incident can claim it.
+        // Skip the newest span, which still lasts. Wait `MARGIN` after an outage, because it may yet be charged to an
+        // incident.
         let spans =
             self.availability.spans().iter().rev().skip(1).take_while(|span| span.to > self.checked_until);
         let ended_outages: Vec<_> = spans
@@ -433,15 +512,30 @@ impl Recorder {
                 tracked.meter.outages_charged_until > outage.from && tracked.record.started_at <= outage.to
             });
             if !is_charged && outage.to.duration_since(outage.from) >= MIN_NOTABLE_OUTAGE {
+                // No detector has found anything, but a record is always made from a finding. So make one up.
                 let evidence =
                     vec!["no task was accepted, and that ended before a cause was confirmed".into()];
-                let index = self.open(
-                    &Finding::first_seen(Cause::Unknown, Vec::new(), evidence, outage.from),
-                    outage.to,
-                    None,
-                );
+                let finding = Finding::first_seen(Cause::Unknown, Vec::new(), evidence, outage.from);
+                let index = self.open(&finding, outage.to, None);
                 self.tracked[index].record.end(outage.to, IncidentOutcome::Resolved);
             }
         }
     }
+}
+
+/// The kind and the text of each note about an incident that this round shows.
+fn notes_about(incident: &Incident, daemon: Option<&Daemon>) -> Vec<(EntryKind, String)> {
+    let mut notes = vec![(EntryKind::Detection, format!("The monitor detected it: {}", incident.summary))];
+    notes.extend(incident.symptoms.iter().map(|symptom| (EntryKind::Symptom, symptom.clone())));
+
+    // If the daemon answers, the timeline gets the repair's steps from the daemon, and needs no note about them.
+    if daemon.is_none()
+        && let Some(status) = &incident.repair
+    {
+        notes.push((EntryKind::Repair, status.clone()));
+    }
+    if incident.needs_operator {
+        notes.push((EntryKind::Operator, "An operator is needed".into()));
+    }
+    notes
 }

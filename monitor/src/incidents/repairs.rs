@@ -1,7 +1,14 @@
 //! PURE. Adds the daemon's repairs and the nodes' self-repairs to the records. A repair may be over before the monitor
 //! has confirmed the incident, so both kinds of repair can open a record.
 //!
-//! The *audit* is a daemon's log of what it saw and did. A `usize` that a method returns is an index into
+//! The *audit* is a daemon's log of what it saw and did. Three similar things occur here:
+//!
+//! - A *record* is the monitor's lasting account of one incident.
+//! - An *entry* is one line of an incident's timeline.
+//! - An *event* is one line of the audit (an [`AuditRecord`]). Most events become entries.
+//!
+//! The recorder finds and opens records by a [`Finding`]. So this module makes a finding from each event, check-in or
+//! log line, although no detector has reported it. A `usize` that a method takes or returns is an index into
 //! `Recorder::tracked`.
 
 use super::{EntryKind, IncidentOutcome, MARGIN, NodeLine, Recorder, TimelineEntry};
@@ -72,7 +79,12 @@ impl Recorder {
     /// `lines`.
     pub(super) fn record_repairs(&mut self, view: &ClusterView, daemon: Option<&Daemon>, lines: &[NodeLine]) {
         match daemon {
-            Some(daemon) => daemon.records.iter().rev().for_each(|audited| self.record_audited(audited)),
+            Some(daemon) => {
+                // The daemon lists its newest event first.
+                for event in daemon.records.iter().rev() {
+                    self.record_event(event);
+                }
+            }
             None => self.record_check_ins(view),
         }
 
@@ -85,7 +97,7 @@ impl Recorder {
     }
 
     /// Notes that an operator has accepted a loss of history. One acceptance ends the incidents of all nodes, so
-    /// the line is added to every `DatabaseDegraded` incident of that time.
+    /// the entry is added to every `DatabaseDegraded` incident of that time.
     fn record_accepted_loss(&mut self, NodeLine { node, line }: &NodeLine) {
         let done = line.fields.get("done").map_or("", String::as_str);
         let entry = TimelineEntry::new(
@@ -94,12 +106,12 @@ impl Recorder {
             format!("Not repaired: on {node}, an operator {done}"),
         );
         if self.known_entries.insert(&entry) {
-            let ended = self.tracked.iter().map(|tracked| &tracked.record).filter(|record| {
+            let affected = self.tracked.iter().map(|tracked| &tracked.record).filter(|record| {
                 record.kind == FaultKind::DatabaseDegraded
                     && record.started_at <= line.at
                     && record.ended_at.is_none_or(|end| line.at <= end + MARGIN)
             });
-            self.entries.extend(ended.map(|record| entry.clone().for_incident(record)));
+            self.entries.extend(affected.map(|record| entry.clone().for_incident(record)));
         }
     }
 
@@ -112,10 +124,12 @@ impl Recorder {
         })
     }
 
-    /// Finds the record that a daemon's finding belongs to, even if the monitor has recorded another cause:
+    /// Finds the record that a daemon's finding belongs to. A crash may also belong to a record with another cause:
     ///
-    /// - A hang that was really a slow start after a crash. This corrects the record's cause.
-    /// - Unreachable hosts, unless the finding comes from a drill.
+    /// - The monitor recorded a hang, but the node was only slow to start after the crash. This corrects the record's
+    ///   cause.
+    /// - The monitor recorded unreachable hosts, and one of them is back but has yet to start its node. This does not
+    ///   apply if a drill caused the crash.
     fn find_or_correct_record(&mut self, finding: &Finding, is_drill: bool) -> Option<usize> {
         if let Some(index) = self.find_continued_record(finding) {
             return Some(index);
@@ -130,101 +144,126 @@ impl Recorder {
     /// Records the crashes and hangs that the daemons report when they check in with the nodes. If the monitor
     /// can't read the audit, only those check-ins reveal a quick restart.
     fn record_check_ins(&mut self, view: &ClusterView) {
-        let crashes =
-            view.repairs().filter(|repair| repair.in_hand && repair.cause == Cause::Crashed.as_str());
-        let crashes = crashes
-            .map(|repair| (Cause::Crashed, &repair.nodes, "the recovery daemon found its process gone"));
-
-        // Count a hang only if the node's own daemon reports it, because a daemon reports a hang after one missed
-        // answer.
-        let hangs = view.held_incidents().into_iter().filter(|(daemon, incident)| {
-            incident.cause == Cause::Hung.as_str()
-                && incident.nodes.iter().all(|node| view.guards(daemon, node))
-        });
-        let hangs = hangs.map(|(_, incident)| (Cause::Hung, &incident.nodes, incident.evidence.as_str()));
-
-        for (cause, nodes, evidence) in crashes.chain(hangs) {
-            let since = self.start_of_last_outage(view.at - MARGIN).unwrap_or(view.at);
-            let finding = Finding::first_seen(cause, nodes.clone(), vec![evidence.to_owned()], since);
-            // A check-in still names an incident for some seconds after its end, so a record that has just ended
-            // counts too.
-            let is_recorded = self.tracked.iter().map(|tracked| &tracked.record).any(|record| {
-                record.kind == finding.kind
-                    && record.covers(&finding)
-                    && record.ended_at.is_none_or(|end| view.at <= end + MARGIN)
-            });
-            if is_recorded {
-                continue;
+        for repair in view.repairs() {
+            if repair.in_hand && repair.cause == Cause::Crashed.as_str() {
+                let evidence = "the recovery daemon found its process gone";
+                self.record_reported_fault(view, Cause::Crashed, &repair.nodes, evidence);
             }
+        }
 
-            let just_before = Finding { since: view.at - SAME_CRASH_WINDOW, ..finding.clone() };
-            let is_drill = view.drill().is_some();
-            let related = self.find_or_correct_record(&just_before, is_drill);
-            let index = related
-                .unwrap_or_else(|| self.open(&finding, view.at, view.daemons_id(finding.subject()).as_ref()));
-            self.tracked[index].record.add_nodes(&finding);
+        // A daemon reports a hang after a single missed answer, which the network could cause too. So believe only the
+        // node's own daemon, which can see the node's process.
+        for (daemon, incident) in view.held_incidents() {
+            if incident.cause == Cause::Hung.as_str()
+                && incident.nodes.iter().all(|node| view.guards(daemon, node))
+            {
+                self.record_reported_fault(view, Cause::Hung, &incident.nodes, incident.evidence.as_str());
+            }
         }
     }
 
-    /// Adds a new entry of the audit to the timeline, and opens, updates or ends the record of its incident.
-    fn record_audited(&mut self, audited: &AuditRecord) {
-        let Some(entry) = entry_of(audited) else { return };
+    /// Makes sure that a record covers a fault from a daemon's check-in.
+    fn record_reported_fault(&mut self, view: &ClusterView, cause: Cause, nodes: &[String], evidence: &str) {
+        // Take a recent outage that no incident explains as the fault's first sign.
+        let since = self.start_of_last_outage(view.at - MARGIN).unwrap_or(view.at);
+        let finding = Finding::first_seen(cause, nodes.to_vec(), vec![evidence.to_owned()], since);
+
+        // A check-in still names an incident for some seconds after its end, so a record that has just ended counts
+        // too.
+        let is_recorded = self.tracked.iter().map(|tracked| &tracked.record).any(|record| {
+            record.kind == finding.kind
+                && record.covers(&finding)
+                && record.ended_at.is_none_or(|end| view.at <= end + MARGIN)
+        });
+        if is_recorded {
+            return;
+        }
+
+        // Search as if the fault had begun `SAME_CRASH_WINDOW` ago. Then it also joins the record of another node's
+        // crash that has ended within that time.
+        let backdated = Finding { since: view.at - SAME_CRASH_WINDOW, ..finding.clone() };
+        let is_drill = view.drill().is_some();
+        let index = match self.find_or_correct_record(&backdated, is_drill) {
+            Some(index) => index,
+            None => self.open(&finding, view.at, view.daemons_id(finding.subject()).as_ref()),
+        };
+        self.tracked[index].record.add_nodes(&finding);
+    }
+
+    /// Adds a new event to the timeline, and opens, updates or ends the record of its incident.
+    fn record_event(&mut self, event: &AuditRecord) {
+        let Some(entry) = entry_of(event) else { return };
         if !self.known_entries.insert(&entry) {
             return;
         }
-        let Some(kind) = FaultKind::parse(&audited.kind) else { return self.entries.push(entry) };
-
-        let cause = Cause::parse(&audited.cause).unwrap_or(Cause::Unknown);
-        let took_ms = audited.took_ms.and_then(|ms| u32::try_from(ms).ok()).unwrap_or(0);
-        let since = entry.at - SignedDuration::from_millis(took_ms.into());
-        let finding = Finding {
-            kind,
-            detail: audited.resembles.map_or(Detail::None, Detail::Resembles),
-            ..Finding::first_seen(cause, audited.nodes.clone(), audited.evidence.clone(), since)
+        let Some(kind) = FaultKind::parse(&event.kind) else {
+            // The event names no known kind of fault, so it belongs to no incident. A pause is an example.
+            self.entries.push(entry);
+            return;
         };
 
-        // An audit entry opens a record if the daemon takes a step, needs an operator, or has confirmed a fault. A node
-        // that was only seen to be stopped on purpose opens no record.
-        let opens_record = matches!(audited.phase.as_str(), "intent" | "needs_person")
-            || (audited.phase == "seen" && finding.titled_as() != Some(Cause::Stopped));
-        let is_drill = !audited.drill.is_empty();
-        let existing = self
-            .tracked
-            .iter()
-            .rposition(|tracked| tracked.record.has_id(&audited.id))
-            .or_else(|| self.find_or_correct_record(&finding, is_drill));
-        let index = match existing {
-            Some(index) => index,
-            None if opens_record => self.open(&finding, entry.at, Some(&audited.incident)),
-            None => return,
-        };
+        let at = entry.at;
+        let finding = finding_of(event, kind, at);
+        let Some(index) = self.find_or_open_for_event(event, &finding, at) else { return };
+        self.update_from_event(index, event, &finding, at);
+        self.entries.push(entry.for_incident(&self.tracked[index].record));
+        self.follow_repair(index, event, kind, at);
+    }
 
-        let is_incident_id_unused = self.is_unused_id(&audited.incident);
+    /// Finds the record of the event's incident, or opens one if the event is important enough.
+    fn find_or_open_for_event(
+        &mut self,
+        event: &AuditRecord,
+        finding: &Finding,
+        at: Timestamp,
+    ) -> Option<usize> {
+        if let Some(index) = self.tracked.iter().rposition(|tracked| tracked.record.has_id(&event.id)) {
+            return Some(index);
+        }
+        let is_drill = !event.drill.is_empty();
+        if let Some(index) = self.find_or_correct_record(finding, is_drill) {
+            return Some(index);
+        }
+        if opens_record(event, finding) { Some(self.open(finding, at, Some(&event.incident))) } else { None }
+    }
+
+    /// Adds the event's ids, nodes and times to the record.
+    fn update_from_event(&mut self, index: usize, event: &AuditRecord, finding: &Finding, at: Timestamp) {
+        // An event has two ids: `incident` names the incident, and `id` names the daemon's plan to repair it. Both
+        // should lead to the record.
+        let is_incident_id_unused = self.is_unused_id(&event.incident);
         let record = &mut self.tracked[index].record;
         if is_incident_id_unused {
-            record.add_id(&audited.incident);
+            record.add_id(&event.incident);
         }
-        if audited.is_of_fault() {
-            record.add_id(&audited.id);
+        if event.is_of_fault() {
+            record.add_id(&event.id);
         }
-        record.add_trace(&audited.trace_id);
-        record.mark_as_drill(&audited.drill);
-        record.add_nodes(&finding);
-        record.started_at = record.started_at.min(since);
-        record.detected_at = record.detected_at.min(entry.at);
-        let at = entry.at;
-        self.entries.push(entry.for_incident(record));
+
+        record.add_trace(&event.trace_id);
+        record.mark_as_drill(&event.drill);
+        record.add_nodes(finding);
+        record.started_at = record.started_at.min(finding.since);
+        record.detected_at = record.detected_at.min(at);
+    }
+
+    /// Remembers that the daemon has taken a step against the incident, or reports the incident's end if the event
+    /// says that the fault is over. `kind` is the kind of fault that the event is about.
+    fn follow_repair(&mut self, index: usize, event: &AuditRecord, kind: FaultKind, at: Timestamp) {
+        let tracked = &mut self.tracked[index];
 
         // The restart of one node must not end an incident about unreachable hosts, because other hosts may still
         // be down.
-        if record.cause == Some(Cause::Unreachable) && kind == FaultKind::ProcessCrash {
+        if tracked.record.cause == Some(Cause::Unreachable) && kind == FaultKind::ProcessCrash {
             return;
         }
-        let is_own_step = audited.phase == "intent" && record.kind == kind;
-        self.tracked[index].naming.daemon_has_acted |= is_own_step;
-        match audited.outcome.as_str() {
-            "repaired" => self.tracked[index].report_end(at, IncidentOutcome::Repaired),
-            "gone" => self.tracked[index].report_end(at, IncidentOutcome::Resolved),
+
+        if event.phase == "intent" && tracked.record.kind == kind {
+            tracked.naming.daemon_has_acted = true;
+        }
+        match event.outcome.as_str() {
+            "repaired" => tracked.report_end(at, IncidentOutcome::Repaired),
+            "gone" => tracked.report_end(at, IncidentOutcome::Resolved),
             _ => {}
         }
     }
@@ -245,62 +284,98 @@ impl Recorder {
         }
 
         let finding = Finding::first_seen(cause, vec![node.clone()], vec![entry.text.clone()], line.at);
-        // A node also rebuilds its database after a full disk, or after its state was replaced. Such a rebuild belongs
-        // to the incident that made it necessary, and gets no record of its own.
-        let causing_record = self.tracked.iter().map(|tracked| &tracked.record).rfind(|record| {
-            matches!(
-                record.kind,
-                FaultKind::ResourceExhaustion
-                    | FaultKind::StateDivergence
-                    | FaultKind::LogCorruption
-                    | FaultKind::SplitBrain
-            ) && record.nodes.contains(node)
-                && record.ended_at.is_none_or(|end| line.at <= end + MARGIN)
-        });
-        let index = match (self.find_continued_record(&finding), causing_record) {
-            (Some(index), _) => index,
-            (None, Some(causing_record)) => return self.entries.push(entry.for_incident(causing_record)),
-            // The database was only behind and not damaged, so add the line without opening a record.
-            (None, None) if field("damaged") == "false" => return self.entries.push(entry),
-            (None, None) => self.open(&finding, line.at, None),
+        let index = if let Some(index) = self.find_continued_record(&finding) {
+            index
+        } else if let Some(index) = self.find_reason_for_rebuild(node, line.at) {
+            // The rebuild is only a part of that incident, so it does not end the incident.
+            self.entries.push(entry.for_incident(&self.tracked[index].record));
+            return;
+        } else if field("damaged") == "false" {
+            // The database was only behind and not damaged, so add the entry without opening a record.
+            self.entries.push(entry);
+            return;
+        } else {
+            self.open(&finding, line.at, None)
         };
 
         self.tracked[index].report_end(line.at, IncidentOutcome::SelfRepaired);
         self.entries.push(entry.for_incident(&self.tracked[index].record));
     }
+
+    /// Finds the record of another incident that made `node` rebuild its database at the time `at`. A node also
+    /// rebuilds its database after a full disk, or after its state was replaced.
+    fn find_reason_for_rebuild(&self, node: &String, at: Timestamp) -> Option<usize> {
+        self.tracked.iter().rposition(|tracked| {
+            let record = &tracked.record;
+            let leads_to_rebuild = matches!(
+                record.kind,
+                FaultKind::ResourceExhaustion
+                    | FaultKind::StateDivergence
+                    | FaultKind::LogCorruption
+                    | FaultKind::SplitBrain
+            );
+            leads_to_rebuild
+                && record.nodes.contains(node)
+                && record.ended_at.is_none_or(|end| at <= end + MARGIN)
+        })
+    }
 }
 
-/// Converts an audit record into a line of the timeline. Returns none for the daemon's internal bookkeeping.
-fn entry_of(audited: &AuditRecord) -> Option<TimelineEntry> {
-    let detail = &audited.detail;
-    let nodes = audited.nodes.join(", ");
+/// Describes the fault of an event at the time `at` as a finding.
+fn finding_of(event: &AuditRecord, kind: FaultKind, at: Timestamp) -> Finding {
+    let cause = Cause::parse(&event.cause).unwrap_or(Cause::Unknown);
+    // The event that ends a fault says how long ago the daemon first saw that fault.
+    let took_ms = event.took_ms.and_then(|ms| u32::try_from(ms).ok()).unwrap_or(0);
+    let since = at - SignedDuration::from_millis(took_ms.into());
+    Finding {
+        kind,
+        detail: event.resembles.map_or(Detail::None, Detail::Resembles),
+        ..Finding::first_seen(cause, event.nodes.clone(), event.evidence.clone(), since)
+    }
+}
+
+/// Whether the event opens a record if its incident has none yet.
+fn opens_record(event: &AuditRecord, finding: &Finding) -> bool {
+    match event.phase.as_str() {
+        // The daemon takes a step, or needs an operator.
+        "intent" | "needs_person" => true,
+        // The daemon has confirmed a fault. A node that was stopped on purpose is not worth a record.
+        "seen" => finding.titled_as() != Some(Cause::Stopped),
+        _ => false,
+    }
+}
+
+/// Converts an event into an entry of the timeline. Returns none for the daemon's internal bookkeeping.
+fn entry_of(event: &AuditRecord) -> Option<TimelineEntry> {
+    let detail = &event.detail;
+    let nodes = event.nodes.join(", ");
     let on_nodes = if nodes.is_empty() { nodes } else { format!(" ({nodes})") };
 
     // The phase `brake` is a pause or its end. `by` names the operator, and is empty if the daemon acted by itself.
-    let (kind, text) = match (audited.phase.as_str(), audited.outcome.as_str()) {
+    let (kind, text) = match (event.phase.as_str(), event.outcome.as_str()) {
         ("seen", _) => (EntryKind::Detection, format!("The recovery daemon confirmed it{on_nodes}")),
         ("intent", _) => (EntryKind::Repair, format!("Step: {detail}")),
         ("denied" | "needs_person", _) => (EntryKind::Repair, format!("Held back{on_nodes}: {detail}")),
         ("outcome", outcome) => (EntryKind::Repair, format!("{}{on_nodes}: {detail}", capital(outcome))),
-        ("brake", _) if audited.on == Some(true) => {
+        ("brake", _) if event.on == Some(true) => {
             (EntryKind::Operator, format!("Paused automatic repair: {detail}"))
         }
-        ("brake", _) if audited.by.is_empty() => {
+        ("brake", _) if event.by.is_empty() => {
             (EntryKind::Operator, format!("Automatic repair is on: {detail}"))
         }
-        ("config", _) if !audited.by.is_empty() => (EntryKind::Operator, capital(detail)),
         ("brake", _) => (EntryKind::Operator, "Resumed automatic repair".into()),
+        ("config", _) if !event.by.is_empty() => (EntryKind::Operator, capital(detail)),
         ("acknowledged", _) => (EntryKind::Operator, "Took over from the recovery daemon".into()),
-        ("cleared", _) if !audited.by.is_empty() => {
+        ("cleared", _) if !event.by.is_empty() => {
             (EntryKind::Operator, "Asked the recovery daemon to try again".into())
         }
         _ => return None,
     };
 
     Some(TimelineEntry {
-        by: Some(audited.by.clone()).filter(|by| !by.is_empty()),
-        is_repaired: audited.phase == "outcome" && audited.outcome == "repaired",
-        is_order: audited.phase == "brake",
-        ..TimelineEntry::new(audited.time()?, kind, text)
+        by: Some(event.by.clone()).filter(|by| !by.is_empty()),
+        is_repaired: event.phase == "outcome" && event.outcome == "repaired",
+        is_order: event.phase == "brake",
+        ..TimelineEntry::new(event.time()?, kind, text)
     })
 }

@@ -40,12 +40,13 @@ pub fn node_labels(finding: &Finding, view: &ClusterView) -> impl Iterator<Item 
     names.chain(finding.nodes.is_empty().then(String::new))
 }
 
-/// The first evidence of each finding, by kind and node. The alert's notification shows it.
+/// The evidence that each finding had when it began, by kind and node. The alert's notification shows it.
 pub type Evidence = BTreeMap<(&'static str, String), String>;
 /// The most characters of evidence in a label.
 const EVIDENCE_CHARS: usize = 500;
 
-/// The evidence of the findings. Each keeps its first text while it lasts, because a change would start a new series.
+/// The evidence of the findings. A finding keeps its text from `before`, because a changed label would start a new
+/// series.
 pub fn evidence(findings: &[Finding], view: &ClusterView, before: &Evidence) -> Evidence {
     let keyed_text = |finding: &Finding, node: String| {
         let key = (finding.kind.as_str(), node);
@@ -62,62 +63,77 @@ pub fn evidence(findings: &[Finding], view: &ClusterView, before: &Evidence) -> 
     shown
 }
 
-/// What was exported in the last hour.
+/// The labels of the findings that were exported in the last hour.
 #[derive(Debug, Default)]
-pub struct Series {
+pub struct ExportedFindings {
     /// The time of this monitor's first round.
     began_at: Option<Timestamp>,
     /// When a finding last had these labels. Labels that the previous monitor may have exported get `began_at`.
     found_at: BTreeMap<Labels, Timestamp>,
 }
 
-impl Series {
-    /// Returns the series to export after a round: the counts of its findings, and 0 for the findings that are over.
-    pub fn take(&mut self, findings: &[Finding], view: &ClusterView) -> FindingCounts {
+impl ExportedFindings {
+    /// Remembers a round's findings, and returns the series to export: the counts of those findings, and 0 for the
+    /// findings that are over.
+    pub fn count_round(&mut self, findings: &[Finding], view: &ClusterView) -> FindingCounts {
         let now = view.at;
-        let began_at = *self.began_at.get_or_insert(now);
-        let watched_seconds = seconds_between(began_at, now);
-        if (SLOWEST_DETECTION_SECONDS..REMEMBERED_SECONDS).contains(&watched_seconds) {
-            for labels in possible_labels(view) {
-                self.found_at.entry(labels).or_insert(began_at);
-            }
-        }
+        self.add_labels_of_previous_monitor(view);
 
         let mut exported = count_findings(findings, view);
         self.found_at.extend(exported.keys().map(|labels| (labels.clone(), now)));
         self.found_at.retain(|_, at| seconds_between(*at, now) < REMEMBERED_SECONDS);
 
-        // A remembered series without a finding becomes 0 in three cases, and is left out otherwise:
-        // - `has_other_severity`: the node has a finding of the same kind with another severity.
-        // - `has_other_explanation`: the series explained why the node was silent, and the node has another finding
-        //   above `Info`.
-        // - `is_observed`: the finding would have been seen if it still existed.
-        let has_other_severity = |kind: &str, node: &str| {
-            exported.keys().any(|(found_kind, found_node, _)| *found_kind == kind && found_node == node)
-        };
-        // A silent node has only one explanation at a time, so a new finding on it ends the earlier one.
-        let silence_kinds = [FaultKind::ProcessCrash, FaultKind::Deadlock, FaultKind::NetworkPartition]
-            .map(FaultKind::as_str);
-        let has_other_explanation = |kind: &str, node: &str| {
-            silence_kinds.contains(&kind)
-                && exported.keys().any(|(_, found_node, severity)| {
-                    found_node == node && *severity != Severity::Info.as_str()
-                })
-        };
-        let ended = self.found_at.keys().filter(|labels| !exported.contains_key(labels));
-        let zeroed: Vec<Labels> = ended
-            .filter(|(kind, node, _)| {
-                has_other_severity(kind, node) || has_other_explanation(kind, node) || is_observed(view, node)
-            })
-            .cloned()
-            .collect();
-        exported.extend(zeroed.into_iter().map(|labels| (labels, 0)));
+        // A finding that this round lacks becomes 0 only if it is known to be over. Otherwise its series is left out.
+        let missing = self.found_at.keys().filter(|labels| !exported.contains_key(labels));
+        let over: Vec<Labels> =
+            missing.filter(|(kind, node, _)| is_over(kind, node, &exported, view)).cloned().collect();
+        exported.extend(over.into_iter().map(|labels| (labels, 0)));
         exported
+    }
+
+    /// Assumes that the previous monitor exported every possible combination of labels, so that each gets a 0.
+    ///
+    /// This waits until the slowest detector has had its time, because an earlier 0 could end the alert about a fault
+    /// that still exists. It stops after an hour, when the alerts have forgotten the previous monitor's values.
+    fn add_labels_of_previous_monitor(&mut self, view: &ClusterView) {
+        let began_at = *self.began_at.get_or_insert(view.at);
+        let watched_seconds = seconds_between(began_at, view.at);
+        if (SLOWEST_DETECTION_SECONDS..REMEMBERED_SECONDS).contains(&watched_seconds) {
+            for labels in possible_labels(view) {
+                self.found_at.entry(labels).or_insert(began_at);
+            }
+        }
     }
 }
 
-/// Whether a finding on `node` is known to be over if the round lacks it. That is so if the node reports, is not a
-/// member, or is not watched. The empty name stands for the cluster, which is observed if any node reports.
+/// Whether an earlier finding of `kind` on `node` is known to be over. `current` has this round's findings, and lacks
+/// the earlier one.
+fn is_over(kind: &str, node: &str, current: &FindingCounts, view: &ClusterView) -> bool {
+    has_other_severity(kind, node, current)
+        || has_other_explanation(kind, node, current)
+        || is_observed(view, node)
+}
+
+/// Whether the node still has a finding of this kind, which means that only the severity has changed.
+fn has_other_severity(kind: &str, node: &str, current: &FindingCounts) -> bool {
+    current.keys().any(|(found_kind, found_node, _)| *found_kind == kind && found_node == node)
+}
+
+/// Whether a finding of `kind` explained why the node was silent, and the node has another finding above `Info`. A
+/// silent node has only one explanation at a time, so the new finding ends the earlier one.
+fn has_other_explanation(kind: &str, node: &str, current: &FindingCounts) -> bool {
+    let silence_kinds =
+        [FaultKind::ProcessCrash, FaultKind::Deadlock, FaultKind::NetworkPartition].map(FaultKind::as_str);
+    silence_kinds.contains(&kind)
+        && current
+            .keys()
+            .any(|(_, found_node, severity)| found_node == node && *severity != Severity::Info.as_str())
+}
+
+/// Whether this round would show a finding on `node` if its fault still existed. That is so if the node reports. A node
+/// that is not a member or is not watched counts as observed too, so that its alerts end.
+///
+/// The empty name stands for the cluster, which is observed if any node reports.
 fn is_observed(view: &ClusterView, node: &str) -> bool {
     if node.is_empty() {
         return view.reporting().next().is_some();
@@ -160,13 +176,17 @@ mod tests {
 
     struct Watch {
         observer: Observer,
-        series: Series,
+        series: ExportedFindings,
         seconds: f64,
     }
 
     impl Watch {
         fn new(seconds: f64) -> Self {
-            Watch { observer: Observer::new(Limits::default(), 1.0), series: Series::default(), seconds }
+            Watch {
+                observer: Observer::new(Limits::default(), 1.0),
+                series: ExportedFindings::default(),
+                seconds,
+            }
         }
 
         /// `rounds` rounds, a second apart; what is exported after the last of them.
@@ -177,7 +197,7 @@ mod tests {
                 let mut answers = Answers::healthy(3, 1, 7, self.seconds);
                 bend(&mut answers);
                 let round = self.observer.observe_reports(&answers.0, reports::after(self.seconds));
-                exported = self.series.take(&round.findings, &round.view);
+                exported = self.series.count_round(&round.findings, &round.view);
             }
             exported
         }

@@ -13,6 +13,7 @@ use triage::account::message;
 use triage::account::words::with_full_stop;
 use triage::evidence::report::shorten;
 use triage::protection::Question;
+use triage::verdict::Verdict;
 use triage::{Incident, Severity};
 
 /// The most characters of a label that holds a sentence.
@@ -23,20 +24,28 @@ fn label_text(sentence: &str) -> String {
     without_markup(&shorten(sentence, MAX_TEXT_CHARS))
 }
 
-/// One row for the headline, one for each open incident, and the rows that the alert rules read.
+/// The rows for the open incidents, the headline, the cluster's protection, and the time that incidents have needed an
+/// operator.
 pub fn rows(model: &PageModel, unattended: &mut Unattended) -> Vec<Row> {
     let verdict = model.verdict();
-    let service = &verdict.service;
     let next_step = verdict.next_step.as_deref().unwrap_or_default();
+    let open_incidents = model.incidents.iter().filter(|incident| incident.finding.severity > Severity::Info);
+    let questions = verdict.protection.iter().flat_map(|protection| &protection.questions);
+
+    let mut rows: Vec<Row> = open_incidents.clone().map(open_incident_row).collect();
+    rows.push(headline_row(&verdict, next_step));
+    rows.extend(open_incidents.flat_map(|incident| alert_texts(model, incident, next_step)));
+    rows.extend(questions.flat_map(answer_rows));
+    rows.extend(unattended_rows(model, unattended));
+    rows
+}
+
+/// The row with the service's state, the headline and the next step. Its value is 1 if an operator is needed.
+fn headline_row(verdict: &Verdict, next_step: &str) -> Row {
+    let service = &verdict.service;
     let labels =
         vec![service.state.as_str().to_owned(), label_text(&service.headline), label_text(next_step)];
-    let headline = (MONITOR_VERDICT.name, labels, u64::from(verdict.needs_operator()));
-
-    let open = model.incidents.iter().filter(|incident| incident.finding.severity > Severity::Info);
-    let texts = open.clone().flat_map(|incident| alert_texts(model, incident, next_step));
-    let rows = open.map(open_incident_row).chain([headline]).chain(texts);
-    let questions = verdict.protection.iter().flat_map(|protection| &protection.questions);
-    rows.chain(questions.flat_map(answer_rows)).chain(unattended_rows(model, unattended)).collect()
+    (MONITOR_VERDICT.name, labels, u64::from(verdict.needs_operator()))
 }
 
 /// One row for each possible answer to a question about the cluster's protection. The actual answer has the value 1.
@@ -84,21 +93,25 @@ fn sentence(phrase: &str) -> String {
     phrase
 }
 
-/// How long each incident has needed an operator. The critical incidents that stop the service share one count.
+/// For how many seconds each incident has needed an operator, with one row for each of its nodes.
+///
+/// A *subject* is the kind and the node of one row. The subjects of one *group* get the same number of seconds, so that
+/// their alerts fire together. Each incident is a group, except that the critical incidents which stop the service
+/// form one group together.
 fn unattended_rows(model: &PageModel, unattended: &mut Unattended) -> impl Iterator<Item = Row> {
     let mut groups = Vec::new();
-    let mut outage = Vec::new();
+    let mut outage_subjects = Vec::new();
     for incident in model.incidents.iter().filter(|incident| incident.needs_operator) {
         let kind = incident.finding.kind.as_str();
         let subjects = node_labels(&incident.finding, &model.view).map(|node| (kind, node));
         let severity = incident.finding.severity;
         if incident.stops_service && severity == Severity::Critical {
-            outage.extend(subjects);
+            outage_subjects.extend(subjects);
         } else {
             groups.push((severity, subjects.collect::<Vec<Subject>>()));
         }
     }
-    groups.push((Severity::Critical, outage));
+    groups.push((Severity::Critical, outage_subjects));
 
     let counts = unattended.count(&groups, model.view.at).into_iter();
     counts.map(|((kind, node), seconds)| (MONITOR_UNATTENDED.name, vec![kind.to_owned(), node], seconds))

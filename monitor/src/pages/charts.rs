@@ -3,7 +3,9 @@
 //! The time axis fits what was recorded, whatever range was asked for, so a new cluster fills the width. A chart
 //! without a value is not drawn, and a note names it.
 //!
-//! A *column* is a point in time that all charts of a page share. A *swatch* is the colour and shape of a line.
+//! The history answers a query in *steps* of equal length, with at most one value per step. A *column* is a point in
+//! time that all charts of a page share, and lies at the start of its step. Columns are further apart than one step if
+//! the samples are sparse; `usual_seconds` is their usual distance. A *swatch* is the colour and shape of a line.
 
 mod axis;
 mod catalogue;
@@ -87,16 +89,19 @@ fn draw(model: &PageModel, subject: Subject<'_>, range: Range, answer: &Answer) 
     // If recording has stopped, a live chart extends its axis to the present, so that nobody takes the last values for
     // current ones.
     let end_of_range = range.end(model.view.at).min(model.view.at);
-    let is_up_to_date = columns.extend_to(end_of_range);
-    let has_stopped = range.is_live() && !is_up_to_date;
+    let values_reach_end = columns.extend_to(end_of_range);
+    let has_stopped = range.is_live() && !values_reach_end;
     let axis = Axis { from: first, until: if has_stopped { end_of_range } else { last } };
-    let end_of_last_step = last + SignedDuration::from_secs(columns.usual_seconds);
-    let end_of_marks = if is_up_to_date || has_stopped { end_of_range } else { end_of_last_step };
     let positions = column_positions(&columns, axis, answer.step_seconds);
+
+    // Events are marked up to the end of the range. But if the values of a past range end early, the axis ends early
+    // too. Then only the events up to the end of the last column's step are marked.
+    let end_of_last_step = last + SignedDuration::from_secs(columns.usual_seconds);
+    let end_of_marks = if values_reach_end || has_stopped { end_of_range } else { end_of_last_step };
 
     // An incident's page and a report leave out the charts that stayed at zero. The other pages keep such charts, so
     // that the layout does not shift when they update.
-    let omits_zero_charts = subject.path().is_none();
+    let omits_zero_charts = matches!(subject, Subject::Incident | Subject::Report);
     let mut charts = Vec::new();
     let mut unmeasured = Vec::new();
     let mut zero = Vec::new();
@@ -211,15 +216,13 @@ fn plot(
 ) -> Plot {
     let mut series = Vec::new();
     for drawn in definition.metrics {
+        // Only a metric that is recorded per node can be limited to one node.
+        let shows_all_lines = only_node.is_none() || drawn.metric.scope != Scope::Node;
         let mut found: Vec<_> = answer
             .series
             .iter()
             .filter(|series| series.metric.name == drawn.metric.name)
-            .filter(|series| {
-                only_node.is_none()
-                    || drawn.metric.scope != Scope::Node
-                    || series.node.as_deref() == only_node
-            })
+            .filter(|series| shows_all_lines || series.node.as_deref() == only_node)
             .collect();
 
         // If there are too many lines, drop the lines of nodes that are no longer watched first.

@@ -37,7 +37,7 @@ pub(super) fn paused_repair(model: &PageModel) -> Option<String> {
 pub(super) fn pause_of_all(model: &PageModel) -> Option<String> {
     let why = match model.daemon().and_then(|daemon| daemon.health.as_ref().ok()) {
         Some(health) => health.brake.as_ref(),
-        // Without an answer from a daemon, rely on what the daemons told the nodes.
+        // Without an answer from a daemon, rely on what the daemons told the nodes. The greatest pause is the newest.
         None => model.view.live_daemons().into_iter().map(|daemon| &daemon.pause).max()?.why.as_ref(),
     };
     why.map(|why| format!("{PAUSED}: {}", shorten(why, 200)))
@@ -62,8 +62,8 @@ fn connection_detail(model: &PageModel) -> String {
             && feed.readings.iter().all(|reading| reading.contact.id != daemon.id)
     });
     let hosts = Vec::from_iter(without_address.map(|daemon| daemon.host.as_str()));
-    // A configured daemon of an earlier version reports no id, so it may be one of those without an address.
-    // Complain only if there are more daemons without an address than daemons without an id.
+    // A daemon of an earlier version reports no id to the monitor. So the monitor may be reading one of these hosts'
+    // daemons without knowing which. Complain only if there are more such hosts than daemons without an id.
     if hosts.len() > feed.readings.iter().filter(|reading| reading.contact.id.is_empty()).count() {
         faults.push(format!(
             "The monitor can't show repairs on {}. Let each daemon listen on its node's address, or name it with --other-daemons",

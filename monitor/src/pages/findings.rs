@@ -1,16 +1,18 @@
 //! PURE. What is wrong now, with its evidence and what is done about it.
 //!
-//! Each incident is one *row*, which the page draws as a card. The card's *account* is the message to operators: impact,
-//! evidence, repair and next step. A node's *standing* is its status in the round, such as well or stopped.
+//! The page shows each incident as a *card* (a `FindingRow`). The card's *account* is the message to operators: impact,
+//! evidence, repair and next step. A *notice* is a single line about slow work on storage that is not an incident.
+//! A node's *standing* is its status in the round, such as well or stopped.
+//!
+//! An incident is *diagnosed* if this round shows its fault. Its record may stay open after the fault is gone, while a
+//! node copies its history of tasks from the other nodes.
 
 use super::format::moment;
 use super::runs::pause_notice;
 use super::{PageModel, help, incident, incidents, node_href, tone};
 use crate::incidents::IncidentRecord;
-use program::capital;
-
 use api::run::RunRecord;
-
+use program::capital;
 use triage::account::message::Label;
 use triage::diagnosis::cause::Place;
 use triage::evidence::cluster_view::Standing;
@@ -23,13 +25,14 @@ use web::fragments::{AccountRows, FindingRow, Findings, Mark, Step, Tone};
 const SHOWN_EVIDENCE: usize = 2;
 const NO_INCIDENT: &str = "No incident is open.";
 
-/// Builds the row that shows one incident as a card. `diagnosed` is the incident if this round shows it.
-fn row(
+/// Builds the card of one incident. `diagnosed` is the incident if this round shows it.
+fn card(
     model: &PageModel,
     finding: &Finding,
     record: Option<&IncidentRecord>,
     diagnosed: Option<&Incident>,
 ) -> FindingRow {
+    // A card without a record has no page of its own, and links to a list instead.
     let overview = if finding.cause.place() == Place::Work { "/workers" } else { "/nodes" };
 
     let mut account = incident::account_rows(model, record, diagnosed);
@@ -62,71 +65,83 @@ fn title_of(record: Option<&IncidentRecord>, finding: &Finding) -> String {
     record.map_or_else(|| capital(&finding.title()), |record| record.title.clone())
 }
 
-/// The row of an incident whose fault is gone, and whose node still copies its history.
-fn waiting_row(model: &PageModel, record: &IncidentRecord) -> FindingRow {
+/// The card of an incident whose fault is gone, and whose node still copies its history.
+fn copying_card(model: &PageModel, record: &IncidentRecord) -> FindingRow {
+    // A card is made from a finding, and this round has none for the incident. So make one from the record.
     let cause = record.cause.unwrap_or(Cause::Unknown);
     let evidence = vec!["It stays open until the history is complete.".to_owned()];
     let finding = Finding::first_seen(cause, record.nodes.clone(), evidence, record.started_at);
     FindingRow {
         mark: Mark::new(Tone::Warn, "repairing"),
         is_folded: false,
-        ..row(model, &Finding { kind: record.kind, ..finding }, Some(record), None)
+        ..card(model, &Finding { kind: record.kind, ..finding }, Some(record), None)
     }
 }
 
-/// The open incidents of `node`, or of all nodes, with notices about unfinished checks and other slow work on storage.
-/// `empty` is the text to show if no incident is open.
-pub(super) fn findings(model: &PageModel, node: Option<&str>, empty_text: &str) -> Findings {
-    let concerns = |name: &String| node.is_none_or(|node| node == name);
-    let found =
-        model.incidents.iter().filter(|incident| node.is_none_or(|node| incident.finding.names(node)));
-    let mut rows: Vec<FindingRow> =
-        found.map(|incident| row(model, &incident.finding, model.record(incident), Some(incident))).collect();
+/// The cards and the notices of `only_node`, or of all nodes. `empty_text` is shown if no incident is open.
+pub(super) fn findings(model: &PageModel, only_node: Option<&str>, empty_text: &str) -> Findings {
+    let diagnosed =
+        model.incidents.iter().filter(|incident| only_node.is_none_or(|node| incident.finding.names(node)));
+    let mut cards: Vec<FindingRow> = diagnosed
+        .map(|incident| card(model, &incident.finding, model.record(incident), Some(incident)))
+        .collect();
+    let mut notices = storage_notices(&model.view, only_node);
 
-    let mut notices = Vec::new();
-    for (node, report) in model.view.reporting().filter(|(_, report)| concerns(&report.status.node_id)) {
-        let unfinished = storage::unfinished_checks(report, &node.facts);
-        notices.extend(unfinished.into_iter().map(|text| Mark::new(Tone::Warn, text)));
-        notices.extend(storage::progress(report).into_iter().map(|text| Mark::new(Tone::Idle, text)));
-    }
-
-    // An incident that only waits for a node's history gets a row, which replaces the notice about that copying.
-    for record in
-        model.records.iter().filter(|record| record.ended_at.is_none() && record.nodes.iter().any(concerns))
-    {
+    // An incident that is open only because a node copies its history gets a card too. That card replaces the notice
+    // about the copying.
+    let is_shown = |name: &String| only_node.is_none_or(|node| node == name);
+    let open_records =
+        model.records.iter().filter(|record| record.ended_at.is_none() && record.nodes.iter().any(is_shown));
+    for record in open_records {
         if let Some(progress) = record.history_progress(&model.view)
-            && rows.iter().all(|row| row.href != incidents::href(record))
+            && cards.iter().all(|card| card.href != incidents::href(record))
         {
             notices.retain(|notice| notice.text != progress);
-            rows.push(waiting_row(model, record));
+            cards.push(copying_card(model, record));
         }
     }
 
-    // Do not repeat what a card shows as evidence, and do not say that all is well next to a warning.
+    // Do not repeat what a card shows as evidence.
     notices.retain(|notice| {
         model.incidents.iter().all(|incident| !incident.finding.evidence.contains(&notice.text))
     });
-    let empty_text =
-        if notices.iter().any(|notice| notice.tone == Tone::Warn) { NO_INCIDENT } else { empty_text };
 
-    put_outage_first(model, &mut rows);
-    Findings { rows, next_step: None, notices, own_faults: Vec::new(), empty: empty_text.to_owned() }
+    // `empty_text` may say that all is well, which would be wrong next to a warning.
+    let has_warning = notices.iter().any(|notice| notice.tone == Tone::Warn);
+    let empty_text = if has_warning { NO_INCIDENT } else { empty_text };
+
+    put_outage_first(model, &mut cards);
+    Findings { rows: cards, next_step: None, notices, own_faults: Vec::new(), empty: empty_text.to_owned() }
 }
 
-/// What is wrong now, for the cluster view.
+/// The notices about unfinished checks and other slow work on the storage of `only_node`, or of all nodes.
+fn storage_notices(view: &ClusterView, only_node: Option<&str>) -> Vec<Mark> {
+    let mut notices = Vec::new();
+    for (node, report) in view.reporting() {
+        if only_node.is_none_or(|name| name == report.status.node_id) {
+            let unfinished = storage::unfinished_checks(report, &node.facts);
+            notices.extend(unfinished.into_iter().map(|text| Mark::new(Tone::Warn, text)));
+            notices.extend(storage::progress(report).into_iter().map(|text| Mark::new(Tone::Idle, text)));
+        }
+    }
+    notices
+}
+
+/// What is wrong now in the whole cluster, or with the monitor itself.
 pub(super) fn current(model: &PageModel) -> Findings {
     let view = &model.view;
     let mut current = findings(model, None, &text_without_incidents(view));
     current.own_faults = model.own.faults();
 
     if is_unexplained_loss_of_quorum(model) {
-        current.rows.insert(0, no_quorum(model));
+        current.rows.insert(0, no_quorum_card(model));
         put_outage_first(model, &mut current.rows);
     }
 
-    // Without an outage, show the verdict's advice separately, unless a card already gives the same advice.
+    // The card of an outage has the next step. Without an outage, show the verdict's advice separately, unless a card
+    // already gives the same advice.
     let is_on_a_card = model.incidents.iter().any(|incident| incident.instruction == view.advice);
-    if let Some(outage) = current.rows.first_mut().filter(|row| row.is_outage) {
+    if let Some(outage) = current.rows.first_mut().filter(|card| card.is_outage) {
         outage.account.impact.extend(waiting_tests(model));
     } else if !view.advice.is_empty() && !is_on_a_card {
         current.next_step = Some(view.advice.clone());
@@ -134,14 +149,14 @@ pub(super) fn current(model: &PageModel) -> Findings {
     current
 }
 
-/// During an outage, shows its cause first and folds all other rows, so that the page has one next step.
-fn put_outage_first(model: &PageModel, rows: &mut [FindingRow]) {
-    rows.sort_by_key(|row| !row.is_outage);
-    let Some((outage, others)) = rows.split_first_mut().filter(|(first, _)| first.is_outage) else { return };
+/// During an outage, shows its cause first and folds all other cards, so that the page has one next step.
+fn put_outage_first(model: &PageModel, cards: &mut [FindingRow]) {
+    cards.sort_by_key(|card| !card.is_outage);
+    let Some((outage, others)) = cards.split_first_mut().filter(|(first, _)| first.is_outage) else { return };
 
     outage.is_folded = false;
-    for row in others {
-        row.is_folded = true;
+    for other in others {
+        other.is_folded = true;
     }
 
     // If the verdict's advice is to start a missing recovery daemon, show that step on the outage's card, so that the
@@ -174,13 +189,14 @@ pub(super) fn failing_restarts(view: &ClusterView) -> Option<(String, String)> {
 
 /// How many incidents are open, as the navigation shows it.
 pub(super) fn count(model: &PageModel) -> String {
-    let found = model.incidents.iter().filter(|incident| incident.finding.severity > Severity::Info).count();
-    let is_waiting = |record: &IncidentRecord| {
+    let diagnosed =
+        model.incidents.iter().filter(|incident| incident.finding.severity > Severity::Info).count();
+    let only_copies_history = |record: &IncidentRecord| {
         record.history_progress(&model.view).is_some()
             && model.incidents.iter().all(|incident| incident.id.as_ref() != Some(&record.id))
     };
-    let waiting = model.records.iter().filter(|record| is_waiting(record)).count();
-    match found + waiting + usize::from(is_unexplained_loss_of_quorum(model)) {
+    let copying = model.records.iter().filter(|record| only_copies_history(record)).count();
+    match diagnosed + copying + usize::from(is_unexplained_loss_of_quorum(model)) {
         0 => String::new(),
         open => format!("({open})"),
     }
@@ -188,24 +204,27 @@ pub(super) fn count(model: &PageModel) -> String {
 
 /// Whether it is known that too few voters are running to elect a leader.
 fn is_without_majority(view: &ClusterView) -> bool {
-    let is_down = |node: &NodeView| matches!(node.state, NodeState::Down { .. });
-    let is_known = if view.reporting().next().is_some() {
-        !view.quorum.voters.is_empty() && view.lost_cluster.is_none()
-    } else {
+    !view.nodes.is_empty() && can_count_running_voters(view) && view.leader.is_none() && !view.has_majority()
+}
+
+/// Whether this round shows how many voters are running.
+fn can_count_running_voters(view: &ClusterView) -> bool {
+    if view.reporting().next().is_none() {
         // Silence alone may be a fault of the monitor's network, so every node must be known to be down.
-        view.nodes.iter().all(is_down)
-    };
-    !view.nodes.is_empty() && is_known && view.leader.is_none() && !view.has_majority()
+        return view.nodes.iter().all(|node| matches!(node.state, NodeState::Down { .. }));
+    }
+    // The voters must be known, and the nodes must still belong to the cluster that the monitor watches.
+    !view.quorum.voters.is_empty() && view.lost_cluster.is_none()
 }
 
 /// Whether the quorum is lost and no incident explains that yet. An incident takes some rounds to confirm, and until
-/// then the page shows the row from `no_quorum`.
+/// then the page shows [`no_quorum_card`].
 fn is_unexplained_loss_of_quorum(model: &PageModel) -> bool {
     is_without_majority(&model.view) && !model.incidents.iter().any(|incident| incident.stops_service)
 }
 
-/// The row that says what the loss of quorum means for clients, and what to do.
-fn no_quorum(model: &PageModel) -> FindingRow {
+/// The card that says what the loss of quorum means for clients, and what to do.
+fn no_quorum_card(model: &PageModel) -> FindingRow {
     let view = &model.view;
     let quorum = &view.quorum;
 
@@ -243,21 +262,16 @@ fn no_quorum(model: &PageModel) -> FindingRow {
     }
 }
 
-/// The text shown if nothing is found. A finding takes some rounds, and until then the page must not say that
-/// all is well.
+/// The text shown if no incident is open. An incident takes some rounds to confirm, and until then the page must not
+/// say that all is well.
 fn text_without_incidents(view: &ClusterView) -> String {
     if view.reporting().next().is_none() {
         return "No node is reporting, so nothing can be checked.".to_owned();
     }
-    let is_being_checked = |node: &&NodeView| {
-        let standing = view.standing(node);
-        !standing.is_healthy() && !matches!(standing, Standing::Apart(_) | Standing::Stopped)
-    };
-    let being_checked: Vec<&str> = view.nodes.iter().filter(is_being_checked).map(NodeView::name).collect();
-    let is_stopped = |node: &&NodeView| view.standing(node) == Standing::Stopped;
-    let stopped: Vec<&str> = view.nodes.iter().filter(is_stopped).map(NodeView::name).collect();
 
-    if view.severity == Severity::Info {
+    let is_healthy = view.severity == Severity::Info;
+    if is_healthy {
+        // The page warns about nodes that would fail to start again, so add no reassurance next to that warning.
         if failing_restarts(view).is_some() {
             return NO_INCIDENT.to_owned();
         }
@@ -266,6 +280,15 @@ fn text_without_incidents(view: &ClusterView) -> String {
             count => format!("{NO_INCIDENT} All {count} nodes are reporting."),
         };
     }
+
+    // A node needs no check if it was stopped on purpose, or reports that it takes no part in replication (`Apart`).
+    let is_being_checked = |node: &&NodeView| {
+        let standing = view.standing(node);
+        !standing.is_healthy() && !matches!(standing, Standing::Apart(_) | Standing::Stopped)
+    };
+    let being_checked: Vec<&str> = view.nodes.iter().filter(is_being_checked).map(NodeView::name).collect();
+    let is_stopped = |node: &&NodeView| view.standing(node) == Standing::Stopped;
+    let stopped: Vec<&str> = view.nodes.iter().filter(is_stopped).map(NodeView::name).collect();
 
     if !being_checked.is_empty() {
         format!("Checking {} …", being_checked.join(", "))

@@ -1,7 +1,10 @@
 //! PURE. The page of one incident, and what to do about it.
 //!
-//! An *account* is the message to operators about an incident: impact, evidence, repair and next step. A *story* is the
-//! incident's numbers, remarks and timeline, which the report shows too.
+//! An *account* is the message to operators about an incident. The page shows it as *rows*: impact, evidence, repair
+//! and next step. A *story* is the incident's numbers, remarks and timeline, which the report shows too.
+//!
+//! An incident is *diagnosed* if this round shows its fault. Its record may stay open after the fault is gone, while a
+//! node copies its history of tasks from the other nodes.
 
 use super::format::{counted, grouped, moment};
 use super::incidents::{href, row, seconds};
@@ -48,22 +51,28 @@ fn buttons(model: &PageModel, plan: &Plan, back: &str) -> Vec<Button> {
     buttons
 }
 
-/// The rows of an incident's message. `diagnosed` is the incident if this round shows it.
+/// The daemon's plan for the incident.
+///
+/// A record about several nodes has a plan for each node. Prefer a plan that no operator has taken over, so that the
+/// incident shows as taken over only once all its plans are.
+fn plan_of<'a>(model: &'a PageModel, record: &IncidentRecord) -> Option<&'a Plan> {
+    let plans = model.daemon()?.plans.iter().flatten();
+    plans.filter(|plan| record.has_id(&plan.id)).min_by_key(|plan| plan.operator().is_some())
+}
+
+/// The rows of an open incident's account. `diagnosed` is the incident if this round shows it.
 pub(super) fn account_rows(
     model: &PageModel,
     record: Option<&IncidentRecord>,
     diagnosed: Option<&Incident>,
 ) -> AccountRows {
-    let plans = model.daemon().into_iter().flat_map(|daemon| daemon.plans.iter().flatten());
-    // A record about several nodes has a plan for each node. Prefer a plan that no operator has taken over, so that the
-    // incident shows as taken over only once all its plans are.
-    let plan = plans
-        .filter(|plan| record.is_some_and(|record| record.has_id(&plan.id)))
-        .min_by_key(|plan| plan.operator().is_some());
+    let plan = record.and_then(|record| plan_of(model, record));
     let back = record.map(href).unwrap_or_default();
     let buttons = plan.map(|plan| buttons(model, plan, &back)).unwrap_or_default();
-    let runbook = diagnosed.map(|incident| help::runbook_of(&incident.finding));
-    let runbook = runbook.or_else(|| record.map(help::runbook_of_record));
+    let runbook = match diagnosed {
+        Some(incident) => Some(help::runbook_of(&incident.finding)),
+        None => record.map(help::runbook_of_record),
+    };
 
     // If this round does not show the incident, there is no account, and only the state of the repair is known.
     let Some(account) = diagnosed.map(|incident| &incident.account) else {
@@ -72,18 +81,10 @@ pub(super) fn account_rows(
         return AccountRows { repair, runbook, buttons, ..AccountRows::default() };
     };
 
-    let tone = match account.repair.state {
-        RepairProgress::UnderWay => Tone::Good,
-        RepairProgress::Paused | RepairProgress::Failed => Tone::Warn,
-        _ => Tone::Idle,
-    };
-    let status = plan.and_then(plan_status);
-    // `names_pause` tells the template that the repair row speaks of nothing but the pause of all repairs.
-    let is_only_pause_of_all =
-        super::daemon::pause_of_all(model).is_some() && model.paused_nodes().next().is_none();
-    let names_pause =
-        is_only_pause_of_all && status.is_none() && account.repair.state == RepairProgress::Paused;
-    let repair = status.unwrap_or_else(|| Mark::new(tone, &account.repair.text));
+    // The repair row comes from the plan if the plan has a status, and otherwise from the account.
+    let from_plan = plan.and_then(plan_status);
+    let names_pause = from_plan.is_none() && names_the_only_pause(model, account);
+    let repair = from_plan.unwrap_or_else(|| repair_status(account));
 
     // Show no manual step while the daemon is repairing, because the operator would get in the daemon's way.
     let is_repairing = plan.is_some_and(|plan| plan.gate.is_none() && !plan.acknowledged);
@@ -96,6 +97,24 @@ pub(super) fn account_rows(
         buttons,
         ..lasting_rows(account)
     }
+}
+
+/// What the account says about the repair.
+fn repair_status(account: &Account) -> Mark {
+    let tone = match account.repair.state {
+        RepairProgress::UnderWay => Tone::Good,
+        RepairProgress::Paused | RepairProgress::Failed => Tone::Warn,
+        _ => Tone::Idle,
+    };
+    Mark::new(tone, &account.repair.text)
+}
+
+/// Whether the account says that the repair is paused, and the pause of all repairs is the only pause in force. The
+/// page then need not repeat that pause elsewhere.
+fn names_the_only_pause(model: &PageModel, account: &Account) -> bool {
+    account.repair.state == RepairProgress::Paused
+        && super::daemon::pause_of_all(model).is_some()
+        && model.paused_nodes().next().is_none()
 }
 
 /// The rows that stay true after an incident has ended.

@@ -20,6 +20,11 @@ pub const PAGE_ROWS: usize = 50;
 const DAY_ROWS: usize = 10;
 /// The availability strip divides its range of time into this many bars.
 const DAY_SLOTS: i32 = 96;
+/// The height of a bar in the strip.
+const FULL_HEIGHT: u8 = 20;
+/// The greatest height of a bar whose slot was only partly observed. It is clearly below [`FULL_HEIGHT`], so that even
+/// a short gap in the observations is visible.
+const PARTLY_OBSERVED_HEIGHT: f64 = 16.0;
 
 pub(super) fn href(record: &IncidentRecord) -> String {
     format!("/incidents/{}", percent_encode(&record.id))
@@ -41,30 +46,33 @@ pub(super) fn outcome(record: &IncidentRecord) -> Mark {
 
 /// For how long the incident kept the cluster from accepting tasks. Words such as "at least" say how exact that is.
 pub(super) fn without_writes(record: &IncidentRecord) -> Mark {
-    let lost = record.impact.seconds_without_writes;
-    let unobserved = record.impact.unobserved_seconds;
-    // The monitor can't tell whether writes succeed during the round in which a leader vanishes. So a gap of under two
-    // seconds in its observations is normal, and still allows a result. A longer gap leaves at best a lower bound.
-    let is_gap_short = unobserved < 2.0;
-    let saw_outage = lost >= 0.5;
-    let resolution = record.impact.resolution_seconds;
+    let outage_seconds = record.impact.seconds_without_writes;
+    let unobserved_seconds = record.impact.unobserved_seconds;
+    let saw_outage = outage_seconds >= 0.5;
+
+    // The monitor can't tell whether writes succeed during the round in which a leader vanishes. So under two seconds
+    // without observations are normal, and are added to give an upper bound. If more time was not observed, the
+    // measured outage is only a lower bound.
+    let is_well_observed = unobserved_seconds < 2.0;
 
     if saw_outage {
-        let text = if !is_gap_short {
-            format!("at least {}", seconds(lost))
-        } else if unobserved > 0.0 {
-            format!("up to {}", seconds((lost + unobserved).ceil()))
+        let text = if !is_well_observed {
+            format!("at least {}", seconds(outage_seconds))
+        } else if unobserved_seconds > 0.0 {
+            format!("up to {}", seconds((outage_seconds + unobserved_seconds).ceil()))
         } else {
-            seconds(lost)
+            seconds(outage_seconds)
         };
         return Mark::new(Tone::Bad, text);
     }
 
-    if !is_gap_short {
+    // A failover may begin and end between two rounds. This is the longest outage that could have been missed that way.
+    // It is 0 in the records of earlier versions.
+    let missable_seconds = record.impact.resolution_seconds;
+    if !is_well_observed {
         Mark::new(Tone::Idle, "unknown")
-    } else if resolution > 0.0 && may_pause_writes(record) {
-        // A failover may begin and end between two rounds, so only an upper bound is known.
-        Mark::new(Tone::Good, format!("under {}", seconds(resolution + unobserved)))
+    } else if missable_seconds > 0.0 && may_pause_writes(record) {
+        Mark::new(Tone::Good, format!("under {}", seconds(missable_seconds + unobserved_seconds)))
     } else {
         Mark::new(Tone::Good, "none seen")
     }
@@ -90,15 +98,14 @@ pub(super) fn impact_text(record: &IncidentRecord) -> Option<String> {
 }
 
 pub(crate) fn row(record: &IncidentRecord, now: Timestamp) -> IncidentRow {
+    // An outage may outlast its incident, but the row must not show an incident that is shorter than its outage.
+    let open_seconds = seconds_between(record.started_at, record.ended_at.unwrap_or(now));
+    let lasted_seconds = open_seconds.max(record.impact.seconds_without_writes).max(1.0);
     IncidentRow {
         title: record.title.clone(),
         href: href(record),
         started: moment(record.started_at, now),
-        lasted: seconds(
-            seconds_between(record.started_at, record.ended_at.unwrap_or(now))
-                .max(record.impact.seconds_without_writes)
-                .max(1.0),
-        ),
+        lasted: seconds(lasted_seconds),
         without_writes: without_writes(record),
         refused: grouped(record.impact.refusals.values().sum()),
         outcome: outcome(record),
@@ -176,10 +183,12 @@ fn day_slot(model: &PageModel, from: Timestamp, step: jiff::SignedDuration) -> D
 
     let observed_share =
         if spent.unknown < min_seconds { 1.0 } else { 1.0 - spent.unknown / step.as_secs_f64() };
-    // A bar has the full height of 20, unless it is a good slot that was only partly observed. That bar is at most
-    // 16 high, so that even a short gap is visible.
-    let height =
-        if class != "good" || observed_share >= 1.0 { 20 } else { (observed_share * 16.0).ceil() as u8 };
+    // Only a good slot's bar shrinks with the share that was observed. An outage or maintenance keeps the full height.
+    let height = if class != "good" || observed_share >= 1.0 {
+        FULL_HEIGHT
+    } else {
+        (observed_share * PARTLY_OBSERVED_HEIGHT).ceil() as u8
+    };
 
     let loss_text = losses(spent).join(", ");
     DaySlot {
@@ -193,6 +202,25 @@ fn day_slot(model: &PageModel, from: Timestamp, step: jiff::SignedDuration) -> D
     }
 }
 
+/// Counts the model's incidents in words, such as "3 incidents, 2 repaired, 1 open".
+fn incident_counts(model: &PageModel) -> String {
+    let all = model.records.len();
+    if all == 0 {
+        return "no incidents".into();
+    }
+
+    let outcomes = model.records.iter().map(|record| record.outcome);
+    let repaired = outcomes
+        .clone()
+        .filter(|outcome| matches!(outcome, IncidentOutcome::Repaired | IncidentOutcome::SelfRepaired))
+        .count();
+    let open = outcomes.filter(|outcome| *outcome == IncidentOutcome::Ongoing).count();
+
+    // The model holds a limited number of records, so there may have been more incidents.
+    let at_least = if all >= MAX_RECENT { "at least " } else { "" };
+    format!("{at_least}{}, {repaired} repaired, {open} open", counted(all as u64, "incident"))
+}
+
 /// Availability between two times, and the newest `rows` of the model's incidents.
 pub(super) fn summary(model: &PageModel, start: Timestamp, end: Timestamp, rows: usize) -> Day {
     let step = end.duration_since(start) / DAY_SLOTS;
@@ -200,34 +228,26 @@ pub(super) fn summary(model: &PageModel, start: Timestamp, end: Timestamp, rows:
     let slot = |number: i32| day_slot(model, start + step * number, step);
 
     let spent = model.availability.seconds(start, end);
-    let observed = spent.serving + spent.not_serving;
-    let count = |is_meant: fn(IncidentOutcome) -> bool| {
-        model.records.iter().filter(|record| is_meant(record.outcome)).count()
-    };
-    let repaired =
-        count(|outcome| matches!(outcome, IncidentOutcome::Repaired | IncidentOutcome::SelfRepaired));
-    let open = count(|outcome| outcome == IncidentOutcome::Ongoing);
-
     let mut facts = losses(spent);
-    facts.push(match model.records.len() {
-        0 => "no incidents".into(),
-        all => format!(
-            "{}{}, {repaired} repaired, {open} open",
-            if all >= MAX_RECENT { "at least " } else { "" },
-            counted(all as u64, "incident")
-        ),
-    });
+    facts.push(incident_counts(model));
 
     // No outage was seen, but an incident may have caused one that was too short to measure.
     let is_unsure = spent.not_serving <= 0.0 && model.records.iter().any(|record| may_pause_writes(record));
     let resolution = seconds(resolution_seconds(model.interval.as_secs_f64()));
     facts.extend(is_unsure.then(|| format!("outages shorter than {resolution} can't be measured")));
-    let about = if is_unsure { "about " } else { "" };
+
+    let observed_seconds = spent.serving + spent.not_serving;
+    let available = if observed_seconds > 0.0 {
+        // Round down to two decimals, so that a short outage never shows as 100 %.
+        let percent = (spent.serving / observed_seconds * 1e4).floor() / 1e2;
+        let about = if is_unsure { "about " } else { "" };
+        Some((format!("{about}{percent} %"), seconds(observed_seconds)))
+    } else {
+        None
+    };
+
     Day {
-        // Rounded down, so that no outage hides in 100 %.
-        available: (observed > 0.0).then(|| {
-            (format!("{about}{} %", (spent.serving / observed * 1e4).floor() / 1e2), seconds(observed))
-        }),
+        available,
         facts,
         slots: (0..DAY_SLOTS).map(slot).collect(),
         ends: (moment(start, now).text, moment(end, now).text),

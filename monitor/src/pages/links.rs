@@ -1,6 +1,7 @@
 //! PURE. The matrix of the network links between nodes, and the sentence that sums it up.
 //!
-//! A link has a direction. It is *silent* if the connection is down, or the node at its far end does not answer.
+//! A link has a direction. It is *silent* if the connection is down, or the node at its far end does not answer. A node
+//! is *apart* if it runs but takes no part in replication.
 
 use super::format;
 use api::cluster::Role;

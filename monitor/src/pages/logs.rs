@@ -1,4 +1,7 @@
 //! PURE. Log lines of the nodes, the recovery daemon and the monitor, merged by time.
+//!
+//! A *source* is one of those programs with its lines. The page shows either the newest lines in the programs' memory,
+//! or, if the reader has chosen a range of time, the *stored* lines that the monitor has kept.
 
 use super::format::{exact_moment, moment, query};
 use super::tasks::task_href;
@@ -46,6 +49,12 @@ pub struct LogQuery {
 }
 
 impl LogQuery {
+    /// Whether the reader wants the stored lines.
+    fn is_for_stored_lines(&self) -> bool {
+        self.range.is_some()
+    }
+
+    /// The address of this query at `path`. Parameters with their default value are left out.
     fn href(&self, path: &str) -> String {
         let limit = if self.limit == DEFAULT_LIMIT { String::new() } else { self.limit.to_string() };
         let fields = [
@@ -93,6 +102,11 @@ impl NodeLines {
             Ok(lines) | Err((_, lines)) => lines,
         }
     }
+
+    /// Whether the log was read, or at least some of its earlier lines are known.
+    fn is_available(&self) -> bool {
+        self.outcome.is_ok() || !self.lines().is_empty()
+    }
 }
 
 /// The lines that contain the wanted text, each with its node, the latest first.
@@ -114,67 +128,43 @@ fn matching<'a>(wanted: &LogQuery, sources: &'a [NodeLines]) -> Vec<(&'a str, &'
 /// The matching lines as text, the oldest first. If there are too many, the first line says so.
 pub fn text_file(wanted: &LogQuery, sources: &[NodeLines]) -> String {
     let lines = matching(wanted, sources);
-    let cut = (lines.len() > wanted.limit)
-        .then(|| format!("# Only the newest {} lines. Choose an earlier end for older ones.", wanted.limit));
     let as_text = |(node, line): &(&str, &LogLine)| {
         let fields: String = line.fields.iter().map(|(name, value)| format!(" {name}={value}")).collect();
         format!("{:.3} {:5} [{node}] {}: {}{fields}", line.at, line.level, line.target, line.message)
     };
-    let all = cut.into_iter().chain(lines.iter().take(wanted.limit).rev().map(as_text));
-    all.map(|line| line.replace(char::is_control, " ") + "\n").collect()
+
+    let mut file_lines = Vec::new();
+    if lines.len() > wanted.limit {
+        file_lines
+            .push(format!("# Only the newest {} lines. Choose an earlier end for older ones.", wanted.limit));
+    }
+    file_lines.extend(lines.iter().take(wanted.limit).rev().map(as_text));
+    file_lines.into_iter().map(|line| line.replace(char::is_control, " ") + "\n").collect()
 }
 
 pub fn logs_page(model: &PageModel, wanted: &LogQuery, sources: &[NodeLines]) -> LogsPage {
-    let with_log = || sources.iter().filter(|node| node.outcome.is_ok() || !node.lines().is_empty());
-    let read_count: usize = with_log().map(|node| node.lines().len()).sum();
     let mut lines = matching(wanted, sources);
     let matching_count = lines.len();
     lines.truncate(wanted.limit);
-    let names: Vec<&str> = with_log().map(|node| node.node.as_str()).collect();
 
-    let mut missing: Vec<String> = sources.iter().filter_map(|node| read_failure(model, node)).collect();
-    let lost = sources.iter().filter(|node| node.lost_lines > 0);
-    missing.extend(lost.map(|n| format!("{}: {} lines are missing from its own log", n.node, n.lost_lines)));
-
-    let text = match names.len() {
-        0 if wanted.range.is_some() => String::new(),
-        0 => "No log can be read.".to_owned(),
-        _ if wanted.range.is_some() && matching_count > lines.len() => {
-            format!(
-                "Showing the newest {} matching lines. Choose an earlier end to see older ones.",
-                lines.len()
-            )
-        }
-        _ => format!(
-            "Showing {} of {matching_count} matching lines from {}. Times are from each node's own clock.",
-            lines.len(),
-            names.join(", ")
-        ),
+    let source = Source {
+        text: source_text(wanted, sources, lines.len(), matching_count),
+        missing: missing_lines(model, sources),
     };
-
-    let empty = if wanted.range.is_some() {
-        "No stored line of that time matches".to_owned()
-    } else if names.is_empty() {
-        "No node answered, so there are no lines".to_owned()
-    } else if read_count == 0 {
-        format!("No line of level {} or above is in the nodes' memory", wanted.level)
-    } else {
-        format!("None of the {read_count} newest lines contains that text")
-    };
-
     let logs = Logs {
-        levels: LEVELS.map(|l| entry(l, l, &wanted.level)).into(),
+        levels: LEVELS.map(|level| entry(level, &wanted.level)).into(),
         nodes: nodes(model, wanted),
-        limits: LIMITS.map(|n| entry(&n.to_string(), &n.to_string(), &wanted.limit.to_string())).into(),
+        limits: LIMITS.map(|limit| entry(&limit.to_string(), &wanted.limit.to_string())).into(),
         text: wanted.text.clone(),
         following: wanted.follow,
         range: wanted.range.map(|range| range.name),
         window: wanted.range.map(Range::window).unwrap_or_default(),
         toggle: LogQuery { follow: !wanted.follow, ..wanted.clone() }.href("/logs"),
+        // The default values keep `follow` and `limit` out of the file's address.
         download: LogQuery { follow: true, limit: DEFAULT_LIMIT, ..wanted.clone() }.href("/logs.txt"),
-        source: Source { text, missing },
+        source,
         rows: lines.into_iter().map(|(node, line)| row(model, node, line)).collect(),
-        empty,
+        empty: text_without_lines(wanted, sources),
     };
 
     let mut frame = super::polling_frame(model, "Logs", NavSection::Logs);
@@ -183,6 +173,54 @@ pub fn logs_page(model: &PageModel, wanted: &LogQuery, sources: &[NodeLines]) ->
         frame.refresh_seconds = None;
     }
     LogsPage { frame, logs }
+}
+
+/// Says how many of the matching lines are shown, and where they come from.
+fn source_text(
+    wanted: &LogQuery,
+    sources: &[NodeLines],
+    shown_count: usize,
+    matching_count: usize,
+) -> String {
+    let names: Vec<&str> =
+        sources.iter().filter(|source| source.is_available()).map(|source| source.node.as_str()).collect();
+    if names.is_empty() {
+        return if wanted.is_for_stored_lines() { String::new() } else { "No log can be read.".to_owned() };
+    }
+
+    if wanted.is_for_stored_lines() && matching_count > shown_count {
+        return format!(
+            "Showing the newest {shown_count} matching lines. Choose an earlier end to see older ones."
+        );
+    }
+    format!(
+        "Showing {shown_count} of {matching_count} matching lines from {}. Times are from each node's own clock.",
+        names.join(", ")
+    )
+}
+
+/// The text shown if no line matches. It says why there is none.
+fn text_without_lines(wanted: &LogQuery, sources: &[NodeLines]) -> String {
+    let read_count: usize = sources.iter().map(|source| source.lines().len()).sum();
+    if wanted.is_for_stored_lines() {
+        "No stored line of that time matches".to_owned()
+    } else if !sources.iter().any(NodeLines::is_available) {
+        "No node answered, so there are no lines".to_owned()
+    } else if read_count == 0 {
+        format!("No line of level {} or above is in the nodes' memory", wanted.level)
+    } else {
+        format!("None of the {read_count} newest lines contains that text")
+    }
+}
+
+/// One sentence for each source whose log can't be read, and one for each source that has lost lines.
+fn missing_lines(model: &PageModel, sources: &[NodeLines]) -> Vec<String> {
+    let mut sentences: Vec<String> =
+        sources.iter().filter_map(|source| read_failure(model, source)).collect();
+    for source in sources.iter().filter(|source| source.lost_lines > 0) {
+        sentences.push(format!("{}: {} lines are missing from its own log", source.node, source.lost_lines));
+    }
+    sentences
 }
 
 /// Says why a node's log can't be read, and whether its earlier lines are shown. None if the log was read.
@@ -201,16 +239,17 @@ fn read_failure(model: &PageModel, node: &NodeLines) -> Option<String> {
     })
 }
 
-/// An entry of a drop-down list.
-fn entry(value: &str, name: &str, chosen_value: &str) -> Entry {
-    Entry { value: value.to_owned(), name: name.to_owned(), chosen: value == chosen_value }
+/// An entry of a drop-down list that is named after its value.
+fn entry(value: &str, chosen_value: &str) -> Entry {
+    Entry { value: value.to_owned(), name: value.to_owned(), chosen: value == chosen_value }
 }
 
 /// The entries of the drop-down list of nodes and other programs.
 fn nodes(model: &PageModel, wanted: &LogQuery) -> Vec<Entry> {
-    let all = std::iter::once(entry("", "all", &wanted.node));
+    let mut entries = vec![Entry { name: "all".to_owned(), ..entry("", &wanted.node) }];
     let names = model.view.nodes.iter().map(|node| node.name()).chain([DAEMON_LOG, MONITOR_LOG]);
-    all.chain(names.map(|name| entry(name, name, &wanted.node))).collect()
+    entries.extend(names.map(|name| entry(name, &wanted.node)));
+    entries
 }
 
 pub(super) fn row(model: &PageModel, node: &str, line: &LogLine) -> LogRow {

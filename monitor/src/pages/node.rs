@@ -176,7 +176,8 @@ fn groups(view: &ClusterView, node: &NodeView, report: &Report) -> Vec<FactGroup
 
 fn raft(view: &ClusterView, report: &Report) -> FactGroup {
     let status = &report.status;
-    // A node that is down is compared with its own last commit index, which shows how far behind it was then.
+    // "Entries behind" is measured from the cluster's commit index. But the report of a node that is down is old, so
+    // use the commit index in that report. The page then shows how far behind the node was at that time.
     let is_reporting = view.reporting().any(|(node, _)| node.name() == status.node_id);
     let newest = if is_reporting { view.commit_index_for(report) } else { status.commit_index };
 

@@ -4,9 +4,9 @@ use super::format::grouped;
 use triage::evidence::report::bytes;
 use web::listings::Output;
 
-/// The most bytes that are shown of a long output's beginning, and again of its end, unless the reader asks for all.
+/// Of a long output, the page shows a head and a tail, unless the reader asks for all. Each has at most this many bytes.
 const SHOWN_BYTES: usize = 16 * 1024;
-/// The most lines that are shown of a long output's beginning, and again of its end.
+/// The head and the tail each have at most this many lines.
 const SHOWN_LINES: usize = 200;
 
 /// A text without the escape sequences of terminals, and how many there were.

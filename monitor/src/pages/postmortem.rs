@@ -29,7 +29,8 @@ fn plain(text: &str) -> String {
     escaped
 }
 
-/// Like [`plain`], but also escapes a leading `-`, `+`, `1.` or `1)`, which would start a list or a horizontal rule.
+/// Escapes `text` with [`plain`], and also escapes a leading `-`, `+`, `1.` or `1)`, which would start a list or a
+/// horizontal rule.
 fn paragraph(text: &str) -> String {
     let mut text = plain(text);
     let rest = text.trim_start_matches(|c: char| c.is_ascii_digit());
@@ -55,7 +56,7 @@ fn instruction(text: &str) -> String {
     parts(text).into_iter().map(markdown).collect::<Vec<_>>().join(" ").trim().to_owned()
 }
 
-/// As [`plain`], keeping the text between backticks as code.
+/// Escapes `text` with [`plain`], except that the parts between backticks stay code.
 fn with_code(text: &str) -> String {
     // Splitting at backticks puts prose at the even positions, and code at the odd ones.
     let render = |(place, part): (usize, &str)| {

@@ -30,7 +30,7 @@ use web::trend::Trend;
 const LISTED_RUNS: &str = "300";
 /// The most runs whose tests are examined.
 const COVERED_RUNS: usize = 50;
-/// Fewer runs are examined once they have this many tests together, which keeps the page fast.
+/// No further run is examined once the examined runs have this many tests together, which keeps the page fast.
 const COVERED_TESTS: u64 = 60_000;
 /// This many runs are examined however large they are, so that a slower test can be found.
 const MIN_COVERED_RUNS: usize = MIN_PASSES + 2;

@@ -16,7 +16,7 @@ const APART_PERCENT: f64 = 4.5;
 const MAX_NAMED: usize = 4;
 /// The most characters of an event's text in an icon's tooltip.
 const MAX_NAMED_CHARS: usize = 120;
-/// The most events of one kind that get vertical lines. With more events none is drawn, as they would hide the values.
+/// If one kind has more events than this, they get no vertical lines, because so many lines would hide the values.
 const MAX_VERTICAL_LINES: usize = 12;
 /// The most events in the list below the charts.
 const MAX_LISTED: usize = 50;
@@ -107,7 +107,7 @@ impl Events {
         })
     }
 
-    /// One icon for a group of close events, with a tooltip that names the first of them.
+    /// One icon for a group of close events, with a tooltip that names the first few of them.
     fn icon(&self, group: &[&Event]) -> Icon {
         let line = |event: &&Event| {
             format!("{}: {}", moment(event.at, self.now).text, shorten(&event.text, MAX_NAMED_CHARS))
