@@ -1,9 +1,14 @@
 //! IO: the monitor's main loop. Each round updates the list of nodes, scrapes them, evaluates their reports,
 //! stores the result and publishes it to the pages.
 //!
-//! In this file, a *run* of the monitor is the time from one start of its process to the following stop. A *seed* is a
-//! node address from the config, the nodes file or DNS, as opposed to one that was learned from the cluster's members.
-//! The *roster* is the list of all addresses that are scraped. A *reign* is a period in which one node was the leader.
+//! Terms in this file:
+//!
+//! - A *run of the monitor* lasts from one start of its process to the following stop. Only `newest_runs` and the fields
+//!   named `runs` mean runs of tests.
+//! - A *seed* is a node address from the config, the nodes file or DNS. Other addresses are learned from the cluster's
+//!   list of members.
+//! - The *roster* is the list of all addresses that are scraped.
+//! - A *reign* is a period in which one node was the leader.
 //!
 //! Three things keep the past: the [`Journal`] writes the files in the output directory, `shared.history` is the
 //! database of measurements and incidents, and [`ClusterHistory`] holds the recent past in memory for the pages.
@@ -51,6 +56,7 @@ struct Discovery {
 
 impl Discovery {
     fn new(config: &MonitorConfig, journal: Option<&Journal>) -> Self {
+        // Begin with the members that the previous run of the monitor had learned.
         let roster = match journal {
             Some(journal) if config.follow_members => journal.roster(),
             _ => Roster::default(),
@@ -70,6 +76,7 @@ impl Discovery {
         if let Some(file) = &mut self.file
             && let Some(outcome) = file.read_if_changed().await
         {
+            // Log an error only once: `seeds` remembers the last error of each source.
             if let Err(why) = &outcome
                 && !self.seeds.sources().iter().any(|source| source.error.as_ref() == Some(why))
             {
@@ -97,24 +104,25 @@ impl Discovery {
     async fn add_members(&mut self, view: &ClusterView, cluster_id: &str) -> Vec<Change> {
         let unlisted_members: Vec<String> =
             Roster::missing(view, cluster_id).into_iter().map(|(_, address)| address.clone()).collect();
-        let nameless = view.nodes.iter().filter(|node| node.node_id.is_none());
-        let silent_seeds: Vec<String> = nameless.map(|node| node.address.clone()).collect();
+        // A seed's node id is unknown until the seed answers for the first time.
+        let silent_nodes = view.nodes.iter().filter(|node| node.node_id.is_none());
+        let silent_seeds: Vec<String> = silent_nodes.map(|node| node.address.clone()).collect();
 
-        // A seed that has never answered may be a member's address under another name, such as `localhost`. To avoid
-        // listing that node twice, resolve the names of both and compare the results.
+        // A silent seed may be a member's address under another name, such as `localhost`. To avoid listing that node
+        // twice, resolve the names of both and compare the results.
         let (resolved_members, resolved_seeds) = if unlisted_members.is_empty() || silent_seeds.is_empty() {
             Default::default()
         } else {
             tokio::join!(resolve(&unlisted_members), resolve(&silent_seeds))
         };
-        self.roster.update_members(view, cluster_id, |address| {
-            resolved_members.get(address).is_some_and(|of_member| {
-                resolved_seeds.values().flatten().any(|of_seed| of_member.contains(of_seed))
-            })
-        })
+        let is_alias_of_seed = |address: &str| {
+            let Some(member_sockets) = resolved_members.get(address) else { return false };
+            resolved_seeds.values().flatten().any(|seed_socket| member_sockets.contains(seed_socket))
+        };
+        self.roster.update_members(view, cluster_id, is_alias_of_seed)
     }
 
-    /// The state of each source of addresses. The members that are no seeds count as one more source.
+    /// The state of each source of addresses. The members that are not seeds count as one more source.
     fn sources(&self) -> Vec<SourceState> {
         let seeds = BTreeSet::from_iter(self.seeds.addresses());
         let mut addresses = self.roster.addresses();
@@ -131,16 +139,20 @@ pub(crate) async fn run(
     mut scraper: Scraper,
     journal: &mut Option<Journal>,
 ) -> Infallible {
-    let known = journal.as_ref().and_then(Journal::known_cluster);
-    let new_observer =
-        |known| Observer::new(config.limits.clone(), config.interval.as_secs_f64()).with_known_cluster(known);
-    let mut observer = new_observer(known);
+    // The observer is told which cluster the previous run of the monitor watched.
+    let known_cluster = journal.as_ref().and_then(Journal::known_cluster);
+    let new_observer = |cluster| {
+        Observer::new(config.limits.clone(), config.interval.as_secs_f64()).with_known_cluster(cluster)
+    };
+    let mut observer = new_observer(known_cluster);
     let monitor_started = Instant::now();
     let mut clocks = ClockWatch::default();
     let mut sampling = Sampler::default();
     let mut discovery = Discovery::new(config, journal.as_ref());
 
+    // The history's file may not be open yet. This first load then finds no past, and the loop loads it again later.
     let mut has_loaded_past = shared.history.has_past();
+    // `begin_run` records this start. It returns how the previous run ended, if that run had no orderly shutdown.
     let abrupt_end = journal.as_ref().and_then(Journal::begin_run);
     let (mut cluster_history, mut recorder) = load_earlier_runs(shared, abrupt_end).await;
 
@@ -149,8 +161,9 @@ pub(crate) async fn run(
     let mut ticks = tokio::time::interval(config.interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        let late = ticks.tick().await.elapsed();
-        // The stored history may become readable only after the first rounds.
+        let planned_start = ticks.tick().await;
+        let late = planned_start.elapsed();
+
         if !has_loaded_past && shared.history.has_past() {
             (cluster_history, recorder) = load_earlier_runs(shared, abrupt_end).await;
             has_loaded_past = true;
@@ -175,8 +188,10 @@ pub(crate) async fn run(
             observer = new_observer(observer.cluster().cloned());
         }
 
-        // Judge the reports.
+        // Save the observer's input to a file, if the environment asks for a recording.
         triage::evidence::recording::record(|| &input);
+
+        // Judge the reports.
         let mut round = observer.observe(&input);
         if config.follow_members
             && let Some(known) = observer.cluster()
@@ -184,6 +199,7 @@ pub(crate) async fn run(
             roster_changes.extend(discovery.add_members(&round.view, &known.cluster_id).await);
         }
 
+        // Write the round's events to the log and the journal.
         round.events.extend(roster_changes.iter().map(|change| roster_event(change, round.view.at)));
         for event in &round.events {
             tracing::info!(kind = event.kind.title(), severity = event.severity.as_str(), "{}", event.text);
@@ -197,11 +213,16 @@ pub(crate) async fn run(
         let mut incident_changes = record_incidents(shared, &mut recorder, &round);
         incident_changes.entries.extend(cluster_history.changes.add_reported(&round.view.changes));
         let cluster_at = time_for_retention(&mut clocks, &round.view, monitor_started.elapsed());
-        shared.history.record(Record {
+        shared.history.record(history_record(
+            &mut sampling,
+            &round,
             cluster_at,
-            ..history_record(&mut sampling, &round, took, late, incident_changes)
-        });
+            took,
+            late,
+            incident_changes,
+        ));
 
+        // Check the monitor itself.
         let (rounds, dropped_rounds) = timing.count_round(late, config.interval);
         let own = OwnState {
             interval_ms: config.interval.as_millis() as u64,
@@ -266,6 +287,7 @@ fn observer_input(
     if let Some(daemon_state) = daemon.and_then(|daemon| daemon.health.as_ref().ok()) {
         direct.statements.extend(daemon_state.statements.iter().cloned());
     }
+    // Cut them to the sizes that a node would send.
     direct.bound();
 
     Input {
@@ -320,11 +342,16 @@ async fn load_reigns(
     cluster_history: &mut ClusterHistory,
 ) -> Result<(), HistoryError> {
     let mut events = shared.history.leader_events(from, now, cluster_history::MAX_REIGNS).await?;
+    // Put the oldest event first.
     events.reverse();
 
-    // Find when each earlier run of the monitor ended. A run begins with an event in which it first sees a leader, so
-    // the last round before that event ended the previous run. The key `None` stands for the latest stored round.
+    // A reign is known only for as long as the monitor watched. So `restore_reigns` asks when each earlier run of the
+    // monitor ended. It can't await the history, so this map holds the answers in advance. The key `Some(time)` gives
+    // the last round before that time. The key `None` gives the last round of all, which ended the latest run.
     let mut last_rounds = BTreeMap::from([(None, shared.history.last_round(None).await?)]);
+
+    // A run begins with an event in which it first sees a leader, so the last round before that event ended the previous
+    // run. The oldest event is skipped, because there is no reign before it that could end.
     let run_starts =
         events.iter().skip(1).filter(|event| event.leader_change.is_some_and(|change| change.is_first_sight));
     for at in run_starts.rev().take(MAX_LOADED_RUNS).map(|event| event.at) {
@@ -347,9 +374,10 @@ fn roster_event(change: &Change, at: Timestamp) -> Event {
     Event { at, kind, severity: Severity::Info, nodes, text, fault: None }
 }
 
-/// The time against which the age of stored measurements is judged: the nodes' time, less any implausible jump ahead.
+/// The time against which the age of stored measurements is judged.
 ///
-/// While such a jump keeps old measurements from being deleted, this function raises a condition.
+/// It is normally the nodes' time. But if their clocks jump ahead, all measurements would look old and be deleted. So an
+/// implausible jump is left out, and this function raises a condition for as long as it leaves one out.
 fn time_for_retention(clocks: &mut ClockWatch, view: &ClusterView, uptime: Duration) -> Option<Timestamp> {
     let nodes_time = view.time_of_most_nodes()?;
     let plausible_time = clocks.believed_time(nodes_time, uptime)?;
@@ -370,10 +398,13 @@ fn time_for_retention(clocks: &mut ClockWatch, view: &ClusterView, uptime: Durat
     Some(plausible_time)
 }
 
-/// The record that history stores for a round.
+/// The record that the history stores for a round.
+///
+/// `cluster_at` comes from [`time_for_retention`]. `late` is how long after its planned time the round began.
 fn history_record(
     sampling: &mut Sampler,
     round: &Round,
+    cluster_at: Option<Timestamp>,
     took: Duration,
     late: Duration,
     incidents: Changes,
@@ -383,7 +414,7 @@ fn history_record(
     let ended = |f: &triage::Finding| FindingEnd { kind: f.kind, nodes: f.nodes.clone(), at };
     Record {
         at,
-        cluster_at: None,
+        cluster_at,
         samples: sampling.sample_round(&round.view, count_above_info(&round.findings), own),
         events: round.events.clone(),
         incidents,

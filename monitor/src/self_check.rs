@@ -11,7 +11,7 @@ use serde::Serialize;
 use std::time::{Duration, Instant};
 use triage::evidence::report::Span;
 
-/// A round that starts this many intervals after its time is late.
+/// A round is late if it starts more than this many intervals after its planned time.
 const LATE_INTERVALS: f64 = 1.0;
 
 /// The monitor's own state after a round.
@@ -56,7 +56,8 @@ impl OwnState {
         self
     }
 
-    /// The lasting problems, with the history and with the sources of addresses. Lateness is not among them.
+    /// The troubles that last: a history that is damaged or can't be written, and sources of addresses that can't be
+    /// read. Lateness is not among them.
     pub fn faults(&self) -> Vec<String> {
         let mut faults = Vec::new();
         if let Some(why) = &self.history.error {

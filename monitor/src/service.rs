@@ -87,7 +87,7 @@ pub struct Service {
 }
 
 impl Service {
-    /// Binds the port and opens the output directory, so that what can't work fails here.
+    /// Binds the port, and opens the files that the config names. So a wrong config fails here, before the monitor runs.
     pub async fn bind(mut config: MonitorConfig) -> Result<Self, ServiceError> {
         let address = config.listen;
         let host = address.ip().to_string();
@@ -117,7 +117,8 @@ impl Service {
             _ => None,
         };
 
-        // The gate must accept the host of the cluster view's link, and the names in the certificate.
+        // The gate must accept the host names under which browsers reach this monitor: the one in `links.cluster_view`,
+        // and those in the certificate.
         let linked = config.links.cluster_view.as_ref().and_then(|url| reqwest::Url::parse(url).ok());
         config.access.host_names.extend(linked.and_then(|url| url.domain().map(str::to_owned)));
         config.access.host_names.extend(tls.iter().flat_map(|tls| tls.names()));

@@ -175,13 +175,13 @@ impl Hub {
         self.changed.send_replace(seq);
     }
 
-    /// The nodes whose pages are being watched: only these are drawn each round.
+    /// The nodes whose pages are being watched: only these pages are rendered in each round.
     pub fn watched_nodes(&self) -> BTreeSet<String> {
         self.watchers_by_node.lock().keys().cloned().collect()
     }
 
-    /// Draws a node's page that was unwatched until now, so that a new watcher need not wait for the next
-    /// round.
+    /// Renders a node's page with `draw` and stores it, unless it is stored already. So the first watcher of that page
+    /// need not wait for the next round.
     pub fn offer_node(&self, name: &str, draw: impl FnOnce() -> Option<String>) {
         if self.state.lock().nodes.contains_key(name) {
             return;
@@ -274,7 +274,7 @@ impl Hub {
         ReceiverStream::new(receiver)
     }
 
-    /// Sends batch after batch until the watcher is gone.
+    /// Sends batch after batch until the watcher is gone. The result is an `Option` only so that `?` can end the loop.
     async fn feed(
         &self,
         page: &WatchedPage,

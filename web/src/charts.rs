@@ -3,6 +3,11 @@
 //! The caller describes a chart as a [`Plot`], with a [`Series`] of values for each line. [`Chart::draw`] turns that
 //! into what the template shows.
 //!
+//! - A *column* is a time at which the values were sampled. All charts of a page have the same columns.
+//! - A *shape* is a small symbol, such as a circle or a square, that is drawn at a few points of a line. It tells the
+//!   lines apart without colour.
+//! - A *mark* shows an event on the time axis.
+//!
 //! Positions are percentages and text is never stretched, so one drawing is readable at every width. Nothing here
 //! needs a script. A chart also carries its times and values as attributes, from which `charts.js` shows the
 //! values under the pointer.
@@ -24,7 +29,7 @@ use scale::{Level, Scale, is_measurement};
 
 /// The maximum number of rows in a chart's table.
 const TABLE_ROWS: usize = 24;
-/// At how many points a line is marked with the shape of its [`Swatch`].
+/// At how many points of a line the shape of its [`Swatch`] is drawn.
 const SHAPES_PER_LINE: usize = 3;
 /// A line's last value counts as current if it is at least this far to the right. An older one is shown with its time.
 const PRESENT_PERCENT: f64 = 97.0;
@@ -73,7 +78,7 @@ pub struct Line {
     pub dots: String,
     /// The SVG path of the area below the line; empty unless the line is filled.
     pub area: String,
-    /// The points at which the line is marked with its shape.
+    /// The points at which the line's shape is drawn.
     shapes: Vec<Vertex>,
     /// The line's values as text, in one list for the script.
     pub values: String,
@@ -169,7 +174,7 @@ impl Chart {
         for series in &mut plot.series {
             series.values.resize(columns.len(), None);
             for value in &mut series.values {
-                value.take_if(|value| !is_measurement(*value));
+                *value = value.filter(|value| is_measurement(*value));
             }
         }
         plot.series.retain(|series| series.greatest().is_some());
@@ -215,11 +220,13 @@ impl Plot {
             last = format!("{last} at {}", columns[last_column].time);
         }
 
-        // Several filled areas would mix their colours, and a single line needs no shape to be recognised.
+        // At most the first line has the area below it filled, because several filled areas would mix their colours.
         let is_filled = nth == 0 && (self.series.len() == 1 || series.swatch == Swatch::MAIN);
-        // Red crosses along the axis would look like failures.
-        let has_no_failures = series.swatch == Swatch::FAILED && series.greatest() == Some(0.0);
-        let shows_shape = !is_filled && !has_no_failures;
+
+        // Two kinds of line get no shapes. A filled line is recognised by its area. And on a line of failures that stays
+        // at zero, the red shapes along the axis would look like failures.
+        let counts_zero_failures = series.swatch == Swatch::FAILED && series.greatest() == Some(0.0);
+        let shows_shape = !is_filled && !counts_zero_failures;
 
         let y_as_text =
             |vertex: &Option<Vertex>| vertex.map_or(String::new(), |vertex| format!("{:.1}", vertex.y));
@@ -229,7 +236,7 @@ impl Plot {
             path: path::line(&vertices),
             dots: path::dots(&vertices),
             area: if is_filled { path::area(&vertices) } else { String::new() },
-            shapes: if shows_shape { shapes(&vertices, nth, self.series.len()) } else { Vec::new() },
+            shapes: if shows_shape { shape_points(&vertices, nth, self.series.len()) } else { Vec::new() },
             values: joined(series.values.iter().map(|value| self.format_value(*value))),
             places: joined(vertices.iter().map(y_as_text)),
             last,
@@ -251,15 +258,22 @@ impl Plot {
     }
 }
 
-/// Returns the points at which the `nth` of `line_count` lines is marked with its shape.
+/// Returns the points at which the shape of the `nth` of `line_count` lines is drawn.
 ///
-/// The vertices are divided into equal stretches, called turns. The lines take turns, and each puts its shape in the
-/// middle of its own. So lines that lie on top of each other can all be seen.
-fn shapes(vertices: &[Option<Vertex>], nth: usize, line_count: usize) -> Vec<Vertex> {
+/// Lines may lie on top of each other, and their shapes must not hide each other. So the vertices are divided into equal
+/// sections, which are dealt out to the lines in turn. Each line draws its shape in the middle of its own sections. With
+/// two lines, the first gets the sections 0, 2 and 4, and the second gets 1, 3 and 5.
+fn shape_points(vertices: &[Option<Vertex>], nth: usize, line_count: usize) -> Vec<Vertex> {
     let drawn: Vec<Vertex> = vertices.iter().flatten().copied().collect();
-    let turns = SHAPES_PER_LINE * line_count;
-    let middle_of_turn = |turn: usize| drawn.get((2 * turn + 1) * drawn.len() / (2 * turns)).copied();
-    (nth..turns).step_by(line_count).filter_map(middle_of_turn).collect()
+    let section_count = SHAPES_PER_LINE * line_count;
+    let middle_of = |section: usize| {
+        // This is `(section + 0.5) / section_count` of the way along the line, computed in integers.
+        let index = (2 * section + 1) * drawn.len() / (2 * section_count);
+        drawn.get(index).copied()
+    };
+
+    let own_sections = (nth..section_count).step_by(line_count);
+    own_sections.filter_map(middle_of).collect()
 }
 
 #[cfg(test)]

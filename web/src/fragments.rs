@@ -208,7 +208,8 @@ pub struct AccountRows {
     pub changes: Vec<String>,
     /// What the recovery daemon does, or why it does nothing.
     pub repair: Option<Mark>,
-    /// Whether `repair` mentions the only pause of repairs, so that the page need not repeat that pause elsewhere.
+    /// Whether `repair` says that all repairs are paused, and no node has a pause of its own. The page then need not
+    /// mention the pause elsewhere.
     pub names_pause: bool,
     pub step: Option<Step>,
     /// The address of the incident's runbook.
@@ -245,7 +246,7 @@ pub struct Findings {
     pub rows: Vec<FindingRow>,
     /// What to do, if no row says it.
     pub next_step: Option<String>,
-    /// Long work with its progress, and checks that could not run.
+    /// The progress of slow work on the nodes' storage, and checks that could not run.
     pub notices: Vec<Mark>,
     /// What is wrong with the monitor itself.
     pub own_faults: Vec<String>,

@@ -172,7 +172,7 @@ pub struct ReportPage {
     pub changes: Vec<TimelineRow>,
     pub events: Vec<TimelineRow>,
     pub logs: Vec<LogRow>,
-    /// The cluster's current state. Only a file includes it, because a file can't link to the other pages.
+    /// The cluster's current state. It is set only if the report is a file, which can't link to the pages that show it.
     pub now: Option<(Findings, Nodes)>,
 }
 

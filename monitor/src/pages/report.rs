@@ -1,7 +1,9 @@
 //! PURE. The report on a range of time, as a page and as a self-contained file.
 //!
-//! An incident's *story* is its full section in the report, with its timeline. A *key figure* is a tile with one
-//! number.
+//! The *range* is the time that the reader chose. A [`Period`] holds the records that the history has stored for it.
+//!
+//! An incident's *story* is its full section in the report, with its timeline. Only the newest incidents have one.
+//! A *key figure* is a tile with one number.
 
 use super::format::{grouped, moment};
 use super::{HistoryAnswer, PageModel, Range, Subject, charts, findings, incident, incidents, logs, table};
@@ -16,7 +18,7 @@ use std::time::Duration;
 use triage::evidence::events::EventKind;
 use web::components::KeyFigure;
 use web::fragments::{Mark, Tone};
-use web::incidents::{Day, ReportControls, ReportPage, TimelineRow};
+use web::incidents::{Day, ReportControls, ReportPage, Story, TimelineRow};
 use web::pages::{Frame, NavSection};
 
 /// The page has few stories, because each costs two queries. The remaining incidents link to their own pages.
@@ -28,7 +30,7 @@ const FIRST_INCIDENTS: usize = 8;
 /// If the records begin within this time after the start of the range, the report treats the range as fully recorded.
 const NEGLIGIBLE: Duration = Duration::from_secs(5);
 
-/// What history has for a report.
+/// The stored data from which a report is made.
 #[derive(Debug)]
 pub struct Sources {
     pub range: Range,
@@ -39,52 +41,45 @@ pub struct Sources {
     pub actions: Vec<TimelineEntry>,
     pub changes: Vec<TimelineEntry>,
     pub measurements: HistoryAnswer,
-    /// Why history could not be read. The period then has only what the monitor holds in memory.
+    /// Why the history could not be read. `period` then has only what the monitor holds in memory.
     pub failure: Option<String>,
 }
 
+/// The report as a page of the monitor.
 pub fn page(model: &PageModel, sources: &Sources) -> ReportPage {
     let Sources { range, limits, period, .. } = sources;
     let now = model.view.at;
     let start = range.start(now);
+    // The report does not reach into the future, but it always covers at least one second.
     let end = range.end(now).min(now).max(start + Duration::from_secs(1));
     let period_model = model_of_period(model, sources);
 
     // If the records begin later than the range, the statistics start at the first record, and a note says so.
     // Otherwise the report of a new cluster would mostly describe the time before the cluster existed.
+    let late_start = late_start_of_records(&period_model, start, end);
+    let recorded_from = late_start.unwrap_or(start);
     let mut notes = notes(sources);
-    let mut recorded_from = start;
-    if let Some(first) = first_recorded_at(&period_model)
-        && first > start + NEGLIGIBLE
-        && first < end
-    {
-        recorded_from = first;
-        let time = moment(first, now).text;
-        notes.push(if period.lacks_older_records() {
-            format!("This range has more records than a report holds, so its figures begin at {time} UTC.")
-        } else {
-            format!("In this range, the monitor's records begin at {time} UTC.")
-        });
+    if let Some(first) = late_start {
+        notes.push(late_start_note(period, first, now));
     }
 
-    // If an incident's story is in the report, its row links to the story and not to the incident's own page.
+    // The rows and the stories are both sorted newest first, so the first rows are those that have a story. Such a row
+    // links to its story, and not to the incident's own page.
     let mut summary = incidents::summary(&period_model, recorded_from, end, limits.rows);
-    let anchor = |position: usize| format!("incident-{}", period.records.len() - position);
     for (position, row) in summary.rows.iter_mut().take(period.stories.len()).enumerate() {
-        row.href = format!("#{}", anchor(position));
+        row.href = format!("#{}", story_anchor(period, position));
     }
     let earlier_incidents = summary.rows.split_off(FIRST_INCIDENTS.min(summary.rows.len()));
 
     let mut figures = service_figures(&period_model, &summary, recorded_from, end);
     figures.push(incidents_figure(period));
 
-    let stories = period.stories.iter().enumerate().rev();
     let changes = period_model.cluster_history.changes.between(start, end).rev().take(limits.rows);
     let mut frame = super::still_frame(model, "Report");
     frame.here = NavSection::Report;
     ReportPage {
         frame,
-        period: period_text(start, end),
+        period: range_text(start, end),
         controls: Some(ReportControls {
             picker: range.picker("/report"),
             file: range.href("/report.html"),
@@ -94,9 +89,7 @@ pub fn page(model: &PageModel, sources: &Sources) -> ReportPage {
         figures,
         summary,
         earlier_incidents,
-        stories: stories
-            .map(|(position, report)| (anchor(position), incident::story(&period_model, report)))
-            .collect(),
+        stories: stories(&period_model, period),
         charts: charts::charts(&period_model, Subject::Report, *range, &sources.measurements),
         connections: super::connections(model, *range),
         actions: sources.actions.iter().map(|entry| incident::timeline_row(entry, now)).collect(),
@@ -107,7 +100,25 @@ pub fn page(model: &PageModel, sources: &Sources) -> ReportPage {
     }
 }
 
-/// The model with the incidents, changes and availability of the report's range, in place of the last day's.
+/// The HTML id of the story at `position` in `period.stories`.
+///
+/// Positions count from the newest incident, while the ids count from the oldest, which is `incident-1`.
+fn story_anchor(period: &Period, position: usize) -> String {
+    format!("incident-{}", period.records.len() - position)
+}
+
+/// The stories, the oldest first, each with its HTML id.
+fn stories(model: &PageModel, period: &Period) -> Vec<(String, Story)> {
+    let oldest_first = period.stories.iter().enumerate().rev();
+    oldest_first
+        .map(|(position, report)| (story_anchor(period, position), incident::story(model, report)))
+        .collect()
+}
+
+/// A copy of `model` that has the incidents, changes and availability of the report's range.
+///
+/// The other pages' functions read these from the model, where they cover only the last day. With the copy, the report
+/// can use the same functions.
 fn model_of_period(model: &PageModel, sources: &Sources) -> PageModel {
     let period = &sources.period;
 
@@ -136,7 +147,24 @@ fn first_recorded_at(model: &PageModel) -> Option<Timestamp> {
     model.records.iter().map(|record| record.started_at).chain(first_round).min()
 }
 
-fn period_text(start: Timestamp, end: Timestamp) -> String {
+/// The time of the first record, if it is inside the range and more than [`NEGLIGIBLE`] after the range's start.
+fn late_start_of_records(model: &PageModel, start: Timestamp, end: Timestamp) -> Option<Timestamp> {
+    let first = first_recorded_at(model)?;
+    (first > start + NEGLIGIBLE && first < end).then_some(first)
+}
+
+/// The note that says why the figures begin only at `first`: older records were not loaded, or there are none.
+fn late_start_note(period: &Period, first: Timestamp, now: Timestamp) -> String {
+    let time = moment(first, now).text;
+    if period.lacks_older_records() {
+        format!("This range has more records than a report holds, so its figures begin at {time} UTC.")
+    } else {
+        format!("In this range, the monitor's records begin at {time} UTC.")
+    }
+}
+
+/// The range in words. The end has a date only if it is on another day than the start.
+fn range_text(start: Timestamp, end: Timestamp) -> String {
     let day = |at: Timestamp| at.strftime("%Y-%m-%d").to_string();
     let end_form = if day(start) == day(end) { "%H:%M" } else { "%Y-%m-%d %H:%M" };
     format!("{} to {} UTC", start.strftime("%Y-%m-%d %H:%M"), end.strftime(end_form))
@@ -159,6 +187,7 @@ fn service_figures(model: &PageModel, summary: &Day, start: Timestamp, end: Time
         figures.push(without_writes.note(format!("pauses under {resolution} are not measured")));
     }
 
+    // These two figures are left out if they round to zero seconds.
     for (label, seconds) in [("In maintenance", spent.maintenance), ("Not observed", spent.unknown)] {
         if seconds >= 0.5 {
             figures.push(KeyFigure::new(label, incidents::seconds(seconds)));

@@ -1,7 +1,10 @@
-//! PURE. One run: its status, and its tests in the order a waiting user wants, failures first.
+//! PURE. The page of one run: its status, and lists of its tests.
 //!
-//! The page has one list per [`Tab`], and shows one at a time. A run with `spec.tests == 0` consists of shell commands,
-//! so its lists show tasks in place of tests.
+//! The page has one list per [`Tab`], and shows one at a time. It is built in two steps. First
+//! [`ListQuery::question`] says which request fetches the shown list. The caller sends that request to a node, and then
+//! passes the node's [`Answer`] to [`run_page`].
+//!
+//! A run of shell commands has no tests, so its lists show tasks in their place.
 
 use super::PageModel;
 use super::cluster_lookup::{ClusterLookup, NO_LIST};
@@ -21,12 +24,12 @@ use triage::evidence::report::{Span, seconds_between, shorten};
 use web::components::KeyFigure;
 use web::fragments::{Command, Mark, Tone};
 use web::listings::{Choice, Source};
-use web::pages::NavSection;
+use web::pages::{Frame, NavSection};
 use web::runs::{BatchRow, RunListing, RunWorkerRow};
 
 /// Failures per page. Failures with the same error are grouped within a page, but not across pages.
 const FAILURES_PER_PAGE: usize = 200;
-/// Tests of a page.
+/// Tests or tasks per page, in all other lists.
 const TESTS_PER_PAGE: usize = 100;
 /// The most files that are named among those whose tests the runner could not collect.
 const SHOWN_NOT_COLLECTED: usize = 50;
@@ -74,7 +77,9 @@ impl Tab {
         Tab::ALL.into_iter().find(|tab| tab.as_str() == name)
     }
 
-    /// The tab that is shown if the URL names none. The Running tab needs a leader, and the Slowest tab needs tests.
+    /// The tab that is shown if the URL names none.
+    ///
+    /// A filter searches all tests. Otherwise failures matter most, then running tests, and then slow ones.
     fn default_for(run: &RunRecord, is_filtered: bool, has_leader: bool) -> Tab {
         if is_filtered {
             Tab::All
@@ -82,7 +87,7 @@ impl Tab {
             Tab::Failed
         } else if run.state == RunState::Running && has_leader {
             Tab::Running
-        } else if run.spec.tests == 0 || !has_leader {
+        } else if !has_tests(run) || !has_leader {
             Tab::All
         } else {
             Tab::Slowest
@@ -90,7 +95,12 @@ impl Tab {
     }
 }
 
-/// What is wanted of a run, from the query string.
+/// Whether the run consists of tests, as opposed to shell commands.
+fn has_tests(run: &RunRecord) -> bool {
+    run.spec.tests > 0
+}
+
+/// Which list of a run is wanted, from the query string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ListQuery {
     pub tab: Option<Tab>,
@@ -98,7 +108,7 @@ pub struct ListQuery {
     pub find: String,
     /// Only tests that this worker ran.
     pub worker: String,
-    /// Where the page begins.
+    /// The node's cursor at which the page begins; empty on the first page.
     pub after: String,
 }
 
@@ -129,12 +139,15 @@ pub enum Answer {
 }
 
 impl ListQuery {
+    fn is_filtered(&self) -> bool {
+        !self.find.is_empty() || !self.worker.is_empty()
+    }
+
     /// The tab that the URL names, or else the default tab.
     fn shown_tab(&self, run: &RunRecord, has_leader: bool) -> Tab {
-        let is_filtered = !self.find.is_empty() || !self.worker.is_empty();
-        // Only a leader knows what is running now.
+        // Only a leader knows what is running now. Without one, the default tab replaces the Running tab.
         let chosen = self.tab.filter(|tab| has_leader || *tab != Tab::Running);
-        chosen.unwrap_or_else(|| Tab::default_for(run, is_filtered, has_leader))
+        chosen.unwrap_or_else(|| Tab::default_for(run, self.is_filtered(), has_leader))
     }
 
     fn href(&self, run: u64) -> String {
@@ -143,32 +156,52 @@ impl ListQuery {
         format!("{}{}", run_href(run), query(&fields))
     }
 
+    /// The address of the list's first page. `None` if this query is for the first page.
+    fn first_page_href(&self, run: u64) -> Option<String> {
+        if self.after.is_empty() {
+            return None;
+        }
+        Some(ListQuery { after: String::new(), ..self.clone() }.href(run))
+    }
+
+    /// The worker to which the list is limited, and the address of the same list for all workers.
+    fn worker_filter(&self, run: u64) -> Option<(String, String)> {
+        if self.worker.is_empty() {
+            return None;
+        }
+        let all_workers = ListQuery { worker: String::new(), after: String::new(), ..self.clone() };
+        Some((self.worker.clone(), all_workers.href(run)))
+    }
+
     /// The request that fetches the shown list from a coordinator.
     pub fn question(&self, run: &RunRecord, has_leader: bool) -> Question {
-        let of_run = format!("/api/runs/{}", run.run);
-        let (outcome, order, limit) = match self.shown_tab(run, has_leader) {
-            Tab::Running => return Question::Running(format!("{of_run}/running")),
-            Tab::Workers => return Question::Workers(format!("{of_run}/workers{}", query(&[LOCAL]))),
-            _ if run.spec.tests == 0 => {
-                let number = run.run.to_string();
-                let limit = TESTS_PER_PAGE.to_string();
-                let fields = [
-                    ("run", number.as_str()),
-                    ("order", "newest"),
-                    ("limit", &limit),
-                    ("after", &self.after),
-                    LOCAL,
-                ];
-                return Question::Tasks(format!("/api/tasks{}", query(&fields)));
+        let number = run.run;
+        let tab = self.shown_tab(run, has_leader);
+        match tab {
+            Tab::Running => Question::Running(format!("/api/runs/{number}/running")),
+            Tab::Workers => Question::Workers(format!("/api/runs/{number}/workers{}", query(&[LOCAL]))),
+            Tab::Failed | Tab::Slowest | Tab::Flaky | Tab::Skipped | Tab::All => {
+                if has_tests(run) {
+                    Question::Tests(self.path_of_tests(number, tab))
+                } else {
+                    Question::Tasks(self.path_of_tasks(number))
+                }
             }
-            Tab::Failed => ("bad", "listed", FAILURES_PER_PAGE),
-            Tab::Slowest => ("", "slowest", TESTS_PER_PAGE),
-            Tab::Flaky => ("flaky", "listed", TESTS_PER_PAGE),
-            Tab::Skipped => ("skipped", "listed", TESTS_PER_PAGE),
-            Tab::All => ("", "listed", TESTS_PER_PAGE),
-        };
+        }
+    }
 
-        let limit = limit.to_string();
+    /// The API path that lists the run's tests for `tab`.
+    fn path_of_tests(&self, run: u64, tab: Tab) -> String {
+        let outcome = match tab {
+            Tab::Failed => "bad",
+            Tab::Flaky => "flaky",
+            Tab::Skipped => "skipped",
+            _ => "",
+        };
+        let order = if tab == Tab::Slowest { "slowest" } else { "listed" };
+        let page_size = if tab == Tab::Failed { FAILURES_PER_PAGE } else { TESTS_PER_PAGE };
+
+        let limit = page_size.to_string();
         let fields = [
             ("outcome", outcome),
             ("order", order),
@@ -178,7 +211,16 @@ impl ListQuery {
             ("after", &self.after),
             LOCAL,
         ];
-        Question::Tests(format!("{of_run}/tests{}", query(&fields)))
+        format!("/api/runs/{run}/tests{}", query(&fields))
+    }
+
+    /// The API path that lists the tasks of a run of shell commands, the newest first.
+    fn path_of_tasks(&self, run: u64) -> String {
+        let number = run.to_string();
+        let limit = TESTS_PER_PAGE.to_string();
+        let fields =
+            [("run", number.as_str()), ("order", "newest"), ("limit", &limit), ("after", &self.after), LOCAL];
+        format!("/api/tasks{}", query(&fields))
     }
 }
 
@@ -191,81 +233,91 @@ pub fn path_of_former(run: &RunRecord) -> String {
     format!("/api/runs{}", query(&fields))
 }
 
+/// The page of `run`.
+///
+/// `earlier` is a node's answer to [`path_of_former`], and `answer` is a node's answer to `wanted.question(..)`.
 pub fn run_page(
     model: &PageModel,
     run: &RunRecord,
-    former: Option<&RunPage>,
+    earlier: Option<&RunPage>,
     wanted: &ListQuery,
     answer: &Answer,
 ) -> web::runs::RunPage {
-    let former: &[RunRecord] = former.map_or(&[], |page| &page.runs);
-    let run_row = row(model, run, former);
+    let earlier_runs: &[RunRecord] = earlier.map_or(&[], |page| &page.runs);
+    let run_row = row(model, run, earlier_runs);
+
     let has_leader = model.view.leader.is_some();
     let tab = wanted.shown_tab(run, has_leader);
-    let list = list(model, run, wanted, tab, answer);
+    let list = list(model, run, tab, answer);
+    let note = list_note(run, wanted, tab, answer, &list);
 
+    let delaying_incidents =
+        model.records.iter().filter(|record| record.impact.runs_delayed.contains(&run.run));
+    let not_collected = run.spec.not_collected.iter().take(SHOWN_NOT_COLLECTED);
+    web::runs::RunPage {
+        frame: page_frame(model, run, &run_row),
+        summary: summary(run, &run_row),
+        uncommitted: run.spec.labels.get(UNCOMMITTED_LABEL).map(|files| shorten(files, 160)),
+        preparing: preparing(run),
+        paused: pause_notice(&model.view, &[run]),
+        delayed_by: delaying_incidents.map(|record| super::incidents::row(record, model.view.at)).collect(),
+        figures: figures(run, &run_row),
+        not_collected: not_collected
+            .map(|error| (shorten(&error.place, 300), shorten(&error.message, 600)))
+            .collect(),
+        not_collected_more: run.spec.not_collected.len().saturating_sub(SHOWN_NOT_COLLECTED),
+        tabs: tabs(run, wanted, tab, has_leader),
+        is_of_tests: has_tests(run),
+        // The search form searches the tab that the reader chose. If the reader chose none, it searches all tests.
+        find_in: wanted.tab.unwrap_or(Tab::All).as_str(),
+        find: wanted.find.clone(),
+        worker: wanted.worker_filter(run.run),
+        source: list.source,
+        listed: list.listed,
+        note,
+        first: wanted.first_page_href(run.run),
+        next: list.next.map(|after| ListQuery { after, tab: Some(tab), ..wanted.clone() }.href(run.run)),
+        commands: commands(run, &model.view),
+        before: previous_run(run, earlier_runs).map(|previous| row(model, previous, &[])),
+        run: run_row,
+    }
+}
+
+/// The page's title, and how the page keeps itself up to date.
+fn page_frame(model: &PageModel, run: &RunRecord, run_row: &web::runs::RunRow) -> Frame {
     let (done, all) = progress(run);
     let title = match run.state {
         RunState::Running => format!("{} %, {} #{}", done * 100 / all.max(1), run_row.name, run.run),
         _ => format!("{} #{}: {}", run_row.name, run.run, run_row.state.text),
     };
+
     let mut frame = super::polling_frame(model, &title, NavSection::Runs);
-    frame.refresh_seconds = Some(REFRESH_SECONDS);
-    if run.state != RunState::Running {
-        // A run that has ended no longer changes.
+    if run.state == RunState::Running {
+        frame.refresh_seconds = Some(REFRESH_SECONDS);
+    } else {
+        // A run that has ended does not change, so the page is not fetched again.
         frame.poll_seconds = 0;
         frame.refresh_seconds = None;
     }
-
-    let not_collected = run.spec.not_collected.iter().take(SHOWN_NOT_COLLECTED);
-    web::runs::RunPage {
-        frame,
-        summary: summary(run, &run_row),
-        uncommitted: run.spec.labels.get(UNCOMMITTED_LABEL).map(|files| shorten(files, 160)),
-        preparing: preparing(run),
-        paused: pause_notice(&model.view, &[run]),
-        delayed_by: (model.records.iter().filter(|record| record.impact.runs_delayed.contains(&run.run)))
-            .map(|record| super::incidents::row(record, model.view.at))
-            .collect(),
-        figures: figures(run, &run_row),
-        not_collected: not_collected
-            .map(|lost| (shorten(&lost.place, 300), shorten(&lost.message, 600)))
-            .collect(),
-        not_collected_more: run.spec.not_collected.len().saturating_sub(SHOWN_NOT_COLLECTED),
-        tabs: tabs(run, wanted, tab, has_leader),
-        is_of_tests: run.spec.tests > 0,
-        // If no list was chosen, search all of them for the test.
-        find_in: wanted.tab.unwrap_or(Tab::All).as_str(),
-        find: wanted.find.clone(),
-        worker: (!wanted.worker.is_empty()).then(|| {
-            let all_workers_query =
-                ListQuery { worker: String::new(), after: String::new(), ..wanted.clone() };
-            (wanted.worker.clone(), all_workers_query.href(run.run))
-        }),
-        source: list.source,
-        listed: list.listed,
-        note: list.note,
-        first: (!wanted.after.is_empty())
-            .then(|| ListQuery { after: String::new(), ..wanted.clone() }.href(run.run)),
-        next: list.next.map(|after| ListQuery { after, tab: Some(tab), ..wanted.clone() }.href(run.run)),
-        commands: commands(run, &model.view),
-        before: previous_run(run, former).map(|before| row(model, before, &[])),
-        run: run_row,
-    }
+    frame
 }
 
 /// The sentence that follows the run's state: its progress, its duration and its failures.
 fn summary(run: &RunRecord, run_row: &web::runs::RunRow) -> String {
     let progress = &run_row.progress.text;
-    let bad = run_row.troubles.iter().filter(|trouble| trouble.is_bad()).map(|trouble| trouble.text.as_str());
-    let bad: Vec<&str> = bad.collect();
-    let bad = if bad.is_empty() { String::new() } else { format!(": {}", bad.join(", ")) };
+
+    // Each count is a text such as "3 failed".
+    let failure_counts: Vec<&str> =
+        run_row.troubles.iter().filter(|mark| mark.is_bad()).map(|mark| mark.text.as_str()).collect();
+    let failure_clause =
+        if failure_counts.is_empty() { String::new() } else { format!(": {}", failure_counts.join(", ")) };
+
     match run.state {
         RunState::Running => format!("{progress} in {}.", run_row.took),
-        RunState::Finished => format!("{progress} in {}{bad}.", run_row.took),
+        RunState::Finished => format!("{progress} in {}{failure_clause}.", run_row.took),
         RunState::Cancelled => {
             let why = run.reason.as_deref().map_or("no reason was given".to_owned(), |why| shorten(why, 300));
-            format!("Cancelled after {}: {why}. {progress} had ended{bad}.", run_row.took)
+            format!("Cancelled after {}: {why}. {progress} had ended{failure_clause}.", run_row.took)
         }
     }
 }
@@ -287,18 +339,19 @@ fn figures(run: &RunRecord, run_row: &web::runs::RunRow) -> Vec<KeyFigure> {
     };
 
     let outcomes = &run.outcomes;
-    let mut figures = match run.spec.tests {
-        0 => vec![
-            count("Failed", run.tasks.failed, Tone::Bad),
-            count("Cancelled", run.tasks.cancelled, Tone::Warn),
-            count("Completed", run.tasks.completed, Tone::Good),
-        ],
-        _ => vec![
+    let mut figures = if has_tests(run) {
+        vec![
             count("Failed", outcomes.failed + outcomes.errors, Tone::Bad)
                 .note(note(outcomes.errors, "with errors")),
             count("Flaky", outcomes.flaky, Tone::Warn),
             count("Passed", outcomes.passed, Tone::Good).note(note(outcomes.skipped, "more skipped")),
-        ],
+        ]
+    } else {
+        vec![
+            count("Failed", run.tasks.failed, Tone::Bad),
+            count("Cancelled", run.tasks.cancelled, Tone::Warn),
+            count("Completed", run.tasks.completed, Tone::Good),
+        ]
     };
 
     let (done, all) = progress(run);
@@ -306,7 +359,7 @@ fn figures(run: &RunRecord, run_row: &web::runs::RunRow) -> Vec<KeyFigure> {
     if run.state == RunState::Running {
         figures.push(KeyFigure::new("Remaining", remaining).note(note(run.tasks.running, "running")));
     } else if done < all {
-        let label = if run.spec.tests == 0 { "Not run" } else { "Without a result" };
+        let label = if has_tests(run) { "Without a result" } else { "Not run" };
         figures.push(KeyFigure::new(label, remaining).tone(Tone::Warn));
     }
 
@@ -314,6 +367,7 @@ fn figures(run: &RunRecord, run_row: &web::runs::RunRow) -> Vec<KeyFigure> {
     figures
 }
 
+/// The links to the tabs that apply to this run. The shown tab is always among them.
 fn tabs(run: &RunRecord, wanted: &ListQuery, shown_tab: Tab, has_leader: bool) -> Vec<Choice> {
     let outcomes = &run.outcomes;
     let (_, all) = progress(run);
@@ -325,11 +379,10 @@ fn tabs(run: &RunRecord, wanted: &ListQuery, shown_tab: Tab, has_leader: bool) -
         Tab::All => Some(all),
         Tab::Slowest | Tab::Workers => None,
     };
-    let is_offered = |tab: &Tab| match tab {
-        _ if *tab == shown_tab => true,
-        Tab::Running => run.state == RunState::Running && has_leader,
+    let applies_to_run = |tab: Tab| match tab {
         Tab::All => true,
-        _ => run.spec.tests > 0,
+        Tab::Running => run.state == RunState::Running && has_leader,
+        Tab::Failed | Tab::Slowest | Tab::Flaky | Tab::Skipped | Tab::Workers => has_tests(run),
     };
     let choice = |tab: Tab| Choice {
         name: program::capital(tab.as_str()),
@@ -337,21 +390,23 @@ fn tabs(run: &RunRecord, wanted: &ListQuery, shown_tab: Tab, has_leader: bool) -
         href: ListQuery { tab: Some(tab), after: String::new(), ..wanted.clone() }.href(run.run),
         chosen: tab == shown_tab,
     };
-    Tab::ALL.into_iter().filter(is_offered).map(choice).collect()
+    Tab::ALL.into_iter().filter(|tab| *tab == shown_tab || applies_to_run(*tab)).map(choice).collect()
 }
 
-/// A list as it is shown.
+/// One page of a tab's list.
 struct List {
     /// The notice about nodes that did not answer, or about an outdated answer.
     source: Source,
     listed: RunListing,
-    note: String,
-    /// The value of `after` for the next page. None on the last page.
+    /// The value of `after` for the next page. `None` on the last page.
     next: Option<String>,
+    /// The number of entries: on all pages for tests, and on this page for other lists. `None` if no node answered.
+    total: Option<u64>,
 }
 
-fn list(model: &PageModel, run: &RunRecord, wanted: &ListQuery, tab: Tab, answer: &Answer) -> List {
-    let (source, listed, next, total) = match answer {
+/// Turns a node's answer into the rows of `tab`. The list is empty if no node answered.
+fn list(model: &PageModel, run: &RunRecord, tab: Tab, answer: &Answer) -> List {
+    match answer {
         Answer::Tests(lookup) => {
             let context = Context { model, covers_several_runs: false };
             let tests = lookup.value().map_or(&[][..], |page| &page.tests);
@@ -360,48 +415,56 @@ fn list(model: &PageModel, run: &RunRecord, wanted: &ListQuery, tab: Tab, answer
                 _ => RunListing::Tests(test_rows(&context, tests)),
             };
             let next = lookup.value().and_then(|page| page.next).map(|after| after.to_string());
-            (lookup.source_notice(model), listed, next, lookup.value().map(|page| page.total))
+            let total = lookup.value().map(|page| page.total);
+            List { source: lookup.source_notice(model), listed, next, total }
         }
         Answer::Running(lookup) => {
             let batches = lookup.value().map_or(&[][..], |answer| &answer.batches);
             let rows: Vec<BatchRow> = batches.iter().map(|batch| batch_row(model, batch)).collect();
             let total = lookup.value().map(|_| rows.len() as u64);
-            (lookup.source_notice(model), RunListing::Batches(rows), None, total)
+            List { source: lookup.source_notice(model), listed: RunListing::Batches(rows), next: None, total }
         }
         Answer::Workers(lookup) => {
             let rows = worker_rows(run, lookup.value().map_or(&[], |answer| &answer.workers));
             let total = lookup.value().map(|_| rows.len() as u64);
-            (lookup.source_notice(model), RunListing::Workers(rows), None, total)
+            List { source: lookup.source_notice(model), listed: RunListing::Workers(rows), next: None, total }
         }
         Answer::Tasks(lookup) => {
             let rows = lookup.value().map(|page| task_rows(model, &page.tasks)).unwrap_or_default();
             let next = lookup.value().and_then(|page| page.next.clone());
             let total = lookup.value().map(|_| rows.len() as u64);
-            (lookup.source_notice(model), RunListing::Tasks(rows), next, total)
+            List { source: lookup.source_notice(model), listed: RunListing::Tasks(rows), next, total }
         }
-    };
-
-    let note = match total {
-        None => NO_LIST.to_owned(),
-        Some(total) if let Some(note) = missing_results_note(run, wanted, tab, answer, total) => note,
-        Some(0) => empty_list_note(run, wanted, tab),
-        Some(total) if tab == Tab::Failed && (next.is_some() || !wanted.after.is_empty()) => {
-            format!(
-                "{} failures in all; those with the same error are counted for each page.",
-                grouped(total)
-            )
-        }
-        Some(total) if !wanted.find.is_empty() && !matches!(tab, Tab::Running | Tab::Workers) => {
-            format!("{} found.", grouped(total))
-        }
-        Some(_) => String::new(),
-    };
-    List { source, listed, note, next }
+    }
 }
 
-/// A warning if the list, which has `total` entries, lacks results that the ended run has counted.
+/// The note that says why the list is empty, what it lacks, or how many entries it has. The note may be empty.
+fn list_note(run: &RunRecord, wanted: &ListQuery, tab: Tab, answer: &Answer, list: &List) -> String {
+    let Some(total) = list.total else { return NO_LIST.to_owned() };
+    if let Some(note) = missing_results_note(run, wanted, tab, answer, total) {
+        return note;
+    }
+    if total == 0 {
+        return empty_list_note(run, wanted, tab);
+    }
+
+    let has_several_pages = list.next.is_some() || !wanted.after.is_empty();
+    if tab == Tab::Failed && has_several_pages {
+        return format!(
+            "{} failures in all; those with the same error are counted for each page.",
+            grouped(total)
+        );
+    }
+
+    // The Running and Workers tabs ignore the search text.
+    let is_search_result = !wanted.find.is_empty() && !matches!(tab, Tab::Running | Tab::Workers);
+    if is_search_result { format!("{} found.", grouped(total)) } else { String::new() }
+}
+
+/// A warning if the run has ended, and its record counts more results than the `total` entries of the list.
 ///
-/// A run's record is kept longer than its test results, and an empty list must not read as if nothing had failed.
+/// The nodes keep a run's record longer than its test results. So an old run may count failures that can't be listed.
+/// Without the warning, the empty list would read as if nothing had failed.
 fn missing_results_note(
     run: &RunRecord,
     wanted: &ListQuery,
@@ -415,7 +478,6 @@ fn missing_results_note(
     }
 
     let outcomes = &run.outcomes;
-    let is_filtered = !wanted.find.is_empty() || !wanted.worker.is_empty();
     match answer {
         Answer::Running(_) => None,
         Answer::Workers(_) => (total == 0 && outcomes.ended() > 0).then(|| GONE.to_owned()),
@@ -425,7 +487,7 @@ fn missing_results_note(
                 .then(|| "Its tasks have left the nodes' memory, so they are not listed here.".to_owned())
         }
         // A filtered list can't be compared with the run's counts, so rely on the node to say that results are missing.
-        Answer::Tests(lookup) if is_filtered => lookup.partial().map(|_| GONE.to_owned()),
+        Answer::Tests(lookup) if wanted.is_filtered() => lookup.partial().map(|_| GONE.to_owned()),
         Answer::Tests(_) => {
             let counted = u64::from(match tab {
                 Tab::Failed => outcomes.failed + outcomes.errors,
@@ -507,12 +569,14 @@ fn commands(run: &RunRecord, view: &ClusterView) -> Vec<Command> {
     if run.state == RunState::Running {
         return vec![command("Cancel this run", format!("cancel {number}"))];
     }
-    let has_failed =
-        run.outcomes.failed + run.outcomes.errors > 0 || (run.spec.tests == 0 && run.tasks.failed > 0);
-    let failed = has_failed.then(|| command("Run the failed ones again", format!("retry {number} --failed")));
-    let all = [
-        command("Run all of it again", format!("retry {number}")),
-        command("Results as JSON", format!("show {number} --json")),
-    ];
-    failed.into_iter().chain(all).collect()
+
+    let mut commands = Vec::new();
+    let has_failed_tests = run.outcomes.failed + run.outcomes.errors > 0;
+    let has_failed_commands = !has_tests(run) && run.tasks.failed > 0;
+    if has_failed_tests || has_failed_commands {
+        commands.push(command("Run the failed ones again", format!("retry {number} --failed")));
+    }
+    commands.push(command("Run all of it again", format!("retry {number}")));
+    commands.push(command("Results as JSON", format!("show {number} --json")));
+    commands
 }

@@ -98,7 +98,7 @@ pub(super) fn state(run: &RunRecord, view: &ClusterView) -> Mark {
     let is_delayed = view.service.is_out() || view.service.work_stalled;
     match run.state {
         RunState::Running if is_delayed => Mark::new(Tone::Warn, "delayed"),
-        // Not red, which would look like a run that has ended as failed.
+        // The mark is not red, because red would suggest that the run has ended and failed.
         RunState::Running if run.has_failures() => Mark::new(Tone::Warn, "running"),
         RunState::Running => Mark::new(Tone::Good, "running"),
         RunState::Cancelled => Mark::new(Tone::Warn, "cancelled"),
@@ -229,24 +229,24 @@ fn is_dispatching(view: &ClusterView) -> bool {
 pub(super) fn pause_notice(view: &ClusterView, runs: &[&RunRecord]) -> String {
     let unfinished: u64 = runs.iter().map(|run| unfinished_count(run)).sum();
     let is_leaderless = view.leaderless_seconds.is_some_and(|seconds| seconds >= LEADERLESS_SECONDS);
-    // The leader's report on tasks and workers, but only if maintenance is on.
-    let in_maintenance =
+    // Only a leader's report on the work is current enough to tell that maintenance is on.
+    let maintenance_report =
         if view.leader.is_some() { view.work.as_ref().filter(|work| work.maintenance.enabled) } else { None };
-    let is_paused = is_leaderless || in_maintenance.is_some();
+    let is_paused = is_leaderless || maintenance_report.is_some();
 
     // If the cluster itself was lost, the notice must not promise that no test is lost.
     if unfinished == 0 || !is_paused || view.lost_cluster.is_some() {
         return String::new();
     }
 
-    let why = if in_maintenance.is_some() {
+    let why = if maintenance_report.is_some() {
         "maintenance is on"
     } else if view.has_majority() {
         "no leader"
     } else {
         "no quorum"
     };
-    let since = in_maintenance.and_then(|work| work.maintenance.since).unwrap_or(view.known_at);
+    let since = maintenance_report.and_then(|work| work.maintenance.since).unwrap_or(view.known_at);
     let since = moment(since, view.at).text;
     let reassurance = if unfinished == 1 { "test waits, it is not lost" } else { "tests wait, none is lost" };
     format!("Paused since {since}: {why}. {} {reassurance}.", grouped(unfinished))

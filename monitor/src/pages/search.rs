@@ -87,7 +87,8 @@ pub fn find_page(model: &PageModel, text: &str, found: Option<&SearchResults>) -
         page.things.push(("Task", task.task_id.clone(), task_href(&task.task_id)));
     }
 
-    // A node's exact name should lead to its page, so the incidents that also contain that name are left out.
+    // A search with only one result opens that result directly. A node's exact name should open the node's page, so
+    // the incidents that contain that name are left out.
     if model.view.node(text).is_none() {
         page.incidents =
             found.incidents.iter().map(|record| super::incidents::row(record, model.view.at)).collect();

@@ -2,6 +2,9 @@
 //!
 //! A node's *standing* is its health in one word, judged from the round's reports. A *checkpoint* is the checksum of a
 //! node's state at one log index. Nodes agree if their checksums at the same index are equal.
+//!
+//! A *dissent* is a log index at which the nodes do not all agree. It sorts the nodes into *camps*, one for each
+//! checksum. If one camp has a majority of the voters, the nodes outside that camp are the dissent's *minority*.
 
 use super::format::{grouped, percent};
 use super::{PageModel, node_colours, stale};
@@ -92,17 +95,7 @@ fn state(model: &PageModel, node: &NodeView) -> Mark {
 fn figures(view: &ClusterView, node: &NodeView, report: &Report) -> NodeFigures {
     let status = &report.status;
     let behind = view.commit_index_for(report).saturating_sub(status.applied_index);
-    let disk = share(report.resources.disk_usage);
-    let has_plenty_of_disk = report.resources.disk_free_bytes >= DISK_PLENTY_BYTES;
-    let has_outdated_term = view.reporting().any(|(_, other)| {
-        let is_peer = status.cluster_id.is_none() || other.status.cluster_id == status.cluster_id;
-        is_peer && other.status.term > status.term
-    });
-    // After the first minute, show whole minutes, so that the table does not change in every round.
-    let uptime_seconds = match status.uptime_seconds {
-        seconds if seconds < 60.0 => seconds.round(),
-        seconds => (seconds / 60.0).floor() * 60.0,
-    };
+    let term_tone = if has_outdated_term(view, report) { Tone::Warn } else { Tone::Idle };
     NodeFigures {
         role: role_mark(view, node, status.role),
         agreement: agreement(view, node.name()),
@@ -111,13 +104,36 @@ fn figures(view: &ClusterView, node: &NodeView, report: &Report) -> NodeFigures 
         } else {
             String::new()
         },
-        disk: if has_plenty_of_disk { Share { tone: Tone::Idle, ..disk } } else { disk },
-        term: Mark::new(if has_outdated_term { Tone::Warn } else { Tone::Idle }, grouped(status.term)),
+        disk: disk(&report.resources),
+        term: Mark::new(term_tone, grouped(status.term)),
         applied: grouped(status.applied_index),
         checksum: checksum(view, report),
         memory: memory(node, &report.resources),
-        uptime: Span(uptime_seconds).to_string(),
+        uptime: Span(rounded_uptime(status.uptime_seconds)).to_string(),
     }
+}
+
+/// Whether another node of the same cluster reports a higher term. A node without a cluster is compared with all nodes.
+fn has_outdated_term(view: &ClusterView, report: &Report) -> bool {
+    let status = &report.status;
+    view.reporting().any(|(_, other)| {
+        let is_peer = status.cluster_id.is_none() || other.status.cluster_id == status.cluster_id;
+        is_peer && other.status.term > status.term
+    })
+}
+
+/// After the first minute, rounds an uptime down to whole minutes, so that the table does not change in every round.
+fn rounded_uptime(seconds: f64) -> f64 {
+    if seconds < 60.0 { seconds.round() } else { (seconds / 60.0).floor() * 60.0 }
+}
+
+/// The disk's usage. A large disk may be nearly full and still have plenty of room, and then gets no warning.
+fn disk(resources: &Resources) -> Share {
+    let mut usage = share(resources.disk_usage);
+    if resources.disk_free_bytes >= DISK_PLENTY_BYTES {
+        usage.tone = Tone::Idle;
+    }
+    usage
 }
 
 /// The role that the node claims. A claim to lead is marked as bad if the cluster's leader is another node, or none.
@@ -139,7 +155,7 @@ fn share(value: f64) -> Share {
         v if v >= SHARE_WARN_PERCENT => Tone::Warn,
         _ => Tone::Idle,
     };
-    // NaN and values out of range become the nearest end.
+    // The bar's length is limited to 0 to 100. The cast turns NaN into 0.
     Share { text: percent(value), percent: value.clamp(0.0, 100.0) as u8, tone }
 }
 
@@ -160,7 +176,8 @@ fn agreement(view: &ClusterView, name: &str) -> Mark {
         Mark::new(Tone::Idle, "not compared")
     } else if !view.node(name).is_some_and(NodeView::persists) {
         Mark::new(Tone::Warn, "can't write to disk")
-    } else if view.lag_entries(name) > Some(LAG_SHOWN_ENTRIES) {
+    } else if view.lag_entries(name).is_some_and(|lag| lag > LAG_SHOWN_ENTRIES) {
+        // The node has many entries still to apply, and these could not be compared.
         Mark::new(Tone::Idle, "agrees so far")
     } else {
         Mark::new(Tone::Good, "agrees")
@@ -169,22 +186,25 @@ fn agreement(view: &ClusterView, name: &str) -> Mark {
 
 /// Judges a node whose checksum differs from another node's at the log index `differs_at`.
 ///
-/// The node counts as wrong only if it is in the minority, or if no checksum has a majority.
+/// A difference does not say which of the two nodes is wrong. This node counts as wrong if it is in a dissent's
+/// minority. If a dissent has no majority, nobody knows which camp is right, so the node counts as wrong too.
 fn disagreement(view: &ClusterView, name: &str, kind: DissentIn, differs_at: u64) -> Mark {
     let includes_node = |nodes: &[String]| nodes.iter().any(|other| other == name);
 
-    // A dissent compares the nodes at one index, and groups them into camps that have the same checksum.
     let all_dissents = dissents(view, kind);
-    let against_node =
-        all_dissents.iter().find(|dissent| dissent.minority.as_deref().is_none_or(includes_node));
+    let against_node = all_dissents.iter().find(|dissent| match &dissent.minority {
+        Some(minority) => includes_node(minority.as_slice()),
+        None => true,
+    });
     let Some(dissent) = against_node else { return Mark::new(Tone::Good, "agrees with the majority") };
 
-    let was_compared = dissent.camps.iter().any(|(_, nodes)| includes_node(nodes));
-    let at = grouped(if was_compared { dissent.index } else { differs_at });
-    Mark::new(Tone::Bad, format!("≠ unequal at {at}"))
+    // A dissent without a majority may concern only other nodes. Its index then says nothing about this node.
+    let is_in_a_camp = dissent.camps.iter().any(|(_, nodes)| includes_node(nodes));
+    let index = if is_in_a_camp { dissent.index } else { differs_at };
+    Mark::new(Tone::Bad, format!("≠ unequal at {}", grouped(index)))
 }
 
-/// A node's newest checksums, each after its log index.
+/// A node's newest checkpoints and its current checksum, each as a log index and a checksum.
 fn recent_checksums(report: &Report) -> impl Iterator<Item = (u64, &str)> {
     let sums = &report.state_checksum;
     sums.checkpoints
@@ -195,7 +215,10 @@ fn recent_checksums(report: &Report) -> impl Iterator<Item = (u64, &str)> {
         .chain([(sums.applied_index, sums.checksum.as_str())])
 }
 
-/// A node's checksum at the newest index that most nodes remember, so that the column can be compared by eye.
+/// The beginning of one of the node's checksums, with its log index.
+///
+/// The reader can compare the column by eye only if its rows show the same index. So this function chooses the index for
+/// which the most nodes have a checksum, and the newest such index in a tie.
 fn checksum(view: &ClusterView, report: &Report) -> String {
     let nodes_with_checksum_at = |wanted: u64| {
         let nodes = view.reporting().take(COMPARED_NODES);
@@ -210,8 +233,9 @@ fn checksum(view: &ClusterView, report: &Report) -> String {
 /// The memory in use, as a share of `max_memory_mb` or of the host's memory, whichever is smaller.
 fn memory(node: &NodeView, resources: &Resources) -> Share {
     let limit = node.service.as_ref().map(|service| service.memory_limit_bytes).filter(|limit| *limit > 0);
-    let value = limit
-        .map_or(0.0, |limit| resources.memory_bytes as f64 * 100.0 / limit as f64)
-        .max(resources.memory_usage);
-    share(value)
+    let percent_of_limit = limit.map_or(0.0, |limit| resources.memory_bytes as f64 * 100.0 / limit as f64);
+    let percent_of_host = resources.memory_usage;
+
+    // The smaller of the two sizes gives the greater share.
+    share(percent_of_limit.max(percent_of_host))
 }

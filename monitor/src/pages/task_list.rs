@@ -133,7 +133,8 @@ impl TaskQuery {
         format!("{route}{}", query(&fields))
     }
 
-    /// Whether the list is filtered by type or worker. The counts of the states can't be filtered by either.
+    /// Whether the list is filtered by type or worker. The nodes count tasks only by state, so the length of such a
+    /// list is not known.
     pub fn is_narrowed(&self) -> bool {
         !self.kind.is_empty() || !self.worker.is_empty()
     }
@@ -231,6 +232,7 @@ fn state_filters(model: &PageModel, wanted: &TaskQuery, stored: Option<&ResultCo
         href: wanted.with_state(state).href(),
         chosen: wanted.state == state,
     };
+    // The list of running tasks includes the assigned ones, so Assigned has a link only while it is chosen.
     let offered = TaskState::ALL
         .into_iter()
         .filter(|state| *state != TaskState::Assigned || wanted.state == Some(*state));

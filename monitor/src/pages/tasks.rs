@@ -1,6 +1,10 @@
 //! PURE. A task as a row of a list, and the task's own page with its attempts, config and output.
 //!
-//! The parameter `full_href` is the link to the page with the full output. If it is `None`, outputs are not shortened.
+//! A task is a batch of tests, a shell command, or of a custom type whose config and result may be any JSON. Each of the
+//! three has its own way to show what it does and what it returned.
+//!
+//! The page shortens long outputs, and links to a version of itself that shows them in full. Several functions take that
+//! link as `full_href`. It is `None` on the full version, where they shorten nothing.
 
 use super::cluster_lookup::{ClusterLookup, LookupFailure};
 use super::format::{counted, grouped, moment, query, without_middle};
@@ -50,17 +54,12 @@ pub(super) fn task_rows(model: &PageModel, tasks: &[TaskRecord]) -> Vec<TaskRow>
         state: state_mark(task.state),
         kind: shorten(&task.kind, 60),
         what: description(task),
-        // Attempts that fail through no fault of the task don't count against its limit, so the number may exceed the
-        // limit. The limit is then left out, to avoid "3 of 1".
-        attempts: match u64::from(task.max_retries) + 1 {
-            most if u64::from(task.attempt) > most => task.attempt.to_string(),
-            most => format!("{} of {most}", task.attempt),
-        },
+        attempts: attempts_used(task),
         worker: task.worker_id.as_ref().map(|worker| (shorten(worker, 60), worker_href(worker))),
         created: moment(task.created_at, model.view.at),
         waited: lasted(task.created_at, task.assigned_at.or(task.finished_at), known_at),
         took: match task.assigned_at {
-            // A task that waits for its next attempt runs no more.
+            // The task waits for its next attempt, so the time since `assigned_at` is not running time.
             Some(_) if task.state == TaskState::Pending => String::new(),
             Some(at) => lasted(at, task.finished_at, known_at),
             None => String::new(),
@@ -68,6 +67,19 @@ pub(super) fn task_rows(model: &PageModel, tasks: &[TaskRecord]) -> Vec<TaskRow>
         error: shorten(task.error.as_deref().unwrap_or_default(), 160),
     };
     tasks.iter().map(row).collect()
+}
+
+/// How many attempts the task has had, and how many it may have, as in "1 of 3".
+///
+/// Attempts that fail through no fault of the task don't count against its limit, so the number may exceed the limit.
+/// The limit is then left out, to avoid "3 of 1".
+fn attempts_used(task: &TaskRecord) -> String {
+    let limit = u64::from(task.max_retries) + 1;
+    if u64::from(task.attempt) > limit {
+        task.attempt.to_string()
+    } else {
+        format!("{} of {limit}", task.attempt)
+    }
 }
 
 /// How long something lasted, or has lasted so far.
@@ -78,7 +90,7 @@ fn lasted(from: Timestamp, until: Option<Timestamp>, now: Timestamp) -> String {
     }
 }
 
-/// What a task does, in a line: the command if it is one.
+/// What a task does, in one line: its tests, its command, or else the beginning of its config.
 fn description(task: &TaskRecord) -> String {
     if let Some(batch) = batch(task) {
         return match &batch.tests[..] {
@@ -89,19 +101,31 @@ fn description(task: &TaskRecord) -> String {
             }
         };
     }
-    let text = match serde_json::from_str::<CommandConfig>(task.config.get()) {
-        Ok(config) if task.kind == "command" => command_line(&config),
+
+    let text = if let Some(config) = command_config(task) {
+        command_line(&config)
+    } else if task.kind == TESTS {
         // The batch could not be parsed, because a node omits long configs from its lists of tasks.
-        _ if task.kind == TESTS => "many tests".to_owned(),
-        _ if matches!(task.config.get(), "{}" | "null") => String::new(),
-        _ => config_text(task).chars().take(400).collect(),
+        "many tests".to_owned()
+    } else if matches!(task.config.get(), "{}" | "null") {
+        String::new()
+    } else {
+        config_text(task).chars().take(400).collect()
     };
     shorten(&text, 120)
 }
 
-/// The batch of tests that a task is, if it is one.
+/// The task's config as a batch of tests. `None` if the task has another type, or if its config can't be parsed.
 fn batch(task: &TaskRecord) -> Option<TestBatch> {
     if task.kind != TESTS {
+        return None;
+    }
+    serde_json::from_str(task.config.get()).ok()
+}
+
+/// The task's config as a shell command. `None` if the task has another type, or if its config can't be parsed.
+fn command_config(task: &TaskRecord) -> Option<CommandConfig> {
+    if task.kind != "command" {
         return None;
     }
     serde_json::from_str(task.config.get()).ok()
@@ -153,7 +177,7 @@ pub fn task_page(
         summary: summary(model, record),
         source: asked.source_notice(model),
         facts: facts(record),
-        spans: spans(record, model.view.known_at),
+        spans: bar_segments(record, model.view.known_at),
         life: timeline(record, model.view.at),
         error: record.error.clone().unwrap_or_default().chars().take(4_000).collect(),
         config: config(record, full_href),
@@ -164,7 +188,7 @@ pub fn task_page(
 
     let mut frame = super::polling_frame(model, &format!("Task {}", task.id), NavSection::Tasks);
     if record.state.is_final() || shows_full_output {
-        // A finished task no longer changes, and uncut output is not fetched repeatedly.
+        // Turn the updates off: a finished task does not change, and a full output is too large to fetch repeatedly.
         frame.poll_seconds = 0;
         frame.refresh_seconds = None;
     }
@@ -245,32 +269,32 @@ fn outcome_mark(attempt: &Attempt) -> Mark {
 
 /// The task's timeline: its submission, the steps of each attempt, and its end.
 fn timeline(task: &TaskRecord, now: Timestamp) -> Vec<LifeRow> {
-    let mut rows: Vec<(Timestamp, Mark, String)> =
-        vec![(task.created_at, Mark::new(Tone::Idle, "submitted"), String::new())];
+    let row = |at: Timestamp, mark: Mark, text: String| LifeRow {
+        at: super::format::exact_moment(at, now),
+        after: time_since_submission(task, at),
+        mark,
+        text,
+    };
+    let mut rows = vec![row(task.created_at, Mark::new(Tone::Idle, "submitted"), String::new())];
 
     let left_out = task.attempts.len().saturating_sub(SHOWN_ATTEMPTS);
     let mut waiting_since = start_of_first_wait(task, left_out);
-
     for attempt in &task.attempts[left_out..] {
         let waited = Span(seconds_between(waiting_since, attempt.assigned_at));
+        let leased = Mark::new(Tone::Idle, format!("attempt {} leased", attempt.attempt));
         let text = format!("to {} after {waited} of waiting, token {}", attempt.worker_id, attempt.token);
-        rows.push((
-            attempt.assigned_at,
-            Mark::new(Tone::Idle, format!("attempt {} leased", attempt.attempt)),
-            text,
-        ));
+        rows.push(row(attempt.assigned_at, leased, text));
+
         if let Some(at) = attempt.started_at {
-            rows.push((
-                at,
-                Mark::new(Tone::Idle, format!("attempt {} started", attempt.attempt)),
-                "by the worker's clock".into(),
-            ));
+            let started = Mark::new(Tone::Idle, format!("attempt {} started", attempt.attempt));
+            rows.push(row(at, started, "by the worker's clock".to_owned()));
         }
+
         if let Some(at) = attempt.finished_at {
             let took = Span(seconds_between(attempt.started_at.unwrap_or(attempt.assigned_at), at));
             let error =
                 attempt.error.as_deref().map(|e| format!(": {}", shorten(e, 400))).unwrap_or_default();
-            rows.push((at, outcome_mark(attempt), format!("after {took}{error}")));
+            rows.push(row(at, outcome_mark(attempt), format!("after {took}{error}")));
             waiting_since = at;
         }
     }
@@ -278,22 +302,18 @@ fn timeline(task: &TaskRecord, now: Timestamp) -> Vec<LifeRow> {
     if let Some(at) = task.finished_at {
         let note =
             if left_out > 0 { format!("{left_out} earlier attempts are not shown") } else { String::new() };
-        rows.push((at, state_mark(task.state), note));
+        rows.push(row(at, state_mark(task.state), note));
     }
+    rows
+}
 
-    let row = |(at, mark, text)| {
-        let offset = seconds_between(task.created_at, at);
-        LifeRow {
-            at: super::format::exact_moment(at, now),
-            after: match offset {
-                0.0 => String::new(),
-                offset => format!("+{}", super::format::milliseconds(offset * 1_000.0)),
-            },
-            mark,
-            text,
-        }
-    };
-    rows.into_iter().map(row).collect()
+/// The time from the task's submission to `at`, after a plus sign. It is empty for the submission itself.
+fn time_since_submission(task: &TaskRecord, at: Timestamp) -> String {
+    let seconds = seconds_between(task.created_at, at);
+    if seconds == 0.0 {
+        return String::new();
+    }
+    format!("+{}", super::format::milliseconds(seconds * 1_000.0))
 }
 
 /// When the task began to wait for the first attempt that the page shows, if it leaves out `left_out` earlier ones.
@@ -302,51 +322,45 @@ fn start_of_first_wait(task: &TaskRecord, left_out: usize) -> Timestamp {
     last_left_out.and_then(|attempt| attempt.finished_at).unwrap_or(task.created_at)
 }
 
-/// The segments of the bar that shows waiting and running, from submission to the end or now, in thousandths.
-fn spans(task: &TaskRecord, now: Timestamp) -> Vec<LifeSpan> {
+/// The segments of the bar that shows when the task waited and when it ran.
+///
+/// The bar reaches from the submission to the task's end, or to `now`. Positions are thousandths of its width.
+fn bar_segments(task: &TaskRecord, now: Timestamp) -> Vec<LifeSpan> {
     let end = task.finished_at.unwrap_or(now).max(task.created_at);
     let total_seconds = seconds_between(task.created_at, end).max(0.001);
     let thousandths = |at: Timestamp| {
         (seconds_between(task.created_at, at) / total_seconds * 1_000.0).clamp(0.0, 1_000.0) as u32
     };
-
-    let mut spans = Vec::new();
-    let mut add = |from: Timestamp, until: Timestamp, class, title: String| {
+    let segment = |from: Timestamp, until: Timestamp, class: &'static str, title: &str| {
         // Every segment is at least two thousandths wide, so that it stays visible.
         let x = thousandths(from).min(998);
         let width = thousandths(until).saturating_sub(x).max(2);
-        spans.push(LifeSpan {
-            x,
-            width,
-            class,
-            title: format!("{title} for {}", Span(seconds_between(from, until))),
-        });
+        LifeSpan { x, width, class, title: format!("{title} for {}", Span(seconds_between(from, until))) }
     };
 
+    // Each attempt has two segments: the wait before it, and the attempt itself.
+    let mut segments = Vec::new();
     let left_out = task.attempts.len().saturating_sub(SHOWN_ATTEMPTS);
     let mut waiting_since = start_of_first_wait(task, left_out);
     for attempt in &task.attempts[left_out..] {
-        add(waiting_since, attempt.assigned_at, "wait", "waited".into());
+        segments.push(segment(waiting_since, attempt.assigned_at, "wait", "waited"));
+
         let until = attempt.finished_at.unwrap_or(end);
         let class = match attempt.outcome {
             Some(AttemptOutcome::Completed) => "good",
             None => "run",
             Some(_) => "bad",
         };
-        add(
-            attempt.assigned_at,
-            until,
-            class,
-            format!("attempt {} with {}", attempt.attempt, shorten(&attempt.worker_id, 60)),
-        );
+        let title = format!("attempt {} with {}", attempt.attempt, shorten(&attempt.worker_id, 60));
+        segments.push(segment(attempt.assigned_at, until, class, &title));
         waiting_since = until;
     }
 
     // The bar ends with a wait if the task never had an attempt, or waits for its next one.
     if task.attempts.is_empty() || task.state == TaskState::Pending {
-        add(waiting_since, end, "wait", "waited".into());
+        segments.push(segment(waiting_since, end, "wait", "waited"));
     }
-    spans
+    segments
 }
 
 /// What the task was asked to do: its tests, its command, or else its config.
@@ -356,20 +370,19 @@ fn config(task: &TaskRecord, full_href: Option<&str>) -> Output {
         let text = format!("{command}\n\nin {cwd}\n\n{}", tests.join("\n"));
         return output("Tests", "config-title", &text, full_href);
     }
-    let (name, text) = match serde_json::from_str::<CommandConfig>(task.config.get()) {
-        Ok(config) if task.kind == "command" => {
-            let mut text = command_line(&config);
-            if let Some(cwd) = &config.cwd {
-                text.push_str(&format!("\n\nin {cwd}"));
-            }
-            for name in config.env.keys() {
-                text.push_str(&format!("\n{name}={HIDDEN}"));
-            }
-            ("Command", text)
+
+    if let Some(config) = command_config(task) {
+        let mut text = command_line(&config);
+        if let Some(cwd) = &config.cwd {
+            text.push_str(&format!("\n\nin {cwd}"));
         }
-        _ => ("Config", config_text(task)),
-    };
-    output(name, "config-title", &text, full_href)
+        for name in config.env.keys() {
+            text.push_str(&format!("\n{name}={HIDDEN}"));
+        }
+        return output("Command", "config-title", &text, full_href);
+    }
+
+    output("Config", "config-title", &config_text(task), full_href)
 }
 
 /// A task's config without the values of its `env`. They are often passwords, and the pages may need no login.
@@ -385,8 +398,9 @@ fn config_text(task: &TaskRecord) -> String {
     outline(&config)
 }
 
-/// The result of a task whose worker has its own format: each log in it as text, and then its other fields.
-fn custom_result(json: &str, full_href: Option<&str>) -> Vec<Output> {
+/// The outputs of a task of a custom type. Each field of the result that holds a log becomes an output of its own, and
+/// the remaining fields make one more.
+fn custom_outputs(json: &str, full_href: Option<&str>) -> Vec<Output> {
     let Ok(mut result) = serde_json::from_str::<Value>(json) else {
         return vec![output("Result", "result-title", json, full_href)];
     };
@@ -417,15 +431,21 @@ fn batch_outputs(mut result: BatchResult, full_href: Option<&str>) -> Vec<Output
         format!("{:7} {took:>7}  {}{}", test.outcome.as_str(), test.test, message.unwrap_or_default())
     };
     let lines: Vec<String> = result.tests.iter().map(line).collect();
-    let printed: Vec<String> = result.error.into_iter().chain([result.output]).collect();
-    [
-        ("Test results", "result-title", lines.join("\n")),
-        ("What the runner printed", "printed-title", printed.join("\n")),
-    ]
-    .into_iter()
-    .filter(|(_, _, text)| !text.trim().is_empty())
-    .map(|(name, id, text)| output(name, id, &text, full_href))
-    .collect()
+    let test_lines = lines.join("\n");
+
+    let printed = match result.error {
+        Some(error) => format!("{error}\n{}", result.output),
+        None => result.output,
+    };
+
+    let mut outputs = Vec::new();
+    if !test_lines.trim().is_empty() {
+        outputs.push(output("Test results", "result-title", &test_lines, full_href));
+    }
+    if !printed.trim().is_empty() {
+        outputs.push(output("What the runner printed", "printed-title", &printed, full_href));
+    }
+    outputs
 }
 
 /// The outputs of a task's result, and the text to show if there are none.
@@ -440,24 +460,31 @@ fn outputs(task: &TaskRecord, full_href: Option<&str>) -> (Vec<Output>, String) 
         return (Vec::new(), empty.into());
     };
 
-    if let Some(result) = batch(task).and_then(|_| serde_json::from_str::<BatchResult>(result.get()).ok()) {
-        return (batch_outputs(result, full_href), "The runner reported no test".into());
+    let json = result.get();
+    if batch(task).is_some()
+        && let Ok(batch_result) = serde_json::from_str::<BatchResult>(json)
+    {
+        return (batch_outputs(batch_result, full_href), "The runner reported no test".into());
     }
+    if task.kind == "command"
+        && let Ok(command) = serde_json::from_str::<CommandOutput>(json)
+    {
+        return (command_outputs(&command, full_href), String::new());
+    }
+    (custom_outputs(json, full_href), String::new())
+}
 
-    let command =
-        if task.kind == "command" { serde_json::from_str::<CommandOutput>(result.get()).ok() } else { None };
-    let Some(command) = command else {
-        return (custom_result(result.get(), full_href), String::new());
-    };
-
+/// A shell command's standard output and standard error. The note on the first also says how the command ended.
+fn command_outputs(command: &CommandOutput, full_href: Option<&str>) -> Vec<Output> {
     let mut stdout = output("Standard output", "stdout-title", &command.stdout, full_href);
-    let mut note = format!("{} after {}. ", how_it_ended(&command), Span(command.duration_seconds));
+    let mut note = format!("{} after {}. ", how_it_ended(command), Span(command.duration_seconds));
     if command.dropped_bytes > 0 {
         let dropped = triage::evidence::report::bytes(command.dropped_bytes);
         note.push_str(&format!("The worker dropped {dropped} between head and tail. "));
     }
     stdout.note.insert_str(0, &note);
-    (vec![stdout, output("Standard error", "stderr-title", &command.stderr, full_href)], String::new())
+
+    vec![stdout, output("Standard error", "stderr-title", &command.stderr, full_href)]
 }
 
 /// Says how a command ended. A timeout takes precedence over the exit code or the signal that it caused.

@@ -1,4 +1,7 @@
 //! PURE. Test results: the rows of a list, failures grouped by their error, and the page of one test.
+//!
+//! The URL of a test's page holds the test's name. A name that is too long for a URL is *cut*: the URL then holds the
+//! name's beginning, and a hash of the full name, which is called its *fingerprint*.
 
 use super::PageModel;
 use super::cluster_lookup::ClusterLookup;
@@ -11,6 +14,7 @@ use api::run::{RunRecord, RunTest, RunTestPage, TestBatch, TestHistory, TestHist
 use api::task::TaskRecord;
 use serde::Deserialize;
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use triage::evidence::report::{Span, shorten};
 use web::fingerprint;
 use web::fragments::{Command, Mark, Tone};
@@ -19,7 +23,7 @@ use web::runs::{Failure, TestPage, TestRow};
 
 /// The most characters of a test's name that a list shows.
 pub(super) const SHOWN_NAME_CHARS: usize = 240;
-/// The most bytes of a test's name that go into a URL. For a longer name, the URL also has a hash of the full name.
+/// The most bytes of a test's name that go into a URL. A longer name is cut.
 const ADDRESS_BYTES: usize = 300;
 /// How many groups of failures are shown with their output.
 const SHOWN_OUTPUTS: usize = 25;
@@ -30,7 +34,7 @@ const OUTPUT_BYTES: usize = 6 * 1024;
 const SHOWN_OTHERS: usize = 50;
 /// The longest path or test name, in bytes, that may appear in a suggested command.
 const COMMAND_BYTES: usize = 2_000;
-/// How many tests are requested when one is searched for by the beginning of its name.
+/// How many tests are requested from a node when one test is looked for among them.
 const CANDIDATES: &str = "200";
 
 /// What the rows of a list of tests need besides the tests.
@@ -44,9 +48,9 @@ pub(super) struct Context<'a> {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct TestQuery {
-    /// The test's name, or the beginning of a long name.
+    /// The test's name, or its beginning if the name was cut.
     pub name: String,
-    /// The fingerprint of the whole name, if `name` is only its beginning.
+    /// The fingerprint of the full name if the name was cut, and otherwise empty.
     pub key: String,
 }
 
@@ -78,7 +82,7 @@ impl TestQuery {
 
     /// The API path to request next, if `page` lacks the test and is not the last page.
     ///
-    /// A full name is looked up directly. For a shortened name, the search continues on the next page. The first
+    /// A full name is looked up directly. For a cut name, the search continues on the next page. The first
     /// request is always [`TestQuery::path_in`], because older nodes don't have the direct lookup.
     pub fn path_after(&self, run: u64, page: &RunTestPage) -> Option<String> {
         let next = page.next?;
@@ -144,6 +148,11 @@ fn test_row(context: &Context<'_>, test: &RunTest, longest_seconds: f64) -> Test
     }
 }
 
+/// The row of a test that is shown outside a list. It has no other test to be compared with, so it is the longest.
+fn single_test_row(context: &Context<'_>, test: &RunTest) -> TestRow {
+    test_row(context, test, test.result.seconds)
+}
+
 /// A row for each test, in the given order.
 pub(super) fn test_rows(context: &Context<'_>, tests: &[RunTest]) -> Vec<TestRow> {
     let longest = tests.iter().map(|test| test.result.seconds).fold(0.0, f64::max);
@@ -170,18 +179,21 @@ fn without_addresses(error: &str) -> String {
 
 /// Groups failed tests by their error. The first test of each group represents it.
 pub(super) fn failures(context: &Context<'_>, tests: &[RunTest]) -> Vec<Failure> {
-    let mut group_by_error: HashMap<String, usize> = HashMap::new();
+    let mut index_by_error: HashMap<String, usize> = HashMap::new();
     let mut groups: Vec<Vec<&RunTest>> = Vec::new();
     for test in tests {
         let error = error_of(test);
         // A test without an error text forms its own group, because two such tests need not have the same cause.
         let error = if error.is_empty() { test.result.test.clone() } else { without_addresses(error) };
-        let index = *group_by_error.entry(error).or_insert(groups.len());
-        match groups.get_mut(index) {
-            Some(group) => group.push(test),
-            None => groups.push(vec![test]),
+        match index_by_error.entry(error) {
+            Entry::Occupied(known) => groups[*known.get()].push(test),
+            Entry::Vacant(new) => {
+                new.insert(groups.len());
+                groups.push(vec![test]);
+            }
         }
     }
+
     groups.iter().enumerate().map(|(nth, group)| failure(context, group, nth < SHOWN_OUTPUTS)).collect()
 }
 
@@ -190,7 +202,7 @@ fn failure(context: &Context<'_>, group: &[&RunTest], with_output: bool) -> Fail
     let first = group[0];
     let others = &group[1..];
 
-    let mut test = test_row(context, first, first.result.seconds);
+    let mut test = single_test_row(context, first);
     test.message = shorten(error_of(first), 400);
     let text = if with_output { first.result.output.as_deref().unwrap_or_default() } else { "" };
     let (output, is_cut) = ending(text, OUTPUT_LINES, OUTPUT_BYTES);
@@ -234,35 +246,27 @@ pub fn test_page(
     background: &TestBackground,
 ) -> TestPage {
     let name = &test.result.test;
+    // The list of past results covers several runs.
     let context = Context { model, covers_several_runs: true };
-    let totals =
-        background.history.value().and_then(|page| page.tests.iter().find(|other| other.test == *name));
     let text = test.result.output.as_deref().filter(|text| !text.trim().is_empty());
 
     let mut frame = super::frame(model, &shorten(name, 120), NavSection::Runs, super::PLAIN_STREAM.into());
     frame.refresh_seconds = None;
 
+    // A failed test's page says where the test stands among the run's failures, and links to its two neighbours.
     let failed = background.failed.as_ref().map_or(&[][..], |page| &page.tests);
     let position = failed.iter().position(|other| other.result.test == *name);
     let failure_href = |nth: usize| failed.get(nth).map(|other| test_href(&other.result.test, run.run));
 
     TestPage {
         frame,
-        test: TestRow { run: None, ..test_row(&context, test, test.result.seconds) },
+        // The next field names the run, so the test's own row leaves it out.
+        test: TestRow { run: None, ..single_test_row(&context, test) },
         run: (shorten(&run.spec.name, 120), run.run, run_href(run.run)),
         project: run.spec.project.as_ref().map(|project| (shorten(project, 80), project_href(project, ""))),
         task_href: task_href(&test.task_id),
         output: text.map(|text| output("Output", "output-title", text, None)),
-        history: match totals {
-            Some(totals) => describe_history(totals),
-            None if run.spec.project.is_none() => {
-                "This run belongs to no project, so there is no history.".into()
-            }
-            None if background.history.value().is_some() => {
-                "The project's last runs don't have this test.".into()
-            }
-            None => "No node answered, so its history is unknown.".into(),
-        },
+        history: history_sentence(run, name, &background.history),
         past: test_rows(&context, &background.past),
         place: match (position, &background.failed) {
             (Some(nth), Some(page)) => format!("Failure {} of {}", nth + 1, grouped(page.total)),
@@ -298,6 +302,20 @@ fn rerun_command(task: &TaskRecord, test: &str) -> Option<Command> {
 fn shell_word(text: &str) -> Option<String> {
     let is_shown = text.len() <= COMMAND_BYTES && web::escape::is_shown_as_it_is(text);
     is_shown.then(|| program::shell_word(text))
+}
+
+/// Sums up the test's results in the project's last runs, or says why they are not known.
+fn history_sentence(run: &RunRecord, name: &str, history: &ClusterLookup<TestHistoryPage>) -> String {
+    let totals = history.value().and_then(|page| page.tests.iter().find(|other| other.test == name));
+    if let Some(totals) = totals {
+        describe_history(totals)
+    } else if run.spec.project.is_none() {
+        "This run belongs to no project, so there is no history.".into()
+    } else if history.value().is_some() {
+        "The project's last runs don't have this test.".into()
+    } else {
+        "No node answered, so its history is unknown.".into()
+    }
 }
 
 /// Describes how often a test failed or was flaky in the project's last runs, and how long it usually takes.

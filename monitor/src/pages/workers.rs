@@ -75,8 +75,9 @@ pub fn workers_page(
     WorkersPage { frame: super::polling_frame(model, "Workers", NavSection::Workers), workers }
 }
 
-/// Whether there is a leader whose version supports holds. Such a leader is recognized by the `stated` field of its
-/// report.
+/// Whether there is a leader whose release supports holds.
+///
+/// The reports of older releases lack the field `stated`, so that field serves as the test.
 fn can_hold(model: &PageModel) -> bool {
     model.view.acting_leader().is_some_and(|(leader, _)| leader.stated.is_some())
 }
@@ -102,7 +103,8 @@ fn automatic_hold(model: &PageModel) -> Option<(&'static str, Button)> {
 
 /// The worker's Hold and Release buttons.
 ///
-/// A worker that the cluster holds automatically gets both. It still receives trial tasks, which Hold puts an end to.
+/// A worker that the cluster holds automatically gets both. Such a worker still receives trial tasks, and pressing
+/// Hold stops those too.
 fn buttons(model: &PageModel, worker: &WorkerRecord) -> Vec<Button> {
     if !can_hold(model) {
         return Vec::new();

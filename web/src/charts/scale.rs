@@ -118,7 +118,8 @@ pub struct Scale {
 impl Scale {
     /// Returns the lowest round scale that holds `greatest`.
     pub fn holding(greatest: f64, unit: Unit) -> Scale {
-        // A line that stays at zero needs a scale too, and there are no half tasks or half bytes.
+        // A scale has a least height. With 3, the ticks of counts and bytes are whole numbers. With 0.03, the ticks of
+        // other units fit into two decimals. A line of those units that stays at zero gets a scale from 0 to 1.
         let least = match unit {
             Unit::Count | Unit::Bytes => 3.0,
             _ if greatest > 0.0 => 0.03,

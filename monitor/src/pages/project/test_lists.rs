@@ -3,7 +3,8 @@
 //! Invariant: a list says "no test was flaky", or the like, only if a node has searched for such tests. Otherwise an
 //! empty list says why the answer is not known.
 //!
-//! A test's *trend* is its result in each run that the page covers. Here, a *verdict* is one such result.
+//! The *covered* runs are the newest ended runs of the chosen branch, which the project's page sums up. A test's *trend*
+//! is its result in each of those runs. Here, a *verdict* is one such result.
 
 use super::{RUNS_WITHOUT_TRENDS, SHOWN_TESTS};
 use crate::pages::PageModel;
@@ -37,6 +38,7 @@ pub enum TestFacts {
     },
 }
 
+/// The three lists of tests on a project's page.
 pub(super) struct Lists {
     pub(super) flaky: TestList<FlakyRow>,
     /// How many tests were flaky, including those beyond the list. None if that is not known.
@@ -63,6 +65,7 @@ impl Lists {
     }
 }
 
+/// A list without a note. It shows the text `empty` if it has no rows.
 fn list<Row>(rows: Vec<Row>, empty: &str) -> TestList<Row> {
     TestList { rows, empty: empty.to_owned(), note: String::new() }
 }
@@ -103,7 +106,10 @@ fn from_trends(model: &PageModel, trends: &TestTrends, covered: &[&RunRecord]) -
 
     let mut slower = list(trends.slower.iter().filter_map(duration_row).collect(), "No test became slower");
     slower.note = truncation_note(trends.slower_total);
-    if trends.compared == 0 {
+
+    // A test can be compared with its earlier durations only if it has passed often enough.
+    let has_compared_tests = trends.compared > 0;
+    if !has_compared_tests {
         slower.empty = "Too few runs to tell".to_owned();
         slower.note = format!("A test is compared once it has passed {MIN_PASSES} times.");
     }
@@ -112,12 +118,13 @@ fn from_trends(model: &PageModel, trends: &TestTrends, covered: &[&RunRecord]) -
         flaky,
         flaky_total: Some(trends.flaky_total),
         slower,
-        slower_total: (trends.compared > 0).then_some(trends.slower_total),
+        slower_total: has_compared_tests.then_some(trends.slower_total),
         slowest: list(trends.slowest.iter().take(SHOWN_SLOWEST).filter_map(duration_row).collect(), NO_PASS),
         missing,
     }
 }
 
+/// The note for a list that shows only the first of `total` tests. It is empty if all of them fit.
 fn truncation_note(total: u64) -> String {
     if total <= SHOWN_TESTS as u64 {
         return String::new();
@@ -125,6 +132,7 @@ fn truncation_note(total: u64) -> String {
     format!("The first {SHOWN_TESTS} of {} tests are shown.", grouped(total))
 }
 
+/// A flaky test's row, which links to the last run in which it was flaky. `None` if there is no such run.
 fn flaky_row(model: &PageModel, test: &TestTrend, covered: &[&RunRecord]) -> Option<FlakyRow> {
     let last_flaky_run = test.verdicts.iter().rfind(|verdict| verdict.flaky)?.run;
     let run_record = covered.iter().find(|run| run.run == last_flaky_run);
@@ -156,6 +164,7 @@ fn outcome(verdict: &TrendVerdict) -> Mark {
     Mark::new(tone, format!("Run {}: {word}", verdict.run))
 }
 
+/// A test's row in a list of durations, which links to its last pass. `None` if it has no pass or no duration.
 fn duration_row(test: &TestTrend) -> Option<DurationRow> {
     let passes: Vec<&TrendVerdict> =
         test.verdicts.iter().filter(|verdict| verdict.outcome == TestOutcome::Passed).collect();
@@ -176,6 +185,7 @@ fn from_totals(
     flaky: &ClusterLookup<TestHistoryPage>,
     slowest: &ClusterLookup<TestHistoryPage>,
 ) -> Lists {
+    // Each list says that no node answered, until an answer replaces it below.
     let mut lists = Lists::unknown(NO_ANSWER);
     lists.slower.empty = "Upgrade the nodes to see which tests became slower".to_owned();
     lists.missing.push(format!(
@@ -184,37 +194,53 @@ fn from_totals(
     ));
     lists.missing.extend(flaky.source_notice(model).missing);
 
-    if let Some(page) = flaky.value().filter(|page| page.total > 0) {
-        let flaky_row = |test: &TestHistory| FlakyRow {
-            name: without_middle(&test.test, SHOWN_NAME_CHARS),
-            href: test_href(&test.test, test.last_run),
-            flaky: format!("{} of {}", test.flaky, counted(u64::from(test.runs), "run")),
-            strip: None,
-            last: None,
-        };
-        let rows: Vec<FlakyRow> = page.tests.iter().filter(|test| test.flaky > 0).map(flaky_row).collect();
-
-        // An old node does not report the number of flaky tests. If the list is full, there may be more, so the total
-        // is unknown.
-        let is_full = rows.len() == SHOWN_TESTS;
-        lists.flaky_total = (!is_full).then_some(rows.len() as u64);
-        lists.flaky = list(rows, &format!("No test was flaky in the last {RUNS_WITHOUT_TRENDS} runs"));
-        if is_full {
-            lists.flaky.note = format!("The first {SHOWN_TESTS} tests are shown.");
-        }
-    } else if flaky.value().is_some() {
-        lists.flaky.empty = NO_RESULTS.to_owned();
+    if let Some(page) = flaky.value() {
+        (lists.flaky, lists.flaky_total) = flaky_list_from_totals(page);
     }
-
     if let Some(page) = slowest.value() {
-        let duration_row = |test: &TestHistory| DurationRow {
-            name: without_middle(&test.test, SHOWN_NAME_CHARS),
-            href: test_href(&test.test, test.last_run),
-            takes: Span(test.seconds).to_string(),
-            before: String::new(),
-            trend: None,
-        };
-        lists.slowest = list(page.tests.iter().take(SHOWN_SLOWEST).map(duration_row).collect(), NO_RESULTS);
+        let rows = page.tests.iter().take(SHOWN_SLOWEST).map(duration_row_from_totals).collect();
+        lists.slowest = list(rows, NO_RESULTS);
     }
     lists
+}
+
+/// The list of flaky tests, and their number if it is known.
+///
+/// `page` also has tests that were never flaky, and `page.total` counts those too.
+fn flaky_list_from_totals(page: &TestHistoryPage) -> (TestList<FlakyRow>, Option<u64>) {
+    if page.total == 0 {
+        return (list(Vec::new(), NO_RESULTS), None);
+    }
+
+    let rows: Vec<FlakyRow> =
+        page.tests.iter().filter(|test| test.flaky > 0).map(flaky_row_from_totals).collect();
+    let row_count = rows.len();
+    let mut flaky = list(rows, &format!("No test was flaky in the last {RUNS_WITHOUT_TRENDS} runs"));
+
+    // If the list is full, there may be more flaky tests, so their number is unknown.
+    if row_count == SHOWN_TESTS {
+        flaky.note = format!("The first {SHOWN_TESTS} tests are shown.");
+        return (flaky, None);
+    }
+    (flaky, Some(row_count as u64))
+}
+
+fn flaky_row_from_totals(test: &TestHistory) -> FlakyRow {
+    FlakyRow {
+        name: without_middle(&test.test, SHOWN_NAME_CHARS),
+        href: test_href(&test.test, test.last_run),
+        flaky: format!("{} of {}", test.flaky, counted(u64::from(test.runs), "run")),
+        strip: None,
+        last: None,
+    }
+}
+
+fn duration_row_from_totals(test: &TestHistory) -> DurationRow {
+    DurationRow {
+        name: without_middle(&test.test, SHOWN_NAME_CHARS),
+        href: test_href(&test.test, test.last_run),
+        takes: Span(test.seconds).to_string(),
+        before: String::new(),
+        trend: None,
+    }
 }
