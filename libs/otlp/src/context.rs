@@ -1,5 +1,11 @@
 //! Passes the current span of a trace on: to other processes as the W3C header `traceparent`, and within a process as
 //! OpenTelemetry's current context.
+//!
+//! Two types have the name `Context`:
+//!
+//! - This module's [`Context`] only identifies one span.
+//! - `opentelemetry::Context` is a set of values that accompanies the running code. Holdfast stores up to three values
+//!   in it: the current span, the [`Tracer`] that starts child spans, and the id of an incident.
 
 use crate::tracer::{Span, Tracer};
 use opentelemetry::context::FutureExt;
@@ -15,6 +21,8 @@ pub const TRACEPARENT: &str = "traceparent";
 pub const TRACESTATE: &str = "tracestate";
 /// The environment variable that names the parent span to a child process.
 pub const TRACEPARENT_VARIABLE: &str = "TRACEPARENT";
+/// The number of hexadecimal digits in each field of a `traceparent`: version, trace id, span id and flags.
+const FIELD_DIGITS: [usize; 4] = [2, 32, 16, 2];
 
 /// Identifies a span of a sampled trace, so that later spans can name it as their parent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -27,7 +35,7 @@ pub struct Context {
 pub fn parse(text: &str) -> Option<SpanContext> {
     // Check the fields first. The SDK accepts fields that are too short or have a sign, which the W3C forbids.
     let is_hex = |field: &str| field.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let mut fields = text.trim().split('-').zip([2, 32, 16, 2]);
+    let mut fields = text.trim().split('-').zip(FIELD_DIGITS);
     if !fields.all(|(field, digits)| field.len() == digits && is_hex(field)) {
         return None;
     }
@@ -38,12 +46,12 @@ pub fn parse(text: &str) -> Option<SpanContext> {
 }
 
 impl Context {
-    /// The header's value for the next process: version 0, sampled.
+    /// The `traceparent` header that names this span to the next process. It has version 0 and the flag "sampled".
     pub fn traceparent(&self) -> String {
         self.to_string()
     }
 
-    /// Reads a header's value; none if it is malformed or not sampled.
+    /// Reads a `traceparent` header. Returns `None` if it is malformed, or if its trace is not sampled.
     pub fn sampled(text: &str) -> Option<Context> {
         parse(text).filter(SpanContext::is_sampled).as_ref().map(Context::of)
     }
@@ -57,12 +65,18 @@ impl Context {
         SpanContext::new(self.trace, self.span, TraceFlags::SAMPLED, remote, TraceState::NONE)
     }
 
+    /// Returns a copy of `base` in which this span is the current span.
+    fn as_current_in(self, base: &opentelemetry::Context) -> opentelemetry::Context {
+        // Despite its name, `with_remote_span_context` also takes a local span. It is the way to set the current span
+        // from its ids alone.
+        let remote = false;
+        base.with_remote_span_context(self.span_context(remote))
+    }
+
     /// Makes an OpenTelemetry context with this span and `tracer`. The tracer is not global, because one process may
     /// hold several nodes, each with its own tracer.
     fn with_tracer(self, tracer: &Tracer) -> opentelemetry::Context {
-        opentelemetry::Context::new()
-            .with_value(tracer.clone())
-            .with_remote_span_context(self.span_context(false))
+        self.as_current_in(&opentelemetry::Context::new().with_value(tracer.clone()))
     }
 }
 
@@ -103,12 +117,12 @@ pub struct IncidentScope(opentelemetry::Context);
 impl IncidentScope {
     /// Creates the scope for the incident `id`. `span` is the span of its repair, if that is traced.
     pub fn new(id: &str, span: Option<&Span>) -> IncidentScope {
-        // The context gets no tracer on purpose, so the work can't start spans. Such spans would lack the incident's
-        // id.
-        let context = opentelemetry::Context::new().with_value(Incident(id.to_owned()));
+        // The tracer is left out on purpose. `child` then finds no tracer, so it starts no span within this scope. Such
+        // a span would lack the incident's id.
+        let with_incident = opentelemetry::Context::new().with_value(Incident(id.to_owned()));
         IncidentScope(match span {
-            Some(span) => context.with_remote_span_context(span.context().span_context(false)),
-            None => context,
+            Some(span) => span.context().as_current_in(&with_incident),
+            None => with_incident,
         })
     }
 
@@ -126,11 +140,14 @@ impl IncidentScope {
 
 /// Wraps `work` so that it runs in the caller's span and incident, even on another thread.
 pub fn carried<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
-    let scope = IncidentScope(opentelemetry::Context::current());
-    move || scope.call(work)
+    let callers_context = opentelemetry::Context::current();
+    move || {
+        let _current = callers_context.attach();
+        work()
+    }
 }
 
-/// Runs `work` in this span, to which its log lines and spans then belong.
+/// Runs `work` with `span` as the current span. The log lines and spans of `work` then belong to `span`.
 pub async fn within<T>(span: &Span, work: impl Future<Output = T>) -> T {
     work.with_context(span.context().with_tracer(&span.tracer)).await
 }

@@ -4,6 +4,10 @@
 //! because the SDK ignores a bad value silently. This module reads all other variables, either because they apply to
 //! our own HTTP client, queues and sampling, or because the SDK departs from the specification (it doesn't decode
 //! resource attributes).
+//!
+//! A *signal* is one kind of exported data: traces, logs or metrics. An exporter's option can be set by the *common*
+//! variable, such as `OTEL_EXPORTER_OTLP_TIMEOUT`, or by a signal's *own* variable, such as
+//! `OTEL_EXPORTER_OTLP_LOGS_TIMEOUT`. The signal's own variable takes precedence.
 
 use crate::bounded::{SIGNALS, Signal};
 use crate::sampler::Sampler;
@@ -22,8 +26,10 @@ const MAX_MS: u32 = i32::MAX as u32;
 const MAX_QUEUE: u32 = 1_000_000;
 /// How long the collector may take to answer, unless a variable sets the time.
 const TIMEOUT_MS: u32 = 10_000;
+/// Why an endpoint variable is ignored when the [`Preset`] overrides it.
+const ENDPOINT_IS_PRESET: &str = "`otlp_endpoint` is set";
 
-/// A program's own settings. A variable that contradicts one is ignored.
+/// The settings from a program's config. A variable that contradicts one of them is ignored.
 #[derive(Debug, Default)]
 pub struct Preset {
     /// The key `otlp_endpoint`.
@@ -53,73 +59,109 @@ impl Environment {
             return Environment::default();
         }
 
-        let (endpoint, urls) = read_urls(&mut variables, preset);
-        let settings = urls.iter().any(Option::is_some).then(|| {
-            let sampler = read_sampler(&mut variables, preset);
-            let destinations = [Signal::Traces, Signal::Logs, Signal::Metrics].map(|signal| {
-                let url = urls[signal as usize].clone();
-                let found = read_destination(&mut variables, signal, url);
-                let is_turned_off = signal == Signal::Traces && sampler == Sampler::ALWAYS_OFF;
-                if is_turned_off { None } else { found }
-            });
-
-            let mut attributes = variables.pairs("OTEL_RESOURCE_ATTRIBUTES", |_, _| true);
-            attributes
-                .extend(variables.get("OTEL_SERVICE_NAME").map(|name| ("service.name".into(), name.into())));
-            let metrics_interval = read_metrics_interval(&mut variables, preset);
-            check_the_rest(&mut variables);
-            variables.report_unread();
-
-            Settings {
-                endpoint,
-                destinations,
-                headers: HashMap::new(),
-                ca: None,
-                metrics_interval,
-                sampler,
-                attributes,
-            }
-        });
+        let settings = read_settings(&mut variables, preset);
         Environment { settings, ignored: variables.warnings }
     }
 }
 
-/// Returns the base address, and the address of each exported signal in the order of [`SIGNALS`].
-///
-/// A signal's own endpoint variable takes precedence over the base address. But if the program's `otlp_endpoint` is set
-/// and the common variable does not have the same value, all endpoint variables are ignored with a warning.
-fn read_urls(variables: &mut Variables<'_>, preset: &Preset) -> (Option<String>, [Option<String>; 3]) {
+/// Reads all settings. If no signal has an address, it returns `None`, and leaves the other variables unchecked.
+fn read_settings(variables: &mut Variables<'_>, preset: &Preset) -> Option<Settings> {
+    let addresses = read_addresses(variables, preset);
+    if addresses.by_signal.iter().all(Option::is_none) {
+        return None;
+    }
+
+    let sampler = read_sampler(variables, preset);
+    let mut destinations = [Signal::Traces, Signal::Logs, Signal::Metrics]
+        .map(|signal| read_destination(variables, signal, addresses.by_signal[signal as usize].clone()));
+    if sampler == Sampler::ALWAYS_OFF {
+        destinations[Signal::Traces as usize] = None;
+    }
+
+    let mut attributes = variables.pairs("OTEL_RESOURCE_ATTRIBUTES", |_, _| true);
+    if let Some(name) = variables.get("OTEL_SERVICE_NAME") {
+        attributes.push(("service.name".into(), name.into()));
+    }
+    let metrics_interval = read_metrics_interval(variables, preset);
+
+    check_the_rest(variables);
+    variables.report_unread();
+
+    Some(Settings {
+        endpoint: addresses.base,
+        destinations,
+        headers: HashMap::new(),
+        ca: None,
+        metrics_interval,
+        sampler,
+        attributes,
+    })
+}
+
+/// Where the signals are sent.
+struct Addresses {
+    /// The collector's base address, such as `http://collector:4318`.
+    base: Option<String>,
+    /// Each signal's full URL, in the order of [`SIGNALS`]. It is `None` for a signal that is not exported.
+    by_signal: [Option<String>; 3],
+}
+
+/// Reads where each signal is sent: to the URL in its own variable, or else to a path below the base address. The base
+/// address comes from the preset, or else from the common variable.
+fn read_addresses(variables: &mut Variables<'_>, preset: &Preset) -> Addresses {
     let expected = "a base address such as http://collector:4318, without user, query or a signal's path";
     let common_url = read_endpoint(variables, ENDPOINT_VARIABLE, expected, |url| check_endpoint(url).is_ok());
-    let is_overridden = preset.endpoint.is_some() && preset.endpoint != common_url;
-    let mut given_variables = Vec::from_iter(common_url.is_some().then(|| ENDPOINT_VARIABLE.to_owned()));
+
+    // A preset endpoint overrides all endpoint variables. The exception is a preset that equals the common variable:
+    // the two agree, so the signals' own variables still apply.
+    let preset_overrides = preset.endpoint.is_some() && preset.endpoint != common_url;
+    if preset_overrides && common_url.is_some() {
+        variables.ignore(ENDPOINT_VARIABLE, ENDPOINT_IS_PRESET);
+    }
     let base = preset.endpoint.clone().or(common_url);
 
-    let urls = SIGNALS.map(|signal| {
-        let name = format!("OTEL_EXPORTER_OTLP_{}_ENDPOINT", signal.to_uppercase());
-        let expected = format!("an address such as http://collector:4318/v1/{signal}, without user");
-        let signal_url = read_endpoint(variables, &name, &expected, is_url);
-        given_variables.extend(signal_url.is_some().then_some(name));
-        let below_base = || Some(format!("{}/v1/{signal}", base.as_ref()?.trim().trim_end_matches('/')));
-        let url = if is_overridden { below_base() } else { signal_url.or_else(below_base) };
-
-        // This variable can turn the signal off.
-        let switch = format!("OTEL_{}_EXPORTER", signal.to_uppercase());
-        if url.is_none() {
-            if variables.get(&switch).is_some_and(|exporter| exporter.eq_ignore_ascii_case("otlp")) {
-                variables.ignore(&switch, &format!("{ENDPOINT_VARIABLE} names no collector"));
-            }
-            return None;
-        }
-        if variables.word(&switch, &["otlp", "none"]) == Some("none") { None } else { url }
+    let by_signal = SIGNALS.map(|signal| {
+        let own_url = read_own_endpoint(variables, signal, preset_overrides);
+        let url = own_url.or_else(|| base.as_deref().map(|base| url_below(base, signal)));
+        apply_exporter_variable(variables, signal, url)
     });
+    Addresses { base, by_signal }
+}
 
-    if is_overridden {
-        for name in &given_variables {
-            variables.ignore(name, "`otlp_endpoint` is set");
-        }
+/// The standard URL of a signal at the collector with the address `base`.
+fn url_below(base: &str, signal: &str) -> String {
+    format!("{}/v1/{signal}", base.trim().trim_end_matches('/'))
+}
+
+/// Reads a signal's own endpoint variable. If the preset overrides it, the variable gets a warning and counts as unset.
+fn read_own_endpoint(variables: &mut Variables<'_>, signal: &str, preset_overrides: bool) -> Option<String> {
+    let name = format!("OTEL_EXPORTER_OTLP_{}_ENDPOINT", signal.to_uppercase());
+    let expected = format!("an address such as http://collector:4318/v1/{signal}, without user");
+    let url = read_endpoint(variables, &name, &expected, is_url)?;
+    if preset_overrides {
+        variables.ignore(&name, ENDPOINT_IS_PRESET);
+        return None;
     }
-    (base, urls)
+    Some(url)
+}
+
+/// Returns `url`, unless a variable such as `OTEL_LOGS_EXPORTER=none` turns the signal off. The value `otlp` asks for
+/// the export, so it gets a warning if there is no URL to export to.
+fn apply_exporter_variable(
+    variables: &mut Variables<'_>,
+    signal: &str,
+    url: Option<String>,
+) -> Option<String> {
+    let name = format!("OTEL_{}_EXPORTER", signal.to_uppercase());
+    if url.is_none() {
+        if variables.get(&name).is_some_and(|exporter| exporter.eq_ignore_ascii_case("otlp")) {
+            variables.ignore(&name, &format!("{ENDPOINT_VARIABLE} names no collector"));
+        }
+        return None;
+    }
+
+    let is_turned_off = variables.word(&name, &["otlp", "none"]) == Some("none");
+    if is_turned_off { None } else { url }
 }
 
 /// Reads the URL in the variable `name`. Returns `None` if it is unset, is invalid, or leads to a gRPC port.
@@ -144,16 +186,26 @@ fn read_endpoint(
     Some(url.to_owned())
 }
 
+/// The names of the two variables for an exporter's option: the signal's own, and the common one.
+fn option_variables(signal: Signal, option: &str) -> [String; 2] {
+    [
+        format!("OTEL_EXPORTER_OTLP_{}_{option}", SIGNALS[signal as usize].to_uppercase()),
+        format!("OTEL_EXPORTER_OTLP_{option}"),
+    ]
+}
+
 /// Reads an exporter's option from the signal's own variable, or else from the common variable. Both variables are
-/// always read, so that each gets its warning.
+/// always read, so that each gets a warning if it is invalid.
 fn read_option<'a, T>(
     variables: &mut Variables<'a>,
     signal: Signal,
     option: &str,
     read: impl Fn(&mut Variables<'a>, &str) -> Option<T>,
 ) -> Option<T> {
-    let signal_variable = format!("OTEL_EXPORTER_OTLP_{}_{option}", SIGNALS[signal as usize].to_uppercase());
-    read(variables, &signal_variable).or(read(variables, &format!("OTEL_EXPORTER_OTLP_{option}")))
+    let [own_name, common_name] = option_variables(signal, option);
+    let own_value = read(variables, &own_name);
+    let common_value = read(variables, &common_name);
+    own_value.or(common_value)
 }
 
 /// Reads how one signal is sent. Returns `None` if it has no `url`, but checks its variables even then.
@@ -163,13 +215,12 @@ fn read_destination(
     url: Option<String>,
 ) -> Option<Destination> {
     // The protocol and the headers are read only for their warnings.
-    read_option(variables, signal, "PROTOCOL", |variables, name| {
-        let expected = "http/protobuf, the only protocol that Holdfast exports with; \
-            the endpoint must be the collector's HTTP port, usually 4318";
-        variables
-            .parse(name, expected, |protocol| protocol.eq_ignore_ascii_case("http/protobuf").then_some(()))
-    });
-    read_option(variables, signal, "HEADERS", check_headers);
+    for name in option_variables(signal, "PROTOCOL") {
+        check_protocol(variables, &name);
+    }
+    for name in option_variables(signal, "HEADERS") {
+        check_headers(variables, &name);
+    }
 
     let compression = read_option(variables, signal, "COMPRESSION", |variables, name| {
         variables.word(name, &["gzip", "none"])
@@ -177,19 +228,20 @@ fn read_destination(
     let timeout_ms = read_option(variables, signal, "TIMEOUT", |variables, name| {
         variables.number(name, "milliseconds", 0..=MAX_MS)
     });
-    let ca = read_option(variables, signal, "CERTIFICATE", |variables, name| {
-        let path = PathBuf::from(variables.get(name)?);
-        let loaded = client::http::Access::load(None, None, Some(&path));
-        loaded.map(|_| path).map_err(|error| variables.ignore(name, &error.to_string())).ok()
-    });
+    let ca = read_option(variables, signal, "CERTIFICATE", read_certificate_path);
     let batching = match signal {
         Signal::Traces => read_batching(variables, "OTEL_BSP", Batching::SPANS),
         Signal::Logs => read_batching(variables, "OTEL_BLRP", Batching::LOGS),
+        // Metrics have no queue, so this value only fills the field.
         Signal::Metrics => Batching::SPANS,
     };
 
-    // A timeout of 0 means no limit.
-    let timeout_ms = timeout_ms.map_or(TIMEOUT_MS, |ms| if ms == 0 { MAX_MS } else { ms });
+    let timeout_ms = match timeout_ms {
+        None => TIMEOUT_MS,
+        // A timeout of 0 means no limit.
+        Some(0) => MAX_MS,
+        Some(ms) => ms,
+    };
     Some(Destination {
         url: url?,
         ca,
@@ -199,23 +251,42 @@ fn read_destination(
     })
 }
 
-/// Warns about a headers variable that would not work as intended. Always returns `None`, because the SDK reads the
-/// value.
-fn check_headers(variables: &mut Variables<'_>, name: &str) -> Option<()> {
+/// Reads the path of the collector's certificate authority. If that file can't be loaded, the variable gets a warning
+/// and counts as unset.
+fn read_certificate_path(variables: &mut Variables<'_>, name: &str) -> Option<PathBuf> {
+    let path = PathBuf::from(variables.get(name)?);
+    if let Err(error) = client::http::Access::load(None, None, Some(&path)) {
+        variables.ignore(name, &error.to_string());
+        return None;
+    }
+    Some(path)
+}
+
+/// Warns if the variable `name` asks for a protocol that Holdfast does not export with.
+fn check_protocol(variables: &mut Variables<'_>, name: &str) {
+    let expected = "http/protobuf, the only protocol that Holdfast exports with; \
+        the endpoint must be the collector's HTTP port, usually 4318";
+    variables.parse(name, expected, |protocol| protocol.eq_ignore_ascii_case("http/protobuf").then_some(()));
+}
+
+/// Warns if the headers in the variable `name` would not work as intended.
+fn check_headers(variables: &mut Variables<'_>, name: &str) {
     const COMMON: &str = "OTEL_EXPORTER_OTLP_HEADERS";
+    // This call warns of malformed entries.
     variables.pairs(name, is_header);
-    let literal = variables.literal(name)?.trim();
+
+    // The SDK takes the value literally. Unlike `Variables::get`, it keeps quotes, and counts an empty variable as set.
+    let Some(literal) = variables.literal(name) else { return };
     let warning = match variables.get(name) {
         None if name != COMMON && variables.get(COMMON).is_some() => {
             format!("is empty, but hides {COMMON}; unset it")
         }
-        Some(value) if value != literal => {
+        Some(unquoted) if unquoted != literal.trim() => {
             "has quotes around it, which spoil its headers; remove them".to_owned()
         }
-        _ => return None,
+        _ => return,
     };
     variables.warnings.insert(name.to_owned(), warning);
-    None
 }
 
 /// Reads the limits of one queue from the variables whose names begin with `prefix`.
@@ -238,9 +309,12 @@ fn read_sampler(variables: &mut Variables<'_>, preset: &Preset) -> Sampler {
     }
 
     // A ratio without a sampler's name means a parent-based sampler, although the specification requires the name.
-    let named = name.map(|name| Sampler::named(name, ratio)).or(ratio.map(Sampler::parent_based));
-    match (named, preset.ratio) {
-        (Some(named), Some(preset_ratio)) if named.ratio != preset_ratio => {
+    let requested = match name {
+        Some(name) => Some(Sampler::named(name, ratio)),
+        None => ratio.map(Sampler::parent_based),
+    };
+    match (requested, preset.ratio) {
+        (Some(requested), Some(preset_ratio)) if requested.ratio != preset_ratio => {
             let why = "`trace_sample_ratio` is set";
             if name.is_some() {
                 variables.ignore(SAMPLER_VARIABLE, why);
@@ -250,7 +324,7 @@ fn read_sampler(variables: &mut Variables<'_>, preset: &Preset) -> Sampler {
             }
             Sampler::parent_based(preset_ratio)
         }
-        (Some(named), _) => named,
+        (Some(requested), _) => requested,
         (None, preset_ratio) => Sampler::parent_based(preset_ratio.unwrap_or(preset.default_ratio)),
     }
 }

@@ -36,7 +36,7 @@ pub enum ExportError {
 
 /// Exports a provider's metrics.
 type MetricsReader = PeriodicReader<CountingExporter<MetricExporter>>;
-/// The layer that takes log lines.
+/// The `tracing` layer that passes log lines on to the export.
 pub type LogLayer = OpenTelemetryTracingBridge<SdkLoggerProvider, SdkLogger>;
 
 /// The OTLP export of one program. Cheap to clone; clones share everything.
@@ -117,7 +117,7 @@ impl Export {
         &self.counts
     }
 
-    /// The layer that takes log lines, if they are exported.
+    /// The `tracing` layer that passes log lines on to the export, if they are exported.
     pub fn log_layer(&self) -> Option<LogLayer> {
         self.active.as_ref()?.logs.as_ref().map(OpenTelemetryTracingBridge::new)
     }
@@ -161,7 +161,7 @@ impl Export {
         INSTALLED.get_or_init(|| self).clone()
     }
 
-    /// This program's exporter; off if none was installed.
+    /// The export that [`Export::install`] has set, or else an export that is off.
     pub fn installed() -> &'static Export {
         static OFF: OnceLock<Export> = OnceLock::new();
         INSTALLED.get().unwrap_or_else(|| OFF.get_or_init(Export::off))

@@ -1,8 +1,8 @@
 //! Formats a program's log lines: as text for people on standard error, or as one JSON object per line on standard
 //! output, which is what log collectors for containers expect.
 //!
-//! A field must have the same type in every line. A log index takes the field's type from the first line, and refuses
-//! later lines with another type.
+//! A field must have the same type in every line. A search engine for logs takes the field's type from the first line,
+//! and refuses later lines with another type.
 
 use crate::Export;
 use program::log::{Line, Output};
@@ -67,7 +67,7 @@ pub fn init(export: &Export, service: &str, has_output: bool) -> Result<(), Stri
     };
     program::log::start(output).map_err(|e| format!("can't start the thread that writes log lines: {e}"))?;
 
-    // Another subscriber, set up by the program, has precedence.
+    // `try_init` fails if the program has already set up its own subscriber. That subscriber then stays in use.
     let _ = match format {
         LogFormat::Json => base.with(json("service", service).with_writer(Line::default)).try_init(),
         LogFormat::Text => base.with(text().with_writer(Line::default)).try_init(),

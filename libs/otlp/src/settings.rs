@@ -65,7 +65,7 @@ pub struct Settings {
 #[derive(Debug, Clone)]
 pub(crate) struct Destination {
     pub(crate) url: String,
-    /// Certificate authority of the collector, PEM; the system's if there is none.
+    /// The PEM file of the collector's certificate authority. Without it, the system's authorities are trusted.
     pub(crate) ca: Option<PathBuf>,
     pub(crate) gzip: bool,
     /// How long the collector may take to answer.

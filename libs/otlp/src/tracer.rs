@@ -67,8 +67,8 @@ impl Tracer {
         self.0.is_some()
     }
 
-    /// The parent for a request with this `traceparent`; none if it is not sampled. With `may_begin`, a request
-    /// without the header may begin a trace.
+    /// Decides whether a request is traced, and if so returns the parent for its span. A request without a valid
+    /// `traceparent` header is traced only if `may_begin` allows a new trace, and the sampler selects that trace.
     pub fn accept(&self, traceparent: Option<&str>, may_begin: bool) -> Option<Parent> {
         let sampler = &self.0.as_ref()?.sampler;
         match traceparent.and_then(context::parse) {

@@ -6,7 +6,11 @@
 //! A failed check is visible at once. It may also raise a [condition](crate::condition), which becomes an incident once
 //! it has lasted for [`Reason::patience`].
 //!
-//! Invariant: the list is locked only to copy a check in or out, so neither a request nor a repair waits for a check.
+//! An *expiry* is a check that says when a credential, such as a token or a certificate, runs out. It is published only
+//! while the credential is in use, and raises no condition.
+//!
+//! Invariant: all checks are in one global list, which is locked only to copy a check in or out. So neither a request
+//! nor a repair waits for a check to run.
 
 pub mod backup_timer;
 pub mod calls;
@@ -26,11 +30,30 @@ const MAX_EXPIRIES: usize = 6;
 /// The time between two rounds of a program's checks.
 pub const INTERVAL: Duration = Duration::from_secs(5);
 
+/// The checks of this process.
 struct List {
-    /// Each check, with the reason of the condition that it has raised.
-    results: Vec<(Check, Option<Reason>)>,
-    /// The credentials in use, each with the time at which it no longer counts as used.
-    expiries: Vec<(Check, Instant)>,
+    /// The latest result for each safeguard and subject.
+    results: Vec<CheckResult>,
+    /// At most one expiry for each credential's name, the earliest first.
+    expiries: Vec<Expiry>,
+}
+
+struct CheckResult {
+    check: Check,
+    /// The reason of the condition that the check has raised, if it has raised one.
+    raised: Option<Reason>,
+}
+
+struct Expiry {
+    /// Its `subject` is the credential's name, and its `at` is when the credential expires.
+    check: Check,
+    in_use_until: Instant,
+}
+
+impl Expiry {
+    fn is_in_use(&self, now: Instant) -> bool {
+        now < self.in_use_until
+    }
 }
 
 impl List {
@@ -41,24 +64,25 @@ impl List {
     /// Adds a credential's expiry to the list. The credential counts as in use until `now + in_use_for`, and is then
     /// dropped. If two credentials in use have the same name, the list keeps the one that expires first.
     fn add_expiry(&mut self, check: Check, now: Instant, in_use_for: Duration) {
-        self.expiries.retain(|(old, in_use_until)| {
-            let is_in_use = now < *in_use_until;
-            let is_replaced = old.subject == check.subject && old.at >= check.at;
-            is_in_use && !is_replaced
-        });
+        self.expiries.retain(|old| old.is_in_use(now));
 
-        let has_earlier_expiry = self.expiries.iter().any(|(old, _)| old.subject == check.subject);
-        if !has_earlier_expiry {
-            self.expiries.push((check, now + in_use_for));
-            self.expiries.sort_by(|(a, _), (b, _)| (a.at, &a.subject).cmp(&(b.at, &b.subject)));
-            self.expiries.truncate(MAX_EXPIRIES);
+        let has_same_name = |old: &Expiry| old.check.subject == check.subject;
+        if self.expiries.iter().any(|old| has_same_name(old) && old.check.at < check.at) {
+            return;
         }
+        self.expiries.retain(|old| !has_same_name(old));
+
+        self.expiries.push(Expiry { check, in_use_until: now + in_use_for });
+        self.expiries.sort_by(|a, b| (a.check.at, &a.check.subject).cmp(&(b.check.at, &b.check.subject)));
+        self.expiries.truncate(MAX_EXPIRIES);
     }
 
     /// The checks and the expiries of the credentials in use, the failed ones first.
     fn published(&self, now: Instant) -> Vec<Check> {
-        let in_use = self.expiries.iter().filter(|(_, until)| now < *until).map(|(check, _)| check);
-        let mut all = Vec::from_iter(in_use.chain(self.results.iter().map(|(check, _)| check)));
+        let expiries =
+            self.expiries.iter().filter(|expiry| expiry.is_in_use(now)).map(|expiry| &expiry.check);
+        let results = self.results.iter().map(|result| &result.check);
+        let mut all = Vec::from_iter(expiries.chain(results));
         all.sort_by_key(|&check| (check.answer != Answer::No, check.safeguard, &check.subject));
         all.into_iter().take(MAX_CHECKS).cloned().collect()
     }
@@ -87,7 +111,7 @@ pub fn publish(mut check: Check, if_no: impl Into<Option<Reason>>) {
     if let Some(reason) = reason {
         reason.about(condition_subject(safeguard, &subject)).wait(&check.evidence, &check.remedy);
     }
-    replace(safeguard, &subject, Some((check, reason)));
+    replace(safeguard, &subject, Some(CheckResult { check, raised: reason }));
 }
 
 /// Removes a check and ends its condition.
@@ -96,11 +120,15 @@ pub fn withdraw(safeguard: Safeguard, subject: &str) {
 }
 
 /// Replaces or removes a check. If the old check had raised a condition that the new one doesn't, that condition ends.
-fn replace(safeguard: Safeguard, subject: &str, new: Option<(Check, Option<Reason>)>) {
-    let new_reason = new.as_ref().and_then(|(_, reason)| *reason);
+fn replace(safeguard: Safeguard, subject: &str, new: Option<CheckResult>) {
+    let new_reason = new.as_ref().and_then(|new| new.raised);
     let mut list = lock_list();
-    let index = list.results.iter().position(|(old, _)| old.safeguard == safeguard && old.subject == subject);
-    let old_reason = index.map(|index| list.results.swap_remove(index)).and_then(|(_, reason)| reason);
+    let index =
+        list.results.iter().position(|old| old.check.safeguard == safeguard && old.check.subject == subject);
+    let old_reason = match index {
+        Some(index) => list.results.swap_remove(index).raised,
+        None => None,
+    };
     list.results.extend(new);
     drop(list);
 

@@ -48,7 +48,8 @@ pub fn current() -> Vec<Condition> {
     lock_list().published(Instant::now())
 }
 
-/// The [`current`] conditions and the checks under this program's name; none if it has neither.
+/// The statement of this process: its [`current`] conditions and its checks, labelled with `program` and `name`.
+/// Returns `None` if there are neither conditions nor checks.
 pub fn statement(program: Program, name: &str) -> Option<Statement> {
     let conditions = current();
     let checks = crate::checks::current();

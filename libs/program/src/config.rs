@@ -1,7 +1,7 @@
 //! Config files: JSON, with errors that name the key.
 //!
-//! An unknown key is an error: a misspelt limit that silently keeps its default is found at
-//! three in the morning. The error names the nearest known key.
+//! An unknown key is an error, because a misspelt key would otherwise leave its setting at the default without anybody
+//! noticing. The error names the nearest known key.
 
 mod lenient;
 
@@ -9,6 +9,13 @@ use crate::input::full_path;
 use serde::de::{DeserializeOwned, DeserializeSeed};
 use serde_json::{Map, Value, json};
 use std::path::{Path, PathBuf};
+
+/// An unknown key of this length or more gets no suggestion.
+const MAX_COMPARED_BYTES: usize = 200;
+/// A known key is suggested only if its Jaro-Winkler similarity to the unknown key is above this. Equal keys have 1.
+const MIN_SIMILARITY: f64 = 0.8;
+/// How much of a user's text an error message quotes.
+const MAX_QUOTED_CHARS: usize = 600;
 
 /// What is wrong with a config.
 #[derive(Debug, thiserror::Error)]
@@ -24,9 +31,9 @@ pub enum ConfigError {
     #[error("config {path}: not valid JSON at line {line}, column {column}: {message}")]
     Json {
         path: PathBuf,
-        /// Line of the fault.
+        /// The line of the syntax error.
         line: usize,
-        /// Column of the fault.
+        /// The column of the syntax error.
         column: usize,
         /// What is wrong there.
         message: String,
@@ -57,13 +64,13 @@ pub enum ConfigError {
         /// What is wrong and what is expected.
         message: String,
     },
-    /// Several faults, each on its own line.
+    /// Several errors, each on its own line.
     #[error("{}", .0.iter().take(100).map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
     Many(Vec<ConfigError>),
 }
 
 impl ConfigError {
-    /// A fault of one key's value.
+    /// An error in one key's value.
     pub fn invalid(key: impl Into<String>, message: impl Into<String>) -> Self {
         ConfigError::Invalid { key: key.into(), message: message.into() }
     }
@@ -80,9 +87,14 @@ pub fn misplaced(
     if has_data(path) {
         return None;
     }
-    let configs = [full_path(config)].into_iter().chain(config.canonicalize());
-    let found =
-        configs.filter_map(|config| Some(config.parent()?.join(path))).find(|beside| has_data(beside))?;
+
+    // The config may be a symlink, so look beside the link first, and then beside its target.
+    let mut configs = vec![full_path(config)];
+    if let Ok(target) = config.canonicalize() {
+        configs.push(target);
+    }
+    let config_folders = configs.iter().filter_map(|config| config.parent());
+    let found = config_folders.map(|folder| folder.join(path)).find(|beside| has_data(beside))?;
 
     let why = format!(
         "is relative, so here it means {}, but the data is in {}; give that full path, or start the program in the directory of its config",
@@ -110,23 +122,27 @@ pub fn read_with_warnings(
         crate::input::read_text(path).map_err(|source| ConfigError::Read { path: path.into(), source })?;
 
     let mut json = serde_json::Deserializer::from_str(&text);
-    let read = lenient::Reader { key: "", warnings }.deserialize(&mut json);
-    let value = read.and_then(|value| json.end().map(|()| value)).map_err(|e| {
-        // Drop the position from serde's message, because our error has fields for it, and add the likely cause.
-        let serde_message = e.to_string();
-        let parts = serde_message.split(" at line").take(1).chain(lenient::cause(&text, &e));
-        ConfigError::Json {
-            path: path.into(),
-            line: e.line(),
-            column: e.column(),
-            message: Vec::from_iter(parts).join(": "),
-        }
-    })?;
+    let to_config_error = |error: serde_json::Error| syntax_error(path, &text, &error);
+    let value = lenient::Reader { key: "", warnings }.deserialize(&mut json).map_err(to_config_error)?;
+    // Only white space may follow the value.
+    json.end().map_err(to_config_error)?;
 
     match value {
         Value::Object(map) => Ok(map),
         _ => Err(ConfigError::NotAnObject { path: path.into() }),
     }
+}
+
+/// Describes a syntax error in `text`, the content of the file `path`, and adds its likely cause.
+fn syntax_error(path: &Path, text: &str, error: &serde_json::Error) -> ConfigError {
+    // Drop the position from serde's message, because our error has fields for it.
+    let serde_message = error.to_string();
+    let problem = serde_message.split(" at line").next().unwrap_or_default();
+    let message = match lenient::cause(text, error) {
+        Some(cause) => format!("{problem}: {cause}"),
+        None => problem.to_owned(),
+    };
+    ConfigError::Json { path: path.into(), line: error.line(), column: error.column(), message }
 }
 
 /// The object in the bytes of a config file; none if they are not valid.
@@ -157,20 +173,25 @@ pub fn from_object<T: DeserializeOwned>(object: Map<String, Value>) -> Result<T,
 }
 
 /// Suggests `section.key` for an unknown key that `T` accepts in one of its sections.
-///
-/// Serde lists the known keys only in its error about an unknown key. So this function provokes that error with the key
-/// `?`, first at the top level and then in each section.
 fn suggest_section<T: DeserializeOwned>(path: &str) -> Option<String> {
-    let known = |probe: Value| -> Vec<String> {
-        let refusal = lenient::deserialize::<T>(probe).err().map(|e| e.inner().to_string());
-        let refusal = refusal.filter(|message| message.starts_with("unknown field")).unwrap_or_default();
-        quoted(&refusal).into_iter().skip(1).collect()
-    };
-
     let key = path.rsplit('.').next()?.to_owned();
-    let top = known(json!({"?": 0}));
-    let section = top.iter().find(|section| known(json!({*section: {"?": 0}})).contains(&key));
-    section.map(|section| format!("{section}.{key}"))
+    let top_level_keys = known_keys::<T>(json!({"?": 0}));
+    let has_key = |section: &&String| known_keys::<T>(json!({*section: {"?": 0}})).contains(&key);
+    let section = top_level_keys.iter().find(has_key)?;
+    Some(format!("{section}.{key}"))
+}
+
+/// The keys that `T` accepts in the place where `probe` has the made-up key `?`.
+///
+/// Serde lists the known keys only in its error about an unknown key, so `probe` provokes that error. The error's text
+/// is like "unknown field `?`, expected `host` or `port`".
+fn known_keys<T: DeserializeOwned>(probe: Value) -> Vec<String> {
+    let Err(error) = lenient::deserialize::<T>(probe) else { return Vec::new() };
+    let message = error.inner().to_string();
+    if !message.starts_with("unknown field") {
+        return Vec::new();
+    }
+    quoted(&message).into_iter().skip(1).collect()
 }
 
 /// The parts of `text` that stand between backticks.
@@ -194,24 +215,30 @@ pub fn from_value<T: DeserializeOwned>(key: &str, value: Value) -> Result<T, Con
 
 /// Turns serde's message into an error of ours. Serde gives unknown and missing fields only as text.
 fn error_from_serde(path: &str, message: &str) -> ConfigError {
-    // Builds a key's full path. Serde's `path` may end with the key already, and is `.` at the top level.
-    let join = |key: &str| match path.rsplit_once(key) {
-        Some((_, "")) => path.to_owned(),
-        _ if path == "." => key.to_owned(),
-        _ => format!("{path}.{key}"),
-    };
-
+    // The message names the offending key first. For an unknown key, the known keys follow.
     let names = quoted(message);
     if message.starts_with("unknown field") {
         let key = names.first().cloned().unwrap_or_default();
         let nearest = nearest(&key, names.get(1..).unwrap_or_default());
-        return ConfigError::UnknownKey { key: join(&key), nearest };
+        return ConfigError::UnknownKey { key: key_with_path(path, &key), nearest };
     }
     if message.starts_with("missing field") {
-        let key = join(names.first().map(String::as_str).unwrap_or_default());
+        let key = key_with_path(path, names.first().map(String::as_str).unwrap_or_default());
         return ConfigError::Missing { key, variable: None };
     }
     ConfigError::invalid(path, without_value(message).as_deref().unwrap_or(message))
+}
+
+/// The full name of `key`, such as `policy.retry_limit`. Serde's `path` may end with the key already, and is `.` at the
+/// top level.
+fn key_with_path(path: &str, key: &str) -> String {
+    if path.ends_with(key) {
+        path.to_owned()
+    } else if path == "." {
+        key.to_owned()
+    } else {
+        format!("{path}.{key}")
+    }
 }
 
 /// Removes the value, which may be a secret, from serde's "invalid type" message. Returns `None` if the message can
@@ -219,6 +246,7 @@ fn error_from_serde(path: &str, message: &str) -> ConfigError {
 fn without_value(message: &str) -> Option<String> {
     let (found, expected) = message.strip_prefix("invalid type: ")?.rsplit_once(", expected ")?;
     let takes_no_secret = ["a boolean", "u8", "u16", "u32", "u64", "usize", "i64", "f64"].contains(&expected);
+    // `found` is the value's type followed by the quoted value, such as `string "swordfish"`.
     let kind = found.split(['"', '`']).next()?.trim_end();
     (!takes_no_secret).then(|| format!("invalid type: {kind}, expected {expected}"))
 }
@@ -237,21 +265,21 @@ fn check_file_names(key: &str, value: &Value) -> Result<(), ConfigError> {
 
 /// The known name most like `key`, if any is like it at all.
 pub fn nearest(key: &str, known: &[String]) -> Option<String> {
-    if key.len() >= 200 {
+    if key.len() >= MAX_COMPARED_BYTES {
         return None;
     }
 
     known
         .iter()
         .map(|name| (strsim::jaro_winkler(key, name), name))
-        .filter(|(likeness, _)| *likeness > 0.8)
+        .filter(|(similarity, _)| *similarity > MIN_SIMILARITY)
         .max_by(|(a, _), (b, _)| a.total_cmp(b))
         .map(|(_, name)| name.clone())
 }
 
-/// Users' text, short enough for a message.
+/// Shortens a user's text for an error message.
 fn short(text: &str) -> String {
-    match text.char_indices().nth(600) {
+    match text.char_indices().nth(MAX_QUOTED_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
     }

@@ -86,8 +86,8 @@ pub fn script(command: &Command) -> Vec<String> {
     section.lines().skip(1).map(|line| line.trim().to_owned()).collect()
 }
 
-/// For each program's tests: the commands without an example, the examples that don't parse, and the lines that are
-/// too long.
+/// Lists the mistakes in a program's help: commands without an example, examples that don't parse, and lines that are
+/// too long. Each program's tests call this.
 pub fn mistakes(program: Command) -> Vec<String> {
     let mut built = program.clone().term_width(MAX_COLUMNS);
     built.build();

@@ -19,7 +19,8 @@ enum Encoded<'a> {
     Utf16(Vec<u16>),
 }
 
-/// Recognizes the encoding by its byte order mark. UTF-16 without a mark shows as a zero in every other byte.
+/// Recognizes the encoding by its byte order mark. UTF-16 without a mark is refused. It is recognized by the zero in
+/// every other byte.
 fn detect_encoding(bytes: &[u8]) -> Result<Encoded<'_>> {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         Ok(Encoded::Utf16(rest.as_chunks().0.iter().copied().map(unit).collect()))
@@ -125,8 +126,8 @@ pub fn full_path(path: &Path) -> PathBuf {
     }
 }
 
-/// Removes the quotes around a path, and expands `~` to the home directory. If a file exists under the literal name,
-/// returns that name instead, together with a warning.
+/// Removes the quotes around a path, and expands `~` to the home directory. The exception is a path that exists as it
+/// is written, such as a folder that is really named `~`. That path is returned unchanged, together with a warning.
 pub fn path(literal: &str) -> (PathBuf, Option<String>) {
     let bare = Path::new(unquoted(literal));
     let meant = match (bare.strip_prefix("~"), std::env::home_dir()) {

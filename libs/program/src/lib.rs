@@ -38,7 +38,7 @@ use std::time::Duration;
 /// How long the report of a panic may hold up the end of the process.
 const PANIC_REPORT_LIMIT: Duration = Duration::from_secs(5);
 
-/// Sets the process up: a panic in any thread ends the whole process, even if nobody reads its report.
+/// Makes a panic in any thread end the whole process, even if printing the panic's message blocks.
 ///
 /// A node that has lost the thread which writes or applies its log must not keep answering. Release builds are compiled
 /// to abort on a panic. Debug builds are not, because they share their dependencies with the tests, which need to
@@ -128,7 +128,8 @@ fn validity_fault(error: &str) -> Option<String> {
     date_after("is not valid before ").map(|date| format!("is not valid before {date}; check the clocks"))
 }
 
-/// What is wrong with a peer's certificate, if this error is about one: the words after "its certificate".
+/// Says what is wrong with a peer's certificate, if `error` is about one. The result completes a sentence that begins
+/// with "its certificate", for example "expired on ...; renew it".
 pub fn certificate_fault(error: &str) -> Option<String> {
     let (_, fault) = error.split_once("invalid peer certificate: ")?;
     let explained = fault.strip_prefix("its certificate ").map(str::to_owned);

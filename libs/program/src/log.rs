@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 
 /// The most text that waits to be written.
 const QUEUE_BYTES: usize = 4 << 20;
-/// How much of its backlog a slow output still gets when the process ends.
+/// If a flush times out, only this many bytes of the newest lines stay in the queue.
 const FINAL_BACKLOG_BYTES: usize = 4 << 10;
-/// How long the end of the process waits for an output that takes nothing.
+/// How long one wait for the output may delay the end of the process.
 const FLUSH_LIMIT: Duration = Duration::from_secs(2);
 /// The time between two attempts to write to an output that fails.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -64,11 +64,12 @@ impl Output {
     }
 }
 
-/// Escapes control characters. What a client sent gets into events, and a line feed in it would forge a log line.
+/// Escapes control characters. A log line may quote what a client sent, and a line feed in that text would let the
+/// client forge a log line.
 fn escaped(line: &[u8]) -> Cow<'_, [u8]> {
     let text = line.strip_suffix(b"\n").unwrap_or(line);
-    // The escape character is allowed, because it begins the formatter's colour codes. The formatter itself removes it
-    // from logged values.
+    // The character ESC (0x1b) is allowed, because it begins the colour codes that `tracing_subscriber` adds. That
+    // crate itself removes ESC from logged values.
     let needs_escape = |byte: &u8| byte.is_ascii_control() && !matches!(byte, b'\t' | 0x1b);
     if !text.iter().any(needs_escape) {
         return line.into();
@@ -117,6 +118,7 @@ pub fn flush() {
 /// Flushes the log, and then prints a program's last line to standard error. It returns even if nobody reads standard
 /// error. Otherwise a failed program would hang, and its supervisor would consider it alive.
 pub fn last_words(text: &str) {
+    // Let the recovery daemon on this host find the text too.
     crate::fatal_error::leave(text);
     flush();
 
@@ -161,7 +163,8 @@ impl Drop for Line {
     }
 }
 
-/// The lines that wait to be written. Lines are numbered from 1, so a gap in the numbers shows that some were lost.
+/// The content of the [`Queue`]: the lines that wait to be written, and counters. Lines are numbered from 1, so a gap
+/// in the numbers shows that some were lost.
 #[derive(Default)]
 struct Backlog {
     lines: VecDeque<Vec<u8>>,
@@ -173,11 +176,16 @@ struct Backlog {
     last_handled: u64,
     /// How many lines were dropped or could not be written.
     lost: u64,
-    /// The value of `last_handled` when a flush gave up, so that the next flush does not wait for the same write again.
-    blocked_at: Option<u64>,
+    /// The value that `last_handled` had at the start of the latest wait in [`Queue::flush`] that timed out.
+    handled_before_timeout: Option<u64>,
 }
 
 impl Backlog {
+    /// Whether a flush has timed out, and the writer has not finished a single line since that wait began.
+    fn is_writer_stuck(&self) -> bool {
+        self.handled_before_timeout == Some(self.last_handled)
+    }
+
     fn pop(&mut self) -> Option<Vec<u8>> {
         self.lines.pop_front().inspect(|line| self.bytes -= line.capacity())
     }
@@ -244,24 +252,30 @@ impl Queue {
         self.written.notify_all();
     }
 
-    /// Waits up to `limit` until all queued lines are written. After that, it drops all but the newest lines. If the
-    /// output made any progress, it waits up to `limit` once more for those.
+    /// Waits until the lines that are queued now are written. It waits at most twice, for up to `limit` each time:
+    ///
+    /// 1. It waits for all lines. If that times out, it drops all but the newest, which say why the program ends.
+    /// 2. It waits for those newest lines.
+    ///
+    /// A wait is skipped if the writer is stuck, because it would only time out again. That holds for later calls too.
     fn flush(&self, limit: Duration) {
         let mut backlog = self.lock();
-        let last = backlog.queued;
-        for _ in 0..2 {
-            // Give up if the writer has finished no line since an earlier wait began and timed out.
-            if backlog.blocked_at == Some(backlog.last_handled) {
+        let newest_line = backlog.queued;
+        for _wait in 1..=2 {
+            if backlog.is_writer_stuck() {
                 return;
             }
-            let before = backlog.last_handled;
+
+            let handled_before = backlog.last_handled;
             let waited =
-                self.written.wait_timeout_while(backlog, limit, |backlog| backlog.last_handled < last);
+                self.written.wait_timeout_while(backlog, limit, |backlog| backlog.last_handled < newest_line);
             (backlog, _) = waited.unwrap_or_else(PoisonError::into_inner);
-            if backlog.last_handled >= last {
+            if backlog.last_handled >= newest_line {
                 return;
             }
-            backlog.blocked_at = Some(before);
+
+            // The wait has timed out.
+            backlog.handled_before_timeout = Some(handled_before);
             backlog.trim(FINAL_BACKLOG_BYTES);
         }
     }

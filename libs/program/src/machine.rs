@@ -1,7 +1,11 @@
 //! What this process may use of its machine, and what the machine is called.
 //!
-//! A container or a systemd unit is a control group, which may allow less than the machine has, and so may
-//! every group around it. The lowest limit counts: a process that exceeds it is killed.
+//! A container or a systemd unit is a control group (cgroup), which may allow less memory than the machine has. Groups
+//! are nested, and each enclosing group may have a limit too. The lowest limit counts: a process that exceeds it is
+//! killed.
+//!
+//! Each group is a folder in a mounted file system. Linux has two versions of that file system, cgroup v1 and cgroup
+//! v2, and one machine may use both.
 
 use std::path::{Path, PathBuf};
 
@@ -10,71 +14,114 @@ pub fn memory_bytes() -> Option<u64> {
     memory_below(Path::new("/"))
 }
 
-/// The memory of a system whose files are under `root`.
+/// Like [`memory_bytes`], on a system whose files are under `root`.
 fn memory_below(root: &Path) -> Option<u64> {
-    let read = |path: &Path| {
-        let below = path.strip_prefix("/").unwrap_or(path);
-        std::fs::read_to_string(root.join(below)).unwrap_or_default()
-    };
-    let text = |path: &str| read(Path::new(path));
-    let machine = number_after(&text("/proc/meminfo"), "MemTotal:").map(|kib| kib * 1024);
-    let groups = memory_groups(&text("/proc/self/cgroup"), &text("/proc/self/mountinfo"));
+    let machine_kib = number_after(&read_below(root, "/proc/meminfo"), "MemTotal:");
+    let mut limits = Vec::from_iter(machine_kib.map(|kib| kib * 1024));
 
-    let limits = groups.iter().flat_map(|folder| {
-        // Without a limit, cgroup v2 has `max`, which does not parse, and cgroup v1 has a number larger than any
-        // memory.
-        let own =
-            ["memory.max", "memory.limit_in_bytes"].map(|file| read(&folder.join(file)).trim().parse().ok());
+    let cgroup = read_below(root, "/proc/self/cgroup");
+    let mountinfo = read_below(root, "/proc/self/mountinfo");
+    for folder in memory_groups(&cgroup, &mountinfo) {
+        // The group's own limit, in v2 and in v1. Without a limit, v2 has `max`, which does not parse, and v1 has a
+        // number larger than any memory.
+        for file in ["memory.max", "memory.limit_in_bytes"] {
+            if let Ok(limit) = read_below(root, folder.join(file)).trim().parse::<u64>() {
+                limits.push(limit);
+            }
+        }
+
         // Only this value reveals the limits of enclosing groups that this process can't see.
-        let around = number_after(&read(&folder.join("memory.stat")), "hierarchical_memory_limit");
-        own.into_iter().chain([around]).flatten()
-    });
-    machine.into_iter().chain(limits).min()
+        let statistics = read_below(root, folder.join("memory.stat"));
+        limits.extend(number_after(&statistics, "hierarchical_memory_limit"));
+    }
+    limits.into_iter().min()
 }
 
+/// Reads the absolute `path` as if `root` were `/`. A file that can't be read counts as empty.
+fn read_below(root: &Path, path: impl AsRef<Path>) -> String {
+    let path = path.as_ref();
+    let relative = path.strip_prefix("/").unwrap_or(path);
+    std::fs::read_to_string(root.join(relative)).unwrap_or_default()
+}
+
+/// The number in the first line of `text` that begins with `name`.
 fn number_after(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse().ok()
 }
 
-/// PURE. The folders of all control groups that bound the memory of a process: its own and those around it, in
-/// both versions, since a system may have both.
+/// PURE. The folders of all control groups that limit the memory of a process: its own groups, and the enclosing ones.
+/// The arguments are the contents of the process's files `cgroup` and `mountinfo` in `/proc`.
 fn memory_groups(cgroup: &str, mountinfo: &str) -> Vec<PathBuf> {
-    let lists_memory = |list: &str| list.split(',').any(|name| name == "memory");
     let mut folders = Vec::new();
     for line in cgroup.lines() {
         // A line is `ID:CONTROLLERS:GROUP`. In cgroup v2 the list of controllers is empty.
         let mut fields = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { continue };
-        let wanted_type = match controllers {
-            "" => "cgroup2",
-            list if lists_memory(list) => "cgroup",
+        let version = match controllers {
+            "" => CgroupVersion::V2,
+            list if lists_memory(list) => CgroupVersion::V1,
             _ => continue,
         };
 
-        for mount in mountinfo.lines() {
-            // A line is `ID PARENT DEVICE ROOT MOUNT_POINT ... - TYPE SOURCE OPTIONS`.
-            let Some((mount_fields, file_system)) = mount.split_once(" - ") else { continue };
-            let mount_fields: Vec<_> = mount_fields.split(' ').collect();
-            let file_system: Vec<_> = file_system.split(' ').collect();
-            let (&[_, _, _, mount_root, mount_point, ..], &[mounted_type, _, options]) =
-                (&mount_fields[..], &file_system[..])
-            else {
-                continue;
-            };
-            if mounted_type != wanted_type || (wanted_type == "cgroup" && !lists_memory(options)) {
-                continue;
+        for mount in mountinfo.lines().filter_map(MemoryMount::parse) {
+            if mount.version == version {
+                folders.extend(mount.folders_enclosing(group));
             }
-            // In a container, the group's path may lie outside of the mounted hierarchy. The mount point itself is then
-            // the process's group.
-            let relative =
-                Path::new(group).strip_prefix(mount_root).ok().filter(|path| !path.starts_with(".."));
-            let group_folder = Path::new(mount_point).join(relative.unwrap_or(Path::new("")));
-            let enclosing = group_folder.ancestors().take_while(|folder| folder.starts_with(mount_point));
-            folders.extend(enclosing.map(Path::to_owned));
         }
     }
     folders
+}
+
+/// Whether a comma-separated list contains the controller `memory`.
+fn lists_memory(list: &str) -> bool {
+    list.split(',').any(|name| name == "memory")
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CgroupVersion {
+    V1,
+    V2,
+}
+
+/// A mounted cgroup file system that can hold memory limits.
+struct MemoryMount<'a> {
+    version: CgroupVersion,
+    /// The path of the group that appears at the mount point.
+    top_group: &'a str,
+    mount_point: &'a str,
+}
+
+impl<'a> MemoryMount<'a> {
+    /// Reads a line of `mountinfo`. Returns `None` for any other kind of mount.
+    fn parse(line: &'a str) -> Option<Self> {
+        // A line is `ID PARENT DEVICE ROOT MOUNT_POINT ... - TYPE SOURCE OPTIONS`.
+        let (mount, file_system) = line.split_once(" - ")?;
+        let mount: Vec<&str> = mount.split(' ').collect();
+        let file_system: Vec<&str> = file_system.split(' ').collect();
+        let &[_, _, _, top_group, mount_point, ..] = mount.as_slice() else { return None };
+        let &[file_system_type, _, options] = file_system.as_slice() else { return None };
+
+        let version = match file_system_type {
+            "cgroup2" => CgroupVersion::V2,
+            "cgroup" if lists_memory(options) => CgroupVersion::V1,
+            _ => return None,
+        };
+        Some(MemoryMount { version, top_group, mount_point })
+    }
+
+    /// The folder of `group`, and the folders of its enclosing groups up to the mount point.
+    fn folders_enclosing(&self, group: &str) -> Vec<PathBuf> {
+        // In a container, the group's path may lie outside of the mounted groups. The mount point itself is then the
+        // process's group.
+        let relative = match Path::new(group).strip_prefix(self.top_group) {
+            Ok(relative) if !relative.starts_with("..") => relative,
+            _ => Path::new(""),
+        };
+        let group_folder = Path::new(self.mount_point).join(relative);
+        let folders = group_folder.ancestors().take_while(|folder| folder.starts_with(self.mount_point));
+        folders.map(Path::to_owned).collect()
+    }
 }
 
 /// This machine's host name.

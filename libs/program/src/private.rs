@@ -5,7 +5,24 @@ use rustix::fs::Mode;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
-/// Whatever this process and its libraries create from now on is for its own user alone.
+/// The uid and the gid of root.
+const ROOT: u32 = 0;
+
+// Bits of a file's mode.
+const STICKY: u32 = 0o1000;
+const SETGID: u32 = 0o2000;
+const ANY_ACCESS_BY_GROUP_OR_OTHERS: u32 = 0o077;
+const READ_WRITE_BY_GROUP_OR_OTHERS: u32 = 0o066;
+const READ_WRITE_BY_OTHERS: u32 = 0o006;
+
+/// The user and the group of a file or a process.
+#[derive(Clone, Copy)]
+struct Ids {
+    uid: u32,
+    gid: u32,
+}
+
+/// Sets the umask, so that only this process's user can access what the process and its libraries create.
 ///
 /// Logs, databases and backups hold what tasks were given, passwords included. A worker must not call
 /// this: its tests would get the umask, too.
@@ -16,27 +33,27 @@ pub fn keep_private() {
 /// Creates a data directory and closes it to other users, even if it already existed and was open.
 pub fn folder(folder: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(folder)?;
-    let found = std::fs::metadata(folder)?;
-    let mode = found.mode() & 0o7777;
-    if mode & 0o077 == 0 {
+    let metadata = std::fs::metadata(folder)?;
+    let mode = metadata.mode() & 0o7777;
+    if mode & ANY_ACCESS_BY_GROUP_OR_OTHERS == 0 {
         return Ok(());
     }
 
-    // A folder with the sticky bit is shared on purpose, as /tmp is.
-    let is_sticky = mode & 0o1000 != 0;
-    let closed = !is_sticky && std::fs::set_permissions(folder, PermissionsExt::from_mode(0o700)).is_ok();
-
-    // Kubernetes hands a volume to this process's group, and sets the setgid bit. Such a folder needs no warning,
-    // because the umask keeps the files in it private.
-    let is_handed_over = mode & 0o2000 != 0 && found.gid() == rustix::process::getegid().as_raw();
-    if !closed && is_handed_over {
-        return Ok(());
+    // Try to close the folder, unless it has the sticky bit. Such a folder is shared on purpose, as /tmp is.
+    if mode & STICKY == 0 {
+        let closing = std::fs::set_permissions(folder, PermissionsExt::from_mode(0o700));
+        if closing.is_ok() {
+            let folder = folder.display();
+            tracing::info!("{folder} was open to other users (mode {mode:03o}); now it has mode 700");
+            return Ok(());
+        }
     }
 
-    let folder = folder.display();
-    if closed {
-        tracing::info!("{folder} was open to other users (mode {mode:03o}); now it has mode 700");
-    } else {
+    // The folder stays open. Kubernetes hands a volume to this process's group, and sets the setgid bit. Such a folder
+    // needs no warning, because the umask keeps the files in it private.
+    let is_handed_over = mode & SETGID != 0 && metadata.gid() == rustix::process::getegid().as_raw();
+    if !is_handed_over {
+        let folder = folder.display();
         crate::passing!(
             warn,
             "{folder} is open to other users (mode {mode:03o}) and can't be closed by this one: give it an owner and mode 700"
@@ -47,33 +64,41 @@ pub fn folder(folder: &Path) -> std::io::Result<()> {
 
 /// Returns a warning if other users can read or write a file that holds a secret. The text is meant to follow the
 /// name of the config key.
-///
-/// A file that root owns may be open to a group, because that is how systems hand secrets to a service.
 pub fn exposed(file: &Path) -> Option<String> {
-    let found = std::fs::metadata(file).ok()?;
-    let reader_uid = rustix::process::geteuid().as_raw();
-    let reader_gid = rustix::process::getegid().as_raw();
-    let group_may_have_access = found.uid() == 0 && (reader_uid != 0 || found.gid() != 0);
-    let mode = found.mode() & 0o777;
-    let forbidden_bits = if group_may_have_access { 0o006 } else { 0o066 };
+    let metadata = std::fs::metadata(file).ok()?;
+    let owner = Ids { uid: metadata.uid(), gid: metadata.gid() };
+    let reader = Ids { uid: rustix::process::geteuid().as_raw(), gid: rustix::process::getegid().as_raw() };
+    let mode = metadata.mode() & 0o777;
+    let forbidden_bits = if group_may_have_access(owner, reader) {
+        READ_WRITE_BY_OTHERS
+    } else {
+        READ_WRITE_BY_GROUP_OR_OTHERS
+    };
+    if mode & forbidden_bits == 0 {
+        return None;
+    }
 
-    (mode & forbidden_bits != 0).then(|| {
-        let is_packaged = crate::input::full_path(file).starts_with("/etc/holdfast")
-            && Path::new("/usr/lib/sysusers.d/holdfast.conf").exists();
-        let file = crate::shell_word(&file.to_string_lossy());
-        let advice = how_to_close(&file, (found.uid(), found.gid()), (reader_uid, reader_gid), is_packaged);
-        format!("is not private: {file} is open to other users (mode {mode:03o}); {advice}")
-    })
+    let is_packaged = crate::input::full_path(file).starts_with("/etc/holdfast")
+        && Path::new("/usr/lib/sysusers.d/holdfast.conf").exists();
+    let file = crate::shell_word(&file.to_string_lossy());
+    let advice = how_to_close(&file, owner, reader, is_packaged);
+    Some(format!("is not private: {file} is open to other users (mode {mode:03o}); {advice}"))
 }
 
-/// The command that makes a file private without locking out the program that needs it. `owner` is the file's (uid,
-/// gid), and `reader` is this process's (uid, gid). `is_packaged` says that the file belongs to the installed package.
-fn how_to_close(file: &str, owner: (u32, u32), reader: (u32, u32), is_packaged: bool) -> String {
-    const ROOT: u32 = 0;
+/// A file that root owns may be open to its group, because that is how systems hand secrets to a service. The exception
+/// is a file of root's own group that root reads: no service gets that file through its group.
+fn group_may_have_access(owner: Ids, reader: Ids) -> bool {
+    let concerns_only_root = reader.uid == ROOT && owner.gid == ROOT;
+    owner.uid == ROOT && !concerns_only_root
+}
+
+/// The command that makes a file private without locking out the program that needs it. `owner` owns the file, and
+/// `reader` is this process. `is_packaged` says that the file belongs to the installed package.
+fn how_to_close(file: &str, owner: Ids, reader: Ids, is_packaged: bool) -> String {
     const SERVICE_USERS: std::ops::Range<u32> = 1..1000;
     let for_group = |group: &str| format!("as root, chgrp {group} {file} && chmod 640 {file} closes it");
-    let (owner_uid, owner_gid) = owner;
-    let (reader_uid, reader_gid) = reader;
+    let Ids { uid: owner_uid, gid: owner_gid } = owner;
+    let Ids { uid: reader_uid, gid: reader_gid } = reader;
 
     if owner_uid != ROOT {
         let is_owned_by_service = is_packaged && SERVICE_USERS.contains(&owner_uid);
@@ -100,7 +125,7 @@ fn how_to_close(file: &str, owner: (u32, u32), reader: (u32, u32), is_packaged: 
     }
 }
 
-/// Warns of a file with a secret that others can read; `key` is what names it.
+/// Warns of a file with a secret that others can read. `key` is the setting that names the file.
 pub fn warn_if_exposed(key: &str, file: &Path) {
     if let Some(why) = exposed(file) {
         crate::passing!(warn, "`{key}` {why}");
@@ -132,12 +157,14 @@ mod tests {
 
     #[test]
     fn the_advice_leaves_the_file_readable_for_its_program() {
-        let (root, service, person) = ((0, 0), (990, 991), (1000, 1000));
+        let root = Ids { uid: 0, gid: 0 };
+        let service = Ids { uid: 990, gid: 991 };
+        let person = Ids { uid: 1000, gid: 1000 };
         for (owner, reader, is_packaged, command) in [
             (root, service, true, "as root, chgrp 991 f && chmod 640 f"),
             (root, root, true, "as root, chgrp holdfast f && chmod 640 f"),
             (root, person, true, "as root, chgrp holdfast f && chmod 640 f"),
-            ((0, 991), root, false, "chmod 640 f"),
+            (Ids { uid: 0, gid: 991 }, root, false, "chmod 640 f"),
             (person, service, true, "as root, chown 990 f && chmod 600 f"),
             (service, person, true, "chmod 600 f"),
             (person, person, false, "chmod 600 f"),

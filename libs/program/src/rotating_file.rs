@@ -1,7 +1,8 @@
 //! A file of lines that is rotated by size.
 //!
-//! `name` becomes `name.1`, `name.1` becomes `name.2`, and so on; beyond `backup_count` the oldest is
-//! removed. Only a plain file is rotated: `/dev/stdout` is shared, and a link may lead anywhere.
+//! `name` becomes `name.1`, `name.1` becomes `name.2`, and so on. At most `backup_count` older files are kept.
+//!
+//! Only a plain file is rotated. A device such as `/dev/stdout` is shared with others, and a link may lead anywhere.
 
 use crate::owner::explained;
 use std::fs::{File, OpenOptions};
@@ -10,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
-/// How much is kept; it may change while the file is written.
+/// The limits of a [`RotatingFile`]. Another thread may change them while the file is in use.
 #[derive(Debug)]
 pub struct FileLimits {
     max_bytes: AtomicU64,

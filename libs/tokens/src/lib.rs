@@ -2,6 +2,9 @@
 //!
 //! The algorithm is always HS256, whatever a token's own header asks for. A token is accepted for [`LEEWAY_SECONDS`]
 //! after its expiry, because the verifier's clock may differ from the signer's.
+//!
+//! A *login* is the token that a person gets for a password. It carries a *stamp*, a value that identifies that
+//! password, so that a node can refuse the login once the password has changed.
 
 pub mod clock;
 mod hs256;
@@ -260,7 +263,8 @@ impl Tokens {
             return Err(TokenError::Malformed(format!("it is longer than {MAX_TOKEN_BYTES} bytes")));
         }
 
-        // Try each accepted key, until one gives a result other than a wrong signature.
+        // A wrong signature may only mean that another accepted key signed the token, so try the next key. Any other
+        // result is final.
         let read = self
             .accepted_keys
             .iter()

@@ -23,8 +23,8 @@ const MAX_QUANTITY_CHARS: usize = 6;
 
 /// A key that contains one of these words holds a credential, unless it names a file.
 const CREDENTIAL_WORDS: [&str; 5] = ["secret", "password", "token", "users", "key"];
-/// Under a key with one of these parts, users choose the names, and any value may be secret.
-const FREE_FORM_PARTS: [&str; 3] = ["env", "headers", "db_pragma"];
+/// In these sections of a config, users choose the names of the keys, so any value may be secret.
+const FREE_FORM_SECTIONS: [&str; 3] = ["env", "headers", "db_pragma"];
 /// The keys whose values are not secret.
 const PUBLIC_KEYS: [&str; 7] = ["node_id", "host", "listen", "zone", "log_level", "log_format", "auth_type"];
 /// A key with one of these words holds a number. Under any other key, digits may be a password.
@@ -59,17 +59,17 @@ pub fn own_program() -> Option<PathBuf> {
 /// Reads the metadata of a program's executable. Its size, date and permissions are compared instead of its content,
 /// which is too large to read each time.
 pub fn program(path: &Path) -> Option<Reading> {
-    let found = match path.metadata() {
-        Ok(found) => Some(found),
+    let metadata = match path.metadata() {
+        Ok(metadata) => Some(metadata),
+        // A missing file still gives a reading, so that its removal counts as a change.
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         Err(_) => return None,
     };
 
-    let attributes =
-        found.as_ref().map(|found| (found.len(), found.mtime(), found.mtime_nsec(), found.mode()));
+    let attributes = metadata.as_ref().map(|file| (file.len(), file.mtime(), file.mtime_nsec(), file.mode()));
     let subject = format!("program file {}", PathBuf::from_iter(path.components()).display());
     let item = Item::hidden(ChangeKind::Program, &subject, format!("{attributes:?}").as_bytes());
-    Some(Reading { written_ago: found.as_ref().and_then(written_ago), ..Reading::of("program", item) })
+    Some(Reading { written_ago: metadata.as_ref().and_then(written_ago), ..Reading::of("program", item) })
 }
 
 /// Where a program's config comes from.
@@ -100,51 +100,66 @@ impl ConfigSource<'_> {
 
         // Check the type again on the open file, because the path may have been replaced since the first check.
         let file = (self.open)(path)?;
-        let found = file.metadata()?;
-        if !found.is_file() {
+        let metadata = file.metadata()?;
+        if !metadata.is_file() {
             return Ok(None);
         }
 
         let mut bytes = Vec::new();
         file.take(MAX_CONTENT_BYTES).read_to_end(&mut bytes)?;
-        Ok(Some(Content { bytes, written_ago: written_ago(&found) }))
+        Ok(Some(Content { bytes, written_ago: written_ago(&metadata) }))
     }
 }
 
 /// Reads a config: whether its file is usable, each key, and each key or certificate file that it names.
+///
+/// A broken file gives no reading of its keys. An empty reading would make the journal report every key as removed.
 pub fn config(source: &ConfigSource<'_>) -> Vec<Reading> {
-    let state = |text: &str, written_ago| Reading {
-        written_ago,
-        ..Reading::of("config file", Item::public(ChangeKind::Config, "", text))
+    let Some(file) = source.file else {
+        // All keys come from the environment.
+        return readings_of_keys(source, Map::new(), None);
     };
-    let mut readings = Vec::new();
-    let mut keys = Map::new();
-    let mut written_ago = None;
 
-    // If the file is broken, return without a reading of its keys. Otherwise the journal would report them as removed.
-    if let Some(file) = source.file {
-        let content = match source.read(file) {
-            Ok(Some(content)) => content,
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
-                return vec![state("missing or unreadable", None)];
-            }
-            // A lack of descriptors or a failing disk says nothing about the file.
-            Ok(None) | Err(_) => return Vec::new(),
-        };
-        written_ago = content.written_ago;
-        let Some(parsed) = crate::config::parse_object(&content.bytes) else {
-            return vec![state("invalid JSON", written_ago)];
-        };
-        readings.push(state("valid JSON", written_ago));
-        keys = parsed;
-    }
+    let content = match source.read(file) {
+        Ok(Some(content)) => content,
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
+            return vec![reading_of_file_state("missing or unreadable", None)];
+        }
+        // A pipe or a device is not read. Any other error, such as a lack of descriptors, says nothing about the file.
+        Ok(None) | Err(_) => return Vec::new(),
+    };
+    let Some(keys) = crate::config::parse_object(&content.bytes) else {
+        return vec![reading_of_file_state("invalid JSON", content.written_ago)];
+    };
+
+    let mut readings = vec![reading_of_file_state("valid JSON", content.written_ago)];
+    readings.extend(readings_of_keys(source, keys, content.written_ago));
+    readings
+}
+
+/// The reading that says whether the config file is usable.
+fn reading_of_file_state(state: &str, written_ago: Option<Duration>) -> Reading {
+    Reading { written_ago, ..Reading::of("config file", Item::public(ChangeKind::Config, "", state)) }
+}
+
+/// Adds the environment's keys to the file's `keys`. Returns one reading of all keys, and one of each credential file
+/// that they name.
+fn readings_of_keys(
+    source: &ConfigSource<'_>,
+    mut keys: Map<String, Value>,
+    written_ago: Option<Duration>,
+) -> Vec<Reading> {
     (source.overlay)(&mut keys);
 
     let mut items = BTreeMap::new();
     add_keys("", &keys, &mut items);
-    readings.push(Reading { group: "config".to_owned(), items, written_ago });
-    readings
-        .extend(CREDENTIAL_FILES.iter().filter_map(|key| credential(source, key, keys.get(*key)?.as_str()?)));
+    let mut readings = vec![Reading { group: "config".to_owned(), items, written_ago }];
+
+    for key in CREDENTIAL_FILES {
+        if let Some(file_name) = keys.get(key).and_then(Value::as_str) {
+            readings.extend(credential(source, key, file_name));
+        }
+    }
     readings
 }
 
@@ -159,9 +174,12 @@ fn credential(source: &ConfigSource<'_>, key: &str, name: &str) -> Option<Readin
 /// Adds an item for each key. The keys of a section are named `section.key`.
 fn add_keys(section: &str, keys: &Map<String, Value>, items: &mut BTreeMap<String, Item>) {
     for (name, value) in keys {
+        if items.len() >= MAX_KEYS {
+            return;
+        }
+
         let key = format!("{section}{name}");
         match value {
-            _ if items.len() >= MAX_KEYS => return,
             Value::Null => {}
             Value::Object(inner) => add_keys(&format!("{key}."), inner, items),
             _ => {
@@ -176,39 +194,57 @@ fn add_keys(section: &str, keys: &Map<String, Value>, items: &mut BTreeMap<Strin
 /// harmless.
 fn item_of_key(key: &str, value: &Value) -> Item {
     let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let lower_case = key.to_lowercase();
-    let names_path = PATH_ENDINGS.iter().any(|ending| key.ends_with(ending));
-
-    if !names_path && CREDENTIAL_WORDS.iter().any(|word| lower_case.contains(word)) {
-        return Item::hidden(ChangeKind::Credential, &format!("config key {key}"), text.as_bytes());
-    }
-
-    let is_quantity =
-        text.starts_with(|first: char| first.is_ascii_digit()) && text.len() <= MAX_QUANTITY_CHARS;
-    let names_number = key.split(['_', '.']).any(|part| NUMBER_WORDS.split(' ').any(|word| word == part));
-    let is_harmless = match value {
-        _ if lower_case.split('.').any(|part| FREE_FORM_PARTS.contains(&part)) => false,
-        Value::Bool(_) => true,
-        Value::Number(_) => names_number,
-        // Only absolute paths are shown, and none for credential files: a secret may have been pasted instead of the
-        // path.
-        Value::String(_) if names_path => !CREDENTIAL_FILES.contains(&key) && text.starts_with('/'),
-        Value::String(_) => {
-            (names_number && is_quantity) || (PUBLIC_KEYS.contains(&key) && !text.contains('@'))
-        }
-        _ => false,
-    };
-    if is_harmless {
+    if holds_credential(key) {
+        Item::hidden(ChangeKind::Credential, &format!("config key {key}"), text.as_bytes())
+    } else if is_harmless(key, value) {
         Item::public(ChangeKind::Config, key, &crate::secrets::without_credentials(&text))
     } else {
         Item::hidden(ChangeKind::Config, key, text.as_bytes())
     }
 }
 
+/// Whether the key's value is itself a credential. That is true of `jwt_secret`, but not of `jwt_secret_file`.
+fn holds_credential(key: &str) -> bool {
+    let lower_case = key.to_lowercase();
+    !holds_path(key) && CREDENTIAL_WORDS.iter().any(|word| lower_case.contains(word))
+}
+
+/// Whether the value of `key` is known not to be a secret.
+fn is_harmless(key: &str, value: &Value) -> bool {
+    if key.to_lowercase().split('.').any(|section| FREE_FORM_SECTIONS.contains(&section)) {
+        return false;
+    }
+
+    match value {
+        Value::Bool(_) => true,
+        Value::Number(_) => holds_number(key),
+        // A secret may have been pasted instead of the path. So only absolute paths are shown, and none for credential
+        // files.
+        Value::String(text) if holds_path(key) => !CREDENTIAL_FILES.contains(&key) && text.starts_with('/'),
+        Value::String(text) if holds_number(key) && is_quantity(text) => true,
+        // An `@` may follow a login, as in `user:password@host`.
+        Value::String(text) => PUBLIC_KEYS.contains(&key) && !text.contains('@'),
+        _ => false,
+    }
+}
+
+fn holds_path(key: &str) -> bool {
+    PATH_ENDINGS.iter().any(|ending| key.ends_with(ending))
+}
+
+fn holds_number(key: &str) -> bool {
+    key.split(['_', '.']).any(|word| NUMBER_WORDS.split(' ').any(|number_word| number_word == word))
+}
+
+/// Whether `text` looks like a number with an optional unit, such as `200ms`.
+fn is_quantity(text: &str) -> bool {
+    text.starts_with(|first: char| first.is_ascii_digit()) && text.len() <= MAX_QUANTITY_CHARS
+}
+
 /// How long ago the file was written. This uses the inode's change time, because a package manager sets the
 /// modification time to the date of the build.
-fn written_ago(found: &Metadata) -> Option<Duration> {
+fn written_ago(metadata: &Metadata) -> Option<Duration> {
     let since_epoch =
-        Duration::new(u64::try_from(found.ctime()).ok()?, u32::try_from(found.ctime_nsec()).ok()?);
+        Duration::new(u64::try_from(metadata.ctime()).ok()?, u32::try_from(metadata.ctime_nsec()).ok()?);
     SystemTime::UNIX_EPOCH.checked_add(since_epoch)?.elapsed().ok()
 }

@@ -122,7 +122,7 @@ pub struct Journal {
     seen: BTreeMap<String, BTreeMap<String, BTreeMap<String, Item>>>,
     /// For each place, its host's boot id at the last comparison.
     boots: BTreeMap<String, String>,
-    /// The files that were read for each place.
+    /// For each place, the names of the files that its readings come from. See [`Journal::set_source`].
     sources: BTreeMap<String, String>,
     /// The recent changes, in the order in which they were found.
     entries: Vec<Entry>,

@@ -7,9 +7,11 @@ use crate::shell_word;
 use api::protection::{Answer, Check, Safeguard};
 use std::path::{Path, PathBuf};
 
-/// The folders of units that are there at the next boot, the administrator's first.
+/// The folder of the administrator's own units, relative to the root.
+const ADMIN_FOLDER: &str = "etc/systemd/system";
+/// The folders of units that will still be there at the next boot.
 const UNIT_FOLDERS: [&str; 5] = [
-    "etc/systemd/system",
+    ADMIN_FOLDER,
     "usr/local/lib/systemd/system",
     "usr/lib/systemd/system",
     "lib/systemd/system",
@@ -23,20 +25,31 @@ const ALERTING_UNITS: [&str; 3] =
 /// Publishes the check for this process, which operators know as `who`.
 pub fn publish(who: &str) {
     // Process 1 is the main process of a container, which systemd does not start.
-    let check = if std::process::id() != 1 {
-        let groups =
-            if is_run_by_systemd() { std::fs::read_to_string("/proc/self/cgroup").ok() } else { None };
-        check_process(who, &groups.unwrap_or_default(), Path::new("/"))
-    } else if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
-        Safeguard::Reboot.check(who, Answer::Yes, format!("Kubernetes runs {who}"))
+    let check = if std::process::id() == 1 {
+        check_container(who)
     } else {
-        Safeguard::Reboot.check(
-            who,
-            Answer::Unknown,
-            format!("{who} can't see the restart policy of its container"),
-        )
+        check_process(who, &own_control_groups(), Path::new("/"))
     };
     super::publish(check, Reason::UnitDisabled);
+}
+
+/// The check for the main process of a container.
+fn check_container(who: &str) -> Check {
+    let check = |answer, evidence: String| Safeguard::Reboot.check(who, answer, evidence);
+    if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
+        check(Answer::Yes, format!("Kubernetes runs {who}"))
+    } else {
+        check(Answer::Unknown, format!("{who} can't see the restart policy of its container"))
+    }
+}
+
+/// The content of `/proc/self/cgroup`, which names the unit that this process runs in. It is empty if systemd did not
+/// start this process, because that unit would not start the process at boot either.
+fn own_control_groups() -> String {
+    if !is_run_by_systemd() {
+        return String::new();
+    }
+    std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default()
 }
 
 /// Publishes a failed check for each unit of Prometheus or Alertmanager that runs on this host, but would not start
@@ -55,8 +68,15 @@ fn failed_check_if_running(unit: &str, root: &Path) -> Option<Check> {
     // systemd keeps this link while the unit is active.
     let runs = root.join(format!("run/systemd/units/invocation:{unit}")).is_symlink();
     let who = format!("{} on {}", unit.trim_end_matches(".service"), crate::machine::host_name());
-    let check = runs.then(|| check_process(&who, unit, root)).filter(|check| check.answer == Answer::No)?;
-    Some(Check { subject: unit.to_owned(), ..check })
+    if !runs {
+        return None;
+    }
+
+    // `check_process` takes the unit from the last part of a control group's path, so the unit's name can stand in for
+    // the path.
+    let groups = unit;
+    let check = check_process(&who, groups, root);
+    (check.answer == Answer::No).then(|| Check { subject: unit.to_owned(), ..check })
 }
 
 /// Whether a systemd unit started this process or its wrapper script. Being inside a unit is not enough: a cron job
@@ -78,7 +98,8 @@ pub(crate) fn lasting_unit<'a>(groups: &'a str, root: &Path) -> Option<&'a str> 
     (!root.join("run/systemd/transient").join(unit).exists()).then_some(unit)
 }
 
-/// The check of a process in these control groups, on a system whose files are under `root`.
+/// Checks whether the unit that `groups` names (see [`lasting_unit`]) starts the program `who` at boot. The system's
+/// files are under `root`.
 fn check_process(who: &str, groups: &str, root: &Path) -> Check {
     let check = |answer, evidence: String| Safeguard::Reboot.check(who, answer, evidence);
     let Some(unit) = lasting_unit(groups, root) else {
@@ -94,28 +115,42 @@ fn check_process(who: &str, groups: &str, root: &Path) -> Check {
 /// Checks whether the system unit `unit`, which runs the program `who`, starts at boot.
 pub(super) fn check_unit(who: &str, unit: &str, root: &Path) -> Check {
     let check = |answer, evidence: String| Safeguard::Reboot.check(who, answer, evidence);
-    let entries = |folder: &str| {
-        std::fs::read_dir(root.join(folder)).into_iter().flatten().flatten().map(|it| it.path())
-    };
-    // Enabling a unit creates a link to it in a folder such as `multi-user.target.wants`.
-    let links_to_it = |folder: PathBuf| folder.extension().is_some() && folder.join(unit).exists();
-    let pulls_it_in = |file: PathBuf| {
-        let text = std::fs::read_to_string(file).unwrap_or_default();
-        text.lines()
-            .any(|line| (line.starts_with("Wants=") || line.starts_with("Requires=")) && line.contains(unit))
-    };
-
-    if root.join(UNIT_FOLDERS[0]).join(unit).read_link().is_ok_and(|to| to == Path::new("/dev/null")) {
+    if is_masked(unit, root) {
         check(Answer::No, format!("{who} would not start after a reboot: {unit} is masked"))
             .remedy(format!("Run `sudo systemctl unmask {}` on its host.", shell_word(unit)))
-    } else if UNIT_FOLDERS.into_iter().flat_map(entries).any(links_to_it) {
+    } else if is_enabled(unit, root) {
         check(Answer::Yes, format!("systemd starts {who} at boot"))
-    } else if entries(UNIT_FOLDERS[0]).any(pulls_it_in) {
+    } else if is_wanted_by_another_unit(unit, root) {
         check(Answer::Unknown, format!("{unit} of {who} is not enabled, but another unit may start it"))
     } else {
         check(Answer::No, format!("{who} would not start after a reboot: {unit} is not enabled"))
             .remedy(format!("Run `sudo systemctl enable {}` on its host.", shell_word(unit)))
     }
+}
+
+/// Masking a unit links its name to `/dev/null`, so that nothing can start it.
+fn is_masked(unit: &str, root: &Path) -> bool {
+    root.join(ADMIN_FOLDER).join(unit).read_link().is_ok_and(|target| target == Path::new("/dev/null"))
+}
+
+/// Enabling a unit creates a link to it in a subfolder whose name has an extension, such as `multi-user.target.wants`.
+fn is_enabled(unit: &str, root: &Path) -> bool {
+    let mut subfolders = UNIT_FOLDERS.into_iter().flat_map(|folder| paths_in(root.join(folder)));
+    subfolders.any(|subfolder| subfolder.extension().is_some() && subfolder.join(unit).exists())
+}
+
+/// Whether one of the administrator's units names `unit` in `Wants=` or `Requires=`.
+fn is_wanted_by_another_unit(unit: &str, root: &Path) -> bool {
+    paths_in(root.join(ADMIN_FOLDER)).any(|file| {
+        let text = std::fs::read_to_string(file).unwrap_or_default();
+        text.lines()
+            .any(|line| (line.starts_with("Wants=") || line.starts_with("Requires=")) && line.contains(unit))
+    })
+}
+
+/// The files and subfolders in `folder`. Whatever can't be read is left out.
+fn paths_in(folder: PathBuf) -> impl Iterator<Item = PathBuf> {
+    std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
 #[cfg(test)]

@@ -124,7 +124,8 @@ impl List {
     }
 
     /// The conditions that have lasted for their reason's patience. If there are too many, the first condition of every
-    /// reason is kept before the second condition of any reason.
+    /// reason is kept before the second condition of any reason. Among conditions of equal rank, those that need an
+    /// operator come first.
     pub(super) fn published(&self, now: Instant) -> Vec<Condition> {
         let mut ranked: Vec<(usize, &Condition)> = Vec::new();
         for entry in self.0.iter().filter(|entry| entry.has_outlasted_patience(now) && !entry.has_lapsed(now))

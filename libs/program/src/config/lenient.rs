@@ -1,4 +1,10 @@
 //! Reads configs leniently: accepts values whose meaning is obvious, and explains common syntax errors.
+//!
+//! The module has three separate parts:
+//!
+//! - [`Reader`] parses the text into a JSON value. It expands `~` in paths, and warns of repeated keys.
+//! - [`deserialize`] turns that value into the config's type. It corrects values such as `"8080"` for a number.
+//! - [`cause`] guesses why a text is not valid JSON.
 
 use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
@@ -8,9 +14,11 @@ use serde_path_to_error::Segment;
 const MAX_CORRECTIONS: usize = 500;
 const MAX_WARNINGS: usize = 20;
 
-/// Parses the value of `key`, expands paths, and collects warnings by key.
+/// Parses one JSON value, and expands the paths in it. Each nested value gets a `Reader` of its own.
 pub(super) struct Reader<'a> {
+    /// The key that the value belongs to. It is empty for the whole config, and for an item of a list.
     pub key: &'a str,
+    /// The warnings so far, each as its key and its text.
     pub warnings: &'a mut Vec<(String, String)>,
 }
 
@@ -71,10 +79,11 @@ impl<'de> Visitor<'de> for Reader<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
-        std::iter::from_fn(|| {
-            access.next_element_seed(Reader { key: "", warnings: self.warnings }).transpose()
-        })
-        .collect()
+        let mut items = Vec::new();
+        while let Some(item) = access.next_element_seed(Reader { key: "", warnings: self.warnings })? {
+            items.push(item);
+        }
+        Ok(Value::Array(items))
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut access: A) -> Result<Value, A::Error> {
@@ -90,7 +99,7 @@ impl<'de> Visitor<'de> for Reader<'_> {
     }
 }
 
-/// Deserializes `T`, taking `"8080"` and `8080.0` for a number and `"true"` for a boolean where it wants one.
+/// Deserializes `T`, taking `"8080"` and `8080.0` for a number and `"true"` for a boolean where `T` wants one.
 pub(super) fn deserialize<T: DeserializeOwned>(
     mut config: Value,
 ) -> Result<T, serde_path_to_error::Error<serde_json::Error>> {
@@ -115,43 +124,50 @@ pub(super) fn deserialize<T: DeserializeOwned>(
 
 /// The number or boolean that a refused value obviously means, such as `8080` for `"8080"` or `8080.0`.
 fn intended_value(value: &Value) -> Option<Value> {
-    match value {
-        Value::String(text) => serde_json::from_str(&text.to_lowercase())
-            .ok()
-            .filter(|v: &Value| v.is_number() || v.is_boolean()),
-        _ => value
-            .as_f64()
-            .filter(|n| value.is_f64() && n.fract() == 0.0 && (0.0..1e15).contains(n))
-            .map(|n| (n as u64).into()),
+    if let Value::String(text) = value {
+        let parsed: Value = serde_json::from_str(&text.to_lowercase()).ok()?;
+        return (parsed.is_number() || parsed.is_boolean()).then_some(parsed);
     }
+
+    // A float stands for an integer if it has no fraction, is not negative, and is small enough to be exact.
+    let number = value.as_f64()?;
+    let means_integer = value.is_f64() && number.fract() == 0.0 && (0.0..1e15).contains(&number);
+    means_integer.then(|| Value::from(number as u64))
 }
 
-/// The likely cause of a syntax error.
+/// The likely cause of a syntax error in `text`, judging by the characters at the error's position.
 pub(super) fn cause(text: &str, error: &serde_json::Error) -> Option<&'static str> {
     if text.trim().is_empty() {
         return Some("the file is empty");
     }
 
+    // Split the line in front of the offending character. Serde counts lines and columns from 1.
     let line = text.split('\n').nth(error.line().checked_sub(1)?)?;
     let (before, rest) = line.split_at(line.floor_char_boundary(error.column().saturating_sub(1)));
-    Some(match rest.chars().next()? {
-        _ if error.is_eof() => "the file ends too early",
-        _ if before.ends_with('\\') => r"write a backslash as \\",
-        '/' | '#' if rest.starts_with('#') || rest[1..].starts_with(['/', '*']) => {
-            "JSON has no comments; remove this one"
-        }
-        '\'' | '“' | '”' | '‘' | '’' | '„' => "JSON needs straight double quotes",
-        '`' => "remove the Markdown fence around the JSON",
-        _ if ["NaN", "Infinity", "True", "False", "None"].iter().any(|word| rest.starts_with(word)) => {
-            "JSON has no such word; write a number, true, false or null"
-        }
-        '$' | '<' | '%' => "this looks like a placeholder that was not filled in",
-        '{' if before.ends_with('{') => "this looks like a placeholder that was not filled in",
-        '\u{a0}' | '\u{200b}' | '\u{feff}' | '\u{1a}' | '\0' => {
-            "remove the invisible character or non-breaking space there"
-        }
-        _ => return None,
-    })
+    let offending = rest.chars().next()?;
+    let rest_starts_with = |starts: &[&str]| starts.iter().any(|start| rest.starts_with(start));
+    // Templates leave placeholders such as `${NAME}`, `<name>`, `%NAME%` and `{{ name }}`.
+    let is_placeholder = matches!(offending, '$' | '<' | '%') || (offending == '{' && before.ends_with('{'));
+
+    if error.is_eof() {
+        Some("the file ends too early")
+    } else if before.ends_with('\\') {
+        Some(r"write a backslash as \\")
+    } else if rest_starts_with(&["#", "//", "/*"]) {
+        Some("JSON has no comments; remove this one")
+    } else if matches!(offending, '\'' | '“' | '”' | '‘' | '’' | '„') {
+        Some("JSON needs straight double quotes")
+    } else if offending == '`' {
+        Some("remove the Markdown fence around the JSON")
+    } else if rest_starts_with(&["NaN", "Infinity", "True", "False", "None"]) {
+        Some("JSON has no such word; write a number, true, false or null")
+    } else if is_placeholder {
+        Some("this looks like a placeholder that was not filled in")
+    } else if matches!(offending, '\u{a0}' | '\u{200b}' | '\u{feff}' | '\u{1a}' | '\0') {
+        Some("remove the invisible character or non-breaking space there")
+    } else {
+        None
+    }
 }
 
 #[cfg(test)]
