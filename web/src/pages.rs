@@ -1,4 +1,7 @@
 //! The [`Frame`] that all pages share, the navigation, and the pages about the cluster, nodes, tasks, workers and logs.
+//!
+//! A script keeps an open page up to date in two ways. The monitor pushes some parts of the page through an *event
+//! stream*, and the script polls for the other parts.
 
 use crate::charts::Charts;
 use crate::components::KeyFigure;
@@ -74,7 +77,7 @@ pub const PLACES: [Place; 11] = [
     Place { here: NavSection::Manual, href: "/manual", name: "Manual", key: 'm' },
 ];
 
-/// The event stream of the cluster view.
+/// The address of the overview's event stream.
 pub const CLUSTER_STREAM: &str = "/api/stream";
 
 /// What every page shows around its content: the header, the navigation, the cluster's state and the footer.
@@ -106,7 +109,7 @@ pub struct Frame {
     pub refresh_seconds: Option<u64>,
     /// The address of this page's event stream.
     pub stream: String,
-    /// Seconds between two requests of the script for the parts that don't come with the stream.
+    /// How often the script polls for the parts that are not in the event stream, in seconds. Zero turns polling off.
     pub poll_seconds: u64,
     pub version: &'static str,
     /// The text of the style sheet, for a standalone file. `None` for a served page, which links to it.
@@ -118,12 +121,14 @@ impl Frame {
         &PLACES
     }
 
-    /// False in a report's file, before a login, and while there is nothing to show yet.
+    /// Returns whether the page shows the navigation. A standalone file, such as a saved report, does not. Nor does a page
+    /// without a verdict, as is served before a login, or before the monitor has seen the cluster.
     pub fn has_navigation(&self) -> bool {
         self.inline_style.is_none() && self.verdict.is_some()
     }
 
-    /// True on the overview, where the cluster's state is shown large.
+    /// Returns whether this page is the overview, where the cluster's state is shown large. The overview is recognised by
+    /// its event stream, which no other page uses.
     pub fn is_cluster_view(&self) -> bool {
         self.stream == CLUSTER_STREAM
     }

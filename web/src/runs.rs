@@ -60,7 +60,7 @@ pub struct Figure {
     pub detail: String,
 }
 
-/// The newest runs, for the cluster view.
+/// The newest runs, as the overview shows them.
 #[derive(Debug, Clone, Template)]
 #[template(path = "newest_runs.html")]
 pub struct NewestRuns {
@@ -147,6 +147,7 @@ pub struct Failure {
 pub struct BatchRow {
     pub id: String,
     pub href: String,
+    /// What the batch is doing, such as the name of the test that is running.
     pub what: String,
     /// How many tests the batch has.
     pub tests: String,
@@ -180,7 +181,7 @@ pub enum RunListing {
     Tests(Vec<TestRow>),
     /// The batches that are running.
     Batches(Vec<BatchRow>),
-    /// The tasks of a run that consists of single commands.
+    /// The tasks of a run that has shell commands instead of tests.
     Tasks(Vec<TaskRow>),
     /// The workers, those with the most failures first.
     Workers(Vec<RunWorkerRow>),

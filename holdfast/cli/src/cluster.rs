@@ -129,24 +129,25 @@ fn statuses(nodes: &[NodeAnswer]) -> impl Iterator<Item = &Status> {
 }
 
 impl StatusCommand {
-    /// Asks every node for its status, and gets the verdict on the cluster.
+    /// Asks every node for its status. Returns their answers, and the verdict on the cluster together with its source.
     async fn collect(&self, client: &Client) -> Result<(Vec<NodeAnswer>, SourcedVerdict), CliError> {
         let nodes = ask_all_nodes(client).await;
         let cluster_ids: Vec<String> =
             statuses(&nodes).filter_map(|status| status.cluster_id.clone()).collect();
         let addresses: Vec<String> = nodes.iter().map(|node| node.address.clone()).collect();
 
-        let sourced =
-            match self.verdict.ask_for_verdict(&cluster_ids, &addresses, self.cluster.ca.as_deref()).await {
-                Ok(sourced) if !sourced.is_blind => sourced,
-                // The monitor gave no verdict, or it gets no reports from the nodes. So this command examines them itself.
-                of_monitor => {
-                    let round =
-                        verdict::observe(&self.cluster, addresses, cluster_ids.first(), DIAGNOSIS_LIMIT)
-                            .await?;
-                    SourcedVerdict::best(of_monitor, &round)
-                }
-            };
+        let monitor_answer =
+            self.verdict.ask_for_verdict(&cluster_ids, &addresses, self.cluster.ca.as_deref()).await;
+        let sourced = match monitor_answer {
+            Ok(from_monitor) if !from_monitor.is_blind => from_monitor,
+            // The monitor gave no verdict, or it is blind: it gets no reports from the nodes. So this command examines
+            // the nodes itself.
+            failed_or_blind => {
+                let own_round =
+                    verdict::observe(&self.cluster, addresses, cluster_ids.first(), DIAGNOSIS_LIMIT).await?;
+                SourcedVerdict::best(failed_or_blind, &own_round)
+            }
+        };
         Ok((nodes, sourced))
     }
 
@@ -155,7 +156,7 @@ impl StatusCommand {
         let can_clear = std::io::stdout().is_terminal() && std::env::var("TERM").as_deref() != Ok("dumb");
         let clear = if can_clear { CLEAR_SCREEN } else { "\n" };
         loop {
-            let (mut nodes, sourced) = self.collect(&client).await?;
+            let (nodes, sourced) = self.collect(&client).await?;
 
             let at = jiff::Timestamp::now();
             let first_line = if self.cluster.json {
@@ -175,13 +176,7 @@ impl StatusCommand {
                 show(&sourced, &nodes);
             }
 
-            // The node that the user named may fail later, so later rounds also ask the peers that have answered.
-            nodes.retain(|node| node.status.is_some() || client.addresses().contains(&node.address));
-            if nodes.iter().any(|node| !client.addresses().contains(&node.address)) {
-                let scheme = client::http::scheme(client.is_secure());
-                let urls = nodes.iter().map(|node| format!("{scheme}://{}", node.address));
-                client = Client::with_access(urls, client.access().clone())?;
-            }
+            client = with_answering_peers(client, &nodes)?;
             tokio::time::sleep(WATCH_PAUSE).await;
         }
     }
@@ -203,17 +198,34 @@ impl StatusCommand {
             return Ok(if sourced.verdict.needs_operator() { EXIT_NOT_SO } else { 0 });
         }
         if nodes.iter().all(|node| node.status.is_none()) {
-            let answers =
-                if nodes.iter().any(|node| node.refused) { "reports its status" } else { "responds" };
-            let tried = Vec::from_iter(nodes.iter().map(|node| node.address.as_str()));
-            return Err(CliError::CouldNotTell(format!(
-                "no coordinator {answers} (tried {})",
-                tried.join(", ")
-            )));
+            return Err(no_status_error(&nodes));
         }
         let has_leader = statuses(&nodes).any(|status| status.current_leader.is_some());
         Ok(if has_leader { 0 } else { EXIT_NOT_SO })
     }
+}
+
+/// Returns a client that has the addresses of `client`, and also those of the peers that have sent a status.
+///
+/// The node that the user named may fail later. `status --watch` can then still ask its peers.
+fn with_answering_peers(client: Client, nodes: &[NodeAnswer]) -> Result<Client, CliError> {
+    let is_known = |node: &NodeAnswer| client.addresses().contains(&node.address);
+    let has_new_peer = nodes.iter().any(|node| node.status.is_some() && !is_known(node));
+    if !has_new_peer {
+        return Ok(client);
+    }
+
+    let scheme = client::http::scheme(client.is_secure());
+    let to_ask = nodes.iter().filter(|node| node.status.is_some() || is_known(node));
+    let urls: Vec<String> = to_ask.map(|node| format!("{scheme}://{}", node.address)).collect();
+    Ok(Client::with_access(urls, client.access().clone())?)
+}
+
+/// The error for when none of the `nodes` has sent a status.
+fn no_status_error(nodes: &[NodeAnswer]) -> CliError {
+    let answers = if nodes.iter().any(|node| node.refused) { "reports its status" } else { "responds" };
+    let tried = Vec::from_iter(nodes.iter().map(|node| node.address.as_str()));
+    CliError::CouldNotTell(format!("no coordinator {answers} (tried {})", tried.join(", ")))
 }
 
 /// Asks every address that the user gave, and then the peers that those nodes name.
@@ -221,7 +233,8 @@ async fn ask_all_nodes(client: &Client) -> Vec<NodeAnswer> {
     let given: Vec<String> = client.addresses().to_vec();
     let mut nodes = join_all(given.iter().map(|address| ask_node(client, address))).await;
 
-    // From this host, a peer's address may lead elsewhere. `peers::visit` decides whether it may be sent the token.
+    // From this host, a peer's address may lead to some other program, which must not get the token. So `peers::visit`
+    // first checks that the address belongs to this cluster, and passes the result as `confirmed`.
     let known_statuses = statuses(&nodes).collect();
     let ask_peer = |address: String, confirmed: Result<(), String>| async move {
         match confirmed {
@@ -355,7 +368,8 @@ fn show_cluster_summary(newest: &Status, nodes: &[NodeAnswer]) {
         print::out(&format!("warning: {}", print::visible(&held_text(worker_id, why))));
     }
 
-    // Warnings about the cluster come from the newest node alone. Any other node adds one only if it would fail to start.
+    // Warnings about the cluster come only from the node that is furthest ahead. Any other node adds a warning only if
+    // it would fail to start.
     let mut warnings = BTreeSet::from_iter(newest.warnings.iter().cloned());
     for node in nodes {
         if let Some(id) = &node.node_id
@@ -385,11 +399,56 @@ fn join_counts<'a>(counts: impl Iterator<Item = (&'a str, u64)>) -> String {
 ///
 /// Every address is tried: a node that was removed or has failed answers, but knows no leader.
 pub async fn leader_status(client: &Client) -> Result<Status, CliError> {
+    let GivenNodes { answered, silent, last_error } = ask_given_nodes(client).await;
+
+    // If several nodes claim to be the leader, the one with the highest term is right.
+    let leaders = answered.iter().filter(|status| status.role == Role::Leader);
+    if let Some(leader) = leaders.max_by_key(|status| status.term) {
+        return Ok(leader.clone());
+    }
+
+    // The leader need not be among the given addresses, but its followers name it.
+    if let Some(leader) = leader_named_by_followers(client, &answered, &silent).await {
+        return Ok(leader);
+    }
+
+    // The nodes that answered may be cut off from a majority that was not asked.
+    if let Some(leader) = leader_among_peers(client, &answered).await {
+        return Ok(leader);
+    }
+
+    // No leader was found, so fall back on the node with the highest term.
+    if let Some(status) = answered.into_iter().max_by_key(|status| status.term) {
+        return Ok(status);
+    }
+
+    // If there is neither an answer nor an error, there was no address to ask.
+    let Some(error) = last_error else { return Err(ClientError::NoAddress.into()) };
+    Err(CliError::CouldNotTell(format!(
+        "no coordinator responds (tried {}): {}",
+        client.addresses().join(", "),
+        reason(&error)
+    )))
+}
+
+/// How the nodes at the addresses that the user gave have answered a request for their status.
+struct GivenNodes<'a> {
+    answered: Vec<Status>,
+    /// The addresses that sent no status.
+    silent: Vec<&'a String>,
+    /// Why the last of those addresses sent none.
+    last_error: Option<ClientError>,
+}
+
+/// Asks every address that the user gave for its status.
+///
+/// A silent node may be a frozen leader. While the request to it waits for its deadline, the other nodes elect a new
+/// leader, and the answers that they have already sent become outdated. So if any node is silent, the nodes that
+/// answered are asked a second time.
+async fn ask_given_nodes(client: &Client) -> GivenNodes<'_> {
     let mut answered = Vec::new();
     let mut silent = Vec::new();
     let mut last_error = None;
-    // While the command waits for a frozen leader, the other nodes elect a new one. So if any node stays silent, the
-    // others are asked a second time.
     for _ in 0..2 {
         let asked: Vec<_> = client.addresses().iter().filter(|address| !silent.contains(address)).collect();
         let answers = join_all(asked.iter().map(|address| status_of(client, address))).await;
@@ -407,38 +466,25 @@ pub async fn leader_status(client: &Client) -> Result<Status, CliError> {
             break;
         }
     }
+    GivenNodes { answered, silent, last_error }
+}
 
-    // If several nodes claim to be the leader, the one with the highest term is right.
-    let leaders = answered.iter().filter(|status| status.role == Role::Leader);
-    if let Some(leader) = leaders.max_by_key(|status| status.term) {
-        return Ok(leader.clone());
-    }
-
-    // The leader need not be among the given addresses, but its followers name it.
+/// Asks each node that one of the `answered` nodes names as its leader, and returns the first that does lead.
+/// The `silent` addresses are not asked again.
+async fn leader_named_by_followers(
+    client: &Client,
+    answered: &[Status],
+    silent: &[&String],
+) -> Option<Status> {
     for address in answered.iter().filter_map(|status| status.leader_address.as_ref()) {
         if !silent.contains(&address)
             && let Ok(status) = status_of(client, address).await
             && status.role == Role::Leader
         {
-            return Ok(status);
+            return Some(status);
         }
     }
-
-    // The nodes that answered may be cut off from a majority that was not asked.
-    if let Some(leader) = leader_among_peers(client, &answered).await {
-        return Ok(leader);
-    }
-
-    // No leader was found, so fall back on the node with the highest term.
-    match (answered.into_iter().max_by_key(|status| status.term), last_error) {
-        (Some(status), _) => Ok(status),
-        (None, Some(error)) => Err(CliError::CouldNotTell(format!(
-            "no coordinator responds (tried {}): {}",
-            client.addresses().join(", "),
-            reason(&error)
-        ))),
-        (None, None) => Err(ClientError::NoAddress.into()),
-    }
+    None
 }
 
 /// Asks those peers of the `answered` nodes that the user did not name, and returns one that leads the same cluster.
@@ -470,6 +516,7 @@ pub struct TransferCommand {
 
 impl TransferCommand {
     pub async fn run(mut self) -> Result<u8, CliError> {
+        // The new leader can be named by a positional argument or by `--to`.
         self.to = self.node.take().or(self.to);
 
         let client = self.cluster.client()?.without_waiting_for_quorum();
@@ -478,7 +525,8 @@ impl TransferCommand {
             || CliError::NotSo("there is no leader; `holdfast status` says why, and what to do".into());
         let from = before.current_leader.clone().ok_or_else(leaderless)?;
 
-        if self.to.as_deref() != Some(&from) {
+        let is_leader_already = self.to.as_deref() == Some(from.as_str());
+        if !is_leader_already {
             let body = match &self.to {
                 Some(to) => json!({ "to": to }),
                 None => json!({}),
@@ -489,13 +537,13 @@ impl TransferCommand {
 
         if self.cluster.json {
             print::json(&json!({ "from": from, "leader": leader }));
-        } else if leader == from && self.to.as_ref() == Some(&from) {
+        } else if is_leader_already && leader == from {
             print::out(&format!("{leader} is the leader already, so nothing was changed"));
         } else {
             print::out(&format!("{leader} is the leader (before: {from})"));
         }
 
-        // The election that a transfer starts can end with the same leader.
+        // A transfer starts an election, which any voter may win, even the previous leader. So the winner is checked.
         let has_succeeded = match &self.to {
             Some(to) => *to == leader,
             None => leader != from,

@@ -1,7 +1,12 @@
 //! How every command finds its addresses, its tokens, and the certificate authorities to trust.
 //!
-//! The sources, from the strongest to the weakest, are a flag, an environment variable, the profile that `holdfast login`
-//! wrote, the stack that `holdfast up` started, and the built-in default.
+//! These are the sources, from the strongest to the weakest:
+//!
+//! 1. A flag.
+//! 2. An environment variable.
+//! 3. The *profile*: the file in which `holdfast login` saves one cluster's addresses, tokens and authorities.
+//! 4. The *local stack*: the cluster that `holdfast up` started on this machine.
+//! 5. The built-in default.
 //!
 //! Each function named `to_...` returns the [`Access`], which is the token and the authorities, for one kind of program.
 //!
@@ -13,7 +18,7 @@ use crate::{CliError, ClusterArgs, local_stack, print};
 use client::ClientError;
 use client::http::{Access, TOKEN_VARIABLE};
 use program::input::{list, unquoted, without_credentials};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Once;
 
 /// The variable that stands in for `--coordinators`.
@@ -39,10 +44,10 @@ fn readable_profile() -> Option<&'static Profile> {
     profile::current().ok().flatten()
 }
 
-/// The value of `--coordinators` or of its variable.
+/// The nodes that the user *gave*: the value of `--coordinators`, or else of its variable.
 ///
 /// This reads the raw arguments, because the value decides the defaults with which clap parses the command line.
-fn named_cluster() -> Option<String> {
+fn given_nodes() -> Option<String> {
     let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     let mut words =
         words.take_while(|word| word != "--").skip_while(|word| !word.starts_with("--coordinators"));
@@ -56,12 +61,12 @@ fn named_cluster() -> Option<String> {
 
 /// Whether the profile chooses the cluster: there is a profile, even a broken one, and no flag or variable overrides it.
 pub fn uses_profile() -> bool {
-    named_cluster().is_none() && !matches!(profile::current(), Ok(None))
+    given_nodes().is_none() && !matches!(profile::current(), Ok(None))
 }
 
-/// Whether no flag, variable or profile chooses the cluster, so that the stack of `up` is meant.
+/// Whether no flag, variable or profile chooses the cluster, in which case the local stack is meant.
 pub fn names_no_cluster() -> bool {
-    named_cluster().is_none() && !uses_profile()
+    given_nodes().is_none() && !uses_profile()
 }
 
 /// The cluster that the variable, the profile or the local stack names, for a command that has no `--coordinators` flag.
@@ -80,7 +85,7 @@ pub fn usual_cluster(ca: Option<&Path>) -> Option<ClusterArgs> {
 /// The connection flags that the user typed, each after a space, so that a suggested command reaches the same cluster.
 pub fn typed_flags(cluster: &ClusterArgs) -> String {
     let nodes = Vec::from_iter(cluster.coordinators.iter().map(|node| program::secrets::without_login(node)));
-    let path = |file: &Option<std::path::PathBuf>| file.as_ref().map(|file| file.display().to_string());
+    let path = |file: &Option<PathBuf>| file.as_ref().map(|file| file.display().to_string());
     let values = [
         ("--coordinators", Some(nodes.join(","))),
         ("--token-file", path(&cluster.token_file)),
@@ -99,7 +104,7 @@ pub fn typed_flags(cluster: &ClusterArgs) -> String {
 
 /// Gives every command the profile's addresses as defaults, or those of `fallback` if there is no profile.
 ///
-/// If the user names another cluster, the built-in defaults stay.
+/// If the user gave nodes that are not in the profile, the built-in defaults stay.
 pub fn with_addresses(mut command: clap::Command, fallback: fn() -> Option<Addresses>) -> clap::Command {
     let Some(addresses) = default_addresses(fallback) else { return command };
 
@@ -118,21 +123,25 @@ pub fn with_addresses(mut command: clap::Command, fallback: fn() -> Option<Addre
     command
 }
 
-/// The addresses that [`with_addresses`] sets as defaults.
-///
-/// The profile's apply if the user names no nodes, or nodes of the profile. Those of `fallback` apply if there is neither
-/// a profile nor a named node.
+/// The addresses that [`with_addresses`] sets as defaults, or `None` if the built-in defaults stay.
 fn default_addresses(fallback: fn() -> Option<Addresses>) -> Option<Addresses> {
-    let named = named_cluster().map(|named| Vec::from_iter(list(&named).map(with_scheme)));
-    match profile::current() {
-        Ok(Some(profile)) if named.as_ref().is_none_or(|named| profile.has_nodes(named)) => Some(Addresses {
-            coordinators: profile.default_coordinators(),
-            recovery: profile.all_daemons().next().cloned(),
-            monitor: profile.monitor.clone(),
-        }),
-        Ok(None) if named.is_none() => fallback(),
-        _ => None,
+    let given = given_nodes().map(|nodes| Vec::from_iter(list(&nodes).map(with_scheme)));
+
+    // A broken profile gives no defaults. `profile_if` reports it when the command connects.
+    let Ok(profile) = profile::current() else { return None };
+    let Some(profile) = profile else {
+        return if given.is_none() { fallback() } else { None };
+    };
+
+    // Nodes that are not in the profile may be another cluster, which has its own monitor and daemons.
+    if given.is_some_and(|nodes| !profile.has_nodes(&nodes)) {
+        return None;
     }
+    Some(Addresses {
+        coordinators: profile.default_coordinators(),
+        recovery: profile.all_daemons().next().cloned(),
+        monitor: profile.monitor.clone(),
+    })
 }
 
 /// Sets the default of every option that reads the variable `variable_name`.
@@ -148,7 +157,8 @@ fn with_default(command: clap::Command, variable_name: &str, value: &'static str
     })
 }
 
-/// Adds `https://` to a `HOST:PORT` that the profile or `HOLDFAST_COORDINATORS` has with that scheme.
+/// Turns `HOST:PORT` into `https://HOST:PORT` if the profile or `HOLDFAST_COORDINATORS` lists that URL. Any other address
+/// is returned unchanged.
 pub fn with_scheme(address: &str) -> String {
     let secure = format!("https://{}", address.trim());
 
@@ -183,10 +193,10 @@ pub fn note_profile_before_stack() {
     }
 }
 
-/// Returns the profile if `has_address` is true for it. Otherwise, returns an empty profile, which has no credentials.
+/// Returns the profile if `has_address` finds in it the address that is about to be called.
 ///
-/// A broken profile stops a command that names no cluster, because that command would otherwise act on the cluster on
-/// this machine.
+/// In any other case it returns an empty profile. That has no token and no authorities, so the caller can use its fields
+/// without sending credentials to a foreign address.
 fn profile_if(has_address: impl Fn(&Profile) -> bool) -> Result<Profile, CliError> {
     // A command may connect several times, but it warns about the profile only once.
     static WARN_ONCE: Once = Once::new();
@@ -194,13 +204,18 @@ fn profile_if(has_address: impl Fn(&Profile) -> bool) -> Result<Profile, CliErro
     match profile::current() {
         Ok(Some(profile)) if has_address(profile) => {
             WARN_ONCE.call_once(|| warn_about_profile(profile));
-            return Ok(profile.clone());
+            Ok(profile.clone())
         }
-        Err(error) if uses_profile() => return Err(error),
-        Err(error) => WARN_ONCE.call_once(|| print::say(&format!("warning: {error}"))),
-        Ok(_) => {}
+        Ok(_) => Ok(Profile::default()),
+        // The broken profile was to choose the cluster. Without it, the command would act on whichever cluster runs on
+        // this machine.
+        Err(error) if uses_profile() => Err(error),
+        // The user gave the nodes, so the command can go on without the broken profile.
+        Err(error) => {
+            WARN_ONCE.call_once(|| print::say(&format!("warning: {error}")));
+            Ok(Profile::default())
+        }
     }
-    Ok(Profile::default())
 }
 
 /// Warns if the profile's file is open to other users, and if the profile takes precedence over a running local stack.
@@ -233,7 +248,8 @@ pub fn to_nodes(
     let profile = profile_if(|profile| profile.has_nodes(addresses))?;
     let token = variable(TOKEN_VARIABLE);
 
-    // A token file wins over a token, so the profile's file must be left out for the variable to override the profile.
+    // A token in the variable must win over the profile. But `load_access` prefers any file to a token, so the profile's
+    // file is passed only if the variable is unset.
     let profile_file = if token.is_none() { profile.token_file.as_deref() } else { None };
     let access =
         load_access(token_file.or(profile_file), token.or(profile.token), ca.or(profile.ca_path.as_deref()))?;
@@ -242,7 +258,14 @@ pub fn to_nodes(
 
 /// The token and the authorities for the recovery daemon at `url`.
 ///
-/// An order is a request that changes something, such as a pause. Only an order needs the operator's token.
+/// An order is a request that changes something, such as a pause. Only an order needs the operator's token for
+/// the cluster. The token comes from the first of these sources that has one:
+///
+/// 1. `token_file`.
+/// 2. The local stack's token file, if `url` is that stack's daemon.
+/// 3. The variable `HOLDFAST_TOKEN`.
+/// 4. For an order, the cluster's token file, if the daemon is in the profile or uses TLS.
+/// 5. For an order, the profile's token, if the daemon is in the profile.
 pub fn to_daemon(
     url: &str,
     token_file: Option<&Path>,
@@ -250,7 +273,7 @@ pub fn to_daemon(
     is_order: bool,
 ) -> Result<Access, CliError> {
     let profile = profile_if(|profile| profile.all_daemons().any(|daemon| is_same(daemon, url)))?;
-    // For a daemon that is not in the profile, `profile_if` returns an empty profile.
+    // For a daemon that is not in the profile, `profile_if` returns an empty profile. A real one always lists a node.
     let is_in_profile = !profile.coordinators.is_empty();
     if is_order && uses_profile() && !is_in_profile {
         let daemon = without_credentials(url);
@@ -259,18 +282,20 @@ pub fn to_daemon(
         ));
     }
 
-    // Any local program could listen at the default address. So the cluster's token file goes only to a daemon that is
-    // in the profile or that uses TLS.
-    let token = variable(TOKEN_VARIABLE);
-    let takes_cluster_token = is_order && token.is_none() && (is_in_profile || url.starts_with("https://"));
-    let mut default_file = local_stack::recovery_token_file(url.trim_start_matches("http://"));
-    if default_file.is_none() && takes_cluster_token {
-        default_file = file_variable("HOLDFAST_TOKEN_FILE").or(profile.token_file);
-    }
+    let variable_token = variable(TOKEN_VARIABLE);
+    // Any local program could listen at the default address, and must not get the cluster's token file.
+    let is_trusted = is_in_profile || url.starts_with("https://");
+    let may_use_cluster_file = is_order && is_trusted && variable_token.is_none();
+    let default_file = match local_stack::recovery_token_file(url.trim_start_matches("http://")) {
+        Some(stack_file) => Some(stack_file),
+        None if may_use_cluster_file => file_variable("HOLDFAST_TOKEN_FILE").or(profile.token_file),
+        None => None,
+    };
     let profile_token = if is_order { profile.token } else { None };
 
+    // Plain HTTP needs no authorities.
     let ca = if url.starts_with("https") { ca.or(profile.ca_path.as_deref()) } else { None };
-    load_access(token_file.or(default_file.as_deref()), token.or(profile_token), ca)
+    load_access(token_file.or(default_file.as_deref()), variable_token.or(profile_token), ca)
 }
 
 /// The token and the authorities for the monitor at `url`.
@@ -295,9 +320,12 @@ pub fn to_monitor_of(
     ca: Option<&Path>,
     cluster_ca: Option<&Path>,
 ) -> Result<Access, CliError> {
+    // Plain HTTP needs no authorities.
     if !url.starts_with("https") {
         return load_access(token_file, profile.monitor_token, None);
     }
+
+    // If the monitor has authorities of its own, only those are trusted.
     if let Some(ca) = ca.or(profile.monitor_ca_path.as_deref()) {
         return load_access(token_file, profile.monitor_token, Some(ca));
     }
@@ -307,7 +335,9 @@ pub fn to_monitor_of(
     Ok(access.with_system_authorities().map_err(ClientError::from)?)
 }
 
-/// The authorities for a health check of the program at `url`, which is sent no token.
+/// The authorities for a health check of the program at `url`.
+///
+/// For the monitor, the result also holds the monitor's token, but a health check does not send it.
 pub fn to_health_endpoint(url: &str, ca: Option<&Path>) -> Result<Access, CliError> {
     let Some(profile) = readable_profile() else { return load_access(None, None, ca) };
     let is_url = |address: &String| is_same(address, url);
@@ -320,8 +350,8 @@ pub fn to_health_endpoint(url: &str, ca: Option<&Path>) -> Result<Access, CliErr
     load_access(None, None, ca.or(profile_ca))
 }
 
-/// The profile's daemons in the order in which to try them. The list is empty if the user named a daemon, or if `url` is
-/// not in the profile.
+/// The profile's daemons, in the order in which to try them. The list is empty if the user chose a daemon with
+/// `--recovery` or its variable, or if `url` is not in the profile.
 ///
 /// The daemon that was given at the login comes first, and then the daemon on this host.
 pub fn daemons_to_choose_from(url: &str) -> Vec<&'static String> {

@@ -2,6 +2,9 @@
 //!
 //! `coordinator` replaces the `holdfast` process, and so takes over its streams, its signals and its exit code. It reads
 //! the same profile and variables, so no secret is put on a command line.
+//!
+//! `coordinator` also contains this crate, and calls the functions here that concern its help, its messages and the
+//! backup's file. The *local stack* is the cluster that `holdfast up` runs on this machine.
 
 use crate::{CliError, connection, local_stack, print};
 use stack::binaries::Binaries;
@@ -47,6 +50,11 @@ impl Words {
         self.words.iter().any(|word| word.to_string_lossy().split('=').next() == Some(flag))
     }
 
+    /// Whether the arguments ask for the command's help.
+    fn asks_for_help(&self) -> bool {
+        self.has_flag("--help") || self.has_flag("-h")
+    }
+
     /// The path in `--backup FILE` or `--backup=FILE`.
     fn backup_path(&self) -> Option<&Path> {
         let apart = self.words.iter().skip_while(|word| *word != "--backup").nth(1).map(Path::new);
@@ -64,6 +72,7 @@ impl Delegated {
             return None;
         }
 
+        // The rewritten command line goes to a parser that knows only the delegated commands, so any other NAME fails.
         let words = [OsString::from("holdfast")].into_iter().chain(given).chain(["--help".into()]);
         let declared = <Delegated as clap::Subcommand>::augment_subcommands(clap::Command::new("holdfast"));
         let matches = declared.disable_help_subcommand(true).try_get_matches_from(words).ok()?;
@@ -80,6 +89,7 @@ impl Delegated {
         };
         let program = find_program().ok_or_else(|| self.not_installed(name))?;
         let mut command = Command::new(&program);
+        // `coordinator` runs under this program's name, so that its help and its messages speak of `holdfast`.
         command.arg0(print::program()).arg(name);
 
         let replaces_data = matches!(self, Delegated::Restore(_) | Delegated::RecoverQuorum(_));
@@ -88,25 +98,29 @@ impl Delegated {
             command.arg(ASK);
         }
         command.args(&given.words);
-
-        match self {
-            // `coordinator` does not look for the stack that `up` started.
-            Delegated::Backup(_) if connection::names_no_cluster() => {
-                if let Some(stack) = local_stack::addresses() {
-                    command.env(connection::COORDINATORS, stack.coordinators);
-                }
-            }
-            // A restore that names no config is meant for the local stack.
-            Delegated::Restore(_)
-                if !["--config", "--help", "-h"].iter().any(|flag| given.has_flag(flag)) =>
-            {
-                command.arg("--config").args(configs_of_local_stack(given.backup_path())?);
-            }
-            _ => {}
-        }
+        self.direct_to_local_stack(&mut command)?;
 
         // `exec` returns only on failure.
         Err(CliError::Io { what: format!("starting {}", program.display()), source: command.exec() })
+    }
+
+    /// Adds the local stack's addresses or configs to `command`, if the user has named no other cluster or config.
+    /// `coordinator` does not look for that stack by itself.
+    fn direct_to_local_stack(&self, command: &mut Command) -> Result<(), CliError> {
+        if matches!(self, Delegated::Backup(_))
+            && connection::names_no_cluster()
+            && let Some(stack) = local_stack::addresses()
+        {
+            command.env(connection::COORDINATORS, stack.coordinators);
+        }
+
+        if let Delegated::Restore(given) = self
+            && !given.has_flag("--config")
+            && !given.asks_for_help()
+        {
+            command.arg("--config").args(configs_of_local_stack(given.backup_path())?);
+        }
+        Ok(())
     }
 
     /// The error for when `coordinator` can't be found. It says where to run the command instead.
@@ -131,7 +145,9 @@ pub fn runs_as_holdfast() -> bool {
     print::program() == "holdfast"
 }
 
-/// Corrects the help of a command of `coordinator` for the arguments that `holdfast` supplies by itself.
+/// Adapts the help that `coordinator` shows for a delegated command.
+///
+/// `holdfast` can supply the nodes' addresses and configs by itself, so the usage line must not demand them.
 pub(crate) fn with_help_of_holdfast(command: clap::Command) -> clap::Command {
     match command.get_name() {
         "backup" => command.override_usage(
@@ -155,7 +171,8 @@ pub fn stack_of(config: &Path) -> Option<PathBuf> {
     Some(record.layout.data)
 }
 
-/// Fails if the backup can't be opened. A pipe is left unopened, because it can be read only once.
+/// Fails if the backup can't be opened. A pipe and `-`, which means standard input, are left unopened, because they can
+/// be read only once.
 pub fn check_backup(path: &Path) -> Result<(), String> {
     if path == Path::new("-") {
         return Ok(());

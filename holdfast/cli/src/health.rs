@@ -25,12 +25,14 @@ pub struct HealthCommand {
 }
 
 impl HealthCommand {
-    /// The URL of the node that the target names, if it is a node's name.
+    /// If the target is a node's name, returns the URL of that node's readiness check. `None` means that the target is
+    /// to be used as an address.
     async fn url_of_node(&self) -> Result<Option<String>, CliError> {
         if node_name::is_address(&self.target) {
             return Ok(None);
         }
 
+        // Only the nodes know their names, so a name can't be looked up without a cluster to ask.
         let Some(cluster) = connection::usual_cluster(self.ca.as_deref()) else { return Ok(None) };
         let Ok(client) = cluster.client() else { return Ok(None) };
         let roll_call = RollCall::take(&client, ANSWER_LIMIT).await;
@@ -47,8 +49,10 @@ impl HealthCommand {
             return Ok(None);
         }
 
-        let node = node_name::find_in(&roll_call, &client, &self.target).await?;
-        Ok(Some(format!("{}://{}/api/health/ready", scheme(node.is_secure()), node.addresses().concat())))
+        let node_client = node_name::find_in(&roll_call, &client, &self.target).await?;
+        // A node's client has exactly one address.
+        let address = node_client.addresses().concat();
+        Ok(Some(format!("{}://{address}/api/health/ready", scheme(node_client.is_secure()))))
     }
 
     pub async fn run(mut self) -> Result<u8, CliError> {
@@ -77,16 +81,20 @@ impl HealthCommand {
             return Ok(0);
         }
 
-        // The address may contain a user and a password, and the error page may repeat them.
-        let url_with_login = format!("http://{address}").parse();
-        let secrets =
-            url_with_login.map(|parsed| Access::default().secrets_sent_to(&parsed)).unwrap_or_default();
         Err(CliError::NotSo(format!(
             "{}: {}{proxy}",
             program::secrets::without_login(&url),
-            secrets.hide(body.trim())
+            hide_login(address, body.trim())
         )))
     }
+}
+
+/// Hides the login of `address` (`user:password@`) wherever the error page `page` repeats it.
+fn hide_login(address: &str, page: &str) -> String {
+    // The scheme is added only so that the address parses as a URL. The `Access` is empty because no token was sent.
+    let url = format!("http://{address}").parse();
+    let secrets = url.map(|parsed| Access::default().secrets_sent_to(&parsed)).unwrap_or_default();
+    secrets.hide(page)
 }
 
 /// The parts of the URL to ask.

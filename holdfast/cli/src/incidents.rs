@@ -125,6 +125,8 @@ impl Row {
     fn computed_durations(&self) -> Durations {
         let lasted =
             self.ended_at.map(|end| print::duration(end.duration_since(self.started_at).unsigned_abs()));
+        // The monitor may have missed a pause while it was not observing. And a time that rounds to 0 s does not show
+        // that writes never paused.
         let is_lower_bound = self.unobserved_seconds > 0.0 || self.seconds_without_writes < 0.5;
         let at_least = if is_lower_bound { " or more" } else { "" };
         Durations {
@@ -190,7 +192,8 @@ async fn list(monitor: &MonitorArgs, since: &str, limit: u16) -> Result<(), CliE
         print::out(&format!("no incident is on record (--since {since})"));
     } else {
         let header = ["STARTED (UTC)", "INCIDENT", "LASTED", "NO WRITES", "OUTCOME", "ID"];
-        print::table_of_states(header, 4, rows.into_iter().map(|row| (row.tone(), row.cells())));
+        let outcome_column = 4;
+        print::table_of_states(header, outcome_column, rows.into_iter().map(|row| (row.tone(), row.cells())));
     }
     Ok(())
 }
@@ -230,7 +233,8 @@ pub fn tls_fault(error: &reqwest::Error) -> Option<String> {
 
 /// Whether `text` looks like the document that the monitor serves at this path.
 ///
-/// Status 200 does not prove that, because a proxy may send it with a page of its own, or with half of the monitor's.
+/// Status 200 does not prove that, because a proxy may send it with a page of its own, or with a document that is cut
+/// short.
 fn is_expected_document(path: &[&str], text: &str) -> bool {
     match path.last().copied() {
         Some("report.html") => text.contains("<h1>Report: ") && text.contains("</html>"),

@@ -5,6 +5,8 @@
 //! - a check of the set-up, such as configs, timeouts and versions, which no detector judges.
 //!
 //! The *verdict* is the summary of the cluster's state and its open incidents, from the monitor or from this command.
+//! A *round* is one pass in which this command collected the nodes' reports and ran the detectors on them. A *finding* is
+//! what one detector saw in that round.
 
 use super::collect::NodeObservation;
 use api::cluster::{HealthStatus, Report, Status};
@@ -21,6 +23,10 @@ use triage::evidence::storage;
 use triage::observer::Round;
 use triage::verdict::{IncidentSummary, Verdict};
 use triage::{Cause, ClusterView, NodeView};
+
+/// The health checks of a node that are not treated as symptoms of that node. They concern the whole cluster, or compare
+/// the node with its peers.
+const IGNORED_HEALTH_CHECKS: [&str; 3] = ["leader", "maintenance", "clock"];
 
 /// How serious a complaint is. The most serious variant sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -86,6 +92,7 @@ pub fn diagnose(verdict: &Verdict, round: &Round, nodes: &[NodeObservation]) -> 
     }
     complaints.extend(verdict.incidents.iter().map(|incident| incident_complaint(incident, &round.view)));
 
+    // A node's symptom becomes a complaint only if no incident explains it. An unknown cause counts as an explanation.
     let explaining_incidents: Vec<&IncidentSummary> = verdict
         .incidents
         .iter()
@@ -109,8 +116,16 @@ pub fn diagnose(verdict: &Verdict, round: &Round, nodes: &[NodeObservation]) -> 
         }
     }
 
+    complaints.extend(check_cluster(nodes, verdict));
+
+    complaints.sort_by_key(|complaint| complaint.severity);
+    complaints
+}
+
+/// Runs the checks that concern the cluster as a whole.
+fn check_cluster(nodes: &[NodeObservation], verdict: &Verdict) -> Vec<Complaint> {
     let reports: Vec<&Report> = nodes.iter().filter_map(|node| node.report.as_ref()).collect();
-    complaints.extend(check_versions(&reports));
+    let mut complaints = Vec::from_iter(check_versions(&reports));
 
     // The node that has applied the most of the log has the newest state of the cluster.
     let newest =
@@ -120,8 +135,6 @@ pub fn diagnose(verdict: &Verdict, round: &Round, nodes: &[NodeObservation]) -> 
         complaints.extend(check_waiting_tasks(newest, verdict));
         complaints.extend(check_voter_count(&newest.status));
     }
-
-    complaints.sort_by_key(|complaint| complaint.severity);
     complaints
 }
 
@@ -133,19 +146,7 @@ pub fn monitor_complaint(fault: &str) -> Complaint {
 /// Converts an incident of the verdict into a complaint.
 fn incident_complaint(incident: &IncidentSummary, view: &ClusterView) -> Complaint {
     let cause = Cause::parse(&incident.cause);
-
-    // A node that gives no report is a fault, unless it was stopped or is not a member.
-    let has_silent_node = incident.nodes.iter().any(|node| view.report_of(node).is_none());
-    let is_silence_expected = matches!(cause, Some(Cause::Stopped | Cause::NotMember));
-    let severity = if has_silent_node && !is_silence_expected {
-        Severity::Fault
-    } else {
-        match incident.severity {
-            triage::Severity::Critical => Severity::Fault,
-            triage::Severity::Warning => Severity::Warning,
-            triage::Severity::Info => Severity::Note,
-        }
-    };
+    let severity = incident_severity(incident, cause, view);
 
     let advice = match &incident.repair {
         Some(status) if !incident.needs_operator => {
@@ -154,11 +155,38 @@ fn incident_complaint(incident: &IncidentSummary, view: &ClusterView) -> Complai
         _ => incident.instruction.clone(),
     };
 
+    let what = describe_incident(incident, cause);
+    let message = Message::in_full(&incident.account(), incident.severity);
+    Complaint { severity, nodes: incident.nodes.clone(), what, advice, incident: Some(message) }
+}
+
+/// Returns the severity of the complaint about an incident.
+///
+/// It is the incident's own severity, with one exception. If one of the incident's nodes gives no report, that is a
+/// fault, unless the node was stopped or is not a member.
+fn incident_severity(incident: &IncidentSummary, cause: Option<Cause>, view: &ClusterView) -> Severity {
+    let has_silent_node = incident.nodes.iter().any(|node| view.report_of(node).is_none());
+    let is_silence_expected = matches!(cause, Some(Cause::Stopped | Cause::NotMember));
+    if has_silent_node && !is_silence_expected {
+        return Severity::Fault;
+    }
+
+    match incident.severity {
+        triage::Severity::Critical => Severity::Fault,
+        triage::Severity::Warning => Severity::Warning,
+        triage::Severity::Info => Severity::Note,
+    }
+}
+
+/// Returns an incident's title and evidence. If it needs an operator although its cause has an automatic repair, the
+/// text also says why it was not repaired.
+fn describe_incident(incident: &IncidentSummary, cause: Option<Cause>) -> String {
     let title = match cause {
         None | Some(Cause::Condition) => incident.summary.as_str(),
         Some(cause) => cause.title(),
     };
     let mut what = format!("{title}: {}", incident.evidence.join("; "));
+
     let has_automatic_repair = cause.is_some_and(|cause| cause.is(Property::HasSteps));
     if incident.needs_operator
         && has_automatic_repair
@@ -166,9 +194,7 @@ fn incident_complaint(incident: &IncidentSummary, view: &ClusterView) -> Complai
     {
         what.push_str(&format!("; not repaired: {}", repair.explanation.reason));
     }
-
-    let message = Message::in_full(&incident.account(), incident.severity);
-    Complaint { severity, nodes: incident.nodes.clone(), what, advice, incident: Some(message) }
+    what
 }
 
 /// Returns true if an incident with this cause can explain why a node is unhealthy.
@@ -181,22 +207,26 @@ fn can_explain_symptoms(cause: Cause) -> bool {
 /// Returns true if the round shows trouble that no finding explains, so that watching for longer may find its cause.
 /// Nodes that were stopped on purpose don't count.
 pub fn is_unexplained(round: &Round) -> bool {
-    let view = &round.view;
     let explaining_findings =
         Vec::from_iter(round.findings.iter().filter(|finding| can_explain_symptoms(finding.cause)));
 
-    // These kinds of trouble count as explained if there is any explaining finding, whichever node it names.
-    let misses_daemon = view.live_daemons().len() < view.daemons().len();
-    let fails_probe = |node: &NodeView| node.probe.as_ref().is_none_or(|probe| probe.failure.is_some());
-    let has_failed_probe = view.nodes.iter().any(|node| node.stopped_at.is_none() && fails_probe(node));
-    let has_trouble = view.service.is_out() || view.service.work_stalled || misses_daemon || has_failed_probe;
-    if has_trouble && explaining_findings.is_empty() {
+    // General trouble counts as explained if there is any explaining finding, whichever node it names.
+    if has_general_trouble(&round.view) && explaining_findings.is_empty() {
         return true;
     }
 
     // A node's symptom is explained only by a finding that names this node.
     let is_explained = |name: &str| explaining_findings.iter().any(|finding| finding.names(name));
     symptoms(round, is_explained).iter().any(|symptom| symptom.node.stopped_at.is_none())
+}
+
+/// Returns true if the cluster does not serve, its work has stalled, a recovery daemon is silent, or a node has not
+/// passed its probe. A probe is a test that does what a new client would do.
+fn has_general_trouble(view: &ClusterView) -> bool {
+    let misses_daemon = view.live_daemons().len() < view.daemons().len();
+    let fails_probe = |node: &NodeView| node.probe.as_ref().is_none_or(|probe| probe.failure.is_some());
+    let has_failed_probe = view.nodes.iter().any(|node| node.stopped_at.is_none() && fails_probe(node));
+    view.service.is_out() || view.service.work_stalled || misses_daemon || has_failed_probe
 }
 
 /// A sign that a node is unhealthy.
@@ -227,7 +257,7 @@ fn first_symptom(node: &NodeView, round: &Round, is_explained: impl Fn(&str) -> 
     };
 
     for check in &report.health.checks {
-        let is_ignored = ["leader", "maintenance", "clock"].contains(&check.name.as_str());
+        let is_ignored = IGNORED_HEALTH_CHECKS.contains(&check.name.as_str());
         if check.status != HealthStatus::Ok && !is_ignored {
             return Some(format!("{}: {}", check.name, check.detail));
         }
@@ -236,7 +266,9 @@ fn first_symptom(node: &NodeView, round: &Round, is_explained: impl Fn(&str) -> 
     // A bad link counts against this node only if the peer reports, and has no incident that explains the link.
     for peer in &report.status.peers {
         let is_peer_well = !is_explained(&peer.node_id) && view.report_of(&peer.node_id).is_some();
-        let is_link_bad = !peer.reachable || peer.rtt_ms > Some(limits.ack_p99_ms);
+        // The limit for acknowledging an entry is also the limit for a link's round trip.
+        let is_link_slow = peer.rtt_ms.is_some_and(|rtt_ms| rtt_ms > limits.ack_p99_ms);
+        let is_link_bad = !peer.reachable || is_link_slow;
         if is_peer_well && is_link_bad {
             return Some(format!("its link to {} is down or slow", peer.node_id));
         }

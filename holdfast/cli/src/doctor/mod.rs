@@ -280,7 +280,7 @@ fn write_archive(
     let Some(Output { path, target }) = output else { return write_default_archive(nodes, files) };
 
     let written = match target {
-        // `Target::write` would overwrite an existing file.
+        // An existing file must be kept. `archive::create` refuses to overwrite it, but `Target::write` would not.
         Ok(Target::File(_)) => archive::create(&path, nodes, files),
         Ok(stream) => stream.write(|out| archive::write(out, nodes, files)),
         Err(error) => Err(error),

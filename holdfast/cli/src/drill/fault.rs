@@ -1,8 +1,10 @@
 //! The drill that crashes or freezes one node of a real cluster, and then watches the repair.
 //!
-//! The drill submits no tasks. It measures how long writes pause by renewing its lease, because each renewal goes
-//! through the Raft log. The *guard* is a separate process that undoes the fault if no repair comes; see
-//! [`super::host`].
+//! The drill holds a named lease, which keeps other drills from running at the same time. The drill submits no tasks.
+//! Instead it renews that lease often, and so measures how long writes pause, because each renewal goes through the
+//! Raft log.
+//!
+//! The *guard* is a separate process that undoes the fault if no repair comes; see [`super::host`].
 //!
 //! Invariant: the checks are repeated after the operator's confirmation, and the guard starts before the fault is caused.
 
@@ -20,6 +22,7 @@ use rustix::process::Signal;
 use serde::Serialize;
 use stack::drill::Fault;
 use stack::up::Stop;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::process::Child;
 use tokio::time::{sleep, sleep_until, timeout};
@@ -34,7 +37,8 @@ const WRITE_DEADLINE: Duration = Duration::from_secs(1);
 const OUTAGE_LIMIT: Duration = Duration::from_secs(10);
 /// How long the node may take to return after the fault was undone.
 const RETURN_LIMIT: Duration = Duration::from_secs(60);
-/// How long the drill goes on after the node's return, so that it measures the last write and slow observers see it.
+/// How long the drill goes on after the node's return. In this time it measures the last pause of the writes, and a
+/// monitor or daemon that lags behind still sees the drill's announcement.
 const LINGER: Duration = Duration::from_secs(2);
 
 /// The result of the drill, as `--json` prints it. The times of detection and repair count from the start of the guard,
@@ -140,6 +144,16 @@ fn rules_out_drill(finding: &triage::Finding) -> bool {
     }
 }
 
+/// Prints the status of a repair, as the daemon on `host` reports it, unless the same status was printed before.
+///
+/// `printed` keeps only the letters of each status, so a change in a count or a time does not make a status new.
+fn print_status_once(host: &str, status: &str, printed: &mut BTreeSet<String>) {
+    let letters = status.replace(|c: char| !c.is_alphabetic(), "");
+    if printed.insert(letters) {
+        print::say(&print::visible(&format!("  the daemon on {host}: {status}")));
+    }
+}
+
 impl Target<'_> {
     fn node_id(&self) -> &str {
         &self.status_before.node_id
@@ -166,6 +180,7 @@ impl Target<'_> {
             return Err(format!("an incident is open: {}; see: holdfast status", incident.summary));
         }
 
+        // The node checks for itself whether its files would bring it back after a restart (`Safeguard::Files`).
         for check in round.view.statements().into_iter().flat_map(|statement| &statement.checks) {
             if check.safeguard == Safeguard::Files && check.answer == Answer::No && check.subject == node {
                 return Err(format!("{}. {}", check.evidence, check.remedy));
@@ -184,9 +199,10 @@ impl Target<'_> {
     }
 
     /// Fails if an operator has turned maintenance on, paused repairs, or taken over an incident. The nodes know of these
-    /// orders even while no recovery daemon runs.
+    /// orders even while no recovery daemon runs. Also fails if one of the other nodes does not answer.
     async fn check_no_operator_hold(&self) -> Result<(), String> {
-        // A node answers a check-in that has no id, but does not record the caller as a daemon.
+        // The nodes list these orders in their answer to a recovery daemon's check-in, so the drill sends one too. The
+        // check-in has no id, so that the node does not record the drill as a daemon.
         let anonymous = FullCheckIn::default();
         let mut holds = Holds::default();
         for other in self.other_clients() {
@@ -293,11 +309,15 @@ impl Target<'_> {
         began: Instant,
         limit: Duration,
     ) -> Result<Child, CliError> {
-        // The guard's limit is longer than the drill's, so the drill's deadline passes before the guard acts.
-        let mut guard = self.local.start_guard(self.fault, limit + ANSWER_LIMIT).await.map_err(refused)?;
+        // The guard acts later than the drill's deadline. Otherwise the drill could take the guard's work for a repair.
+        let guard_limit = limit + ANSWER_LIMIT;
+        let mut guard = self.local.start_guard(self.fault, guard_limit).await.map_err(refused)?;
+
+        // The preparation has used up some of the lease's time.
         hold_lease(&self.cluster.client.with_deadline(ANSWER_LIMIT), LEASE_TTL).await.map_err(refused)?;
 
-        // Another voter may have failed during the preparation. This check must end while the guard is still waiting.
+        // Another voter may have failed during the preparation, so the check is repeated. It must end before
+        // `guard_limit` has passed, because nothing would undo a fault that is caused after the guard has acted.
         let check_deadline = began + limit + ANSWER_LIMIT / 2;
         if let Err(why) = self.recheck_can_lose(stop, check_deadline).await {
             let _ = guard.kill().await;
@@ -369,7 +389,8 @@ impl Target<'_> {
         }
 
         if self.local.process.is_alive() {
-            // The guard still waits for the thawed process to exit, and would undo the next drill's fault.
+            // The frozen process was thawed and lives on. The guard waits a moment longer, in case that process exits.
+            // If the next drill killed the process in that time, this guard would start the node again.
             let _ = guard.kill().await;
         }
         format!(
@@ -397,9 +418,9 @@ impl Target<'_> {
     }
 
     /// Prints what the recovery daemons report about the node, and records when the first report came. Returns only if
-    /// an operator steps in or another node fails, with a message that says so.
+    /// an operator steps in or another node stops answering, with a message that says so.
     async fn follow_daemons(&self, detected_at: &mut Option<Instant>) -> String {
-        let mut printed_statuses = std::collections::BTreeSet::new();
+        let mut printed_statuses = BTreeSet::new();
         loop {
             sleep(POLL_INTERVAL).await;
             if let Err(why) = self.check_no_operator_hold().await {
@@ -417,13 +438,7 @@ impl Target<'_> {
 
                 for note in daemon.check_in.notes.iter().filter(|note| note.nodes == [self.node_id()]) {
                     detected_at.get_or_insert_with(Instant::now);
-
-                    // A status that differs from an earlier one only in a count or a time is not printed.
-                    let letters = note.status.replace(|c: char| !c.is_alphabetic(), "");
-                    if printed_statuses.insert(letters) {
-                        let line = format!("  the daemon on {}: {}", daemon.check_in.host, note.status);
-                        print::say(&print::visible(&line));
-                    }
+                    print_status_once(&daemon.check_in.host, &note.status, &mut printed_statuses);
                 }
             }
         }

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 /// How long the check of a config, or the start of the guard, may take.
 const SHELL_LIMIT: Duration = Duration::from_secs(15);
-/// The command prefix that takes the guard out of the login session, all of whose processes systemd may kill.
+/// The command prefix that takes the guard out of the login session. When a session ends, systemd may kill its processes.
 const OWN_SCOPE: [&str; 4] = ["systemd-run", "--scope", "--quiet", "--collect"];
 /// Programs that may be a node's parent process, and that exit when the node exits.
 const WRAPPERS: [&str; 9] = ["sh", "dash", "bash", "busybox", "runuser", "su", "sudo", "tini", "dumb-init"];
@@ -128,7 +128,8 @@ impl LocalNode {
     /// Returns `undo.sh`, preceded by the variables and the function `start_node` that it needs.
     fn guard_script(&self, fault: Fault, limit: Duration) -> String {
         let start = self.start_commands();
-        // The guard waits this long for the old process to exit. A frozen process normally lives on once it is thawed.
+        // The guard starts the node only if the old process exits within this time. A killed process is sure to exit. A
+        // frozen one normally lives on once the guard has thawed it, so the wait for it is short.
         let exit_seconds = if fault == Fault::Crash { 30 } else { 1 };
 
         format!(
@@ -205,7 +206,7 @@ fn locked_data_dir(open_file: &Path, status: &Status) -> Option<PathBuf> {
     let is_same_cluster =
         identity["founding"]["cluster_id"].as_str().is_none_or(|id| status.cluster_id.as_deref() == Some(id));
 
-    // For a process in a container, the same path may lead to another file than it does here.
+    // For a process in a container, the same path may lead to another file than it does here. Equal inodes rule that out.
     let inode = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
     if is_same_node && is_same_cluster && inode(open_file) == inode(&lock) {
         lock.parent().map(Path::to_owned)

@@ -165,7 +165,7 @@ impl Cluster {
     }
 
     /// Collects and diagnoses the nodes' reports. While they show trouble without a known cause, keeps watching for up
-    /// to `limit`.
+    /// to `limit`. With a `limit` of zero, the reports are collected once.
     async fn observe(&self, limit: Duration) -> Result<Round, CliError> {
         crate::verdict::observe_with(&self.client, self.addresses.clone(), Some(&self.id), limit).await
     }
@@ -193,7 +193,7 @@ impl Cluster {
 
 /// Takes or renews the drills' lease, or releases it if `ttl` is zero.
 async fn hold_lease(client: &Client, ttl: Duration) -> Result<NamedLease, ClientError> {
-    // The nonce tells this process from another drill by the same user.
+    // Without the nonce, two drills by the same user would count as one holder.
     static NONCE: std::sync::LazyLock<ulid::Ulid> = std::sync::LazyLock::new(ulid::Ulid::generate);
 
     let holder = format!("{} {}", crate::maintenance::author(), *NONCE);

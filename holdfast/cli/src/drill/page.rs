@@ -3,6 +3,9 @@
 //!
 //! While the drill is announced, the nodes export a series on which Prometheus alerts, and each daemon alerts its own
 //! receivers. The daemons report how far each alert got, as [`Check`]s, and the nodes relay those checks.
+//!
+//! A *routine check* is one that a program makes all the time, with or without a drill. For example, a daemon checks that
+//! an always-firing alert keeps arriving from Alertmanager.
 
 use super::{ANSWER_LIMIT, Cluster, LEASE_TTL, hold_lease, refused};
 use crate::style::{Palette, Tone};
@@ -34,6 +37,7 @@ struct Progress {
 pub async fn run(cluster: &Cluster, limit: Duration) -> Result<u8, CliError> {
     let mut stop = Stop::listen()?;
     let drill = async {
+        // A test alert concerns no node, so the node's name is empty.
         let announcement = cluster.announce(PAGE, "").await;
         let id = announcement.drill.id.clone();
         let paths = tokio::select! {
@@ -92,6 +96,7 @@ fn conclude(id: &str, paths: &[Progress]) -> Result<u8, CliError> {
 
 /// Watches until every path has passed or failed, or until `limit` has passed. Returns the progress on each path.
 async fn follow(cluster: &Cluster, drill: &Drill, limit: Duration) -> Result<Vec<Progress>, CliError> {
+    // With a limit of zero, `observe` collects the reports once and does not keep watching.
     if cluster.observe(Duration::ZERO).await?.view.drill() != Some(drill) {
         return Err(refused("no node has accepted it; if they run an earlier release, upgrade them first"));
     }
@@ -142,6 +147,7 @@ fn daemon_paths(view: &ClusterView, drill: &Drill) -> Vec<Progress> {
         for check in statements.flat_map(|statement| &statement.checks) {
             let Some(path) = check.subject.strip_prefix(&prefix) else { continue };
             knows_drill = true;
+            // All daemons share the path from Prometheus, so `prometheus_path` lists it once.
             if path != PROMETHEUS {
                 paths.push(progress(path, check.answer, &check.evidence));
             }
@@ -158,48 +164,55 @@ fn daemon_paths(view: &ClusterView, drill: &Drill) -> Vec<Progress> {
 /// nothing shows that there is a Prometheus.
 fn prometheus_path(view: &ClusterView, drill: &Drill, is_time_up: bool) -> Option<Progress> {
     let checks: Vec<&Check> = view.statements().into_iter().flat_map(|statement| &statement.checks).collect();
-    let progress = |answer: Answer, evidence: String| Progress {
-        from: "Prometheus".into(),
-        to: "Alertmanager".into(),
-        answer,
-        evidence,
-    };
 
     // A daemon's report on this very alert decides. If the daemons disagree, a failure wins.
     let subject = drill.subject(PROMETHEUS);
     for answer in [Answer::No, Answer::Yes, Answer::Unknown] {
         if let Some(check) = checks.iter().find(|check| check.subject == subject && check.answer == answer) {
-            return Some(progress(answer, check.evidence.clone()));
+            return Some(prometheus_progress(answer, check.evidence.clone()));
         }
     }
 
-    // No daemon has seen the alert. The routine checks of Alertmanager and Prometheus may show why.
-    // A missing alert is not a failure until the time is up.
-    let overdue_answer = if is_time_up { Answer::No } else { Answer::Unknown };
-    let failed_check = find_routine_check(&checks, Safeguard::Alertmanager, Answer::No)
-        .or_else(|| find_routine_check(&checks, Safeguard::Prometheus, Answer::No));
+    judge_missing_alert(&checks, is_time_up)
+}
+
+/// Judges the path from Prometheus by the routine checks, when no daemon has seen the alert. Returns `None` if nothing
+/// shows that there is a Prometheus.
+fn judge_missing_alert(checks: &[&Check], is_time_up: bool) -> Option<Progress> {
+    // Until the time is up, the alert may still arrive.
+    let failed_if_time_is_up = if is_time_up { Answer::No } else { Answer::Unknown };
+
+    // A routine check that fails shows why the alert is missing.
+    let failed_check = find_routine_check(checks, Safeguard::Alertmanager, Answer::No)
+        .or_else(|| find_routine_check(checks, Safeguard::Prometheus, Answer::No));
     if let Some(check) = failed_check {
         let evidence = format!("no daemon has seen it arrive: {}. {}", check.evidence, check.remedy);
-        return Some(progress(overdue_answer, evidence));
+        return Some(prometheus_progress(failed_if_time_is_up, evidence));
     }
 
-    // The missing alert counts as a failure only if other alerts are known to arrive.
-    let answer = if find_routine_check(&checks, Safeguard::Alertmanager, Answer::Yes).is_some() {
-        overdue_answer
-    } else if find_routine_check(&checks, Safeguard::Prometheus, Answer::Yes).is_some() {
+    let answer = if find_routine_check(checks, Safeguard::Alertmanager, Answer::Yes).is_some() {
+        // Other alerts from Alertmanager reach a daemon, so this one should too.
+        failed_if_time_is_up
+    } else if find_routine_check(checks, Safeguard::Prometheus, Answer::Yes).is_some() {
+        // There is a Prometheus, but no daemon is known to get its alerts. So this one may have gone only to a person.
         Answer::Unknown
     } else {
         return None;
     };
     let evidence = "the nodes export it, but no daemon has seen it arrive; check that Prometheus has the rule \
                     HoldfastDrill, and that Alertmanager routes it to a daemon";
-    Some(progress(answer, evidence.to_owned()))
+    Some(prometheus_progress(answer, evidence.to_owned()))
 }
 
-/// Finds a check of `safeguard` that has this answer.
+fn prometheus_progress(answer: Answer, evidence: String) -> Progress {
+    Progress { from: "Prometheus".into(), to: "Alertmanager".into(), answer, evidence }
+}
+
+/// Finds a routine check of `safeguard` that has this answer.
 ///
-/// Skips checks whose subject is a daemon's own receiver. A failed drill at an Alertmanager that a daemon calls directly
-/// does not show that there is a Prometheus.
+/// A daemon may have an Alertmanager as its own receiver. If an earlier drill failed there, the daemon reports that as a
+/// failed check of Alertmanager, with the receiver's name as its subject. Such a check says nothing about Prometheus, so
+/// it is skipped.
 fn find_routine_check<'a>(checks: &[&'a Check], safeguard: Safeguard, answer: Answer) -> Option<&'a Check> {
     let is_receiver = |name: &str| {
         checks.iter().any(|check| check.safeguard == Safeguard::Receivers && check.subject == name)

@@ -41,35 +41,62 @@ fn unsent_files_mentioned_in<'a>(
     cwd: &Path,
     project: &Path,
 ) -> Vec<PathBuf> {
-    // Outside the project, only the user's own files are of interest. The worker has its own system files.
-    let home = std::env::var_os("HOME").map(PathBuf::from).filter(|home| home.parent().is_some());
-    // The project's parent folder counts too, unless it is `/` or a folder directly below it, such as `/srv`.
-    let project_parent = project.parent().filter(|parent| parent.components().count() > 2);
-    let may_be_needed = |path: &Path| {
-        let places = [Some(project), project_parent, home.as_deref()];
-        let is_cache = CACHES.iter().any(|cache| path.to_string_lossy().contains(cache));
-        !is_cache && places.into_iter().flatten().any(|place| path.starts_with(place))
-    };
+    let user_folders = user_folders(project);
 
     let mut checked_words = HashSet::new();
     let mut unsent: Vec<PathBuf> = Vec::new();
-    let distinct_words = texts.flat_map(possible_paths_in).filter(|word| checked_words.insert(*word));
-    for word in distinct_words.take(MAX_WORDS) {
+    for word in texts.flat_map(possible_paths_in) {
+        if checked_words.len() == MAX_WORDS {
+            break;
+        }
+        if !checked_words.insert(word) {
+            continue;
+        }
+
+        // A relative path may start at the current folder or at the top of the project.
         let mut candidates = [cwd, project].into_iter().map(|base| without_dots(&base.join(word)));
         let Some(path) = candidates.find(|path| path.exists()) else { continue };
 
-        // A link that was sent may lead to something that was not, so any other path is judged by its target.
-        let was_sent_itself = may_be_needed(&path) && !path.is_symlink() && snapshot.has(&path);
+        // A file or folder that was sent needs no hint. A link that was sent may still lead to something that was not.
+        let was_sent_itself =
+            may_be_needed(&path, &user_folders) && !path.is_symlink() && snapshot.has(&path);
         if was_sent_itself {
             continue;
         }
 
+        // The tests need what the path leads to, so its links are followed.
         let target = path.canonicalize().unwrap_or(path);
-        if may_be_needed(&target) && !snapshot.has(&target) && !unsent.contains(&target) {
+        if may_be_needed(&target, &user_folders) && !snapshot.has(&target) && !unsent.contains(&target) {
             unsent.push(target);
         }
     }
     unsent
+}
+
+/// Returns the folders that hold the user's own files: the project, its parent folder, and the home folder.
+fn user_folders(project: &Path) -> Vec<PathBuf> {
+    let mut folders = vec![project.to_owned()];
+
+    // The parent does not count if it is `/` or a folder directly below it, such as `/srv`.
+    if let Some(parent) = project.parent()
+        && parent.components().count() > 2
+    {
+        folders.push(parent.to_owned());
+    }
+    // The home folder does not count if it is `/`.
+    if let Some(home) = std::env::var_os("HOME").map(PathBuf::from)
+        && home.parent().is_some()
+    {
+        folders.push(home);
+    }
+    folders
+}
+
+/// Whether the tests may need `path` from this machine. They need no cache, and nothing outside the `user_folders`,
+/// because a worker has its own system files.
+fn may_be_needed(path: &Path, user_folders: &[PathBuf]) -> bool {
+    let is_cache = CACHES.iter().any(|cache| path.to_string_lossy().contains(cache));
+    !is_cache && user_folders.iter().any(|folder| path.starts_with(folder))
 }
 
 fn hint_for_unsent_file(path: &Path, snapshot: &Snapshot, cwd: &Path) -> String {

@@ -66,7 +66,7 @@ impl Sources {
         Ok(sources)
     }
 
-    /// Leaves out files that the run itself writes, so that a worker's checkout does not differ for lack of them.
+    /// Leaves out files that the run itself writes. A worker's checkout lacks them, and would otherwise count as different.
     pub fn leave_out_outputs(&mut self, files: impl IntoIterator<Item = PathBuf>) {
         let in_project = files.into_iter().filter(|file| file.starts_with(&self.project));
         self.rules.outputs.extend(in_project.map(|file| Rules::literal(&file)));
@@ -95,10 +95,12 @@ impl Sources {
 
     /// Returns the description of these files that each task of the run carries.
     pub fn describe(&self, run_id: &str, snapshot: &Snapshot, may_be_sent: bool) -> Files {
+        // Samples of the newest files help only a worker that can't fetch the tree.
+        let with_samples = !may_be_sent;
         Files {
             run: run_id.to_owned(),
             tree: may_be_sent.then_some(snapshot.tree),
-            roots: snapshot.summaries(!may_be_sent),
+            roots: snapshot.summaries(with_samples),
             rules: self.rules.clone(),
             proof: None,
             trusts_unlisted: false,

@@ -1,11 +1,14 @@
 //! Keeps the nodes supplied with the pieces of a run's tree.
 //!
-//! Nothing is sent until the run asks for it, or a worker asks a node for a piece that is not there. From then on the
-//! client keeps asking which pieces are missing, and sends those. That one rule covers the first transfer, workers that
-//! join late, and pieces that a cache has lost.
+//! A *tree* is all files of a run, and a *piece* is the unit in which they are sent and cached. A tree is:
 //!
-//! A tree is *offered* once the run has chosen it, *required* once the run asks for it to be sent, and *wanted* while a
-//! node reports that a worker misses one of its pieces.
+//! - *offered* once the run has chosen it;
+//! - *required* once the run asks for it to be sent;
+//! - *wanted* while a node reports that a worker has asked for one of its pieces in vain.
+//!
+//! In a *check*, the client asks the nodes which pieces they lack, and sends those. There is no check until the tree is
+//! required or wanted. From then on, checks are repeated at intervals, and whenever the tree is wanted. That one rule
+//! covers the first transfer, workers that join late, and pieces that a cache has lost.
 
 use super::{PROGRESS_EVERY, describe_root};
 use crate::print;
@@ -28,7 +31,7 @@ use trees::snapshot::{Changed, RootSnapshot};
 const MIN_POLL_PAUSE: Duration = Duration::from_millis(20);
 /// The pause between those questions grows to this length.
 const MAX_POLL_PAUSE: Duration = Duration::from_secs(1);
-/// The time between two checks of all pieces. A check also keeps the pieces from expiring.
+/// The time between two checks. A check also keeps the pieces in the nodes' caches from expiring.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// While the nodes keep losing pieces, the time between checks doubles up to this limit, because sending the pieces again
 /// pushes out those of other runs.
@@ -76,9 +79,9 @@ pub struct Supply<'a> {
     screen: &'a Screen,
     /// The tree that is currently offered.
     offered: RefCell<Option<Arc<Snapshot>>>,
-    /// Wakes the loop when another tree is offered.
+    /// Wakes [`Supply::run`] when another tree is offered.
     replaced: Notify,
-    /// Wakes the loop when the tree becomes required.
+    /// Ends the pause in [`Supply::keep_supplied`] when the tree becomes required.
     required: Notify,
     /// Whether the tree is sent without waiting for a worker to want it.
     is_required: Cell<bool>,
@@ -110,7 +113,8 @@ impl<'a> Supply<'a> {
         self.replaced.notify_one();
     }
 
-    /// Sends the tree without waiting for a worker to want it, while the files are still unchanged.
+    /// Has the tree sent without waiting for a worker to want it. Later the user may edit a file, and the file's piece
+    /// could then not be sent any more.
     pub fn require(&self) {
         self.is_required.set(true);
         self.required.notify_one();
@@ -146,6 +150,7 @@ impl<'a> Supply<'a> {
     pub async fn run(&self) -> Infallible {
         loop {
             let offered = self.offered.borrow().clone();
+            // When another tree is offered, the work on this one is dropped, and the loop starts over.
             tokio::select! {
                 biased;
                 () = self.replaced.notified() => {}
@@ -156,6 +161,7 @@ impl<'a> Supply<'a> {
 
     /// Sends the missing pieces of one tree whenever a check is due or a worker wants the tree.
     async fn keep_supplied(&self, offered: Option<Arc<Snapshot>>) -> Infallible {
+        // Without a tree there is nothing to do, until `run` drops this future.
         let Some(snapshot) = offered else { return std::future::pending().await };
         let offered_at = Instant::now();
         let mut checked_at: Option<Instant> = None;
@@ -168,6 +174,7 @@ impl<'a> Supply<'a> {
             };
             if is_due || self.is_wanted(&snapshot).await {
                 let was_complete = self.check_and_send(&snapshot).await;
+                // Pieces that are missing at the first check were never sent. At a later check, they count as lost.
                 let has_lost_pieces = checked_at.is_some() && !was_complete;
                 check_interval = if has_lost_pieces {
                     (check_interval * 2).min(MAX_CHECK_INTERVAL)
@@ -177,25 +184,23 @@ impl<'a> Supply<'a> {
                 checked_at = Some(Instant::now());
             }
 
-            // A worker that wants the tree asks for it soon after it gets its task, so the pause can grow with time.
-            let pause = if checked_at.is_some() {
-                MAX_POLL_PAUSE
-            } else {
-                (offered_at.elapsed() / 20).clamp(MIN_POLL_PAUSE, MAX_POLL_PAUSE)
-            };
+            let pause =
+                if checked_at.is_some() { MAX_POLL_PAUSE } else { pause_before_first_check(offered_at) };
             let _ = tokio::time::timeout(pause, self.required.notified()).await;
         }
     }
 
     /// Whether a worker has just asked a node for a piece of this tree that the node does not have.
     async fn is_wanted(&self, snapshot: &Snapshot) -> bool {
+        // The list of pieces is empty, because only `is_wanted` in the answer is of interest.
         let answer = self.client.missing_pieces(&snapshot.tree.to_string(), &PieceList::default()).await;
         answer.is_ok_and(|answer| answer.is_wanted)
     }
 
-    /// Sends the missing pieces and updates the state. Returns true if the nodes already had every piece.
+    /// Makes one check, and updates the state. Returns true if the nodes already had every piece.
     ///
-    /// A failure ends the run only if a worker keeps waiting. In that case this never returns.
+    /// A failure to send ends the run only if a worker keeps waiting for the tree. In that case this never returns, and
+    /// the run learns of the failure from [`Supply::failure`].
     async fn check_and_send(&self, snapshot: &Arc<Snapshot>) -> bool {
         self.is_sending.set(true);
         let outcome = self.send_missing(snapshot).await;
@@ -210,6 +215,9 @@ impl<'a> Supply<'a> {
         };
 
         self.state.send_replace(State::Incomplete(error.clone()));
+
+        // The nodes still remember the requests that workers made before this check. Once those are forgotten, the tree
+        // is wanted only if a worker is still waiting.
         tokio::time::sleep(WANT_FORGOTTEN_AFTER).await;
         if self.is_wanted(snapshot).await {
             self.state.send_replace(State::Failed(error));
@@ -304,6 +312,14 @@ impl<'a> Supply<'a> {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
+}
+
+/// Returns the pause between two questions whether a worker wants the tree, as long as there has been no check.
+///
+/// A worker that needs the tree asks for it soon after it gets its task, and the run should not keep it waiting. So the
+/// pause is short at first. The more time passes, the less likely such a request is, so the pause grows.
+fn pause_before_first_check(offered_at: Instant) -> Duration {
+    (offered_at.elapsed() / 20).clamp(MIN_POLL_PAUSE, MAX_POLL_PAUSE)
 }
 
 /// Names the roots that were new to the nodes, so that the user sees what has left this machine.
