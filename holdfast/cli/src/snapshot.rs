@@ -80,7 +80,7 @@ impl SnapshotCommand {
     }
 }
 
-/// The members, and those of them that were asked. The command names the others in a note.
+/// Which members exist, and which were asked for a snapshot. The command ends with a note on those that were not asked.
 #[derive(Default)]
 struct Coverage {
     /// All members that the asked nodes know.

@@ -90,7 +90,8 @@ fn with_upgrade_advice(error: ClientError) -> CliError {
 fn read_token(file: Option<&Path>) -> Result<String, CliError> {
     let file = file.filter(|file| *file != Path::new("-"));
     let (place, text) = match file {
-        // Every token begins with `eyJ`, so the user gave the token itself. The error for a missing file would print it.
+        // Every token begins with `eyJ`. If the argument contains that and names no file, it is probably the token itself.
+        // The usual error for a missing file would then print the token.
         Some(file) if file.to_string_lossy().contains("eyJ") && !file.exists() => {
             return Err(CliError::Usage(
                 "give the token in a file or on standard input: other users can see arguments".into(),

@@ -2,8 +2,9 @@
 //!
 //! [`SiteRun`] does this work. The commands `bundle`, `rotate`, `restore` and `user` use it too.
 //!
-//! The dry run on every host is the *survey*, and a host's answer to it is its [`Findings`]. A token is *retired* when
-//! the site has replaced it. The parent module explains *folder*, *bundle* and *revision*.
+//! The dry run on every host is the *survey*, and a host's answer to it is its [`Findings`]. Each host keeps a *record*
+//! of what it has installed. A token is *retired* when the site has no more use for it, and it then has to be revoked.
+//! The parent module explains *folder*, *bundle* and *revision*.
 //!
 //! Invariant: nothing is saved or changed until every host has accepted its bundle.
 
@@ -32,6 +33,8 @@ const REVOCATIONS: &str = "/api/auth/revocations";
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// The deadline of a request that needs a leader. It is longer, because an election may follow a node's restart.
 const LEADER_LIMIT: Duration = Duration::from_secs(30);
+/// The flag `--only` without a service after it. It makes a host update its record, and change no service.
+const RECORD_ONLY: &str = "--only";
 /// How many ssh connections are open at once. The sshd of a jump host begins to refuse connections at ten.
 pub const HOSTS_AT_ONCE: usize = 8;
 
@@ -87,7 +90,7 @@ pub struct SiteRun {
     pub folder: Folder,
     /// The folder's content. A change reaches the disk only through [`Folder::save`].
     pub site: Site,
-    /// The hosts whose answer to the survey shows that they have the package of release 0.2.0.
+    /// The hosts that still have the package of release 0.2.0. The survey fills this set.
     pub outdated_hosts: BTreeSet<String>,
 }
 
@@ -104,6 +107,7 @@ impl SiteRun {
         // A config that can't be checked on this machine is no error: the hosts check it before they change anything.
         check::check(&folder, &site)?;
 
+        // The bundles carry this id, and a host refuses a bundle if its node has the data of another cluster.
         if options.new_cluster {
             site.state.cluster_id = None;
         }
@@ -129,34 +133,45 @@ impl SiteRun {
         Ok(client.with_deadline(ANSWER_LIMIT))
     }
 
-    /// Returns the cluster's members, or an empty list if no leader answers. If a leader answers, also renews the
-    /// site's credentials in memory, which replaces the tokens that the cluster has revoked.
+    /// Returns the cluster's members, or `None` if no leader answers.
     ///
-    /// With `--accept-stale`, fails unless a node confirms that it uses the folder's keys.
-    pub async fn fetch_members_and_renew_credentials(&mut self) -> Result<Vec<Member>, CliError> {
+    /// If a leader answers, this also renews the site's credentials in memory, and so replaces the tokens that the
+    /// cluster has revoked.
+    pub async fn fetch_members_and_renew_credentials(&mut self) -> Result<Option<Vec<Member>>, CliError> {
         let client = self.client()?;
-
         if self.options.accept_stale {
-            let answer = client.get("/api/auth/keys").await;
-            let has_current_keys = answer.is_ok_and(|keys| self.site.state.keys.are_in_force(None, &keys));
-            if !has_current_keys {
-                return Err(refused(&["--accept-stale: no node confirms that this folder has the keys in force, and others would split the cluster".into()]));
-            }
+            self.check_keys_are_in_force(&client).await?;
         }
 
         let members = members_after_election(async || fetch_from_leader(&client).await).await;
-        if !members.is_empty() {
-            let revoked = revoked_tokens(&client).await?;
-            self.site.refresh(&revoked, tokens::now_s())?;
+        if members.is_empty() {
+            return Ok(None);
         }
-        Ok(members)
+
+        let revoked = revoked_tokens(&client).await?;
+        self.site.refresh(&revoked, tokens::now_s())?;
+        Ok(Some(members))
+    }
+
+    /// Fails unless a node confirms that it uses the folder's keys.
+    ///
+    /// A stale copy of the folder may have keys that were rotated since. A node that got those keys could not talk to
+    /// the other nodes.
+    async fn check_keys_are_in_force(&self, client: &Client) -> Result<(), CliError> {
+        let answer = client.get("/api/auth/keys").await;
+        let has_current_keys = answer.is_ok_and(|keys| self.site.state.keys.are_in_force(None, &keys));
+        if !has_current_keys {
+            return Err(refused(&["--accept-stale: no node confirms that this folder has the keys in force, and others would split the cluster".into()]));
+        }
+        Ok(())
     }
 
     /// Brings every host to the site's current revision, or only prints the plan in a dry run. Returns true if the plan
     /// has any step.
     pub async fn converge(&mut self) -> Result<bool, CliError> {
         let members = self.fetch_members_and_renew_credentials().await?;
-        let has_leader = !members.is_empty();
+        let has_leader = members.is_some();
+        let members = members.unwrap_or_default();
         let hosts = survey(self, has_leader).await?;
 
         let steps = plan(&self.site, &hosts, &members, &self.options.remove, self.options.new_cluster)
@@ -167,9 +182,12 @@ impl SiteRun {
             return Ok(!steps.is_empty());
         }
 
-        // The folder gets the keys before any host does, so that an interrupted apply can be run again.
+        // Note which hosts may get the site's files, and which cluster's data the nodes have. The plan has checked that
+        // no two nodes have the data of different clusters.
         self.site.state.hosts.extend(hosts.keys().cloned());
         self.site.state.cluster_id = hosts.values().find_map(|found| found.cluster_id.clone());
+
+        // The folder gets the keys before any host does, so that an interrupted apply can be run again.
         self.folder.save(&self.site)?;
         self.record_revision(&hosts).await?;
 
@@ -178,7 +196,11 @@ impl SiteRun {
             print::say(&format!("[{}/{}] {line}", index + 1, steps.len()));
             self.take_step(host, step).await.map_err(|error| step_failed(host, &error))?;
         }
-        self.follow_up(&steps, &hosts).await?;
+
+        let client = self.client()?;
+        self.revoke_retired_tokens(&client).await?;
+        warn_of_keys_on_removed_nodes(&steps, &hosts);
+        self.take_missing_backup(&client, &steps, &hosts).await?;
 
         // The folder forgets the hosts that have left only after every step has succeeded.
         self.site.state.hosts = self.site.description.hosts().into_iter().cloned().collect();
@@ -200,56 +222,21 @@ impl SiteRun {
     }
 
     /// Makes every host record the site's revision, and every renamed host its corrected name.
-    ///
-    /// The flag `--only`, with no service after it, makes a host update its record and nothing else.
     pub async fn record_revision(&self, hosts: &BTreeMap<String, Findings>) -> Result<(), CliError> {
         for (host, found) in hosts {
             if let Some(earlier) = &found.earlier_name {
-                let flags = format!("--renamed-from {} --only", program::shell_word(earlier));
-                self.install_on_hosts([host].into_iter(), &flags).await?;
+                let flags = format!("--renamed-from {} {RECORD_ONLY}", program::shell_word(earlier));
+                self.install_on_hosts(std::iter::once(host), &flags).await?;
             }
         }
 
-        // One host goes first. If two copies of the folder are applied at once, that host accepts only one of them.
+        // Two operators may apply different copies of the folder at the same time. Both then begin with the same host,
+        // which accepts only one of the two revisions. So that host is asked alone, before all others.
         let mut lacking_revision =
             hosts.iter().filter(|(_, found)| !found.has_revision).map(|(host, _)| host);
-        let first = lacking_revision.next();
-        self.install_on_hosts(first.into_iter(), "--only").await?;
-        self.install_on_hosts(lacking_revision, "--only").await?;
-        Ok(())
-    }
-
-    /// Does the work that follows the last step: revokes the retired tokens, warns of keys that remain on removed
-    /// hosts, and takes a backup if no node knows of one.
-    async fn follow_up(
-        &self,
-        steps: &[(String, Step)],
-        hosts: &BTreeMap<String, Findings>,
-    ) -> Result<(), CliError> {
-        let client = self.client()?;
-        self.revoke_retired_tokens(&client).await?;
-
-        // A host that took no part in the survey has not deleted its keys.
-        for (host, step) in steps {
-            if *step == Step::RemoveMember && !hosts.contains_key(host) {
-                print::out(&format!(
-                    "{} still has a node's keys. If others could get at its disk, rotate them all.",
-                    print::name(host)
-                ));
-            }
-        }
-
-        // Backups are taken on the monitor's host.
-        let host = &self.site.description.monitor;
-        let has_tried_backup = steps
-            .iter()
-            .any(|(_, step)| matches!(step, Step::Install(Service::Backup, Action::Start | Action::Restart)));
-        if !has_tried_backup && hosts.contains_key(host) && self.lacks_backup(&client).await? {
-            print::say(&format!("{host}: take a backup, because no node knows of one"));
-            if let Err(error) = self.install(host, "--back-up --only backup").await? {
-                print::say(&format!("warning: {host}: {error}"));
-            }
-        }
+        let Some(first) = lacking_revision.next() else { return Ok(()) };
+        self.install_on_hosts(std::iter::once(first), RECORD_ONLY).await?;
+        self.install_on_hosts(lacking_revision, RECORD_ONLY).await?;
         Ok(())
     }
 
@@ -263,22 +250,52 @@ impl SiteRun {
             let body = json!({"id": id});
             if let Err(error) = revoker.post::<_, Value>(REVOCATIONS, &body, Repeat::Idempotent).await {
                 print::say(&format!("warning: a retired token stays valid until the next apply: {error}"));
-                // Use the short deadline from here on. Without a quorum, each further token would wait just as long.
+                // The cluster may have no quorum. Each remaining token would then use up the long deadline too, so
+                // those tokens get the client's short one.
                 revoker = client.clone();
             }
         }
         Ok(())
     }
 
+    /// Takes a backup if no node knows of one, unless one of `steps` has just tried that. A failed backup is only a
+    /// warning.
+    async fn take_missing_backup(
+        &self,
+        client: &Client,
+        steps: &[(String, Step)],
+        hosts: &BTreeMap<String, Findings>,
+    ) -> Result<(), CliError> {
+        // A host takes a backup whenever it starts or restarts the backup service.
+        let has_tried_backup = steps
+            .iter()
+            .any(|(_, step)| matches!(step, Step::Install(Service::Backup, Action::Start | Action::Restart)));
+
+        // Backups are taken on the monitor's host.
+        let host = &self.site.description.monitor;
+        let is_host_skipped = !hosts.contains_key(host);
+        if has_tried_backup || is_host_skipped {
+            return Ok(());
+        }
+
+        if self.needs_backup(client).await? {
+            print::say(&format!("{host}: take a backup, because no node knows of one"));
+            if let Err(error) = self.install(host, "--back-up --only backup").await? {
+                print::say(&format!("warning: {host}: {error}"));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns true if every node reports, and none knows of a backup. That is the case after a restore, for example.
-    async fn lacks_backup(&self, client: &Client) -> Result<bool, CliError> {
+    async fn needs_backup(&self, client: &Client) -> Result<bool, CliError> {
         let cluster_id = self.site.state.cluster_id.as_ref();
         let round =
             crate::verdict::observe_with(client, client.addresses().to_vec(), cluster_id, Duration::ZERO)
                 .await?;
 
-        // A new cluster that was not restored is empty. Its backup would count as the newest one, just when the
-        // operator may be about to pick a backup to restore.
+        // A new cluster that was not restored is empty, and the operator may be about to restore the newest backup. If
+        // the empty cluster were backed up, its backup would be that newest one.
         let is_restored = round.view.reporting().any(|(_, report)| report.status.restored_from.is_some());
         if self.options.new_cluster && !is_restored {
             return Ok(false);
@@ -286,7 +303,8 @@ impl SiteRun {
 
         let all_nodes_report = round.view.reporting().count() == self.site.description.nodes.len();
         let questions = Protection::new(&round.view, &round.incidents).questions;
-        // The question `restore` asks whether the cluster could be restored from a backup.
+        // The question `restore` asks whether the cluster could be restored from a backup. `Yes` means that the backups
+        // work, and `No` that they are set up but broken. Any other answer means that nothing is known of a backup.
         let is_backup_unknown = questions
             .iter()
             .any(|question| question.id == "restore" && !matches!(question.answer, Answer::Yes | Answer::No));
@@ -307,8 +325,10 @@ impl SiteRun {
         Ok(self.remote(host).json(&command, bundle.as_bytes()).await)
     }
 
-    /// Calls [`SiteRun::install`] for several hosts at once, so `flags` must not let a host change any service. The
-    /// error lists every host that has failed.
+    /// Calls [`SiteRun::install`] for several hosts at once. The error lists every host that has failed.
+    ///
+    /// `flags` must not let a host change any service, because services have to change one at a time, in the plan's
+    /// order.
     pub async fn install_on_hosts(
         &self,
         hosts: impl Iterator<Item = &String>,
@@ -359,6 +379,7 @@ impl SiteRun {
             },
             Step::AwaitVote => {
                 let status = await_vote(&client, host, self.timeout()).await?;
+                // A new cluster has no id until it has formed, so this is the first chance to save the id.
                 if self.site.state.cluster_id.is_none() {
                     self.site.state.cluster_id = status.cluster_id;
                 }
@@ -378,6 +399,19 @@ fn describe_step(host: &str, step: &Step, hosts: &BTreeMap<String, Findings>) ->
         Step::WriteCredentials => format!("{host}: update the node's credentials"),
         Step::AwaitVote => format!("{host}: wait until the node votes"),
         Step::RemoveMember => format!("{}: remove the node from the cluster", print::name(host)),
+    }
+}
+
+/// Warns of each node that `steps` has removed from the cluster, but whose host did not take part in the survey. Such a
+/// host was skipped or is gone, so nothing has deleted the keys on it.
+fn warn_of_keys_on_removed_nodes(steps: &[(String, Step)], hosts: &BTreeMap<String, Findings>) {
+    for (host, step) in steps {
+        if *step == Step::RemoveMember && !hosts.contains_key(host) {
+            print::out(&format!(
+                "{} still has a node's keys. If others could get at its disk, rotate them all.",
+                print::name(host)
+            ));
+        }
     }
 }
 
@@ -421,11 +455,14 @@ async fn members_after_election(mut ask: impl AsyncFnMut() -> Result<Members, Cl
             return Ok(members);
         }
 
+        // If most voters respond, they are about to elect a leader, and the error makes `wait_until` ask again.
         let voters = members.iter().filter(|member| member.voter).count();
         let reachable_voters = members.iter().filter(|member| member.voter && member.reachable).count();
         if 2 * reachable_voters > voters {
             return Err("most voters respond, but none leads".into());
         }
+
+        // Too few voters respond to elect a leader, so end the wait.
         Ok(Vec::new())
     });
     elected.await.unwrap_or_default()

@@ -82,8 +82,9 @@ impl Checker {
             Service::Alertmanager => {
                 Some(Checker { program: "amtool", script: "amtool check-config \"$0\"" })
             }
-            // Here `$0` holds the worker's arguments, which xargs splits as systemd does. The worker prints its help
-            // only if those arguments are valid.
+            // Here `$0` holds the worker's arguments. The script repeats the command line of the worker's unit, and xargs
+            // splits the arguments as systemd does. The added `--help` keeps the worker from running. It comes last, so
+            // the worker fails on an invalid argument before it gets there.
             Service::Worker => Some(Checker {
                 program: "holdfast",
                 script: "printf '%s --help' \"$0\" | xargs holdfast worker --drain-seconds 240",
@@ -120,24 +121,18 @@ pub fn check(bundle: &Bundle, service: Service, place: Place, scratch_in: &Path)
         return Err(ConfigFault::NoProgram(service, checker.program));
     }
 
-    // The config may name files that are not in the bundle, because the operator puts them on the host.
-    let mut external_files = Vec::new();
-    collect_named_files(&serde_json::from_str(&config.content).unwrap_or_default(), &mut external_files);
-    external_files.retain(|path| files.iter().all(|file| file.path != *path));
-    let absent_files = match place {
-        Place::OperatorsMachine => external_files,
-        Place::Host => {
-            for path in &external_files {
-                check_access(service, config, path)?;
-            }
-            Vec::new()
+    let external_paths = external_paths(config, &files);
+    if place == Place::Host {
+        for path in &external_paths {
+            check_access(service, config, path)?;
         }
-    };
+    }
+    let placeholder_paths = if place == Place::OperatorsMachine { external_paths } else { Vec::new() };
 
     let private = std::fs::Permissions::from_mode(0o700);
     let scratch =
         tempfile::Builder::new().prefix(".holdfast-check-").permissions(private).tempdir_in(scratch_in)?;
-    let config_copy = write_copy(scratch.path(), &files, config, &absent_files)?;
+    let config_copy = write_copy(scratch.path(), &files, config, &placeholder_paths)?;
 
     let argument: OsString = match service {
         Service::Worker => variable(&config.content, "WORKER_ARGUMENTS").unwrap_or_default().into(),
@@ -177,6 +172,18 @@ fn program_folders() -> Vec<PathBuf> {
     folders
 }
 
+/// Returns the paths of the files that `config` names, but that are not in the bundle. The operator puts such files on
+/// the host by hand.
+fn external_paths(config: &File, bundle_files: &[&File]) -> Vec<String> {
+    // A config that is not JSON, such as the worker's, counts as naming no files.
+    let json: Value = serde_json::from_str(&config.content).unwrap_or_default();
+
+    let mut paths = Vec::new();
+    collect_named_files(&json, &mut paths);
+    paths.retain(|path| bundle_files.iter().all(|file| file.path != *path));
+    paths
+}
+
 /// Adds to `found` the absolute paths of the files that the config tells its program to read.
 fn collect_named_files(config: &Value, found: &mut Vec<String>) {
     let Some(object) = config.as_object() else { return };
@@ -205,9 +212,14 @@ fn check_access(service: Service, config: &File, path: &str) -> Result<(), Confi
     }
 }
 
-/// Writes `files` below `root`, and a placeholder for the paths in `absent`. Returns the path of the copy of `config`,
-/// which names the copies and the placeholder instead of the originals.
-fn write_copy(root: &Path, files: &[&File], config: &File, absent: &[String]) -> std::io::Result<PathBuf> {
+/// Writes `files` below `root`, and a placeholder file that stands in for each of `placeholder_paths`. Returns the path
+/// of the copy of `config`, which names the copies and the placeholder instead of the originals.
+fn write_copy(
+    root: &Path,
+    files: &[&File],
+    config: &File,
+    placeholder_paths: &[String],
+) -> std::io::Result<PathBuf> {
     let write = |path: &Path, content: &str| {
         std::fs::create_dir_all(path.parent().unwrap_or(root))?;
         std::fs::write(path, content)?;
@@ -221,7 +233,7 @@ fn write_copy(root: &Path, files: &[&File], config: &File, absent: &[String]) ->
         write(&copy, &file.content)?;
         config_text = replace_path(&config_text, &file.path, &copy);
     }
-    for path in absent {
+    for path in placeholder_paths {
         let placeholder = root.join("placeholder");
         write(&placeholder, "placeholder")?;
         config_text = replace_path(&config_text, path, &placeholder);

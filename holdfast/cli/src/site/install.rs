@@ -1,5 +1,9 @@
 //! `holdfast site install`: makes this host match its bundle.
 //!
+//! The command first compares the host with the bundle. The result is the host's [`Findings`], with a [`Change`] for
+//! each service that differs. A change lists the files to write, and the [`Action`] that makes them take effect, such as
+//! a restart. The [`Installer`] then makes these changes, one service at a time.
+//!
 //! The checks before a node's restart and the draining of a worker run here, on the host. So they also protect a site
 //! that does not use `apply`, and a step runs to its end even if the operator's connection breaks.
 //!
@@ -75,23 +79,11 @@ impl InstallCommand {
         let limit = Duration::from_secs(self.timeout_seconds);
         let _lock = lock_host(limit).await?;
 
-        // The services get separate accounts only if their groups exist. The package creates those groups, so a host
-        // on which an archive was unpacked by hand lacks them.
-        if accounts::groups().iter().all(|group| system::group_id(group).is_some()) {
-            accounts::separate(&mut bundle);
-        }
-
-        // `--back-up` marks the backup's unit as outdated. That causes a restart, and a restart takes a backup.
+        separate_accounts_if_possible(&mut bundle);
         let mut host = system::observe(&bundle)?;
-        if let Some(unit) = host.units.get_mut(&Service::Backup) {
-            unit.is_outdated = self.back_up;
-        }
-
-        // A bundle counts as stale if it lacks the host's revision, so `--accept-stale` adds that revision.
-        if self.accept_stale
-            && let Some(record) = &host.record
-        {
-            bundle.revisions.insert(0, record.revision.clone());
+        self.request_backup_if_asked(&mut host);
+        if self.accept_stale {
+            add_revision_of_host(&mut bundle, &host);
         }
 
         let findings =
@@ -101,7 +93,7 @@ impl InstallCommand {
 
         let record = updated_record(&host, &bundle, &findings);
         let mut installer =
-            Installer { bundle, host, record, limit, caller_orders_steps: self.only.is_some() };
+            Installer { bundle, host, record, limit, caller_removes_member: self.only.is_some() };
         if !self.dry_run && !findings.has_revision {
             installer.save_record()?;
         }
@@ -122,10 +114,20 @@ impl InstallCommand {
         Ok(0)
     }
 
+    /// Marks the backup's unit as outdated if `--back-up` was given, and as up to date otherwise.
+    ///
+    /// The comparison with the bundle asks for a restart of an outdated unit, and restarting this unit takes a backup.
+    fn request_backup_if_asked(&self, host: &mut Host) {
+        if let Some(unit) = host.units.get_mut(&Service::Backup) {
+            unit.is_outdated = self.back_up;
+        }
+    }
+
     /// Refuses a bundle that has another name for this host, unless `--renamed-from` confirms the new name.
     ///
-    /// Another host's bundle looks just like a corrected name. `apply` tells the two apart from the answers to its dry
-    /// run, so that dry run is not refused.
+    /// This host can't tell whether the operator has corrected its name, or has given it another host's bundle. `apply`
+    /// can tell, because it sees whether site.json still lists the earlier name. It learns that name from its dry run,
+    /// the survey, so the survey is not refused.
     fn check_rename(&self, bundle: &Bundle, findings: &Findings) -> Result<(), CliError> {
         let Some(earlier) = &findings.earlier_name else { return Ok(()) };
         let is_survey = self.dry_run && self.json;
@@ -194,8 +196,28 @@ async fn lock_host(limit: Duration) -> Result<std::fs::File, CliError> {
     Ok(lock)
 }
 
+/// Changes the bundle so that the monitor and the backup run under their own accounts, if this host has their groups.
+///
+/// The package creates those groups, so a host on which an archive was unpacked by hand lacks them.
+fn separate_accounts_if_possible(bundle: &mut Bundle) {
+    if accounts::groups().iter().all(|group| system::group_id(group).is_some()) {
+        accounts::separate(bundle);
+    }
+}
+
+/// Keeps the host from refusing the bundle as stale.
+///
+/// A bundle lists all the revisions of its folder, the latest last. It is stale if the host's revision is not in that
+/// list. So this adds the host's revision, at the front, where it does not count as the latest.
+fn add_revision_of_host(bundle: &mut Bundle, host: &Host) {
+    if let Some(record) = &host.record {
+        bundle.revisions.insert(0, record.revision.clone());
+    }
+}
+
 /// Returns the host's record with the site, the host name and the revision of the bundle, and with the cluster's id.
 fn updated_record(host: &Host, bundle: &Bundle, findings: &Findings) -> Record {
+    // A bundle may lack the cluster's id. The id then comes from the node's data, or else from the earlier record.
     let cluster_id =
         bundle.cluster_id.clone().or(findings.cluster_id.clone()).or(findings.recorded_cluster_id.clone());
     Record {
@@ -239,8 +261,9 @@ struct Installer {
     record: Record,
     /// How long each wait may take.
     limit: Duration,
-    /// True if the caller chooses the order of the steps with `--only`, as `apply` does.
-    caller_orders_steps: bool,
+    /// True if the caller chooses the order of the steps with `--only`, as `apply` does. Such a caller has to remove a
+    /// node from the cluster before it stops that node, so the installer does not check this.
+    caller_removes_member: bool,
 }
 
 impl Installer {
@@ -258,6 +281,7 @@ impl Installer {
     ) -> Result<(), CliError> {
         let mut files = self.bundle.services.get(&service).cloned().unwrap_or_default();
         if extent == Extent::Credentials {
+            // A file needs only `Update`, and no reload or restart, if its program rereads it by itself.
             files.retain(|file| file.needs == Action::Update);
         }
 
@@ -272,20 +296,30 @@ impl Installer {
                 // The record does not mark the action as finished, so a later install takes it.
                 return Ok(());
             }
-
-            self.record.begin(service, change.action, &files);
-            self.save_record()?;
-
-            // A drop-in file overrides a unit's settings, and systemd must reread it before the unit starts.
-            let starts_unit = matches!(change.action, Action::Restart | Action::Start);
-            if starts_unit && files.iter().any(|file| accounts::is_drop_in(&file.path)) {
-                reload_units()?;
-            }
-            self.take_action(service, change.action).await?;
+            self.record_and_take_action(service, change.action, &files).await?;
         }
 
         self.record.finish(service, &files);
         Ok(self.save_record()?)
+    }
+
+    /// Records `action` as unfinished, and then takes it. `files` holds all the service's files.
+    async fn record_and_take_action(
+        &mut self,
+        service: Service,
+        action: Action,
+        files: &[File],
+    ) -> Result<(), CliError> {
+        // `write_files` has recorded only the files that it wrote, and nothing at all if it wrote none.
+        self.record.begin(service, action, files);
+        self.save_record()?;
+
+        // A drop-in file overrides a unit's settings, and systemd must reread it before the unit starts.
+        let starts_unit = matches!(action, Action::Restart | Action::Start);
+        if starts_unit && files.iter().any(|file| accounts::is_drop_in(&file.path)) {
+            reload_units()?;
+        }
+        self.take_action(service, action).await
     }
 
     /// Writes those of `files` that the change lists. Records each file first, so that a later install does not mistake
@@ -346,15 +380,21 @@ impl Installer {
         }
 
         match (service, action) {
-            (_, Action::Update) => return Ok(()),
-            (_, Action::Reload) => return self.systemctl("reload", unit),
-            (Service::Node, Action::Restart) => return self.restart_node().await,
-            (Service::Worker, Action::Restart) => self.drain_worker().await?,
-            _ => {}
+            (_, Action::Update) => Ok(()),
+            (_, Action::Reload) => self.systemctl("reload", unit),
+            (Service::Node, Action::Restart) => self.restart_node().await,
+            (Service::Worker, Action::Restart) => {
+                self.drain_worker().await?;
+                self.start_or_restart(service).await
+            }
+            _ => self.start_or_restart(service).await,
         }
+    }
 
+    /// Starts or restarts the service's unit at once, and checks that the service works.
+    async fn start_or_restart(&self, service: Service) -> Result<(), CliError> {
         // `systemctl restart` also starts a unit that is down.
-        self.systemctl("restart", unit)?;
+        self.systemctl("restart", service.unit())?;
         verify_start(service).await
     }
 
@@ -408,11 +448,12 @@ impl Installer {
         let unit = system::unit(service).map_err(CliError::NotSo)?;
         let is_running = unit.is_some_and(|unit| unit.is_active);
 
-        if is_running && service == Service::Node && !self.caller_orders_steps {
+        if is_running && service == Service::Node && !self.caller_removes_member {
             self.check_node_has_left().await?;
         }
         if is_running && service == Service::Worker {
-            // A host that has missed a rotation can't ask the cluster to drain its worker, but has no tasks either.
+            // The drain fails if this host has missed a rotation of the keys. But then its worker can't get tasks from
+            // the cluster either, so the error is ignored.
             let _ = self.drain_worker().await;
         }
 

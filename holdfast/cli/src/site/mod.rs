@@ -182,7 +182,7 @@ impl BundleCommand {
     async fn run(self) -> Result<u8, CliError> {
         let mut run =
             apply::SiteRun::open(apply::ApplyCommand { folder: self.folder.clone(), ..Default::default() })?;
-        if self.replace_revoked && run.fetch_members_and_renew_credentials().await?.is_empty() {
+        if self.replace_revoked && run.fetch_members_and_renew_credentials().await?.is_none() {
             return Err(CliError::CouldNotTell(
                 "no leader answers, so the revoked tokens are unknown".into(),
             ));

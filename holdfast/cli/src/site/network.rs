@@ -1,6 +1,8 @@
 //! Tries the names and connections that a site needs, from the operator's machine and from each host.
 //!
 //! `site::network` decides which connections to try. A host tries its connections with `holdfast site probe`.
+//!
+//! `has_cluster_answered` is true if the leader has answered a request from the operator's machine during this command.
 
 use super::apply::{HOSTS_AT_ONCE, SiteRun};
 use crate::{CliError, print};
@@ -69,15 +71,17 @@ impl Fault {
         }
     }
 
-    /// Returns the message for the operator. `callers` lists the machines that have this fault.
-    fn describe(&self, callers: &str) -> String {
+    /// Returns the message for the operator. `machines` lists the machines whose connections have this fault.
+    fn describe(&self, machines: &str) -> String {
         match self {
-            Fault::UnknownName(name) => format!("{name}: the name has no IPv4 address on {callers}"),
+            Fault::UnknownName(name) => format!("{name}: the name has no IPv4 address on {machines}"),
             Fault::Loopback(name) => {
-                format!("{name}: the name leads to a loopback address on {callers}. Correct /etc/hosts there")
+                format!(
+                    "{name}: the name leads to a loopback address on {machines}. Correct /etc/hosts there"
+                )
             }
             Fault::Blocked { address, why } => format!(
-                "{address} can't be reached from {callers} ({}). Open that port in the firewall",
+                "{address} can't be reached from {machines} ({}). Open that port in the firewall",
                 print::visible(why)
             ),
         }
@@ -85,7 +89,7 @@ impl Fault {
 }
 
 /// Each fault, with the machines on which it occurs.
-type Faults = BTreeMap<Fault, BTreeSet<String>>;
+type MachinesByFault = BTreeMap<Fault, BTreeSet<String>>;
 
 /// Tries the connections. Returns a line for each one that would fail, followed by advice.
 pub async fn faults(
@@ -93,14 +97,14 @@ pub async fn faults(
     hosts: &BTreeMap<String, Findings>,
     has_cluster_answered: bool,
 ) -> Vec<String> {
-    let mut faults = Faults::new();
+    let mut faults = MachinesByFault::new();
     let operator_targets = from_operator(&run.site.description, hosts, has_cluster_answered);
     let mut lines = try_from_here(&operator_targets, has_cluster_answered, &mut faults).await;
     lines.extend(try_from_hosts(run, hosts, &mut faults).await);
 
-    for (fault, callers) in &faults {
-        let callers = Vec::from_iter(callers.iter().map(String::as_str)).join(", ");
-        lines.push(fault.describe(&callers));
+    for (fault, machines) in &faults {
+        let machines = Vec::from_iter(machines.iter().map(String::as_str)).join(", ");
+        lines.push(fault.describe(&machines));
     }
 
     if faults.keys().any(|fault| matches!(fault, Fault::UnknownName(_))) {
@@ -121,7 +125,11 @@ pub async fn faults(
 
 /// Tries `targets` from the operator's machine, and adds the failures to `faults`. Returns a line for each proxy that
 /// requests would use although the hosts can be reached directly.
-async fn try_from_here(targets: &[Target], has_cluster_answered: bool, faults: &mut Faults) -> Vec<String> {
+async fn try_from_here(
+    targets: &[Target],
+    has_cluster_answered: bool,
+    faults: &mut MachinesByFault,
+) -> Vec<String> {
     let reached = join_all(targets.iter().map(|target| try_to_reach(target.address()))).await;
 
     let mut needless_proxies = BTreeMap::<String, BTreeSet<&str>>::new();
@@ -129,50 +137,62 @@ async fn try_from_here(targets: &[Target], has_cluster_answered: bool, faults: &
         // A loopback address is no fault here, because the operator may work on one of the hosts.
         let reach = if reach == Reach::Loopback { Reach::Answered } else { reach };
 
-        // The note is a phrase for messages that names the proxy. It is empty if requests use no proxy.
-        let proxy = client::http::proxy_note(&format!("https://{}", target.address()));
-        if proxy.is_empty() {
+        let Some(proxy_note) = proxy_note_for(target) else {
             if let Some(fault) = Fault::from_reach(target, reach) {
                 faults.entry(fault).or_default().insert(OPERATOR.into());
             }
             continue;
-        }
+        };
 
-        // The route through a proxy can't be tried: a proxy gives the same answer when it can't reach a host as when
-        // nothing listens there yet. Only an answer from the cluster shows that the route works.
+        // Requests to this target go through a proxy, but `reach` is about a direct connection. The route through the
+        // proxy can't be tried: a proxy gives the same answer when it can't reach a host as when nothing listens there
+        // yet. Only an answer from the cluster shows that the route works.
         if has_cluster_answered {
             continue;
         }
+
+        // The proxy may or may not work. If the direct connection does, the operator can avoid the proxy.
         if reach == Reach::Answered {
-            needless_proxies.entry(proxy).or_default().insert(&target.name);
+            needless_proxies.entry(proxy_note).or_default().insert(&target.name);
         } else {
             print::say(&format!(
-                "warning: can't tell whether {OPERATOR} reaches {}{proxy}",
+                "warning: can't tell whether {OPERATOR} reaches {}{proxy_note}",
                 target.address()
             ));
         }
     }
 
-    let mut lines = Vec::new();
-    for (proxy, names) in needless_proxies {
-        let names = Vec::from_iter(names).join(",");
-        lines.push(format!(
-            "{OPERATOR} reaches the hosts directly, but its requests would take a detour{proxy}. On {OPERATOR}, run:\n    \
-             export no_proxy=\"{names},${{NO_PROXY:-$no_proxy}}\"; export NO_PROXY=\"$no_proxy\""
-        ));
-    }
-    lines
+    needless_proxies
+        .into_iter()
+        .map(|(proxy_note, names)| advice_to_avoid_proxy(&proxy_note, names))
+        .collect()
+}
+
+/// Returns the words that name, in a message, the proxy that requests to `target` would use. Returns `None` if they
+/// would use no proxy.
+fn proxy_note_for(target: &Target) -> Option<String> {
+    let note = client::http::proxy_note(&format!("https://{}", target.address()));
+    if note.is_empty() { None } else { Some(note) }
+}
+
+/// Tells the operator how to reach the hosts in `names` without the proxy.
+fn advice_to_avoid_proxy(proxy_note: &str, names: BTreeSet<&str>) -> String {
+    let names = Vec::from_iter(names).join(",");
+    format!(
+        "{OPERATOR} reaches the hosts directly, but its requests would take a detour{proxy_note}. On {OPERATOR}, run:\n    \
+         export no_proxy=\"{names},${{NO_PROXY:-$no_proxy}}\"; export NO_PROXY=\"$no_proxy\""
+    )
 }
 
 /// Makes each host try its connections, and adds the failures to `faults`. Returns a line for each host that could not
-/// run the probe. Hosts with the package of release 0.2.0 are not asked.
+/// run the probe.
 async fn try_from_hosts(
     run: &SiteRun,
     hosts: &BTreeMap<String, Findings>,
-    faults: &mut Faults,
+    faults: &mut MachinesByFault,
 ) -> Vec<String> {
     let mut connections = between_hosts(&run.site.description, hosts);
-    // `is_current` means that the host's package is later than 0.2.0.
+    // Ask only the hosts whose package is later than 0.2.0, because that release lacks `holdfast site probe`.
     connections.retain(|host, _| hosts[host].is_current);
 
     let probes = connections.iter().map(|(host, targets)| async move {

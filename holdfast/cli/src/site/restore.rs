@@ -74,18 +74,14 @@ impl RestoreCommand {
             ..ApplyCommand::default()
         })?;
         self.source.check()?;
-        let (remains, hosts) = self.check_site(&mut run).await?;
+        let (remains, hosts) = self.survey_site(&mut run).await?;
 
         let backup = self.source.fetch(&run, &remains).await?;
         backup.verify(&run).await?;
         self.confirm(&run, &remains, &backup)?;
 
-        // The folder keeps the old cluster's id until the restore is over. Without that id, a plain apply would found an
-        // empty cluster.
         run.site.state.hosts.extend(hosts.keys().cloned());
-        let mut saved = run.site.clone();
-        saved.state.cluster_id.clone_from(&remains.cluster_id);
-        run.folder.save(&saved)?;
+        save_with_old_cluster_id(&run, &remains)?;
         run.record_revision(&hosts).await?;
 
         replace_data(&run, &remains, &backup)
@@ -146,16 +142,23 @@ impl RestoreCommand {
 
     /// Surveys the hosts. Fails unless the site needs a restore, and would come up after it. Returns what is left of the
     /// cluster, and each host's findings.
-    async fn check_site(&self, run: &mut SiteRun) -> Result<(Remains, BTreeMap<String, Findings>), CliError> {
+    ///
+    /// This also makes `run` behave as with `--new-cluster` for the rest of the command: its site in memory loses the
+    /// cluster's id.
+    async fn survey_site(
+        &self,
+        run: &mut SiteRun,
+    ) -> Result<(Remains, BTreeMap<String, Findings>), CliError> {
         if let Some(node) = self.skip.iter().find(|host| run.site.description.nodes.contains(host)) {
             return Err(CliError::Usage(format!(
                 "--skip {node}: every node must get the backup. If that host is gone for good, replace it in site.json"
             )));
         }
 
+        let has_leader = run.fetch_members_and_renew_credentials().await?.is_some();
+
         // The survey must accept the data of any cluster, because each node may hold the old cluster's data, nothing, or
         // what an interrupted restore has written.
-        let has_leader = !run.fetch_members_and_renew_credentials().await?.is_empty();
         let id_in_folder = run.site.state.cluster_id.take();
         run.options.new_cluster = true;
         let mut hosts = survey(run, has_leader).await?;
@@ -171,12 +174,14 @@ impl RestoreCommand {
             self.check_no_work_is_lost(&remains, nodes.len())?;
         }
 
-        // Check that the apply after the restore has a valid plan. By then, no node has the data that it has now.
+        // The restore ends with an apply, so check that this apply will have a valid plan. The old cluster will be gone
+        // by then, so the plan is made without its data and its members.
         for found in hosts.values_mut() {
             found.cluster_id = None;
         }
+        let no_members = [];
         let is_new_cluster = true;
-        plan(&run.site, &hosts, &[], &self.remove, is_new_cluster)
+        plan(&run.site, &hosts, &no_members, &self.remove, is_new_cluster)
             .map_err(|why| refused(&[why.to_string()]))?;
 
         Ok((remains, hosts))
@@ -250,27 +255,51 @@ impl Remains {
         has_leader: bool,
     ) -> Remains {
         let nodes = &run.site.description.nodes;
-
-        // The cluster's id is the first of these that exists: an id on which a node's data and its host's record agree,
-        // the folder's id, and an id in any host's record. The folder is not first, because a restore from another copy
-        // of the folder may have given the nodes a cluster that this copy does not know.
-        let installed_id = nodes
-            .iter()
-            .map(|node| &hosts[node])
-            .filter(|found| found.cluster_id == found.recorded_cluster_id)
-            .find_map(|found| found.cluster_id.clone());
-        let recorded_id = hosts.values().find_map(|found| found.recorded_cluster_id.clone());
-        let cluster_id = installed_id.or(id_in_folder).or(recorded_id);
+        let cluster_id = old_cluster_id(nodes, hosts, id_in_folder);
 
         let has_data = |node: &&String| cluster_id.is_some() && hosts[*node].cluster_id == cluster_id;
         let survivors = nodes.iter().filter(has_data).cloned().collect();
 
+        // If site.json does not list a host as a node, the only possible change to its node is to stop it. So such a
+        // change shows that the host still has a node.
         let is_leaving =
             |host: &&String| !nodes.contains(host) && hosts[*host].changes.contains_key(&Service::Node);
         let leaving = hosts.keys().filter(is_leaving).cloned().collect();
 
         Remains { cluster_id, survivors, leaving, has_leader }
     }
+}
+
+/// Returns the id of the cluster that the site had before the restore. That is the first of these that exists:
+///
+/// 1. An id that is both in a node's data and in its host's record of what the site has installed.
+/// 2. The id in the site's folder.
+/// 3. An id in any host's record.
+///
+/// The folder is not first, because its id may be out of date. Someone may have restored the site from another copy of
+/// the folder, and so have given the nodes a new cluster.
+fn old_cluster_id(
+    nodes: &[String],
+    hosts: &BTreeMap<String, Findings>,
+    id_in_folder: Option<String>,
+) -> Option<String> {
+    let id_in_data_and_record = nodes
+        .iter()
+        .map(|node| &hosts[node])
+        .filter(|found| found.cluster_id == found.recorded_cluster_id)
+        .find_map(|found| found.cluster_id.clone());
+    let id_in_any_record = hosts.values().find_map(|found| found.recorded_cluster_id.clone());
+    id_in_data_and_record.or(id_in_folder).or(id_in_any_record)
+}
+
+/// Saves the site in its folder with the old cluster's id, although the site in memory has no id during a restore.
+///
+/// The restore may be interrupted, and the operator may then run a plain apply. If the folder had no id, that apply
+/// would take the site for a new one, and found an empty cluster.
+fn save_with_old_cluster_id(run: &SiteRun, remains: &Remains) -> Result<(), CliError> {
+    let mut site = run.site.clone();
+    site.state.cluster_id.clone_from(&remains.cluster_id);
+    Ok(run.folder.save(&site)?)
 }
 
 /// Stops every node, and gives it the backup.

@@ -1,7 +1,10 @@
 //! `holdfast site rotate`: replaces a key while the cluster serves.
 //!
-//! A rotation has three steps: accept the new key, use it, and remove the old key. Each step is one apply. Hosts that
-//! are one step apart accept each other.
+//! A rotation has three steps, which [`Phase`] names: accept the new key, use it, and remove the old key. Hosts that are
+//! one step apart accept each other. Passwords are the exception: they are replaced in a single step, `Phase::Remove`.
+//!
+//! A step first changes the keys in the site's folder, and `state.rotation` there names the latest step. An apply then
+//! brings those keys to the hosts. So the folder can be one step ahead of the hosts.
 //!
 //! Invariant: a step begins only when every host has the previous step, and every node reports that step's keys.
 
@@ -74,6 +77,7 @@ impl RotateCommand {
         }
         self.take_steps(&mut run).await?;
 
+        // No client uses the cluster secret, so its rotation changes none of the files that the operator hands out.
         if self.kind != Kind::ClusterSecret {
             print::out(&format!(
                 "Update any copies that you made of the files in {}, and back the folder up.",
@@ -92,7 +96,8 @@ impl RotateCommand {
     /// Takes the remaining steps of the rotation, or only one step with `--step`.
     async fn take_steps(&self, run: &mut SiteRun) -> Result<(), CliError> {
         loop {
-            // The apply comes first, because an interrupted command may have left hosts without the folder's step.
+            // Bring the hosts to the folder's latest step. The first pass needs this too, because an interrupted command
+            // may have left the folder one step ahead of the hosts.
             run.converge().await?;
             await_keys_in_force(run).await?;
 
@@ -105,11 +110,10 @@ impl RotateCommand {
                 return Ok(());
             }
 
-            // `--step` stops once a step has reached every host. If an earlier command has already stopped after the
-            // folder's step, or no rotation has begun, this command first has to begin a step.
-            let has_just_finished_step =
-                run.site.state.rotation.is_some() && !run.site.state.is_step_finished;
-            if self.step && has_just_finished_step {
+            // With `--step`, each command reports one step as finished, and notes that in `is_step_finished`. If no
+            // rotation has begun, or an earlier command has reported the latest step, this command goes on to the next.
+            let has_step_to_report = run.site.state.rotation.is_some() && !run.site.state.is_step_finished;
+            if self.step && has_step_to_report {
                 run.site.state.is_step_finished = true;
                 run.folder.save(&run.site)?;
                 print::out(&unfinished_notice(&self.folder, self.kind));
@@ -134,8 +138,8 @@ impl RotateCommand {
 
     /// Takes the next step in the folder alone, for `--no-ssh`.
     async fn step_in_folder(&self, run: &mut SiteRun) -> Result<u8, CliError> {
-        // If the nodes had missed a step, the next step would split the cluster. Without ssh, the other programs can't
-        // be checked.
+        // Check that every node has the latest step. Otherwise the nodes could end up two steps apart, and refuse each
+        // other. The other programs can't be checked without ssh, so the operator has to see to those.
         await_keys_in_force(run).await?;
 
         if self.begin_next_step(run)? == Phase::Remove {

@@ -48,9 +48,11 @@ async fn show_protection(run: &SiteRun, profile: Profile) -> Result<u8, CliError
     let Assessment { lines, protection } = await_protection(run, &access).await?;
 
     print::out(&format!("\n{}", lines.join("\n")));
+    // `holdfast doctor` omits the advice that its own complaints have given. This summary has no complaints.
+    let no_complaints = [];
     print::out(&crate::doctor::protection::text(
         &protection,
-        &[],
+        &no_complaints,
         jiff::Timestamp::now(),
         Palette::of_stdout(),
     ));
@@ -61,6 +63,7 @@ async fn show_protection(run: &SiteRun, profile: Profile) -> Result<u8, CliError
 
 /// Waits until the monitor says that the site is protected. If that takes too long, returns what the monitor says then.
 async fn await_protection(run: &SiteRun, access: &Access) -> Result<Assessment, CliError> {
+    // A skipped host may be down, and then the long wait for Prometheus would be in vain.
     let waits_for_prometheus = run.site.description.prometheus && run.options.skip.is_empty();
     let limit = if waits_for_prometheus { PROMETHEUS_LIMIT } else { SELF_CHECK_LIMIT };
 
@@ -109,7 +112,9 @@ fn print_monitoring_advice(run: &SiteRun) {
     }
 }
 
-/// Copies the site's profile to the user's own profile, unless that holds another login. Returns the site's profile.
+/// Logs the operator in, by copying the site's profile over the user's own. Returns the site's profile.
+///
+/// A profile is the file that holds a login. If the user's profile is not from this site, it is kept.
 fn log_in(run: &SiteRun) -> Result<Profile, CliError> {
     let site_path = run.folder.save_profile(&run.site)?;
     let site_profile = Profile::read(&site_path).map_err(CliError::Usage)?;
@@ -121,12 +126,7 @@ fn log_in(run: &SiteRun) -> Result<Profile, CliError> {
     }
 
     let user_profile = Profile::read(&user_path).ok();
-    let is_of_this_site = user_profile.as_ref().is_some_and(|existing| {
-        let has_same_token_file = existing.token_file == site_profile.token_file;
-        let has_token_file_and_same_monitor =
-            existing.token_file.is_some() && existing.monitor == site_profile.monitor;
-        has_same_token_file || has_token_file_and_same_monitor
-    });
+    let is_of_this_site = user_profile.as_ref().is_some_and(|profile| is_from_site(profile, &site_profile));
     if user_path.exists() && !is_of_this_site {
         print::out(&format!(
             "Your login was kept. For commands to this site: export {}={}",
@@ -137,4 +137,16 @@ fn log_in(run: &SiteRun) -> Result<Profile, CliError> {
         site_profile.write(&user_path).map_err(site::Error::file("write", &user_path))?;
     }
     Ok(site_profile)
+}
+
+/// Returns true if the user's profile looks like an earlier copy of the site's profile.
+fn is_from_site(user_profile: &Profile, site_profile: &Profile) -> bool {
+    // The site's profile names a token file in the site's folder.
+    let is_from_this_folder = user_profile.token_file == site_profile.token_file;
+
+    // A profile from another copy of that folder names another token file, but the same monitor.
+    let is_from_copy_of_folder =
+        user_profile.token_file.is_some() && user_profile.monitor == site_profile.monitor;
+
+    is_from_this_folder || is_from_copy_of_folder
 }

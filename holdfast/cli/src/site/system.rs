@@ -1,4 +1,8 @@
 //! Inspects this host's files, systemd units and Debian packages, and writes the files of a bundle.
+//!
+//! A site may use Debian's packages of Prometheus and Alertmanager. Their units read their flags from a *flags file* in
+//! `/etc/default`. Someone else may already use these programs on the host, so this module also looks for signs of
+//! that: stored data, a customized unit, or an edited config.
 
 use crate::CliError;
 use serde_json::Value;
@@ -56,27 +60,29 @@ pub fn observe(bundle: &Bundle) -> Result<Host, CliError> {
     Ok(host)
 }
 
-/// Adds to `host` the existing versions of a service's files, and of the displaced config. That is the package's own
-/// config, which the service stops reading once it uses the site's.
+/// Adds to `host` the existing versions of a service's files, and of the config that the service's package ships.
 fn observe_files(service: Service, files: &[File], host: &mut Host) -> Result<(), Error> {
     let conffiles =
         run(&["dpkg-query", "--show", "--showformat=${Conffiles}", service.package()]).unwrap_or_default();
 
-    let mut observe_file = |path: &str, has_access: bool| -> Result<(), Error> {
-        if let Some(content) = read(path)? {
-            let is_pristine = is_pristine(path, &conffiles);
-            host.files.insert(path.to_owned(), Present { content, is_pristine, has_access });
-        }
-        Ok(())
-    };
-
     for file in files {
-        observe_file(&file.path, has_wanted_access(file))?;
+        observe_file(&file.path, has_wanted_access(file), &conffiles, host)?;
     }
-    // The bundle asks for no owner or mode of the displaced config, so any will do.
+
+    // The site does not write the package's own config, and reads it only to see whether someone has edited it. So any
+    // owner and mode count as right.
     if let Some(path) = service.displaced_config() {
         let has_access = true;
-        observe_file(path, has_access)?;
+        observe_file(path, has_access, &conffiles, host)?;
+    }
+    Ok(())
+}
+
+/// Adds the file at `path` to `host`, if that file exists. `has_access` says whether its owner and mode are right.
+fn observe_file(path: &str, has_access: bool, conffiles: &str, host: &mut Host) -> Result<(), Error> {
+    if let Some(content) = read(path)? {
+        let is_pristine = is_pristine(path, conffiles);
+        host.files.insert(path.to_owned(), Present { content, is_pristine, has_access });
     }
     Ok(())
 }
@@ -102,14 +108,21 @@ fn stored_data(service: Service) -> Option<&'static str> {
 
 /// Returns true if Prometheus has written a block of metrics into `folder`, which first happens after some hours.
 ///
-/// A write-ahead log does not show that anyone uses Prometheus, because Debian starts Prometheus when it is installed.
+/// Other files in `folder` don't show that anyone uses Prometheus. Debian starts Prometheus when it is installed, so
+/// even an unused one has a write-ahead log there.
 fn has_blocks(folder: &Path) -> bool {
     let Ok(entries) = std::fs::read_dir(folder) else { return false };
     entries.flatten().any(|entry| entry.path().join("meta.json").exists())
 }
 
-/// Returns true if a unit takes flags from somewhere other than Debian's file of flags. `properties` is the output of
-/// `systemctl show` for that unit.
+/// Returns true if the unit of Prometheus or Alertmanager takes flags from somewhere other than its flags file.
+///
+/// `properties` is the output of `systemctl show` for that unit. For Debian's own unit, it has lines like these:
+///
+/// ```text
+/// ExecStart={ path=/usr/bin/prometheus ; argv[]=/usr/bin/prometheus $ARGS ; ignore_errors=no }
+/// EnvironmentFiles=/etc/default/prometheus (ignore_errors=no)
+/// ```
 fn is_customized(service: Service, properties: &str) -> bool {
     let Some(flags_file) = service.flags_file() else { return false };
     let debian_command = format!("argv[]=/usr/bin/{} $ARGS ;", service.package());
@@ -122,8 +135,8 @@ fn is_customized(service: Service, properties: &str) -> bool {
     })
 }
 
-/// Returns the node and the cluster whose data the data directory holds, or `None` if it holds no data. The identity
-/// is empty if there is data, but no readable `identity.json`.
+/// Returns the node and the cluster whose data the data directory holds, or `None` if it holds no data. If there
+/// is data but no valid `identity.json`, the result names neither a node nor a cluster.
 pub fn identity() -> Result<Option<Identity>, Error> {
     let Some(bytes) = read(&format!("{DATA_DIR}/identity.json"))? else {
         let has_data =
@@ -181,7 +194,7 @@ pub fn unit(service: Service) -> Result<Option<Unit>, String> {
     let program = std::fs::read_link(format!("/proc/{}/exe", property("MainPID")));
     let is_outdated = program.is_ok_and(|path| path.to_string_lossy().ends_with(" (deleted)"));
 
-    // A unit that is up listens on its ports itself.
+    // Only the ports of a unit that is down are tried, because a unit that is up takes its ports itself.
     let is_down = matches!(property("ActiveState"), "inactive" | "failed");
     let taken_port =
         if is_down { service.ports().iter().copied().find(|&port| is_taken(port)) } else { None };

@@ -138,7 +138,8 @@ impl UserChange {
 
     /// Saves the changed users, and applies the site. Returns true if all nodes and the monitor have the change.
     async fn apply(&self, run: &mut SiteRun) -> Result<bool, CliError> {
-        // Begin a new revision with the changed users.
+        // `refresh` begins a new revision, because the users have changed. It could also replace revoked tokens, but the
+        // cluster has not been asked for those.
         let no_revoked_tokens = std::collections::BTreeSet::new();
         run.site.refresh(&no_revoked_tokens, tokens::now_s())?;
         if self.no_ssh {

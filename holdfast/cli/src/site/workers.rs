@@ -146,6 +146,7 @@ async fn send_files(client: &Client, run_id: &str, screen: &Screen) -> Result<Fi
 
     let may_be_sent = true;
     let mut files = sources.describe(run_id, &snapshot, may_be_sent);
+    // The worker is to put the file in `FOLDER`, and not at the path of the temporary folder.
     files.roots[0].root.path = FOLDER.into();
     Ok(files)
 }
@@ -159,8 +160,9 @@ fn task_for(worker: &WorkerRecord, task_id: String, files: &Files) -> OutgoingTa
         output_limit_bytes: None,
     };
 
-    // `ONLY_LABEL` names another label of the worker, which then takes only the tasks that require that label.
     let mut labels = BTreeMap::from([(ID_LABEL.to_owned(), worker.worker_id.clone())]);
+
+    // A worker may take only the tasks that require one of its labels. Its `ONLY_LABEL` then holds that label's key.
     if let Some(key) = worker.labels.get(ONLY_LABEL)
         && let Some(value) = worker.labels.get(key)
     {

@@ -1,6 +1,7 @@
 //! PURE. Chooses the lines of the input that become tasks.
 //!
-//! Every line that is not blank becomes a task, whatever it starts with, unless the template runs pytest.
+//! The user gives a command template, which each task fills in with one line. Every line that is not blank becomes a
+//! task, whatever it starts with, unless that template runs pytest.
 //!
 //! In that case the input is likely to be the output of `pytest --collect-only -q`. That output ends with a summary for
 //! people, from a heading (`=== … ===`) to a total (`12 tests collected in 0.03s`). The summary is left out, and the

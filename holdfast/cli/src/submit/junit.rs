@@ -24,7 +24,7 @@ use worker::output;
 /// The most bytes of each output stream that a case carries, from its head and tail. The task's own record has more.
 pub const MAX_OUTPUT_BYTES: usize = 64 * 1024;
 
-/// Messages and outputs are cut to keep the file within this size. GitLab ignores a report of 30 MB.
+/// Messages and outputs are cut to keep the file within this size. GitLab ignores a report of 30 MB or more.
 const MAX_FILE_BYTES: usize = 25_000_000;
 /// No text is cut to less than this.
 const MIN_TEXT_BYTES: usize = 64;
@@ -107,7 +107,7 @@ impl Junit {
         if target.is_file() {
             write_error_report(&target, "the run has not ended, or was killed")?;
         } else {
-            // A stream takes only one document, so only that document's first line can be written to try the stream.
+            // A stream can't be overwritten, so it gets no error report. The real report's first line tests it instead.
             target.write(|to| to.write_all(DECLARATION.as_bytes()))?;
         }
 
@@ -228,6 +228,7 @@ pub fn overwrite_old_report(path: PathBuf, why: &str) -> io::Result<()> {
 
 /// Writes a report whose only case is an error with the message `why`.
 fn write_error_report(target: &Target, why: &str) -> io::Result<()> {
+    // A JUnit report can show an error only in a test case, so make up a task that has this error.
     let outcome = TaskOutcome { kind: Kind::Error("not_run"), ..TaskOutcome::unknown(why) };
     let (case, xml) = task_as_test("holdfast", &outcome).render(0);
     let head = Head { run_id: "holdfast", started_at: jiff::Timestamp::now(), took: Duration::ZERO };

@@ -135,7 +135,8 @@ fn newest_in_listing(listing: &str, cluster_id: Option<&str>) -> Result<String, 
 
 /// Runs a command that prints a backup on `host`, and stores the backup in the site's folder.
 ///
-/// The file stays there, because the restore replaces a survivor's data, which then can't be fetched again.
+/// The file stays there, because a failed restore has to be repeated from it. By then, the restore may have replaced the
+/// data of the surviving node from which the backup was taken.
 async fn download(run: &SiteRun, host: &str, command: &str) -> Result<Backup, CliError> {
     let folder = run.options.folder.join("backups");
     let unwritable = |source| CliError::Io { what: format!("writing into {}", shell_path(&folder)), source };
