@@ -301,6 +301,7 @@ impl ClusterArgs {
 
     /// A client of one node. An address without a scheme gets the scheme of the cluster that the user has named.
     fn node(&self, address: &str) -> Result<Client, CliError> {
+        // If the profile names the cluster, `with_scheme` looks the address up in the profile instead.
         let is_secure =
             !connection::uses_profile() && self.coordinators.iter().any(|given| given.contains("https://"));
         let address = if is_secure && !address.contains("://") {
@@ -316,7 +317,7 @@ impl ClusterArgs {
         self.check_addresses()?;
         let access = self.access()?;
 
-        // If logging is set up, the warning goes to the log instead.
+        // Loading the token has already logged this warning. So it is printed only if the process has no log.
         if !tracing::dispatcher::has_been_set()
             && let Some(why) = self.token_file.as_deref().and_then(program::private::exposed)
         {

@@ -2,6 +2,9 @@
 //!
 //! The profile is the private file from which other commands take the cluster's addresses, its certificate authorities
 //! and the user's tokens. A login writes it only after the cluster has accepted the credentials.
+//!
+//! A login starts from the last profile if that is for the same cluster. If no flag or variable names the nodes
+//! ([`connection::uses_profile`]), the command renews the last login. A failure of the monitor is only a warning.
 
 use crate::profile::{self, Profile, VARIABLE, is_same};
 use crate::{CliError, ClusterArgs, connection, print, secrets, verdict};
@@ -58,8 +61,12 @@ impl LoginCommand {
             _ => error.into(),
         })?;
 
-        let cluster_ids = record_members_and_daemons(&client, &mut profile).await?;
-        if let Err(why) = check_monitor(&profile, &cluster_ids).await {
+        let mut cluster_id = None;
+        if let Some((id, members)) = fetch_id_and_members(&client).await? {
+            record_members_and_daemons(&client, &id, members, &mut profile).await?;
+            cluster_id = Some(id);
+        }
+        if let Err(why) = check_monitor(&profile, cluster_id.as_slice()).await {
             print::say(&format!("warning: {why}"));
         }
 
@@ -78,18 +85,21 @@ impl LoginCommand {
         self.cluster.check_addresses()?;
         let mut profile = self.last_profile()?;
 
-        // The new profile holds the token itself, and not the path of a file.
+        // The new profile holds the token itself, and not the path of a file. If the file can't be read, the new
+        // profile begins without a token.
         if let Some(file) = profile.token_file.take() {
             profile.token = Access::load(Some(&file), None, None).ok().and_then(|access| access.token());
         }
 
+        // Nodes that a flag or a variable names replace those of the last login.
         if !connection::uses_profile() {
             let given = self.cluster.coordinators.iter().flat_map(|text| list(text));
             profile.coordinators =
                 given.map(|address| url_of_flag("--coordinators", address)).collect::<Result<_, _>>()?;
         }
 
-        // The profile's first daemon is the default of `--recovery`, so that value does not count as the user's choice.
+        // If the user leaves out `--recovery`, clap fills in the profile's first daemon. So only a different value
+        // shows that the user has chosen a daemon.
         if let Some(recovery) = &self.recovery
             && profile.all_daemons().next() != Some(recovery)
         {
@@ -103,7 +113,7 @@ impl LoginCommand {
 
     /// The profile of the last login if that was to the same cluster, or else an empty profile.
     fn last_profile(&self) -> Result<Profile, CliError> {
-        // A broken profile is an error only if nothing else names the cluster.
+        // A login can't be renewed from a broken profile. But if the user names the nodes, that profile is ignored.
         let last =
             if connection::uses_profile() { profile::current()? } else { profile::current().ok().flatten() };
         match last {
@@ -142,11 +152,7 @@ impl LoginCommand {
     async fn authenticate(&self, profile: &mut Profile) -> Result<(), CliError> {
         // No secret is asked for or sent before a coordinator has answered.
         let anonymous = client_of(profile, None)?;
-        let needs_token = match anonymous.get::<api::cluster::Status>("/api/status").await {
-            Ok(_) => false,
-            Err(error) if error.code() == Some(ErrorCode::Unauthorized) => true,
-            Err(error) => return Err(error.into()),
-        };
+        let needs_token = requires_token(&anonymous).await?;
         if needs_token {
             warn_if_unencrypted(profile);
         }
@@ -173,7 +179,9 @@ impl LoginCommand {
             Access::from_flags(self.cluster.token_file.as_deref(), None).map(|access| access.token());
 
         if let Some(user) = &self.user {
-            if !matches!(given_token, Ok(None)) {
+            // An error means that a token is given too, but is invalid or can't be read.
+            let is_token_given = !matches!(given_token, Ok(None));
+            if is_token_given {
                 print::say(
                     "warning: unset HOLDFAST_TOKEN and HOLDFAST_TOKEN_FILE, or commands use them instead of this login",
                 );
@@ -254,6 +262,15 @@ fn url_of_flag(flag: &str, address: &str) -> Result<String, CliError> {
     base_url(address).map_err(|why| CliError::Usage(format!("{flag}: {why}")))
 }
 
+/// Whether the cluster refuses a client that has no token. Fails if no node answers.
+async fn requires_token(anonymous: &Client) -> Result<bool, CliError> {
+    match anonymous.get::<api::cluster::Status>("/api/status").await {
+        Ok(_) => Ok(false),
+        Err(error) if error.code() == Some(ErrorCode::Unauthorized) => Ok(true),
+        Err(error) => Err(error.into()),
+    }
+}
+
 /// Warns if the credentials would go to the nodes or to the recovery daemon without TLS.
 fn warn_if_unencrypted(profile: &Profile) {
     // All nodes have the same scheme, so the first stands for all.
@@ -275,53 +292,77 @@ fn client_of(profile: &Profile, token: Option<String>) -> Result<Client, ClientE
     )
 }
 
-/// Records in the profile which members and recovery daemons may be sent the token. This needs no quorum.
+/// Asks a node for the id and the members of its cluster. This needs no quorum.
 ///
-/// Returns a list with the cluster's id, or an empty list if the node can't tell the id or the members.
-async fn record_members_and_daemons(client: &Client, profile: &mut Profile) -> Result<Vec<String>, CliError> {
+/// A node that has failed or has not joined can't tell. The result is then None and not an error, because the node's
+/// operator must still be able to log in.
+async fn fetch_id_and_members(client: &Client) -> Result<Option<(String, Members)>, CliError> {
     let status: api::cluster::Status = client.get("/api/status").await?;
     let members = client.get::<Members>("/api/cluster/members?consistency=local").await;
-    // A node that has failed or has not joined can't tell, and its operator must still be able to log in.
-    let (Some(cluster_id), Ok(members)) = (status.cluster_id, members) else { return Ok(Vec::new()) };
+    Ok(status.cluster_id.zip(members.ok()))
+}
 
+/// Adds the addresses of the members and of the recovery daemons to the profile.
+///
+/// Later commands send the user's token to these addresses. So a member is added only if it serves TLS or is confirmed
+/// to be a node, and a daemon only if it serves TLS.
+async fn record_members_and_daemons(
+    client: &Client,
+    cluster_id: &str,
+    members: Members,
+    profile: &mut Profile,
+) -> Result<(), CliError> {
     let quick_client = client.with_deadline(Duration::from_secs(1));
     let mut addresses = Vec::new();
     for address in members.members.into_iter().filter_map(|member| member.address) {
         // With TLS, a member's certificate identifies it on every call, so even a member that is down can be recorded.
-        if client.is_secure() || quick_client.confirm_peer(&address, &cluster_id).await.is_ok() {
+        if client.is_secure() || quick_client.confirm_peer(&address, cluster_id).await.is_ok() {
             addresses.push(address);
         }
     }
     let urls = addresses.iter().map(|address| format!("{}://{address}", scheme(client.is_secure())));
     profile.members = urls.filter_map(|url| base_url(&url).ok()).collect();
 
+    // The nodes' reports say which daemons are running.
+    let cluster_id = cluster_id.to_owned();
     let view = verdict::observe_with(client, addresses, Some(&cluster_id), Duration::ZERO).await?.view;
     let daemons = view.live_daemons().into_iter().filter_map(|daemon| view.daemon_address(daemon));
     profile.daemons = daemons.filter(|daemon| daemon.is_secure).map(|daemon| daemon.url).collect();
-    Ok(vec![cluster_id])
+    Ok(())
+}
+
+/// The token and the authorities that the profile has for its monitor, which is at `url`.
+fn monitor_access(profile: &Profile, url: &str) -> Result<Access, String> {
+    // The three `None`s stand for flags that would override the profile.
+    connection::to_monitor_of(profile.clone(), url, None, None, None).map_err(|e| e.to_string())
+}
+
+/// Whether the monitor at `url` needs a new login, which it shows by refusing a request with 401.
+///
+/// A monitor that does not answer needs none. [`check_monitor`] reports that failure.
+async fn monitor_needs_login(http: &reqwest::Client, url: &str, access: &Access) -> bool {
+    let mut request = http.get(format!("{url}/api/incidents"));
+
+    // A token that never expires is sent, so the profile keeps it for as long as it works. A token that expires is left
+    // out, so that the monitor refuses the request and the login renews the token.
+    if access.token_expiry().is_none() {
+        request = access.authorize(request);
+    }
+    request.send().await.is_ok_and(|answer| answer.status() == reqwest::StatusCode::UNAUTHORIZED)
 }
 
 /// Puts a token for this user into the profile, if its monitor asks for one.
 async fn log_in_to_monitor(profile: &mut Profile, login: &Login) -> Result<(), String> {
     let Some(url) = profile.monitor.clone() else { return Ok(()) };
-    let access =
-        connection::to_monitor_of(profile.clone(), &url, None, None, None).map_err(|e| e.to_string())?;
+    let access = monitor_access(profile, &url)?;
 
     let is_secure = url.starts_with("https");
     let builder = access.builder(is_secure).map_err(|e| e.to_string())?;
     let http = builder.redirect(reqwest::redirect::Policy::none()).timeout(MONITOR_LIMIT).build();
     let http = http.map_err(|e| e.to_string())?;
 
-    // The password is sent only if the monitor refuses this request with 401. If the profile has a token that never
-    // expires, the request carries it, so that token is kept for as long as it works. A token that expires is left out,
-    // so that the login renews it. If the monitor does not answer, `check_monitor` reports that.
-    let mut request = http.get(format!("{url}/api/incidents"));
-    if access.token_expiry().is_none() {
-        request = access.authorize(request);
-    }
-    let needs_login =
-        request.send().await.is_ok_and(|answer| answer.status() == reqwest::StatusCode::UNAUTHORIZED);
-    if !needs_login {
+    // The password is sent only to a monitor that needs it. If the nodes have TLS, the monitor must have TLS too.
+    if !monitor_needs_login(&http, &url, &access).await {
         return Ok(());
     }
     if !is_secure && profile.coordinators.iter().any(|node| node.starts_with("https")) {
@@ -346,8 +387,7 @@ async fn log_in_to_monitor(profile: &mut Profile, login: &Login) -> Result<(), S
 /// Checks that later commands will get a verdict from the monitor with this profile.
 async fn check_monitor(profile: &Profile, cluster_ids: &[String]) -> Result<(), String> {
     let Some(url) = &profile.monitor else { return Ok(()) };
-    let access =
-        connection::to_monitor_of(profile.clone(), url, None, None, None).map_err(|e| e.to_string())?;
+    let access = monitor_access(profile, url)?;
     verdict::ask_monitor(url, &access, cluster_ids, &[]).await.map(drop)
 }
 
@@ -361,8 +401,10 @@ fn replaceable_profile_path() -> Result<PathBuf, CliError> {
         ))
     })?;
 
+    // A missing or empty file has nothing to lose. A file at the default path is Holdfast's own, even if it is broken.
     let is_occupied = path.metadata().is_ok_and(|found| !found.is_file() || found.len() > 0);
-    if is_occupied && profile::file_variable(VARIABLE).is_some() && profile::current().is_err() {
+    let is_named_by_user = profile::file_variable(VARIABLE).is_some();
+    if is_occupied && is_named_by_user && profile::current().is_err() {
         return Err(CliError::Usage(format!(
             "{VARIABLE} names {}, which is not a valid profile: name another file, or move that one away",
             path.display()

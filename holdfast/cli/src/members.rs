@@ -183,7 +183,8 @@ fn show_members(members: &Members) {
         let tone = if member.reachable { Tone::Good } else { Tone::Bad };
         (tone, row(member))
     });
-    print::table_of_states(header, 3, rows);
+    let reachable_column = 3;
+    print::table_of_states(header, reachable_column, rows);
 
     // `joint` is true while Raft's joint configuration, with both the old and the new voters, is in force.
     if members.joint {
@@ -235,7 +236,8 @@ impl AddCommand {
 
 /// The address at which the leader is to call a new node. `word` is that address, or the node's name.
 ///
-/// An unknown name counts as a refusal and not as wrong usage, like an address that the leader can't use.
+/// The leader refuses an address that it can't use, which gives exit code 1. An unknown name gets the same exit code,
+/// instead of the one for wrong usage.
 async fn address_of_new_node(cluster: &ClusterArgs, word: &str) -> Result<String, CliError> {
     if word.contains(':') {
         return Ok(without_scheme(word));

@@ -2,6 +2,12 @@
 //!
 //! Each repair is one call to an admin route of that node. If the work takes longer than the call may, the node continues
 //! it as an operation in the background, and the command follows that operation in the node's report.
+//!
+//! Either way, the command ends up with an *answer* in JSON. It prints the answer as it is for `--json`, and derives the
+//! text for people and the exit code from it.
+//!
+//! The *history* is the record of finished tasks in the node's database. The *quarantine* is the folder in which a node
+//! keeps the data that a repair has replaced.
 
 pub(crate) mod forecast;
 
@@ -116,17 +122,31 @@ struct Outcome {
     exit_code: u8,
 }
 
+impl Outcome {
+    /// Prints the node's name and the `summary` of what it has done, and then the lines.
+    fn print(&self, node_id: &str, summary: &str) {
+        // Only `verify` has this exit code, if one of its checks could not run.
+        let summary = if self.exit_code == EXIT_UNKNOWN { "was not fully checked" } else { summary };
+        print::out(&print::visible(&format!("{node_id} {summary}")));
+        for line in &self.lines {
+            print::out(&print::visible(&format!("  {line}")));
+        }
+    }
+}
+
 impl NodeCommand {
     /// Tells what the repair has kept and how to undo it. None for a repair that replaces and deletes nothing.
     fn undo_advice(&self, node: &Client, answer: &Value, exit_code: u8) -> Option<String> {
         let text = match self.repair {
             Repair::Verify | Repair::Cancel | Repair::ImportHistory | Repair::Unfence => return None,
+            // The node has moved no database into quarantine.
+            Repair::RebuildDb if answer.get("quarantined").is_none() => return None,
+            // No finished task is known to be missing.
             Repair::RebuildDb if exit_code == 0 => {
-                // There is nothing to say unless the node has moved a database into quarantine.
-                answer.get("quarantined")?;
                 "The old database is kept in the node's quarantine folder. If you ever miss finished tasks, \
                  import-history gets them back from there; see `holdfast node --help`."
             }
+            // The history is incomplete, and the old database may have the missing tasks.
             Repair::RebuildDb => {
                 let folder = answer["quarantined"].as_str()?;
                 return Some(format!(
@@ -180,18 +200,7 @@ impl NodeCommand {
             return Ok(request.forecast(&node, &self.cluster).await?.show(self.cluster.json));
         }
 
-        let RepairCall { route, body, success_text } = self.prepare_call(&node, &status).await?;
-        let path = format!("/api/admin/{route}");
-        let (mut answer, result_text) = match long_work::during(&node, post_once(&node, &path, &body)).await?
-        {
-            CallProgress::Done(answer) => (answer, success_text.to_owned()),
-            CallProgress::StillRunning { id } => {
-                let (report, facts) = await_operation(&node, &id).await?;
-                let answer = answer_from_report(self.repair, &status, &report, &facts)?;
-                (answer, format!("has ended {id}; its log has the details"))
-            }
-        };
-
+        let (mut answer, summary) = self.carry_out(&node, &status).await?;
         let mut outcome = interpret_answer(&answer);
         if matches!(self.repair, Repair::RebuildDb | Repair::ImportHistory) {
             await_history(&node, &status.node_id, &mut answer, &mut outcome).await?;
@@ -200,12 +209,7 @@ impl NodeCommand {
         if self.cluster.json {
             print::json(&answer);
         } else {
-            let summary =
-                if outcome.exit_code == EXIT_UNKNOWN { "was not fully checked" } else { &result_text };
-            print::out(&print::visible(&format!("{} {summary}", status.node_id)));
-            for line in &outcome.lines {
-                print::out(&print::visible(&format!("  {line}")));
-            }
+            outcome.print(&status.node_id, &summary);
         }
         if let Some(text) = self.undo_advice(&node, &answer, outcome.exit_code) {
             say_undo_advice(&text);
@@ -213,7 +217,24 @@ impl NodeCommand {
         Ok(outcome.exit_code)
     }
 
-    /// Fails unless the node that sent `status` has the name that the user gave, as the target or with `--node`.
+    /// Starts the repair and waits for its end. Returns the answer, and a summary that follows the node's name.
+    async fn carry_out(&self, node: &Client, status: &Status) -> Result<(Value, String), CliError> {
+        let RepairCall { route, body, success_text } = self.prepare_call(node, status).await?;
+        let path = format!("/api/admin/{route}");
+
+        match long_work::during(node, post_once(node, &path, &body)).await? {
+            CallProgress::Done(answer) => Ok((answer, success_text.to_owned())),
+            CallProgress::StillRunning { id } => {
+                let (report, facts) = await_operation(node, &id).await?;
+                let answer = answer_from_report(self.repair, status, &report, &facts)?;
+                Ok((answer, format!("has ended {id}; its log has the details")))
+            }
+        }
+    }
+
+    /// Fails if the node that sent `status` is not the one that the user means.
+    ///
+    /// The user may name the node in two places: the target may be a name, and `--node` always is one.
     fn check_identity(&self, status: &Status) -> Result<(), CliError> {
         let error_prefix = format!("{} leads to", self.target);
         if !node_name::is_address(&self.target) {
@@ -332,35 +353,51 @@ fn answer_from_report(
     report: &Report,
     facts: &NodeFacts,
 ) -> Result<Value, CliError> {
-    let unknown =
-        |why| Err(CliError::CouldNotTell(format!("{} {why}; run the command again", before.node_id)));
     if report.status.boot_nonce != before.boot_nonce {
-        return unknown("restarted during the work");
+        return Err(unknown_outcome(before, "restarted during the work"));
     }
 
-    match (repair, storage::write_fault(&report.db)) {
-        (Repair::Verify, _) => {
-            // The report has the last check of each part, but only those since the call began belong to this command.
-            let took_seconds = report.status.uptime_seconds - before.uptime_seconds;
-            let mut parts = storage::last_checks(report, facts);
-            parts.retain(|part| {
-                report.now.duration_since(part.check.checked_at).as_secs_f64() <= took_seconds
-            });
-
-            // `sound` is a placeholder here. Its real value is derived from the parts below.
-            let found = Verification { sound: false, parts };
-            if found.parts.len() < VERIFIED_PARTS && found.outcome() != CheckOutcome::Damaged {
-                return unknown(
-                    "has no new result for some part: the check was cancelled, or a repair followed it",
-                );
-            }
-            Ok(json!(Verification { sound: found.outcome() == CheckOutcome::Sound, ..found }))
-        }
-        (Repair::RebuildDb, Some(fault)) => {
-            Err(CliError::NotSo(format!("the database was not rebuilt: {fault}")))
-        }
+    match repair {
+        Repair::Verify => Ok(json!(verification_from_report(before, report, facts)?)),
+        Repair::RebuildDb => match storage::write_fault(&report.db) {
+            Some(fault) => Err(CliError::NotSo(format!("the database was not rebuilt: {fault}"))),
+            None => Ok(json!({})),
+        },
+        // The report keeps no result of the other repairs.
         _ => Ok(json!({})),
     }
+}
+
+/// Reconstructs the answer to `verify`. `before` is the node's status from before the call.
+fn verification_from_report(
+    before: &Status,
+    report: &Report,
+    facts: &NodeFacts,
+) -> Result<Verification, CliError> {
+    // The report has the last check of each part. A check that is older than the call is not this command's.
+    let seconds_since_call = report.status.uptime_seconds - before.uptime_seconds;
+    let mut parts = storage::last_checks(report, facts);
+    parts.retain(|part| {
+        let age_seconds = report.now.duration_since(part.check.checked_at).as_secs_f64();
+        age_seconds <= seconds_since_call
+    });
+
+    // `sound` means undamaged. It is false at first, because the outcome that decides it is a method of this value.
+    let found = Verification { sound: false, parts };
+
+    // One damaged part settles the answer. Any other answer needs a result for every part.
+    if found.parts.len() < VERIFIED_PARTS && found.outcome() != CheckOutcome::Damaged {
+        return Err(unknown_outcome(
+            before,
+            "has no new result for some part: the check was cancelled, or a repair followed it",
+        ));
+    }
+    Ok(Verification { sound: found.outcome() == CheckOutcome::Sound, ..found })
+}
+
+/// The error for work whose outcome the report does not show. `why` follows the node's name.
+fn unknown_outcome(node: &Status, why: &str) -> CliError {
+    CliError::CouldNotTell(format!("{} {why}; run the command again", node.node_id))
 }
 
 /// The result of a call that the node has accepted.
@@ -389,7 +426,8 @@ async fn post_once(node: &Client, path: &str, body: &Value) -> Result<CallProgre
         return Ok(CallProgress::Done(released::admin_answer(answer)));
     }
 
-    // A header names the operation if the work continues. An earlier release names it only in the text of its refusal.
+    // If the work continues in the background, the node also answers with an error, and a header names the operation. A
+    // node of an earlier release names the operation only in the error's text.
     let id_in_header =
         answer.headers().get(api::STILL_RUNNING).and_then(|id| id.to_str().ok()).map(str::to_owned);
     let refusal = client::body::json::<api::Problem>(answer).await.map_err(unreadable)?.detail;
@@ -399,8 +437,9 @@ async fn post_once(node: &Client, path: &str, body: &Value) -> Result<CallProgre
     }
 }
 
-/// The body of the call that makes `node` give up its cluster and join the cluster that `home` calls.
-/// Fails unless the two clusters differ.
+/// The body of the call for `set-aside`, which makes a *stray* node give up a cluster that it has founded by mistake.
+///
+/// The node then joins its *home* cluster, of which `home` is a client. Fails unless the two clusters differ.
 async fn set_aside_call(node: &Status, home: &Client) -> Result<StrayCall, CliError> {
     let leader = super::cluster::leader_status(home).await?;
     match (node.cluster_id.clone(), leader.cluster_id) {
@@ -429,13 +468,15 @@ fn interpret_answer(answer: &Value) -> Outcome {
 
     // The other answers each have some of these fields.
     let list = |key: &str| answer[key].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let done = list("steps").chain(list("cancelled")).chain(answer["done"].as_str()).map(str::to_owned);
-    let left = list("left").map(|id| format!("{id} can't be cancelled; if it hangs, restart the node"));
-    let kept = answer["quarantined"].as_str().map(|folder| format!("the old file is in {folder}"));
+    let work_done = list("steps").chain(list("cancelled")).chain(answer["done"].as_str()).map(str::to_owned);
+    let still_running =
+        list("left").map(|id| format!("{id} can't be cancelled; if it hangs, restart the node"));
+    let quarantined = answer["quarantined"].as_str().map(|folder| format!("the old file is in {folder}"));
 
-    let has_failed = answer["sound"] == false || list("left").next().is_some();
-    let exit_code = if has_failed { EXIT_NOT_SO } else { 0 };
-    Outcome { lines: done.chain(left).chain(kept).collect(), exit_code }
+    let is_damaged = answer["sound"] == false;
+    let is_any_still_running = list("left").next().is_some();
+    let exit_code = if is_damaged || is_any_still_running { EXIT_NOT_SO } else { 0 };
+    Outcome { lines: work_done.chain(still_running).chain(quarantined).collect(), exit_code }
 }
 
 #[cfg(test)]

@@ -4,11 +4,13 @@
 //! processes, the command stops, because the wrong one might lose its data.
 //!
 //! Processes are told apart by the boot nonce in their status, which differs for each start of a node.
-//! A *roll call* asks every node for its status.
+//! A *roll call* asks every node for its status. In that status, each node lists its peers with their names and
+//! addresses. An address in such a list is a *member address*. Any other address may be a tunnel or a load balancer.
 
 use crate::roll_call::{ANSWER_LIMIT, RollCall, status_at};
 use crate::{CliError, ClusterArgs, print};
 use api::ErrorCode;
+use api::cluster::Status;
 use client::{Client, ClientError};
 use std::collections::BTreeSet;
 
@@ -59,8 +61,36 @@ pub async fn with_known_names(client: &Client, error: ClientError) -> CliError {
 struct Place<'a> {
     address: &'a str,
     boot_nonce: &'a str,
-    /// Whether other nodes know the node by this address. Any other address may be a tunnel or a load balancer.
+    /// Whether other nodes know the node by this address.
     is_member_address: bool,
+}
+
+/// An entry in some node's list of peers.
+struct PeerEntry<'a> {
+    address: &'a str,
+    /// The cluster of the node that has this entry in its list.
+    cluster_id: Option<&'a str>,
+}
+
+impl PeerEntry<'_> {
+    /// Whether the entry comes from another cluster than that of `node`. False if either cluster is unknown.
+    fn is_of_other_cluster_than(&self, node: &Status) -> bool {
+        match (self.cluster_id, node.cluster_id.as_deref()) {
+            (Some(of_entry), Some(of_node)) => of_entry != of_node,
+            _ => false,
+        }
+    }
+}
+
+/// Collects the entries for the peer called `name` from all nodes that have answered.
+fn peer_entries<'a>(roll_call: &'a RollCall, name: &str) -> Vec<PeerEntry<'a>> {
+    let mut entries = Vec::new();
+    for status in roll_call.answers.values() {
+        for peer in status.peers.iter().filter(|peer| peer.node_id == name) {
+            entries.push(PeerEntry { address: &peer.address, cluster_id: status.cluster_id.as_deref() });
+        }
+    }
+    entries
 }
 
 /// Finds where the node called `name` has answered. Fails if the name is unknown or ambiguous, or if the node is silent.
@@ -73,37 +103,36 @@ fn locate<'a>(roll_call: &'a RollCall, name: &str) -> Result<Place<'a>, CliError
         )));
     }
 
-    // Collect the addresses that other nodes list for this name, each with the cluster id of the node that lists it.
-    let mut listed = Vec::new();
-    for status in roll_call.answers.values() {
-        let peers = status.peers.iter().filter(|peer| peer.node_id == name);
-        listed.extend(peers.map(|peer| (peer.address.as_str(), &status.cluster_id)));
-    }
-    let mut addresses = BTreeSet::from_iter(listed.iter().map(|(address, _)| *address));
-
-    // Prefer an answer from one of those addresses, because any other address may be a load balancer.
+    let entries = peer_entries(roll_call, name);
+    let member_addresses = BTreeSet::from_iter(entries.iter().map(|entry| entry.address));
     let answers = Vec::from_iter(roll_call.answers.iter().filter(|(_, status)| status.node_id == name));
-    let at_member_address = answers.iter().find(|(address, _)| addresses.contains(address.as_str()));
+    let answering_addresses = BTreeSet::from_iter(answers.iter().map(|(address, _)| address.as_str()));
+
+    // Prefer an answer from a member address, because any other address may be a load balancer.
+    let at_member_address = answers.iter().find(|(address, _)| member_addresses.contains(address.as_str()));
     let Some(&(address, status)) = at_member_address.or(answers.first()) else {
-        let at = if addresses.is_empty() { String::new() } else { format!(" at {}", joined(&addresses)) };
+        let at = if member_addresses.is_empty() {
+            String::new()
+        } else {
+            format!(" at {}", joined(&member_addresses))
+        };
         return Err(CliError::CouldNotTell(format!(
             "{shown} does not respond{at}, so nothing was done. See `holdfast status`. If it runs at \
              another address or in another cluster, give its HOST:PORT"
         )));
     };
 
-    // The name is ambiguous if two processes have answered under it, or if another cluster lists it at another address.
+    // The name is ambiguous if two processes have answered under it. It is also ambiguous if another cluster has a node
+    // of this name at an address that has not answered, because the user may mean that silent node.
     let has_second_process = answers.iter().any(|(_, other)| other.boot_nonce != status.boot_nonce);
-    let is_listed_by_other_cluster = listed.iter().any(|(listed_address, cluster_id)| {
-        let is_other_cluster =
-            cluster_id.is_some() && status.cluster_id.is_some() && **cluster_id != status.cluster_id;
-        is_other_cluster && answers.iter().all(|(answered, _)| answered.as_str() != *listed_address)
-    });
-    if has_second_process || is_listed_by_other_cluster {
-        addresses.extend(answers.iter().map(|(address, _)| address.as_str()));
+    let has_silent_namesake = entries
+        .iter()
+        .any(|entry| entry.is_of_other_cluster_than(status) && !answering_addresses.contains(entry.address));
+    if has_second_process || has_silent_namesake {
+        let all_addresses = BTreeSet::from_iter(member_addresses.union(&answering_addresses).copied());
         return Err(CliError::Usage(format!(
             "more than one node is named {shown} ({}), so nothing was done. Give the HOST:PORT of the one that you mean",
-            joined(&addresses)
+            joined(&all_addresses)
         )));
     }
 

@@ -3,7 +3,8 @@
 //! This module only observes. The command keeps trying for as long as it would anyway, so it outlasts an election.
 //! A *roll call* asks every node for its status.
 //!
-//! An error that leaves open whether a change was made is never reworded. The added text never claims that nothing was
+//! If the command fails because a node knows no leader, this module adds the cause to the error. It leaves all other
+//! errors alone, including those that leave open whether a change was made. The added text never claims that nothing was
 //! done, because earlier requests of the command may have taken effect.
 
 use crate::roll_call::{ANSWER_LIMIT, RollCall};
@@ -150,7 +151,7 @@ impl Outage {
             up.extend(reached);
         }
 
-        // A leader that has just lost its followers still calls itself the leader.
+        // A leader that has just lost its followers still calls itself the leader. So a quorum must be up too.
         if has_leader && up.len() >= quorum {
             return None;
         }

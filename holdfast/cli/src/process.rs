@@ -1,8 +1,7 @@
 //! Runs a command as a process: parses the command line, starts the runtime and decides the exit code.
 //!
 //! The programs `coordinator` and `holdfast` share this code, so they begin and end alike.
-//! A *delegated* command is one that
-//! `holdfast` passes on to `coordinator`; see [`crate::delegate`].
+//! A *delegated* command is one that `holdfast` passes on to `coordinator`; see [`crate::delegate`].
 
 use crate::delegate::{self, Delegated};
 use crate::json_error::{self, JsonError};
@@ -115,7 +114,7 @@ fn with_cleaned_variable(arg: clap::Arg, lookup: &dyn Fn(&std::ffi::OsStr) -> Op
         return arg.env(None);
     }
 
-    // Paths are cleaned later, after looking for a file under the literal name.
+    // A file's name may really contain quotes. So a path is cleaned only later, and only if no file has the literal name.
     let is_path = arg.get_value_names().is_some_and(|names| names == ["FILE"]);
     if cleaned == literal || is_path {
         return arg;
@@ -154,7 +153,8 @@ impl Command {
             return ExitCode::from(code);
         }
 
-        // These commands keep their umask: a worker's tests inherit it, and a report is for others to read.
+        // Most commands create their files for the user alone. These commands keep the user's umask instead, because a
+        // worker's tests inherit it, and because a JUnit report is for others to read.
         if !matches!(self, Command::Worker(_) | Command::Submit(_) | Command::Test(_) | Command::Up(_)) {
             program::private::keep_private();
         }

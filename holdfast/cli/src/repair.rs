@@ -5,7 +5,8 @@
 //! one daemon, which passes it on to the others. The daemon's API calls the pause of all repairs the *brake*.
 //!
 //! A plan's *standing* says how far its repair has come, and its *gate* is the check that denies its next step. The
-//! *verdict* is the monitor's summary of the cluster's state.
+//! *verdict* is the monitor's summary of the cluster's state. A *colleague* is any operator other than the user of this
+//! command.
 
 use super::roll_call::{ANSWER_LIMIT as NODE_LIMIT, RollCall};
 use super::verdict::{SourcedVerdict, VerdictArgs};
@@ -184,14 +185,15 @@ fn matching_plans(mut plans: Vec<Plan>, wanted: &str) -> Vec<Plan> {
     plans
 }
 
-/// Returns the colleague who keeps this plan when an order is given for all of `plans`.
+/// Returns the colleague whose take-over of `plan` stays in force when the user gives an order for all of `plans`.
 ///
-/// If colleagues have taken over every plan, the purpose of the order is to end that, so nobody keeps a plan.
-fn kept_by<'a>(plan: &'a Plan, plans: &[Plan]) -> Option<&'a str> {
-    if plans.iter().all(|plan| other_operator(plan).is_some()) {
+/// If colleagues have taken over only some of the plans, the order is taken to be for the others. If they have taken
+/// over every plan, the user can only mean to end those take-overs, so no colleague keeps a plan.
+fn colleague_who_keeps<'a>(plan: &'a Plan, plans: &[Plan]) -> Option<&'a str> {
+    if plans.iter().all(|plan| colleague_in_charge(plan).is_some()) {
         return None;
     }
-    other_operator(plan)
+    colleague_in_charge(plan)
 }
 
 /// Combines the errors of all plans whose order has failed into one error with the worst exit code.
@@ -246,15 +248,16 @@ fn incident_lines(plans: &[&Plan], detail: Detail, palette: Palette) -> Vec<Stri
     lines
 }
 
-/// Returns the operator who has taken the plan over, unless that is the user of this command.
-fn other_operator(plan: &Plan) -> Option<&str> {
+/// Returns the colleague who has taken the plan over, if there is one.
+fn colleague_in_charge(plan: &Plan) -> Option<&str> {
+    // The daemon appends a remark to the name that a command sends, as in `ada@laptop (not logged in)`.
     let own_prefix = format!("{} (", crate::maintenance::author());
     plan.operator().filter(|operator| !operator.starts_with(&own_prefix))
 }
 
 /// Returns a line to append to the message of an order, if that order ends a colleague's take-over.
 fn ended_take_over_line(plan: &Plan) -> Option<String> {
-    other_operator(plan).map(|by| format!("\nthis ends the take-over by {by}"))
+    colleague_in_charge(plan).map(|by| format!("\nthis ends the take-over by {by}"))
 }
 
 /// Describes how far the repair of a plan has come, and why.
@@ -297,7 +300,10 @@ impl RepairCommand {
         | Self::Resume { daemon, .. }
         | Self::Ack { daemon, .. }
         | Self::Retry { daemon, .. }) = &mut self;
-        let min_exit_code = daemon.choose_daemon().await;
+        let has_skipped_a_daemon = daemon.choose_daemon().await;
+
+        // A daemon that fails is a problem, so `status` and `plan` must not report success after skipping one.
+        let min_exit_code = if has_skipped_a_daemon { EXIT_NOT_SO } else { 0 };
 
         match self {
             RepairCommand::Status { daemon, verdict } => {
@@ -329,16 +335,15 @@ impl DaemonArgs {
     /// Sets `recovery` to the first of the profile's daemons that answers a health request. An order is then sent only
     /// once, to that daemon.
     ///
-    /// Returns the lowest exit code that `status` and `plan` may have: they must not report success if a daemon was
-    /// skipped.
-    async fn choose_daemon(&mut self) -> u8 {
+    /// Returns whether a daemon was skipped because it did not answer.
+    async fn choose_daemon(&mut self) -> bool {
         let daemons = connection::daemons_to_choose_from(&self.recovery);
-        // A token file may be meant for one daemon only.
+        // The token in `--token-file` may be meant for one daemon only, so it is not sent to the others.
         if daemons.len() < 2 || self.token_file.is_some() {
-            return 0;
+            return false;
         }
 
-        let mut code = 0;
+        let mut has_skipped = false;
         for address in daemons {
             let candidate = DaemonArgs { recovery: address.clone(), ..self.clone() };
             let health = candidate.ask::<DaemonHealth>(Method::GET, "/api/health", None);
@@ -353,9 +358,9 @@ impl DaemonArgs {
                 "skipping a daemon that fails; see: holdfast repair status --recovery {}",
                 program::shell_word(&shown)
             ));
-            code = EXIT_NOT_SO;
+            has_skipped = true;
         }
-        code
+        has_skipped
     }
 
     /// Fetches the daemon's plans, and translates those of an earlier release into the current form.
@@ -378,6 +383,7 @@ impl DaemonArgs {
             print_status(&health, verdict.as_ref(), &plans, detail);
         }
 
+        // `halted` says why the daemon repairs nothing at all. `unwatched` lists the voters that no daemon would restart.
         let is_all_clear = plans.is_empty()
             && health.brake.is_none()
             && health.paused_nodes.is_empty()
@@ -408,7 +414,8 @@ impl DaemonArgs {
 
     /// Prints a note if the one-word reason of a pause is the name of a node.
     ///
-    /// Other commands take a node's name in that position, but scripts rely on it being the reason of a pause.
+    /// `repair resume node-1` names a node, so a user may expect the same of `repair pause node-1`. But scripts rely on
+    /// that word being the reason.
     async fn note_name_as_reason(&self, word: &str) {
         let cluster = connection::usual_cluster(self.ca.as_deref());
         let Some(client) = cluster.and_then(|cluster| cluster.client().ok()) else { return };
@@ -427,7 +434,8 @@ impl DaemonArgs {
         let mut health: DaemonHealth = self.ask(Method::GET, "/api/health", None).await?;
         let order = json!(PauseRequest::resume(node.clone()));
 
-        // The message is made from the health before the order, without the pause that the order ends.
+        // The message describes the state after the order. `health` is from before the order, so the pause that the
+        // order ends is left out here.
         let summary = match node {
             None => describe_unpaused_repair(&health, None),
             Some(node) => {
@@ -462,7 +470,7 @@ impl DaemonArgs {
         let plans = self.find_plans(incident).await?;
         if let [plan] = &plans[..] {
             let accepted = self.order_for_plan(plan, order).await?;
-            return Ok(self.print_answer(&json!({}), &accepted.answer, &accepted.message));
+            return Ok(self.print_answer(&accepted.answer, &accepted.message));
         }
 
         let mut answers = Vec::new();
@@ -487,7 +495,7 @@ impl DaemonArgs {
                     answers.push(accepted.answer);
                 }
                 Ok(accepted) => {
-                    let plan_code = self.print_answer(&json!({}), &accepted.answer, &accepted.message);
+                    let plan_code = self.print_answer(&accepted.answer, &accepted.message);
                     code = code.max(plan_code);
                 }
                 Err(error) => failures.push((plan, error)),
@@ -534,10 +542,13 @@ impl DaemonArgs {
         let order = json!({});
         let answer: Value = self.ask(Method::POST, &path, Some(&order)).await?;
 
-        // A daemon of an earlier release accepts the order for a node that it can't start, and passes nothing on.
+        // A daemon of an earlier release accepts the order even for a crashed node that it may not or can't start. It
+        // does not pass the order on to another daemon either, so its answer has no `relayed`. Nobody will then retry
+        // the repair, and the command must not report success.
         let is_crash = plan.kind == triage::FaultKind::ProcessCrash.as_str();
-        let is_denied = !plan.can_retry && matches!(plan.gate.as_deref(), Some("policy" | "actuator"));
-        if is_crash && is_denied && OrderAnswer::read(&answer).relayed.is_none() {
+        let cannot_start_node =
+            !plan.can_retry && matches!(plan.gate.as_deref(), Some("policy" | "actuator"));
+        if is_crash && cannot_start_node && OrderAnswer::read(&answer).relayed.is_none() {
             return Err(CliError::NotSo(print::visible(&format!(
                 "nothing is tried: {}. If the daemon on that node's host has given up, run this command there",
                 plan.why
@@ -553,18 +564,20 @@ impl DaemonArgs {
     /// Sends an order to pause or resume, prints the answer, and returns the exit code.
     async fn send_pause_order(&self, order: &Value, message: &str) -> Result<u8, CliError> {
         let answer: Value = self.ask(Method::POST, "/api/brake", Some(order)).await?;
-        Ok(self.print_answer(order, &answer, message))
+
+        // After an order to resume, a colleague's pause may still be in force.
+        let is_order_to_resume = order["on"] == false;
+        let is_still_paused = is_order_to_resume && OrderAnswer::read(&answer).on == Some(true);
+        Ok(self.print_answer(&answer, if is_still_paused { STILL_PAUSED } else { message }))
     }
 
     /// Prints the answer to an order, and returns the exit code. `message` says what the order has done.
-    fn print_answer(&self, order: &Value, raw_answer: &Value, message: &str) -> u8 {
+    fn print_answer(&self, raw_answer: &Value, message: &str) -> u8 {
         let answer = OrderAnswer::read(raw_answer);
         if self.json {
             print::json(raw_answer)
         } else {
-            // After an order to resume, a colleague's pause may still be in force.
-            let is_still_paused = order["on"] == false && answer.on == Some(true);
-            print::out(&print::visible(if is_still_paused { STILL_PAUSED } else { message }));
+            print::out(&print::visible(message));
             for note in answer.notes.iter().flatten() {
                 print::out(&print::visible(note));
             }
@@ -614,23 +627,37 @@ impl DaemonArgs {
             .await
             .map_err(|e| no_answer(e.to_string()))?;
 
-        // A daemon that repairs nothing answers with 503, but still sends its whole status.
-        if (status.is_success() || status == StatusCode::SERVICE_UNAVAILABLE)
-            && let Ok(answer) = serde_json::from_str(&text)
-        {
-            return Ok(answer);
-        }
-
-        match serde_json::from_str::<Problem>(&text) {
-            Ok(problem) if status == StatusCode::UNAUTHORIZED => Err(CliError::NotSo(format!(
-                "{} (--token-file), or run `holdfast login --recovery {}`",
-                problem.detail,
-                program::shell_word(&program::secrets::without_login(address))
-            ))),
-            Ok(problem) => Err(CliError::NotSo(problem.detail)),
-            Err(_) => Err(no_answer(format!("it answered {status}, and is probably another program"))),
+        match decode_answer(status, &text, address) {
+            Some(outcome) => outcome,
+            None => Err(no_answer(format!("it answered {status}, and is probably another program"))),
         }
     }
+}
+
+/// Decodes a response of the daemon at `address` as the expected answer, or else as a refusal. None if it is neither.
+fn decode_answer<T: for<'a> Deserialize<'a>>(
+    status: StatusCode,
+    text: &str,
+    address: &str,
+) -> Option<Result<T, CliError>> {
+    // A daemon that repairs nothing answers with 503, but still sends its whole status.
+    if (status.is_success() || status == StatusCode::SERVICE_UNAVAILABLE)
+        && let Ok(answer) = serde_json::from_str(text)
+    {
+        return Some(Ok(answer));
+    }
+
+    let problem: Problem = serde_json::from_str(text).ok()?;
+    let why = if status == StatusCode::UNAUTHORIZED {
+        format!(
+            "{} (--token-file), or run `holdfast login --recovery {}`",
+            problem.detail,
+            program::shell_word(&program::secrets::without_login(address))
+        )
+    } else {
+        problem.detail
+    };
+    Some(Err(CliError::NotSo(why)))
 }
 
 /// Returns the message that confirms a pause, and says how the pause ends.
@@ -679,7 +706,9 @@ fn paused_node_line(node: &str, by: &str) -> String {
     format!("automatic repair of {node} is paused by {by}")
 }
 
-/// Serializes a plan for `--json`. Scripts read the fields that are added here, but a plan leaves them out when empty.
+/// Serializes a plan for `--json`.
+///
+/// A plan's own serialization leaves out these four fields when they are empty. Scripts expect them to be there always.
 fn with_every_field(plan: &Plan) -> Value {
     let mut fields = json!(plan);
     fields["gate"] = json!(plan.gate);
@@ -791,10 +820,11 @@ fn print_limitations(health: &DaemonHealth) {
         ));
     }
 
+    // A receiver is a place to which the daemon sends alerts.
     for (receiver, why) in &health.unreached {
         print_line(&format!("operators can't be alerted through {receiver}: {why}"));
     }
-    // The check of an unreached receiver would repeat the line above.
+    // A receiver that can't be reached also fails a check. That check is left out, because it would repeat the line above.
     for check in failed_checks(health).filter(|check| !health.unreached.contains_key(&check.subject)) {
         print_line(&format!("{}. {}", check.evidence, check.remedy));
     }

@@ -106,8 +106,8 @@ pub async fn status_at(client: &Client, address: &str, limit: Duration) -> Resul
 
 /// Asks for the status at an address that a node of the cluster `cluster_id` lists as a peer's.
 ///
-/// From this host, the address may lead to another cluster or program. The result is then none, as it is if the address
-/// does not answer or if the listing node has no cluster.
+/// Returns None if the address does not answer, or if it leads to another cluster or program, as it may from this host.
+/// Without a `cluster_id`, that can't be checked, so the address is not asked.
 async fn ask_peer(
     client: &Client,
     address: String,

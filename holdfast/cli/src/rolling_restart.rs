@@ -232,7 +232,7 @@ async fn fetch_status(client: &Client, address: &str) -> Result<Status, String> 
 /// Fills the node's id and host into the user's `--command`, and runs it in a shell.
 async fn run_restart_command(command: &str, node: &str, address: &str) -> Result<(), CliError> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    // An IPv6 address has brackets only when a port follows.
+    // An IPv6 address has brackets only when a port follows, so they are removed together with the port.
     let host = host.trim_matches(['[', ']']);
     let filled = fill(&command.replace("{host}", host), "{node}", node);
 

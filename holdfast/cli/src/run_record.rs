@@ -1,7 +1,13 @@
-//! The client's side of a run's record in the cluster: starts the run, keeps it alive and ends it.
+//! The client's side of a run's record in the cluster: starts the run, keeps it running and ends it.
 //!
-//! The client of an *attended* run sends signs of life, and the cluster cancels the run when they stop. The cluster
-//! finishes an *unattended* run once it has been idle for ten seconds.
+//! A run is over once it is in the state *finished* or *cancelled*. A client or a user may *end* it with a request. The
+//! cluster also ends a run by itself, in a way that depends on the kind of run:
+//!
+//! - The client of an *attended* run sends signs of life ([`StartedRun::attend`]). If they stop, the cluster cancels
+//!   the run.
+//! - An *unattended* run needs no signs of life. The cluster finishes it once it has had no unfinished task for ten
+//!   seconds. That may happen while its client is still submitting tasks. [`StartedRun::keep_open`] prevents it, and
+//!   [`StartedRun::resume`] undoes it.
 
 use super::submit::screen::Screen;
 use super::submit::send::post_until_answered;
@@ -77,7 +83,9 @@ impl StartedRun {
         Ok(StartedRun { client: client.clone(), number: started.run, request: run.clone() })
     }
 
-    /// Keeps an unattended run from being finished for being idle. Starting it again counts as a sign of life.
+    /// Keeps the cluster from finishing an unattended run, until the future is dropped.
+    ///
+    /// This repeats the request that started the run. Each such request makes the ten idle seconds begin again.
     pub async fn keep_open(&self) -> Infallible {
         loop {
             tokio::time::sleep(KEEP_OPEN_INTERVAL).await;
@@ -86,25 +94,30 @@ impl StartedRun {
         }
     }
 
-    /// Resumes the run if the cluster finished it for being idle, and returns whether it did so. A run that someone
-    /// ended or cancelled while it was running stays over.
+    /// Resumes the run if the cluster has finished it for being idle. Returns whether this call has resumed it.
+    ///
+    /// A run that a client or a user has ended stays over.
     pub async fn resume(&self, give_up_after: Duration, screen: &Screen) -> Result<bool, ClientError> {
-        let path = format!("/api/runs/{}/attend", self.number);
-        let body = json!({});
         let began = Instant::now();
         let time_left = || give_up_after.saturating_sub(began.elapsed());
 
-        // The answer to a sign of life has the run's state.
-        let before: RunStanding =
-            post_until_answered(&self.client, &path, &body, time_left(), screen).await?;
-        if before.state != RunState::Finished {
+        if self.fetch_state(time_left(), screen).await? != RunState::Finished {
             return Ok(false);
         }
 
-        // Starting the run again resumes it only if it was finished for being idle. The state shows whether it was.
+        // The state does not say who has finished the run. So start it again, which resumes it only if the cluster has
+        // finished it, and see whether it is running afterwards.
         Self::start(&self.client, &self.request, time_left(), screen).await?;
-        let after: RunStanding = post_until_answered(&self.client, &path, &body, time_left(), screen).await?;
-        Ok(after.state == RunState::Running)
+        Ok(self.fetch_state(time_left(), screen).await? == RunState::Running)
+    }
+
+    /// Reads the run's state from the answer to a sign of life. An unattended run ignores the sign of life itself.
+    async fn fetch_state(&self, give_up_after: Duration, screen: &Screen) -> Result<RunState, ClientError> {
+        let path = format!("/api/runs/{}/attend", self.number);
+        let body = json!({});
+        let standing: RunStanding =
+            post_until_answered(&self.client, &path, &body, give_up_after, screen).await?;
+        Ok(standing.state)
     }
 
     /// Keeps sending the client's signs of life. Returns only if the run was ended from elsewhere, with the reason.

@@ -149,8 +149,8 @@ pub async fn replacement(client: &Client, old: &str, address: &str) -> Result<Fo
         )));
     }
 
-    // The real command never sends the token to this address, because the leader makes that call. So the dry run sends
-    // the token only after it has confirmed that a node is there.
+    // Without `--dry-run`, only the leader calls this address, so a mistyped address never gets the user's token. The
+    // dry run has to call the address itself. So it first confirms, without the token, that a node is there.
     let cluster_id =
         roll_call.answers.values().find_map(|status| status.cluster_id.clone()).unwrap_or_default();
     let new_status = match client.with_deadline(ANSWER_LIMIT).confirm_peer(address, &cluster_id).await {

@@ -57,7 +57,9 @@ impl Request<'_> {
             }
             Repair::AcceptLoss => vec![accept_loss_effect(&report)],
             Repair::ForceSync => return Ok(forecast_force_sync(node, status, &facts).await),
-            Repair::Rejoin if !has_left(status) => {
+            // A node that serves in the cluster was refused above. This one neither serves nor has left, so it may be
+            // in the middle of a rejoin.
+            Repair::Rejoin if !is_failed_or_removed(status) => {
                 return Ok(Forecast::Unknown(format!(
                     "{id} is {}. If it is already rejoining, nothing would change; otherwise it refuses.",
                     status.role
@@ -104,15 +106,19 @@ fn reason_to_refuse(repair: Repair, report: &Report, facts: &NodeFacts) -> Optio
     let status = &report.status;
     let id = &status.node_id;
 
+    // A node whose log has forked refuses these repairs. `facts.fork` describes the fork.
     if matches!(repair, Repair::RebuildDb | Repair::Rejoin | Repair::Unfence) && facts.fork.is_some() {
         return facts.fork.clone();
     }
+
+    // These repairs restart the node, so it refuses them if it would not start again.
     if matches!(repair, Repair::ForceSync | Repair::SetAside)
         && let Some(why) = &facts.start_fault
     {
         return Some(format!("{id} would not start again: {why}"));
     }
 
+    // Some kinds of operation can't run twice at the same time.
     let is_same_work = |kind: &str| repair.exclusive_operation() == Some(kind);
     if let Some(running) = report.operations.operations.iter().find(|operation| is_same_work(&operation.kind))
     {
@@ -136,8 +142,8 @@ fn reason_to_refuse(repair: Repair, report: &Report, facts: &NodeFacts) -> Optio
     }
 }
 
-/// Whether the node has failed or was removed, and so takes no part in the cluster.
-fn has_left(status: &Status) -> bool {
+/// Whether the node has left the cluster, because it has failed or was removed.
+fn is_failed_or_removed(status: &Status) -> bool {
     matches!(status.role, Role::Failed | Role::Removed)
 }
 
@@ -191,29 +197,27 @@ async fn forecast_force_sync(node: &Client, target: &Status, facts: &NodeFacts) 
     let id = &target.node_id;
     let roll_call = RollCall::take(node, ANSWER_LIMIT).await;
 
-    let mut voters = target.voters.len();
+    // Collect the checksums of the other nodes. Nodes may disagree on who the voters are, so the largest count is taken.
+    let mut voter_count = target.voters.len();
     let mut checksums = BTreeMap::new();
     for (address, status) in roll_call.answers.iter().filter(|(_, status)| status.node_id != *id) {
-        voters = voters.max(status.voters.len());
+        voter_count = voter_count.max(status.voters.len());
         let peer = node.at(address).with_deadline(ANSWER_LIMIT);
-        if let Ok(sums) = peer.get::<StateChecksum>("/api/health/state_checksum").await {
-            checksums.insert(status.node_id.as_str(), sums);
+        if let Ok(checksum) = peer.get::<StateChecksum>("/api/health/state_checksum").await {
+            checksums.insert(status.node_id.as_str(), checksum);
         }
     }
 
     let agreeing = largest_agreement(&checksums);
-    if agreeing.len() * 2 <= voters {
-        // The node may reach peers that this command can't ask.
-        let has_unasked_peer =
-            target.peers.iter().any(|peer| peer.reachable && !checksums.contains_key(peer.node_id.as_str()));
-        if has_unasked_peer || (has_left(target) && checksums.is_empty()) {
+    let quorum = voter_count / 2 + 1;
+    if agreeing.len() < quorum {
+        if may_reach_unasked_nodes(target, &checksums) {
             return Forecast::Unknown(format!(
                 "{id} needs a majority of the voters to agree on the state, and they can't be asked from here."
             ));
         }
         return Forecast::Refused(format!(
-            "{id} needs {} other nodes that agree on the state, and has {}. It would keep its own state.",
-            voters / 2 + 1,
+            "{id} needs {quorum} other nodes that agree on the state, and has {}. It would keep its own state.",
             agreeing.len()
         ));
     }
@@ -236,15 +240,28 @@ async fn forecast_force_sync(node: &Client, target: &Status, facts: &NodeFacts) 
     Forecast::Proceeds(effects)
 }
 
+/// Whether `target` may reach nodes that are missing from `checksums`, and so may find a majority that this command can't.
+fn may_reach_unasked_nodes(target: &Status, checksums: &BTreeMap<&str, StateChecksum>) -> bool {
+    let has_unasked_peer =
+        target.peers.iter().any(|peer| peer.reachable && !checksums.contains_key(peer.node_id.as_str()));
+
+    // The roll call finds other nodes through the target's list of peers. If the target has left the cluster, a roll
+    // call that finds nobody does not prove that nobody is there.
+    let is_roll_call_inconclusive = is_failed_or_removed(target) && checksums.is_empty();
+    has_unasked_peer || is_roll_call_inconclusive
+}
+
 /// The largest group of nodes that have had the same checksums at the same log index.
 ///
-/// The nodes are rarely at the same index at one moment, so their earlier checkpoints are compared too.
+/// The nodes are rarely at the same index at one moment. So each node also reports *checkpoints*, which are its
+/// checksums at earlier indexes, and those are compared too.
 fn largest_agreement<'a>(checksums: &BTreeMap<&'a str, StateChecksum>) -> Vec<&'a str> {
     let mut nodes_by_checkpoint: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
-    for (node, sums) in checksums {
-        let earlier = sums.checkpoints.iter().map(|point| (point.index, &point.checksum, &point.log_chain));
-        for point in earlier.chain([(sums.applied_index, &sums.checksum, &sums.log_chain)]) {
-            nodes_by_checkpoint.entry(point).or_default().insert(*node);
+    for (node, state) in checksums {
+        let earlier = state.checkpoints.iter().map(|point| (point.index, &point.checksum, &point.log_chain));
+        let current = (state.applied_index, &state.checksum, &state.log_chain);
+        for checkpoint in earlier.chain([current]) {
+            nodes_by_checkpoint.entry(checkpoint).or_default().insert(*node);
         }
     }
 

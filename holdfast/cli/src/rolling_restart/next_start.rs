@@ -1,8 +1,11 @@
 //! Checks before a restart that the node would come back as a working member.
 //!
-//! Each node reports the ids of the keys that it uses now, and of those that it would load at its *next start*. A restart
-//! is refused if the node would not start, if its peers or this command could not talk to it afterwards, or if it would
-//! come back with less protection than its peers.
+//! A node's *keys* are its secrets and certificates. Each node reports the ids of the keys that it uses now, and of those
+//! that it would load at its *next start*. A restart is refused in three cases:
+//!
+//! - The node would not start.
+//! - Its peers or this command could not talk to it afterwards.
+//! - It would lose a *protection* that a peer keeps. The protections are the settings `enable_auth` and `ca_path`.
 
 use super::REQUEST_LIMIT;
 use crate::{CliError, print};
@@ -36,9 +39,16 @@ enum Blocker {
     )]
     Caller,
     #[error(
-        "it would start without `{key}`, which {peer} keeps, and a cluster is as open as its most open member. Undo the change, or make it in every node's config first"
+        "it would start without `{setting}`, which {peer} keeps, and a cluster is as open as its most open member. Undo the change, or make it in every node's config first"
     )]
-    Weaker { key: &'static str, peer: String },
+    Weaker { setting: &'static str, peer: String },
+}
+
+/// A peer that the node is connected to.
+struct Peer {
+    name: String,
+    /// None if the peer has not reported its keys.
+    keys: Option<NodeKeys>,
 }
 
 /// Fails if the node at `address`, whose status is `node`, must not be restarted.
@@ -61,42 +71,37 @@ pub(super) async fn check(client: &Client, address: &str, node: &Status) -> Resu
 
     let requests = node.peers.iter().filter(|peer| peer.reachable).map(|peer| async {
         let keys = client.at(&peer.address).with_deadline(REQUEST_LIMIT).get::<NodeKeys>(KEYS_PATH).await;
-        (peer.node_id.clone(), keys.ok())
+        Peer { name: peer.node_id.clone(), keys: keys.ok() }
     });
     let peers = join_all(requests).await;
 
-    let mut current_peer_keys = Vec::new();
-    for (peer, keys) in &peers {
-        let current = keys.as_ref().map(|keys| keys.current.clone());
-        current_peer_keys.push((peer.clone(), current));
-    }
-
-    match failure_to_rejoin(&node_keys, &current_peer_keys).or_else(|| lost_protection(&node_keys, &peers)) {
+    match failure_to_come_back(&node_keys, &peers).or_else(|| lost_protection(&node_keys, &peers)) {
         Some(why) => Err(CliError::NotSo(format!("{name} was not restarted: {why}"))),
         None => Ok(()),
     }
 }
 
 /// Returns the reason why the node would not start, or could not talk to a peer or to this command afterwards.
-///
-/// `peers` has the name of each connected peer, and its current keys if it reported them.
-fn failure_to_rejoin(node_keys: &NodeKeys, peers: &[(String, Option<KeyIds>)]) -> Option<Blocker> {
+fn failure_to_come_back(node_keys: &NodeKeys, peers: &[Peer]) -> Option<Blocker> {
     if let Some(fault) = &node_keys.next_start.fault {
         return Some(Blocker::Fault(fault.clone()));
     }
     let next_keys = node_keys.next_start.keys.as_ref()?;
 
-    let no_peer_reported = peers.iter().all(|(_, keys)| keys.is_none());
-    for (peer, reported) in peers {
-        let peer_keys = match reported {
-            Some(keys) => keys,
-            // The node's current keys are then the only ones that are known to work with its peers.
+    let no_peer_reported = peers.iter().all(|peer| peer.keys.is_none());
+    for peer in peers {
+        let peer_keys = match &peer.keys {
+            // The peer is not restarted with the node, so its current keys apply.
+            Some(keys) => &keys.current,
+            // If no peer has reported its keys, the node's own current keys stand in for theirs. Those are the only
+            // keys that are known to work with the peers.
             None if no_peer_reported => &node_keys.current,
             None => continue,
         };
 
         // Each of the two nodes must accept a connection from the other.
-        let blocker = refusal(next_keys, peer_keys, peer).or_else(|| refusal(peer_keys, next_keys, peer));
+        let blocker =
+            refusal(next_keys, peer_keys, &peer.name).or_else(|| refusal(peer_keys, next_keys, &peer.name));
         if blocker.is_some() {
             return blocker;
         }
@@ -106,33 +111,33 @@ fn failure_to_rejoin(node_keys: &NodeKeys, peers: &[(String, Option<KeyIds>)]) -
 }
 
 /// Finds a protection that the node would lose in the restart, although a peer would keep it through its own restart.
-fn lost_protection(node_keys: &NodeKeys, peers: &[(String, Option<NodeKeys>)]) -> Option<Blocker> {
-    let mut lost = protections(&node_keys.current);
-    let kept = protections(node_keys.next_start.keys.as_ref()?);
-    lost.retain(|key| !kept.contains(key));
+fn lost_protection(node_keys: &NodeKeys, peers: &[Peer]) -> Option<Blocker> {
+    let before_restart = protections(&node_keys.current);
+    let after_restart = protections(node_keys.next_start.keys.as_ref()?);
+    let lost = Vec::from_iter(before_restart.into_iter().filter(|setting| !after_restart.contains(setting)));
 
-    for (peer, keys) in peers {
-        let Some(keys) = keys else { continue };
+    for peer in peers {
+        let Some(keys) = &peer.keys else { continue };
         let kept_by_peer = protections(keys.next_start.keys.as_ref().unwrap_or(&keys.current));
-        if let Some(key) = kept_by_peer.into_iter().find(|key| lost.contains(key)) {
-            return Some(Blocker::Weaker { key, peer: peer.clone() });
+        if let Some(setting) = kept_by_peer.into_iter().find(|setting| lost.contains(setting)) {
+            return Some(Blocker::Weaker { setting, peer: peer.name.clone() });
         }
     }
     None
 }
 
-/// Returns the config keys of the protections that a node with these keys has turned on.
+/// Returns the names of the protections that a node with these keys has turned on.
 ///
-/// The list covers only the protections that a node can turn off alone and still work with its peers.
+/// A node can turn off these settings alone and still work with its peers, so [`refusal`] would not notice their loss.
 fn protections(keys: &KeyIds) -> Vec<&'static str> {
-    let mut config_keys = Vec::new();
+    let mut settings = Vec::new();
     if !keys.token.is_empty() {
-        config_keys.push("enable_auth");
+        settings.push("enable_auth");
     }
     if !keys.authorities.is_empty() {
-        config_keys.push("ca_path");
+        settings.push("ca_path");
     }
-    config_keys
+    settings
 }
 
 /// Returns the reason why a node with the keys `receiver` refuses a connection from one with the keys `caller`.
@@ -154,7 +159,8 @@ fn refusal(caller: &KeyIds, receiver: &KeyIds, peer: &str) -> Option<Blocker> {
         return Some(Blocker::Tls(peer.to_owned()));
     }
 
-    // Without `ca_path` a node trusts the system's authorities, which the ids don't show.
+    // One of the receiver's authorities must have issued the caller's certificate. A node without `ca_path` trusts the
+    // system's authorities, and reports no ids for them. So an empty list on either side proves nothing.
     let is_untrusted = !caller.issuer_keys.is_empty()
         && !receiver.authority_keys.is_empty()
         && !caller.issuer_keys.iter().any(|id| receiver.authority_keys.contains(id));
@@ -201,7 +207,8 @@ mod tests {
         ] {
             let next_start = NextStart { keys: Some(keys(next)), ..NextStart::default() };
             let own = NodeKeys { current: keys("a/a/a"), next_start };
-            let found = failure_to_rejoin(&own, &[(peer(), running.map(keys))]);
+            let peer_keys = running.map(|text| NodeKeys { current: keys(text), ..NodeKeys::default() });
+            let found = failure_to_come_back(&own, &[Peer { name: peer(), keys: peer_keys }]);
             assert_eq!(found, expected, "{next} beside {running:?}");
         }
     }

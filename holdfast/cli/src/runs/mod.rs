@@ -1,8 +1,11 @@
 //! `holdfast runs`: lists, shows, retries, cancels and compares runs, and finds their slow and flaky tests.
 //!
-//! A run of `holdfast test` has tests, and a run of `holdfast submit` may have only single tasks. The run's *record*
-//! counts their outcomes. The history keeps each test's own result, its *verdict*, but may delete the verdicts before
-//! the record.
+//! A run of `holdfast test` has tests, which run in batches. A run of `holdfast submit` may have only *single tasks*,
+//! which are shell commands and no batches of tests. The run's *record* counts the outcomes of both.
+//!
+//! The cluster keeps a task *in memory* until some time after it has ended. From then on, only the *history* in the
+//! nodes' databases has the task. The history also keeps each test's own result, its *verdict*. It may delete tasks and
+//! verdicts before the run's record, so the commands compare what they find with the record's counts.
 
 mod compare;
 mod verdicts;
@@ -322,7 +325,7 @@ fn error_label() -> String {
     Palette::of_stdout().paint(Tone::Bad, "ERROR")
 }
 
-/// Prints the places from which the runner could not collect tests.
+/// Prints the files and other places from which the runner could not collect tests.
 fn show_collection_errors(run: &RunRecord) {
     let error = error_label();
     for place in &run.spec.not_collected {
@@ -335,6 +338,7 @@ fn show_collection_errors(run: &RunRecord) {
 }
 
 async fn show_failed_tests(client: &Client, run: &RunRecord) -> Result<(), CliError> {
+    // The API's filter `bad` selects the tests that failed or ended with an error.
     let in_history = show_tests(client, run, "bad").await?;
     note_missing_tests(run, verdicts::counted_failures(run), in_history, "failed test");
     Ok(())
@@ -416,11 +420,8 @@ async fn runner_failures(client: &Client, run: &RunRecord) -> Result<RunnerFailu
 
     let mut tasks = tasks_in_memory(client, run, TaskState::Failed).await?;
     if tasks.len() < failed_count {
-        // The history can't be searched by run, but the ids of a run's batches begin with the run's id.
-        let prefix = percent_encode(&run.spec.run_id);
-        let path = format!("/api/results?id_prefix={prefix}&status={}&limit={PAGE_MAX}", TaskState::Failed);
-        let mut stored = history_read::get::<TaskPage>(client, &path).await?.tasks;
-        stored.retain(|task| task.run == Some(run.run));
+        // Some failed tasks have left the memory. The history may lack some too, so the longer list is used.
+        let stored = failed_tasks_in_history(client, run).await?;
         if stored.len() > tasks.len() {
             tasks = stored;
         }
@@ -429,6 +430,18 @@ async fn runner_failures(client: &Client, run: &RunRecord) -> Result<RunnerFailu
     let missing_tasks = failed_count.saturating_sub(tasks.len());
     let errors = tasks.into_iter().filter_map(|task| task.error).filter(|why| blames_runner(why)).collect();
     Ok(RunnerFailures { errors, missing_tasks })
+}
+
+/// Returns the failed tasks of a run that the history has, as far as they fit on one page.
+async fn failed_tasks_in_history(client: &Client, run: &RunRecord) -> Result<Vec<TaskRecord>, CliError> {
+    // The history can't be searched by run, but the ids of a run's batches begin with the run's id.
+    let prefix = percent_encode(&run.spec.run_id);
+    let path = format!("/api/results?id_prefix={prefix}&status={}&limit={PAGE_MAX}", TaskState::Failed);
+    let mut tasks = history_read::get::<TaskPage>(client, &path).await?.tasks;
+
+    // The ids of other tasks may begin in the same way.
+    tasks.retain(|task| task.run == Some(run.run));
+    Ok(tasks)
 }
 
 /// Returns the tasks of a run that are in this state, without those that the cluster keeps only in its history.
@@ -504,12 +517,14 @@ impl RetryCommand {
         }
 
         let command = origin.command(self.target.cluster, self.pages, &run.spec.name)?;
+
+        // The new run's origin records which run it repeats, for the case that the new run is retried too.
         let repeats = RerunSelection { run: number, failed: self.failed };
         command.run_in(Path::new(&cwd), choice, Some(repeats)).await
     }
 }
 
-/// Reads the folder and the arguments with which the run was started from its record.
+/// Reads the run's *origin* from its record. That is the folder and the arguments with which the run was started.
 fn origin_of(run: &RunRecord) -> Result<Origin, CliError> {
     let origin = run.spec.origin.as_ref().and_then(|text| serde_json::from_str::<Origin>(text.get()).ok());
     origin.ok_or_else(|| {
@@ -521,6 +536,9 @@ fn origin_of(run: &RunRecord) -> Result<Origin, CliError> {
 }
 
 /// Chooses the tests that a retry runs: all tests of the run or, with `failed_only`, those that failed or did not run.
+///
+/// A retry starts the runner with the same arguments, so the runner lists the tests again. The [`Choice`] is a filter
+/// for that list.
 async fn tests_to_retry(
     client: &Client,
     run: &RunRecord,
@@ -530,23 +548,28 @@ async fn tests_to_retry(
     // Any of the tests may have caused a failure of the runner itself, so all of them run again after one.
     let repeats_all = !failed_only || runner_may_have_failed(client, run).await?;
     if repeats_all {
-        return original_selection(client, run, origin).await;
+        return choice_of_run(client, run, origin).await;
     }
     if has_all_verdicts(run) {
         return Ok(Choice::only(names_of(verdicts::failures(client, run).await?)));
     }
 
     // The cluster has no list of the tests that never ran, but the runner lists them again. So the retry starts from the
-    // run's own selection, and skips the tests that ended without a failure.
-    let selection = original_selection(client, run, origin).await?;
+    // run's own choice, and skips the tests that ended without a failure.
+    let choice = choice_of_run(client, run, origin).await?;
     let failed = names_of(verdicts::failures(client, run).await?);
     let with_verdict = names_of(verdicts::all(client, run).await?);
     let done = with_verdict.difference(&failed).cloned().collect();
-    Ok(selection.skipping_done(done, failed))
+    Ok(choice.skipping_done(done, failed))
 }
 
-/// Returns the selection of tests that the run itself was given. The default choice selects every test.
-async fn original_selection(client: &Client, run: &RunRecord, origin: &Origin) -> Result<Choice, CliError> {
+/// Returns the tests that the run itself was meant to run.
+///
+/// The cluster does not store that choice. Suppose that run 8 was `retry --failed` of run 7, and was cancelled halfway.
+/// Its tests are then found by asking [`tests_to_retry`] about run 7 again. Run 7 may be a retry too, so the two
+/// functions call each other.
+async fn choice_of_run(client: &Client, run: &RunRecord, origin: &Origin) -> Result<Choice, CliError> {
+    // A run that is no retry was meant to run every listed test, which is the default choice.
     let Some(repeated) = &origin.repeats else { return Ok(Choice::default()) };
     if has_all_verdicts(run) {
         return Ok(Choice::only(names_of(verdicts::all(client, run).await?)));
@@ -592,9 +615,11 @@ async fn identities_of_failures(client: &Client, run: &RunRecord) -> Result<Vec<
         };
         let Ok(batch) = serde_json::from_str::<TestBatch>(task.config.get()) else { continue };
 
-        // `traits` holds the identity and the group of each test that ran. If `whole_group` is not empty, its tests ran,
-        // and the zip ends before it reaches `batch.tests`. Otherwise, the zip pairs `traits` with `batch.tests`.
+        // `traits` has an identity and a group for each test that ran, in order, but not the test's name. The tests that
+        // ran are `batch.tests`, except in a rerun that repeats a `whole_group` of tests.
         let BatchContext { whole_group, traits, .. } = BatchContext::of(&batch).unwrap_or_default();
+
+        // `whole_group` is either empty or as long as `traits`. So the zip takes all names from one of the two lists.
         let names = whole_group.iter().map(|listed| &listed.test).chain(&batch.tests);
         for (name, (identity, _group)) in names.zip(traits) {
             if failed_names.contains(&name) {
@@ -613,18 +638,18 @@ async fn requeue_tasks(
     prints_json: bool,
 ) -> Result<u8, CliError> {
     let mut tasks = tasks_in_memory(client, run, TaskState::Failed).await?;
-    let mut counted = run.tasks.failed as usize;
+    let mut count_in_record = run.tasks.failed as usize;
     if !failed_only {
         tasks.extend(tasks_in_memory(client, run, TaskState::Cancelled).await?);
-        counted += run.tasks.cancelled as usize;
+        count_in_record += run.tasks.cancelled as usize;
     }
 
     let mut code = 0;
-    if tasks.len() < counted {
+    if tasks.len() < count_in_record {
         print::say(&format!(
             "{} of run {} can't be retried, because the cluster retries a task only while it is in memory \
              (`finished_retention_ms`); submit the work again",
-            print::counted(counted - tasks.len(), "task"),
+            print::counted(count_in_record - tasks.len(), "task"),
             run.run
         ));
         code = EXIT_NOT_SO;
@@ -689,8 +714,8 @@ impl SlowCommand {
 /// Returns the tests whose verdict changed although the code did not. `path` is a query of the tests' history.
 async fn flaky_tests(client: &Client, path: &str) -> Result<TestHistoryPage, CliError> {
     match history_read::get(client, &format!("{path}&only_flaky=true")).await {
-        // A node of an earlier release refuses the parameter. It can't tell which runs had the same code, so only a
-        // pass in a rerun counts.
+        // A node of an earlier release refuses `only_flaky`, and can't tell which runs had the same code. So a test
+        // counts as flaky only if it has failed and then passed its rerun within one run.
         Err(CliError::Client(error)) if error.code() == Some(api::ErrorCode::Validation) => {
             let mut page: TestHistoryPage = history_read::get(client, path).await?;
             page.tests.retain(|test| test.flaky > 0);
