@@ -342,7 +342,7 @@ async fn retry_many(client: &Client, filter: &RetryMany) -> Result<Retried, CliE
     // Each request has its own idempotency key, so the client can repeat it after a lost answer and nothing is done twice.
     let key = ulid::Ulid::generate().to_string();
     let answer: Retried = match client.post_keyed("/api/tasks/retry", filter, &key).await {
-        // Other clients may have filled the table of idempotency keys, so the request is sent once more without a key.
+        // The node may have refused the request because its table of idempotency keys is full. So try once more without a key.
         Err(error) if error.code() == Some(api::ErrorCode::Overloaded) => {
             client.post("/api/tasks/retry", filter, Repeat::Never).await?
         }

@@ -391,7 +391,7 @@ impl SubmitCommand {
     /// Returns the working directory of the tasks, as an absolute path.
     fn cwd(&self) -> Result<String, CliError> {
         let cwd = match &self.cwd {
-            // Links are not followed inside a tree, so a folder that is sent goes by its real path.
+            // A worker follows no symbolic link among the files that were sent, so this path must contain none.
             Some(cwd) if self.send || self.sent_files.list_files => cwd.canonicalize(),
             Some(cwd) => std::path::absolute(cwd),
             None => std::env::current_dir(),

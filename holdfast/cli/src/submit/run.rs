@@ -261,8 +261,8 @@ impl<'a> Run<'a> {
             return 0;
         }
 
-        // Tasks that no worker could run say nothing about the code. But without --send, releases up to 0.2.0 exit
-        // with 1 for them, and scripts may rely on that.
+        // Tasks that no worker could run say nothing about the code, so with --send the result is unknown. Without
+        // --send, the exit code stays 1, as in releases up to 0.2.0, because scripts may rely on that.
         let only_not_run = counts.cancelled == 0 && counts.failed == self.not_run_count;
         if only_not_run && self.command.send { EXIT_UNKNOWN } else { EXIT_NOT_SO }
     }

@@ -60,8 +60,8 @@ struct Batch<'a> {
 
 /// Submits all tasks. Each batch is retried for up to `give_up_after`.
 ///
-/// The cluster finishes a run that no client follows once the run is idle, which can happen between two batches. If the
-/// tasks belong to such a run, pass it as `run_to_keep_open`.
+/// If no client follows a run, the cluster finishes that run once it is idle. That can happen between two batches. If
+/// the tasks belong to such a run, pass it as `run_to_keep_open`.
 pub async fn send(
     client: &Client,
     tasks: &[OutgoingTask],

@@ -98,7 +98,7 @@ fn is_same_file(file: &File, other: &Metadata) -> bool {
 async fn open_stream(path: &Path, metadata: &Metadata) -> io::Result<File> {
     let started = Instant::now();
     loop {
-        // Without this flag, opening a pipe with no reader would block for ever. The flag is cleared for the writes.
+        // Without `NONBLOCK`, opening a pipe with no reader would block for ever. The flag is cleared for the writes.
         let flags = OFlags::NONBLOCK.bits() as i32;
         let error = match OpenOptions::new().write(true).custom_flags(flags).open(path) {
             Ok(file) => {

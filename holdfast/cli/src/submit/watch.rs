@@ -17,7 +17,9 @@
 //!
 //! If none of our tasks runs for some seconds, the cluster is asked why.
 //!
-//! A task's *number* is its position in the order of submission, counted from 0.
+//! The lists may hold the tasks of other clients too. *Our* tasks are those that the [`Watch`] follows. Such a task is
+//! *open* until its end has been reported. Its *number* is its position in the order of submission, counted from 0.
+//! Each record that step 3 fetches is a *guess*, which is right if the task has indeed ended.
 
 use super::waiting::{PATIENCE, WaitReason, WorkerNeeds};
 use api::ErrorCode;
@@ -33,19 +35,21 @@ const PAGE_TASKS: usize = 200;
 const MAX_PAGES: usize = 1000;
 /// The most requests for single tasks that are under way at once.
 const MAX_CONCURRENT: usize = 8;
-/// The pause between sweeps while tasks keep ending.
+/// The pause after a sweep that found an ended task.
 const SHORT_PAUSE: Duration = Duration::from_millis(100);
 /// While no task ends, the pause doubles up to this length.
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 /// With at most this many open tasks, the pause stays short: the sweeps are small, and the user is waiting for the end.
 const FEW_TASKS: usize = 64;
-/// The pause between sweeps while the last few tasks of a run end, one after the other.
-const LAST_PAUSE: Duration = Duration::from_millis(30);
-/// With at most this many open tasks, a run may use [`LAST_PAUSE`].
-const LAST_TASKS: usize = 3;
+/// The pause between sweeps while a run is about to end (see [`Watch::is_run_about_to_end`]).
+const ABOUT_TO_END_PAUSE: Duration = Duration::from_millis(30);
+/// A run that is about to end has at most this many open tasks.
+const ABOUT_TO_END_TASKS: usize = 3;
+/// In a run that is about to end, a task has ended within this time.
+const ABOUT_TO_END_WINDOW: Duration = Duration::from_secs(1);
 /// The time limit of one request. It is short, because a request to a hung leader takes all of it.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
-/// If one sweep fetches this many tasks that have not ended, the next sweep reads the pending list from its top.
+/// If one sweep makes this many wrong guesses, the next sweep reads the pending list from its top.
 const WRONG_GUESSES: usize = 64;
 /// A task that the cluster does not know in this many sweeps is lost.
 const MAX_MISSES: u32 = 3;
@@ -95,39 +99,6 @@ pub enum WatchError {
     Unplaceable(String),
 }
 
-/// Returns each distinct root cause of an error once, without the nodes' addresses and the layers that passed it on.
-fn root_causes(error: &ClientError) -> String {
-    let ClientError::Unreachable { last, .. } = error else { return error.to_string() };
-    let reasons: std::collections::BTreeSet<&str> =
-        split_reasons(last).into_iter().map(program::last_link).collect();
-    Vec::from_iter(reasons).join("; ")
-}
-
-/// Splits a text such as `a:1, b:2: why; c:3: why` into its reasons, each with its addresses.
-///
-/// A reason may contain semicolons itself. So a semicolon counts only outside brackets, and before an address.
-fn split_reasons(text: &str) -> Vec<&str> {
-    let begins_with_address =
-        |rest: &str| rest.split_whitespace().next().is_some_and(|word| word.ends_with([':', ',']));
-
-    let mut reasons = Vec::new();
-    let mut start = 0;
-    let mut depth = 0_usize;
-    for (at, letter) in text.char_indices() {
-        match letter {
-            '(' => depth += 1,
-            ')' => depth = depth.saturating_sub(1),
-            ';' if depth == 0 && begins_with_address(&text[at + 1..]) => {
-                reasons.push(text[start..at].trim_start());
-                start = at + 1;
-            }
-            _ => {}
-        }
-    }
-    reasons.push(text[start..].trim_start());
-    reasons
-}
-
 /// Follows tasks until each has ended.
 #[derive(Debug)]
 pub struct Watch {
@@ -155,6 +126,19 @@ struct OpenTask {
     task_id: String,
     /// The number of sweeps in which the cluster did not know the task.
     misses: u32,
+}
+
+/// A period in which none of our tasks has run or ended.
+struct IdlePeriod {
+    since: Instant,
+    /// The latest reason that the cluster has given for it.
+    why: Option<String>,
+}
+
+impl IdlePeriod {
+    fn starting_now() -> IdlePeriod {
+        IdlePeriod { since: Instant::now(), why: None }
+    }
 }
 
 /// What a sweep learned from the records of the tasks that had probably ended.
@@ -211,8 +195,7 @@ impl Watch {
     ) -> Result<(), WatchError> {
         let mut pause = SHORT_PAUSE;
         let mut silent_since: Option<Instant> = None;
-        let mut idle_since = Instant::now();
-        let mut why_idle = None;
+        let mut idle = IdlePeriod::starting_now();
         let mut last_task_ended_at = Instant::now();
 
         while !self.open.is_empty() && !observer.is_enough() {
@@ -221,20 +204,11 @@ impl Watch {
                     silent_since = None;
                     if ended_count > 0 {
                         last_task_ended_at = Instant::now();
-                        pause = SHORT_PAUSE;
-                    } else {
-                        let longest = if self.open.len() <= FEW_TASKS { SHORT_PAUSE } else { LONG_PAUSE };
-                        pause = (pause * 2).min(longest);
                     }
+                    pause = self.next_pause(pause, ended_count);
 
-                    if ended_count > 0 || !self.running.is_empty() {
-                        idle_since = Instant::now();
-                        why_idle = None;
-                    } else if idle_since.elapsed() >= PATIENCE {
-                        // If the cluster gives no reason this time, the last one stands.
-                        why_idle = self.why_nothing_starts().await?.or(why_idle);
-                    }
-                    observer.sweep_succeeded(&self.running, why_idle.as_deref());
+                    self.update_idle_period(&mut idle, ended_count).await?;
+                    observer.sweep_succeeded(&self.running, idle.why.as_deref());
                 }
                 Err(error) => {
                     let since = *silent_since.get_or_insert_with(Instant::now);
@@ -249,11 +223,41 @@ impl Watch {
             }
 
             if !self.open.is_empty() {
-                let is_run_about_to_end = self.run.is_some()
-                    && self.open.len() <= LAST_TASKS
-                    && last_task_ended_at.elapsed() < LONG_PAUSE;
-                tokio::time::sleep(if is_run_about_to_end { LAST_PAUSE } else { pause }).await;
+                let is_about_to_end = self.is_run_about_to_end(last_task_ended_at);
+                tokio::time::sleep(if is_about_to_end { ABOUT_TO_END_PAUSE } else { pause }).await;
             }
+        }
+        Ok(())
+    }
+
+    /// Returns the pause after a sweep that found `ended_count` ended tasks. The pause grows while no task ends.
+    fn next_pause(&self, previous_pause: Duration, ended_count: usize) -> Duration {
+        if ended_count > 0 {
+            return SHORT_PAUSE;
+        }
+        let longest = if self.open.len() <= FEW_TASKS { SHORT_PAUSE } else { LONG_PAUSE };
+        (previous_pause * 2).min(longest)
+    }
+
+    /// Whether the last few tasks of a run are ending one after the other, so that it pays to sweep more often.
+    fn is_run_about_to_end(&self, last_task_ended_at: Instant) -> bool {
+        self.run.is_some()
+            && self.open.len() <= ABOUT_TO_END_TASKS
+            && last_task_ended_at.elapsed() < ABOUT_TO_END_WINDOW
+    }
+
+    /// Restarts the idle period if one of our tasks runs or has just ended. Once the period is long, asks the cluster why.
+    async fn update_idle_period(&self, idle: &mut IdlePeriod, ended_count: usize) -> Result<(), WatchError> {
+        if ended_count > 0 || !self.running.is_empty() {
+            *idle = IdlePeriod::starting_now();
+            return Ok(());
+        }
+
+        // If the cluster gives no reason this time, the last one stands.
+        if idle.since.elapsed() >= PATIENCE
+            && let Some(why) = self.why_nothing_starts().await?
+        {
+            idle.why = Some(why);
         }
         Ok(())
     }
@@ -278,6 +282,7 @@ impl Watch {
         let horizon = self.list_pending(&mut listed).await?;
         self.list_running(&mut listed).await?;
 
+        // A task below the horizon would have been listed if it were still pending or running.
         let mut probably_ended = Vec::new();
         for (number, task) in self.open.range(..horizon) {
             if !listed.contains(number) {
@@ -286,13 +291,19 @@ impl Watch {
         }
         let guesses = self.fetch_records(probably_ended, observer).await?;
 
-        // Adapt the next sweep. Many wrong guesses mean that the skipped pages have pending tasks of ours. No right
-        // guess means that tasks may have ended beyond the pages that were read.
+        self.adapt_next_sweep(&guesses);
+        Ok(guesses.right)
+    }
+
+    /// Decides which pages of pending tasks the next sweep reads.
+    fn adapt_next_sweep(&mut self, guesses: &Guesses) {
+        // Many tasks were in no list although they have not ended. They are probably on the pages that were skipped.
         if guesses.wrong >= WRONG_GUESSES {
             self.start_after = None;
         }
+
+        // If no task below the horizon has ended, later tasks may have. Reading more pages moves the horizon further.
         self.pages_to_read = if guesses.right > 0 { 1 } else { (self.pages_to_read * 2).min(MAX_PAGES) };
-        Ok(guesses.right)
     }
 
     /// Fetches the records of these tasks, each given by its number and id, and reports those that have ended.
@@ -340,6 +351,7 @@ impl Watch {
     /// Returns the *horizon*: every pending task with a lower number is in `listed`.
     async fn list_pending(&mut self, listed: &mut HashSet<usize>) -> Result<usize, ClientError> {
         let mut horizon = 0;
+        let mut has_seen_ours = false;
         let mut pages_since_ours = 0;
         let mut after = self.start_after.clone();
 
@@ -358,16 +370,16 @@ impl Watch {
             let ours = self.numbers_on(&page);
             if let Some(last) = ours.iter().max() {
                 // The next sweep can begin at the first page that has one of our tasks.
-                let is_first_page_with_ours = horizon == 0;
-                if is_first_page_with_ours {
+                if !has_seen_ours {
                     self.start_after = after.clone();
                 }
+                has_seen_ours = true;
                 horizon = horizon.max(last + 1);
             }
             listed.extend(&ours);
 
             // Pages that come before our first task don't count toward the limit.
-            if horizon > 0 {
+            if has_seen_ours {
                 pages_since_ours += 1;
             }
 
@@ -424,6 +436,39 @@ impl Watch {
     fn numbers_on(&self, page: &TaskPage) -> Vec<usize> {
         page.tasks.iter().filter_map(|task| self.numbers.get(&task.task_id).copied()).collect()
     }
+}
+
+/// Returns each distinct root cause of an error once, without the nodes' addresses and the layers that passed it on.
+fn root_causes(error: &ClientError) -> String {
+    let ClientError::Unreachable { last, .. } = error else { return error.to_string() };
+    let reasons: std::collections::BTreeSet<&str> =
+        split_reasons(last).into_iter().map(program::last_link).collect();
+    Vec::from_iter(reasons).join("; ")
+}
+
+/// Splits a text such as `a:1, b:2: why; c:3: why` into its reasons, each with its addresses.
+///
+/// A reason may contain semicolons itself. So a semicolon counts only outside brackets, and before an address.
+fn split_reasons(text: &str) -> Vec<&str> {
+    let begins_with_address =
+        |rest: &str| rest.split_whitespace().next().is_some_and(|word| word.ends_with([':', ',']));
+
+    let mut reasons = Vec::new();
+    let mut start = 0;
+    let mut depth = 0_usize;
+    for (at, letter) in text.char_indices() {
+        match letter {
+            '(' => depth += 1,
+            ')' => depth = depth.saturating_sub(1),
+            ';' if depth == 0 && begins_with_address(&text[at + 1..]) => {
+                reasons.push(text[start..at].trim_start());
+                start = at + 1;
+            }
+            _ => {}
+        }
+    }
+    reasons.push(text[start..].trim_start());
+    reasons
 }
 
 #[cfg(test)]

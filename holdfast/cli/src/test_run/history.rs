@@ -4,6 +4,10 @@
 //! counts as an empty history.
 //!
 //! The *listing* is the runner's list of what can be run. Its entries are single tests, or else files or packages.
+//! The cluster remembers single tests. For a listing of files or packages, [`History::summed_by_listed_entry`] converts
+//! the history, and each file or package then counts as one test.
+//!
+//! The plan also needs the length of the tests' names, because a batch's result names each test and has a size limit.
 
 use api::run::{BatchResult, RunPage, TestBatch, TestHistoryPage};
 use api::task::{TaskPage, TaskRecord};
@@ -13,8 +17,8 @@ use runners::{ListedTest, Runner};
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
-/// The time assumed for a test if no test has a history. With less, a suite's first run would have so few
-/// batches that its first results would take minutes.
+/// The time assumed for a test if no test has a history. A shorter time would put a suite's first run into very few
+/// batches. Results arrive only when a batch ends, so the first ones could then take minutes.
 const UNKNOWN_SECONDS: f64 = 0.03;
 /// The most tests whose durations are fetched.
 const MAX_TESTS: usize = 200_000;
@@ -22,16 +26,16 @@ const MAX_TESTS: usize = 200_000;
 const LAST_RUNS: usize = 5;
 /// The time that the runner needs to start is estimated from this many batches of the last run.
 const SAMPLED_BATCHES: usize = 4;
-/// The assumed length of all test names in a listed file that has no history.
+/// The assumed total length of the names of a file's tests, if the file has no history.
 const UNKNOWN_BYTES: usize = 2048;
 
 /// The durations of a project's tests in earlier runs.
 #[derive(Debug, Default)]
 pub struct History {
-    /// The usual duration of each test.
+    /// The usual duration of each test, or of each listed file or package once the history is converted.
     seconds: HashMap<String, f64>,
-    /// The length of all test names in each listed file or package.
-    bytes: HashMap<String, usize>,
+    /// The total length of the test names in each listed file or package. This is empty until the history is converted.
+    name_bytes: HashMap<String, usize>,
     /// Whether the listing names files instead of single tests.
     pub has_files: bool,
     /// The median of `seconds`, which is assumed for a new test.
@@ -63,21 +67,27 @@ impl History {
     pub fn summed_by_listed_entry(self, tests: &[ListedTest], cwd: &Path) -> History {
         let listed: HashSet<&str> = tests.iter().map(|test| test.test.as_str()).collect();
         let mut seconds: HashMap<String, f64> = HashMap::new();
-        let mut bytes: HashMap<String, usize> = HashMap::new();
+        let mut name_bytes: HashMap<String, usize> = HashMap::new();
         for (test, took) in &self.seconds {
             let Some(name) = listed_name(test, &listed) else { continue };
             *seconds.entry(name.to_owned()).or_default() += took;
-            *bytes.entry(name.to_owned()).or_default() += test.len();
+            *name_bytes.entry(name.to_owned()).or_default() += test.len();
         }
 
+        // The entries of a listing are assumed to be of one kind, so only the first one is checked.
         let has_files = tests.first().is_some_and(|first| cwd.join(&first.place).is_file());
-        History { start_seconds: self.start_seconds, bytes, has_files, ..History::from_durations(seconds) }
+        History {
+            start_seconds: self.start_seconds,
+            name_bytes,
+            has_files,
+            ..History::from_durations(seconds)
+        }
     }
 
     /// How many bytes of test names an entry of the listing adds to the result of its batch.
     pub fn bytes_of(&self, test: &str) -> usize {
         let assumed = if self.has_files { UNKNOWN_BYTES } else { test.len() };
-        self.bytes.get(test).copied().unwrap_or(assumed)
+        self.name_bytes.get(test).copied().unwrap_or(assumed)
     }
 
     /// How many seconds this test will probably take.
@@ -92,6 +102,8 @@ impl History {
 }
 
 /// Returns the name in `listed` that a test belongs to: the test's own name, or that of its file.
+///
+/// For example, the test `a.js::Cart::adds` belongs to the listed file `a.js`.
 pub fn listed_name<'a>(test: &'a str, listed: &HashSet<&str>) -> Option<&'a str> {
     let prefixes = test.match_indices("::").map(|(end, _)| &test[..end]);
     std::iter::once(test).chain(prefixes).find(|name| listed.contains(name))

@@ -7,6 +7,9 @@
 //!
 //! The *listing* is the runner's list of tests. The [`Supply`] sends the project's files to the workers that lack them.
 //!
+//! `holdfast runs retry` uses this module too. It passes a [`Choice`] of the listed tests, such as those that failed in
+//! an earlier run. A chosen test is *gone* if the runner does not list it any more. `holdfast test` chooses all tests.
+//!
 //! Invariant: every listed test appears in the result once, and none counts as passed unless its runner reported that.
 
 mod history;
@@ -47,12 +50,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use suite_files::{GitState, SuiteFiles};
 
-/// A pytest batch begins as a copy of a process that has already collected the tests. Its start is assumed to take this
+/// A pytest batch is forked from a process that has already collected the tests. Its start is assumed to take this
 /// fraction of the time of a full start.
-const COPIED_START_FRACTION: f64 = 0.1;
+const FORKED_START_FRACTION: f64 = 0.1;
 /// The least time that a batch takes in addition to its tests, because it travels to a worker and back.
 const MIN_START_SECONDS: f64 = 0.05;
-/// The most missing tests that are listed by name.
+/// At most this many of the tests that are gone are shown by name.
 const SHOWN_GONE: usize = 5;
 /// The maximum length of a run's name if the user gave none.
 const MAX_NAME_CHARS: usize = 80;
@@ -152,8 +155,12 @@ fn parse_runner(text: &str) -> Result<Runner, String> {
 
 /// Puts `--` before an option that directly follows the runner's name, if both Holdfast and the runner have it.
 ///
-/// `--reruns` is an option of pytest-rerunfailures, and `--exclude` one of cargo. A project may also give pytest its own
-/// `--include` or `--exclude`, which is assumed if the value names no file.
+/// Without the `--`, Holdfast would take such an option for its own. These options go to the runner:
+///
+/// - `--reruns` after pytest, because the plugin pytest-rerunfailures has it.
+/// - `--exclude` after cargo or nextest.
+/// - `--include` and `--exclude` after pytest, if the value matches no file. Holdfast's options of these names take
+///   files, so the project has presumably added an option of its own to pytest.
 pub fn leave_options_to_runner(mut arguments: Vec<OsString>, parser: &clap::Command) -> Vec<OsString> {
     let separator = arguments.iter().position(|word| word == "--").unwrap_or(arguments.len());
     if let Some(at) = (0..separator).find(|at| is_runners_option(&arguments, *at, parser)) {
@@ -171,14 +178,17 @@ fn is_runners_option(arguments: &[OsString], at: usize, parser: &clap::Command) 
         return false;
     }
 
+    // The option directly follows the runner's name if the words before it have a runner, but no arguments for it.
     match runner_without_arguments(&arguments[..at], parser) {
-        Some(Runner::Pytest) => {
-            option == "--reruns"
-                || std::env::current_dir().is_ok_and(|cwd| !FileOptions::matches_something(&cwd, value))
-        }
+        Some(Runner::Pytest) => option == "--reruns" || matches_no_file(value),
         Some(Runner::Cargo | Runner::Nextest) => option == "--exclude",
         Some(Runner::Command) | None => false,
     }
+}
+
+/// Whether this path or pattern is known to match nothing, seen from the working directory.
+fn matches_no_file(pattern: &str) -> bool {
+    std::env::current_dir().is_ok_and(|cwd| !FileOptions::matches_something(&cwd, pattern))
 }
 
 /// Returns the runner, if these words are a `test` command that has no arguments for its runner.
@@ -248,7 +258,9 @@ impl TestCommand {
 
     /// Prints the files that a run would send. For cargo and nextest, this builds the test programs.
     async fn list_files(&self, cwd: &Path) -> Result<u8, CliError> {
-        let request = self.list_request(self.program(cwd)?, cwd, 0, &Choice::default());
+        // No test runs, so the cluster is not asked how many slots it has.
+        let slot_count = 0;
+        let request = self.list_request(self.program(cwd)?, cwd, slot_count, &Choice::default());
         let mut files = SuiteFiles::of(self, cwd)?;
         files.add_environment(&request).await?;
         if matches!(self.runner, Runner::Cargo | Runner::Nextest) {
@@ -295,14 +307,14 @@ impl TestCommand {
             junit_files.push(JunitFile::open(path).await?);
         }
 
-        let ended = self.run_with_supply(cwd, choice, repeats, &mut junit_files).await;
-        if let Err(error) = &ended {
+        let result = self.run_with_supply(cwd, choice, repeats, &mut junit_files).await;
+        if let Err(error) = &result {
             for file in &junit_files {
                 // If the error can't be written to the file, the exit code still shows it.
                 let _ = file.junit.fail(&error.to_string());
             }
         }
-        ended
+        result
     }
 
     /// Returns the `PYTHONHASHSEED` that the user has set with `--env` or else in the shell, if it is a number.
@@ -328,16 +340,16 @@ impl TestCommand {
         let program = self.program(cwd)?.display().to_string();
         let mut run = Run::new(self, &client, &screen, program, cwd.display().to_string(), run_id);
 
-        let ended = tokio::select! {
+        let result = tokio::select! {
             never = supply.run() => match never {},
-            ended = self.run_to_its_end(&mut run, &supply, choice, repeats, junit_files) => ended,
+            result = self.run_to_its_end(&mut run, &supply, choice, repeats, junit_files) => result,
         };
 
         // Workers may have prepared for a run that then did not start.
-        if ended.is_err() {
+        if result.is_err() {
             run.release().await;
         }
-        ended
+        result
     }
 
     /// Takes a run through all of its steps, from listing the tests to writing the reports. Returns the exit code.
@@ -384,7 +396,7 @@ impl TestCommand {
         run.traced_client = trace.client(client);
 
         // Plan the batches. A detached run only submits them.
-        let batches = run.plan(&setup.listing, &setup.history, self.start_seconds(&setup));
+        let batches = run.plan_batches(&setup.listing, &setup.history, self.start_seconds(&setup));
         screen.remark(&run.describe(&setup.listing.tests, batches.len(), &setup.history));
         setup.show_remarks(screen);
         run.say_differences(&setup.listing, batches.len());
@@ -403,6 +415,7 @@ impl TestCommand {
                 .await;
             replay::conclude(setup.controller.as_mut(), ended, &mut report).await
         };
+        // `attend` sends the client's signs of life, and returns only if somebody else has ended the run.
         let ended = tokio::select! {
             biased;
             signal = &mut stop => RunOutcome::Signal(signal),
@@ -499,6 +512,9 @@ impl TestCommand {
     }
 
     /// Lists the tests, fetches their history, and has the workers prepare the files.
+    ///
+    /// Getting the files to the workers takes three calls. `files.add_environment` adds what the runner needs besides
+    /// the project, and `files.read` hashes the files. `run.ask_workers` then sends each worker a task that prepares them.
     async fn prepare(
         &self,
         run: &mut Run<'_>,
@@ -510,6 +526,7 @@ impl TestCommand {
         let cwd = &PathBuf::from(&run.cwd);
         let project = self.project.clone().unwrap_or_else(|| project_of(cwd));
         run.find_workers().await?;
+        // A worker that sees this file knows that it shares the project's folder, and needs no copy.
         files.write_proof(&run.run_id);
         let request = self.list_request(PathBuf::from(&run.program), cwd, run.context.slot_count, choice);
 
@@ -548,23 +565,23 @@ impl TestCommand {
         }
 
         let slowest_preparation = run.wait_until_prepared(files, supply).await?;
+
         // The client of a detached run is gone by the time that a worker asks for files, so the nodes get them now.
-        if self.detach && files.sendable().is_some() {
+        let may_send_files = files.sendable().is_some();
+        if self.detach && may_send_files {
             supply.deliver().await.map_err(|error| CliError::CouldNotTell(error.to_string()))?;
         }
 
-        let mut labels = files.labels(&git);
-        let preparing = files.read_in + slowest_preparation;
-        labels.insert(PREPARING_LABEL.to_owned(), format!("{:.1}", preparing.as_secs_f64()));
+        let labels = run_labels(files, &git, slowest_preparation);
 
+        // The pytest process that has listed the tests has settings that each batch needs.
         if let Some(controller) = &controller {
             run.context.from_controller.clone_from(&controller.for_batches);
         }
-        let history = if self.runner.finds_tests() {
-            history.summed_by_listed_entry(&listing.tests, cwd)
-        } else {
-            history
-        };
+
+        let may_list_files = self.runner.finds_tests();
+        let history =
+            if may_list_files { history.summed_by_listed_entry(&listing.tests, cwd) } else { history };
         let gone = self.adapt_listing(&mut listing, choice, cwd)?;
         Ok(RunSetup { listing, listing_duration, controller, history, project, page_prefix, gone, labels })
     }
@@ -580,13 +597,16 @@ impl TestCommand {
     ) -> Result<Vec<String>, CliError> {
         let choice = choice.clone().with_current_names(listing);
         let gone = choice.gone(&listing.tests);
-        choice.apply(listing, self.runner.finds_tests());
+        let may_list_files = self.runner.finds_tests();
+        choice.apply(listing, may_list_files);
 
         // In a detached run, no client holds batches back while a test has to run alone. So if there is such a test, the
         // entire suite runs serially.
         if self.detach && listing.lanes.values().any(|lane| *lane == ALONE) {
             listing.make_serial();
         }
+
+        // Writing a report must not count as a change to the project's files.
         listing.outputs.extend(self.junit.iter().chain(&listing.junit).map(|file| cwd.join(file)));
 
         if listing.tests.is_empty() && listing.broken.is_empty() {
@@ -631,13 +651,28 @@ impl TestCommand {
     /// The best source is the last run, and the next best is the runner's own estimate. Otherwise the duration of the
     /// listing serves, because listing also had to start the runner and collect the tests.
     fn start_seconds(&self, setup: &RunSetup) -> f64 {
-        let fraction = if self.runner.has_sessions() { COPIED_START_FRACTION } else { 1.0 };
+        let forks_batches = self.runner.has_sessions();
+        let fraction = if forks_batches { FORKED_START_FRACTION } else { 1.0 };
         let guess = match setup.listing.start {
             Some(start) => start.as_secs_f64(),
             None => setup.listing_duration.as_secs_f64() * fraction,
         };
         setup.history.start_seconds.unwrap_or(guess).max(MIN_START_SECONDS)
     }
+}
+
+/// Returns the labels of the run's record: the version of the project, and how long it took to prepare the files.
+fn run_labels(
+    files: &SuiteFiles<'_>,
+    git: &GitState,
+    slowest_preparation: Duration,
+) -> BTreeMap<String, String> {
+    let mut labels = files.labels(git);
+
+    // The client has read the files, and the workers have then prepared them.
+    let preparing = files.read_in + slowest_preparation;
+    labels.insert(PREPARING_LABEL.to_owned(), format!("{:.1}", preparing.as_secs_f64()));
+    labels
 }
 
 /// Adds a note to the report for each file that the failures mention, and that a worker's copy lacks.
@@ -654,6 +689,8 @@ fn note_unsent_files(run: &Run<'_>, files: &SuiteFiles<'_>, report: &mut Report)
         Path::new(&run.cwd),
         files.project(),
     );
+
+    // A hint ends with advice such as "pass --include data.bin". For this command, it also has to say where.
     report.notes.extend(hints.into_iter().map(|hint| hint + " before the runner's name"));
 }
 
@@ -682,7 +719,9 @@ async fn end_in_cluster(record: &StartedRun, ended: RunOutcome, report: &Report)
         RunOutcome::StoppedByTest(why) | RunOutcome::Cancelled(why) | RunOutcome::NotRun(why) => {
             Some(why.clone())
         }
+        // A gate with an unknown outcome means that pytest could not finish its reports.
         RunOutcome::Unknown(_) if gate_message.is_some() => gate_message,
+        // The cluster may be unreachable, so no request is sent. It ends the run once this client is silent.
         RunOutcome::Unknown(_) => return ended,
     };
     let _ = tokio::time::timeout(END_LIMIT, record.end(reason.as_deref())).await;

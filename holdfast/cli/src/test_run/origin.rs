@@ -1,6 +1,16 @@
 //! What `holdfast runs retry` needs to start a run again: the options of the run, and a choice among its tests.
 //!
 //! The options are the run's [`Origin`], which the cluster keeps as JSON in the run's record.
+//!
+//! The retry has the runner list the tests again, and a [`Choice`] then narrows that listing. A choice has two forms:
+//!
+//! - If every test of the earlier run got a verdict, the cluster knows all names. The choice says which tests run.
+//! - If the earlier run ended early, the cluster does not know the tests that never ran. The choice then says which
+//!   tests are *done*, because they ended without a failure. All other tests run.
+//!
+//! A name does not always mean the same test in two runs. pytest numbers some parameters, as in `test_pay[card0]`, and
+//! the numbers change if the values come in another order. Such a test also has an *identity*, which is derived from
+//! its values.
 
 use super::TestCommand;
 use super::history::listed_name;
@@ -18,12 +28,12 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 pub struct Choice {
     /// If this is set, only these tests run.
     only: Option<HashSet<String>>,
-    /// The tests that need not run again.
+    /// The tests that ended without a failure in the earlier run. They don't run again, even if they are in `only`.
     done: HashSet<String>,
-    /// The tests that have failed. If the listing names files, these run although other tests of their file are done.
+    /// The tests that failed in the earlier run. This matters only if the listing names files: a file with done tests
+    /// is not run as a whole, so its failed tests have to be chosen by name.
     failed: HashSet<String>,
-    /// The identities of failed tests, which run as well. An identity recognizes a test whose name has changed, as the
-    /// name of a test with a numbered parameter may.
+    /// The identities of the tests that failed. The tests with these identities run too, whatever their names are.
     pub identities: Vec<String>,
 }
 
@@ -50,12 +60,18 @@ impl Choice {
         *self == Choice::default()
     }
 
-    /// Replaces the names that an earlier release gave the chosen tests.
+    /// Updates the names of the chosen tests, in case an earlier release of Holdfast has stored them under other names.
     pub fn with_current_names(mut self, listing: &Listing) -> Choice {
         let Some(only) = &mut self.only else { return self };
         let listed: HashSet<&String> = listing.tests.iter().map(|listed| &listed.test).collect();
-        let is_outdated = |(former, _): &&(String, String)| only.contains(former) && !listed.contains(former);
-        let outdated: Vec<_> = listing.renamed.iter().filter(is_outdated).collect();
+
+        // A former name that is still listed belongs to a test that exists, so it is not replaced.
+        let mut outdated = Vec::new();
+        for (former, current) in &listing.renamed {
+            if only.contains(former) && !listed.contains(former) {
+                outdated.push((former, current));
+            }
+        }
 
         for (former, current) in outdated {
             only.remove(former);
@@ -79,6 +95,8 @@ impl Choice {
     pub fn apply(&self, listing: &mut Listing, may_list_files: bool) {
         let Listing { tests, groups, identities, .. } = listing;
         let chosen = self.pick(tests.clone(), may_list_files);
+
+        // In a listing that may name files, `pick` alone decides. Identities and groups don't apply.
         if may_list_files {
             *tests = chosen;
             return;
@@ -95,8 +113,8 @@ impl Choice {
 
     /// Returns the current names of the tests with the chosen identities.
     ///
-    /// An identity is a list of keys, separated by spaces. The first key that a listed test shares selects that
-    /// test.
+    /// An identity is a list of keys, separated by spaces, with the best key first. The keys of a chosen identity are
+    /// tried in that order, until one of them is also a key of a listed test.
     fn find_by_identity<'a>(&self, identity_by_test: &'a HashMap<String, String>) -> Vec<&'a String> {
         let mut test_by_key: HashMap<&str, &'a String> = HashMap::new();
         for (test, identity) in identity_by_test {
@@ -121,6 +139,7 @@ impl Choice {
         }
     }
 
+    /// Whether the test with exactly this name is chosen.
     fn includes(&self, test: &str) -> bool {
         self.only.as_ref().is_none_or(|only| only.contains(test)) && !self.done.contains(test)
     }
@@ -129,16 +148,7 @@ impl Choice {
     ///
     /// If only some tests of a file are chosen, they take the file's place, so that only their verdicts are asked for.
     fn pick_from_files(&self, files: &[ListedTest]) -> Vec<ListedTest> {
-        // For each file of which the choice mentions anything, collect what has to run again.
-        let names: HashSet<&str> = files.iter().map(|listed| listed.test.as_str()).collect();
-        let mut to_run_by_file: HashMap<&str, BTreeSet<&str>> = HashMap::new();
-        for test in self.only.iter().flatten().chain(&self.failed).chain(&self.done) {
-            let Some(file) = listed_name(test, &names) else { continue };
-            let to_run = to_run_by_file.entry(file).or_default();
-            if !self.done.contains(test) {
-                to_run.insert(test.as_str());
-            }
-        }
+        let to_run_by_file = self.to_run_by_file(files);
 
         let mut chosen = Vec::new();
         for file in files {
@@ -157,6 +167,25 @@ impl Choice {
             }
         }
         chosen
+    }
+
+    /// Returns the names that have to run, for each file of which the choice mentions anything.
+    ///
+    /// If all that is mentioned of a file is done, the file has an empty set, and none of its tests run. That differs
+    /// from a file that is missing from the map, about which the choice knows nothing.
+    fn to_run_by_file(&self, files: &[ListedTest]) -> HashMap<&str, BTreeSet<&str>> {
+        let names: HashSet<&str> = files.iter().map(|listed| listed.test.as_str()).collect();
+        let mentioned = self.only.iter().flatten().chain(&self.failed).chain(&self.done);
+
+        let mut to_run_by_file: HashMap<&str, BTreeSet<&str>> = HashMap::new();
+        for test in mentioned {
+            let Some(file) = listed_name(test, &names) else { continue };
+            let to_run = to_run_by_file.entry(file).or_default();
+            if !self.done.contains(test) {
+                to_run.insert(test.as_str());
+            }
+        }
+        to_run_by_file
     }
 }
 
@@ -185,7 +214,7 @@ pub struct Origin {
     /// `None` if an older client has started the run.
     #[serde(default)]
     reruns: Option<u8>,
-    /// Keeps numbered parameters on the same values when tests run again.
+    /// The run's `PYTHONHASHSEED`. With the same seed, sets have the same order, so pytest numbers their values as before.
     #[serde(default)]
     hash_seed: Option<u32>,
     #[serde(default)]

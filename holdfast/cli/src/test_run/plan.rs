@@ -1,13 +1,18 @@
 //! PURE. Splits a suite into batches: few enough that starting the runner costs little, and enough that no slot
 //! waits long for the others at the end.
 //!
-//! If the tests take the total time T on k slots, and a start of the runner costs s, then about √(T / (2·k·s))
-//! batches for each slot minimize the sum of both costs. The first batches have twice the mean size, and the last ones
-//! a quarter. The tests of a file stay together, since they share fixtures, unless the file is too long for one batch.
-//! A *group* is tests that the project wants in one process. It stays together however long it takes.
+//! Suppose that the tests take the total time T on k slots, and that a start of the runner takes s. With n batches for
+//! each slot, a slot spends n·s on starts. At the end, it waits for the others for about half a batch, which is
+//! T / (2·k·n). The sum of these two costs is least for n = √(T / (2·k·s)).
 //!
-//! If one process runs batch after batch, the order of the batches decides which tests precede which. The batches then
-//! follow the listing, as those of pytest-xdist do ([`plan_in_order`]).
+//! The batches shrink toward the end of the run, which shortens that wait: the first is eight times as long as the last.
+//!
+//! The tests of a file stay together, since they share fixtures, unless the file is too long for one batch. A *group* is
+//! tests that the project wants in one process. It stays together however long it takes. Both are a [`Bundle`]: the
+//! planner first makes bundles of the tests, and then fills the batches with whole bundles.
+//!
+//! [`plan`] is free to reorder the bundles. But if one process runs batch after batch, the order of the batches decides
+//! which tests precede which. [`plan_in_order`] therefore follows the runner's listing, as pytest-xdist does.
 
 use std::collections::{BTreeMap, BinaryHeap};
 
@@ -20,7 +25,7 @@ const MAX_MEAN_SECONDS: f64 = 4.0;
 /// If the runner starts slowly, the mean batch may instead take as long as this many starts, so that starting does not
 /// take most of the time.
 const MAX_MEAN_STARTS: f64 = 3.0;
-/// The size of the first batch, as a multiple of the mean.
+/// The size of the first batch, as a multiple of the mean. [`target_seconds`] scales both factors to fit the total.
 const FIRST_BATCH_FACTOR: f64 = 2.0;
 /// The size of the last batch, as a multiple of the mean.
 const LAST_BATCH_FACTOR: f64 = 0.25;
@@ -66,7 +71,7 @@ impl Bundle {
 struct GroupBundles {
     /// One bundle for each group that fits into a batch.
     unsplit: Vec<Bundle>,
-    /// The parts of the larger groups, in order. Each part becomes a batch of its own.
+    /// The parts of the groups with too many tests or too long names for one batch, in order. Each part becomes a batch of its own.
     parts: Vec<Bundle>,
 }
 
@@ -75,7 +80,9 @@ pub fn fits_one_batch(tests: usize, name_bytes: usize) -> bool {
     tests <= MAX_TESTS && name_bytes <= MAX_NAME_BYTES
 }
 
-/// Returns the batches, longest first. Each batch is a list of positions in `tests`.
+/// Returns the batches, each as a list of positions in `tests`.
+///
+/// The parts of groups that had to be split come first. The other batches follow, longest first.
 pub fn plan(tests: &[PlannedTest<'_>], slots: usize, start_seconds: f64) -> Vec<Vec<usize>> {
     let total_seconds: f64 = tests.iter().map(|test| test.seconds).sum();
     let slots = slots.max(1);
@@ -88,22 +95,27 @@ pub fn plan(tests: &[PlannedTest<'_>], slots: usize, start_seconds: f64) -> Vec<
 
     let mut batches = fill_emptiest_first(bundles, &target_seconds(count, slots, total_seconds));
     batches.sort_by(|a, b| b.seconds.total_cmp(&a.seconds));
-    positions(groups.parts.into_iter().chain(batches))
+    into_test_positions(groups.parts.into_iter().chain(batches))
 }
 
-/// Like [`plan`], but in the order of the listing. Only tests and groups that would hold up the end of the run go first.
+/// Like [`plan`], but keeps the order of the listing.
+///
+/// The parts of split groups and unusually long bundles are exceptions. They go first, because the whole run would have
+/// to wait for them if they started late.
 pub fn plan_in_order(tests: &[PlannedTest<'_>], slots: usize, start_seconds: f64) -> Vec<Vec<usize>> {
     let total_seconds: f64 = tests.iter().map(|test| test.seconds).sum();
     let slots = slots.max(1);
     let count = batch_count(tests.len(), total_seconds, slots, start_seconds);
     let mean_seconds = total_seconds / count as f64;
 
-    // Cut the suite into bundles, and keep them in the order of the listing.
+    // Cut the suite into bundles, and keep them in the order of the listing. Files are cut into parts of half a mean
+    // batch. The order is fixed, so only small bundles let a batch come close to its target time.
+    let max_part_seconds = mean_seconds / FIRST_BATCH_FACTOR;
     let groups = group_bundles(tests);
     let mut bundles = groups.unsplit;
     let ungrouped: Vec<usize> = (0..tests.len()).filter(|at| tests[*at].group.is_none()).collect();
     for file in ungrouped.chunk_by(|a, b| tests[*a].place == tests[*b].place) {
-        bundles.extend(split(tests, file.to_vec(), mean_seconds / FIRST_BATCH_FACTOR));
+        bundles.extend(cut_into_bundles(tests, file.to_vec(), max_part_seconds));
     }
     bundles.sort_by_key(|bundle| bundle.tests.first().copied());
 
@@ -114,11 +126,12 @@ pub fn plan_in_order(tests: &[PlannedTest<'_>], slots: usize, start_seconds: f64
 
     let usual_seconds: f64 = usual.iter().map(|bundle| bundle.seconds).sum();
     let batches = fill_in_order(usual, &target_seconds(count, slots, usual_seconds));
-    positions(groups.parts.into_iter().chain(long).chain(batches))
+    into_test_positions(groups.parts.into_iter().chain(long).chain(batches))
 }
 
 /// Returns the number of batches that costs the least time.
 fn batch_count(tests: usize, total_seconds: f64, slots: usize, start_seconds: f64) -> usize {
+    // The module comment derives this formula.
     let start_cost = start_seconds.max(0.01);
     let per_slot = (total_seconds / (2.0 * slots as f64 * start_cost)).sqrt().round().max(1.0) as usize;
 
@@ -154,26 +167,40 @@ fn fill_emptiest_first(bundles: Vec<Bundle>, targets: &[f64]) -> Vec<Bundle> {
     // A heap needs a total order, which `f64` lacks.
     let micros = |seconds: f64| (seconds * 1e6) as i64;
     let mut batches: Vec<Bundle> = targets.iter().map(|_| Bundle::default()).collect();
-    // The heap holds the time that each batch has left, and the batch's position.
-    let mut open: BinaryHeap<(i64, usize)> = targets.iter().copied().map(micros).zip(0..).collect();
+    // For each batch that is not full, the heap holds the time that it has left, and its position.
+    let mut not_full: BinaryHeap<(i64, usize)> = targets.iter().copied().map(micros).zip(0..).collect();
 
     for bundle in bundles {
-        // A batch that has no room for the bundle counts as full, and does not return to the heap.
-        let (micros_left, at) = loop {
-            let Some((micros_left, at)) = open.pop() else {
+        let (micros_left, at) = match pop_emptiest_with_room(&mut not_full, &batches, &bundle) {
+            Some(emptiest) => emptiest,
+            // All batches are full, so one is added. It has no target time.
+            None => {
                 batches.push(Bundle::default());
-                break (0, batches.len() - 1);
-            };
-            if batches[at].has_room(&bundle) {
-                break (micros_left, at);
+                (0, batches.len() - 1)
             }
         };
-        open.push((micros_left.saturating_sub(micros(bundle.seconds)), at));
+        not_full.push((micros_left.saturating_sub(micros(bundle.seconds)), at));
         batches[at].add(bundle);
     }
 
     batches.retain(|batch| !batch.tests.is_empty());
     batches
+}
+
+/// Removes and returns the heap's entry for the batch that has the most time left and has room for `bundle`.
+///
+/// A batch that turns out to have no room counts as full, and is removed from the heap for good.
+fn pop_emptiest_with_room(
+    not_full: &mut BinaryHeap<(i64, usize)>,
+    batches: &[Bundle],
+    bundle: &Bundle,
+) -> Option<(i64, usize)> {
+    while let Some((micros_left, at)) = not_full.pop() {
+        if batches[at].has_room(bundle) {
+            return Some((micros_left, at));
+        }
+    }
+    None
 }
 
 /// Fills one batch after the other up to its target time, and keeps the bundles in their order.
@@ -199,7 +226,7 @@ fn fill_in_order(bundles: Vec<Bundle>, targets: &[f64]) -> Vec<Bundle> {
 }
 
 /// Returns the positions of each batch's tests. They are in the runner's order, for which fixtures are designed.
-fn positions(batches: impl Iterator<Item = Bundle>) -> Vec<Vec<usize>> {
+fn into_test_positions(batches: impl Iterator<Item = Bundle>) -> Vec<Vec<usize>> {
     batches
         .map(|mut batch| {
             batch.tests.sort_unstable();
@@ -216,7 +243,7 @@ fn file_bundles(tests: &[PlannedTest<'_>], max_seconds: f64) -> Vec<Bundle> {
             files.entry(test.place).or_default().push(at);
         }
     }
-    files.into_values().flat_map(|file| split(tests, file, max_seconds)).collect()
+    files.into_values().flat_map(|file| cut_into_bundles(tests, file, max_seconds)).collect()
 }
 
 /// Returns the bundles of the groups. A group is split only if it exceeds the limits of a batch.
@@ -230,7 +257,7 @@ fn group_bundles(tests: &[PlannedTest<'_>]) -> GroupBundles {
 
     let mut groups = GroupBundles::default();
     for members in members_by_group.into_values() {
-        let bundles = split(tests, members, f64::INFINITY);
+        let bundles = cut_into_bundles(tests, members, f64::INFINITY);
         if bundles.len() == 1 {
             groups.unsplit.extend(bundles);
         } else {
@@ -243,7 +270,7 @@ fn group_bundles(tests: &[PlannedTest<'_>]) -> GroupBundles {
 /// Cuts the tests at the `chosen` positions into consecutive bundles that fit into a batch.
 ///
 /// A bundle takes longer than `max_seconds` only if it is a single test.
-fn split(tests: &[PlannedTest<'_>], chosen: Vec<usize>, max_seconds: f64) -> Vec<Bundle> {
+fn cut_into_bundles(tests: &[PlannedTest<'_>], chosen: Vec<usize>, max_seconds: f64) -> Vec<Bundle> {
     let mut bundles: Vec<Bundle> = Vec::new();
     for at in chosen {
         let PlannedTest { seconds, bytes, .. } = tests[at];

@@ -1,10 +1,18 @@
 //! PURE. Records which tests shared a process of their runner, and builds the reruns that repeat such a process.
 //!
-//! Invariant: a rerun is no easier than the first try. A test that fails only after other tests would pass alone. And a
-//! test's failure may have hidden that its process failed too. So a rerun repeats the tests before the failed one, and
-//! the rerun of a batch's last failure continues to the end of that batch.
+//! Invariant: a rerun is no easier than the first try. Running the failed test alone would be easier in two ways:
 //!
-//! A failed test is *due* if it was chosen for a rerun that has not been built yet.
+//! - The test may fail only after certain other tests. So the rerun repeats the tests that ran before it.
+//! - The process may have failed too, after its last test, and the failed test hid that in the exit status. So the rerun
+//!   of a batch's last failure continues to the end of that batch.
+//!
+//! For example, if `F` fails in the batch `a F b`, the rerun executes all three tests, but asks for a verdict only on `F`.
+//!
+//! A pytest process may *wait* for another batch instead of exiting. Once no batches are left, the client *ends* such a
+//! process with a batch that has no tests, and so learns how it exits.
+//!
+//! A failed test is *due* if it was chosen for a rerun that has not been built yet. A *group* is tests that the project
+//! wants in one process.
 
 use super::plan::{MAX_TESTS, fits_one_batch};
 use super::report::Report;
@@ -14,7 +22,7 @@ use runners::{ListedTest, Listing};
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
-/// A rerun repeats further batches of its process only while all of them together take no longer than this.
+/// A rerun repeats other batches besides that of the failed test only as long as the total time stays within this.
 const MAX_RERUN_SECONDS: f64 = 30.0;
 
 /// The runner processes in which the tests had their first try.
@@ -31,7 +39,7 @@ struct Process {
     worker: String,
     /// For each batch of the process, the tests that got a verdict.
     batches: Vec<Vec<ListedTest>>,
-    /// The id of the process, as long as the client still has to end it and learn how it exits.
+    /// The id of the process if it was waiting after its last batch, until the client has sent the batch that ends it.
     id_to_end: Option<u64>,
 }
 
@@ -60,26 +68,31 @@ impl Processes {
     ///
     /// The process has an `id` if it can run several batches, and `is_waiting` is true if it waits for another one.
     pub fn note(&mut self, worker: &str, tests: Vec<ListedTest>, id: Option<u64>, is_waiting: bool) {
+        // A process that died without a verdict is left as it was recorded. If it ran earlier batches, nobody knows how it
+        // would have exited after those. It keeps its `id_to_end`, so the client still tries to end it. That fails, and
+        // the client then repeats the earlier batches.
         if tests.is_empty() && !is_waiting {
-            // The process died without a verdict, which does not show how it would have exited after its earlier tests.
-            // It keeps its `id_to_end`, so that the client still checks that.
             return;
         }
 
-        let next_position = self.all.len();
-        let at = match id {
-            Some(id) => *self.by_id.entry(id).or_insert(next_position),
-            None => next_position,
-        };
-        if at == next_position {
-            self.all.push(Process { worker: worker.to_owned(), batches: Vec::new(), id_to_end: None });
-        }
-
+        let at = self.find_or_add(worker, id);
         let process = &mut self.all[at];
         if !tests.is_empty() {
             process.batches.push(tests);
         }
         process.id_to_end = if is_waiting { id } else { None };
+    }
+
+    /// Returns the position in `all` of the process with this id. Adds a process if the id is new, or if there is no id.
+    fn find_or_add(&mut self, worker: &str, id: Option<u64>) -> usize {
+        if let Some(id) = id {
+            if let Some(at) = self.by_id.get(&id) {
+                return *at;
+            }
+            self.by_id.insert(id, self.all.len());
+        }
+        self.all.push(Process { worker: worker.to_owned(), batches: Vec::new(), id_to_end: None });
+        self.all.len() - 1
     }
 
     pub fn count(&self) -> usize {
@@ -110,8 +123,10 @@ impl Processes {
         let reruns: Vec<Rerun> =
             self.all.iter().filter_map(|process| process.take_rerun(due, report, listing)).collect();
 
-        // If no process has a failure that is due, the remaining tests can never be rerun.
-        if due.len() == due_before {
+        // If no process took a test from `due`, none of them has those tests as failures. They can never be rerun, so
+        // they are dropped. Otherwise the caller would ask for their reruns for ever.
+        let was_none_taken = due.len() == due_before;
+        if was_none_taken {
             due.clear();
         }
         reruns
@@ -119,32 +134,21 @@ impl Processes {
 }
 
 impl Process {
-    /// Builds the rerun for the first failure of this process that is `due`, and for similar failures near it.
+    /// Builds the rerun for the first failure of this process that is `due`. Other due failures share that rerun if they
+    /// have the same outcome, and are in the batches that it can repeat.
     ///
     /// Removes those tests from `due`, even if their groups turn out to be too large for a rerun.
     fn take_rerun(&self, due: &mut HashSet<String>, report: &Report, listing: &Listing) -> Option<Rerun> {
         let failures = self.failures(report);
         let first = failures.iter().find(|failure| due.contains(&failure.test.test))?;
-        let affordable = self.affordable_batches(first.batch_index, report);
-
-        // The cluster takes one earlier outcome for all tests of a batch, so a rerun can't mix failures and errors.
-        let mut chosen: Vec<&Failure> = Vec::new();
-        for failure in &failures {
-            let is_similar = affordable.contains(&failure.batch_index) && failure.outcome == first.outcome;
-            if !is_similar || chosen.len() >= MAX_TESTS {
-                continue;
-            }
-            let was_due = due.remove(&failure.test.test);
-            if was_due {
-                chosen.push(failure);
-            }
-        }
+        let repeatable = self.repeatable_batches(first.batch_index, report);
+        let chosen = take_due_failures(due, &failures, &repeatable, first.outcome);
 
         // The rerun executes more tests than it asks verdicts for: those that ran before, and the rest of the groups.
         let last = *chosen.last()?;
-        let repeated = self.tests_to_repeat(affordable.start, last, &failures);
-        let whole_group = with_groups_of(&chosen, &repeated, listing);
-        let added_for_groups = whole_group.len() - repeated.len();
+        let repeated = self.tests_to_repeat(repeatable.start, last, &failures);
+        let executed = with_groups_of(&chosen, &repeated, listing);
+        let added_for_groups = executed.len() - repeated.len();
         if added_for_groups > MAX_TESTS {
             return None;
         }
@@ -152,14 +156,14 @@ impl Process {
         let batch = Batch {
             tests: chosen.iter().map(|failure| failure.test.clone()).collect(),
             first_outcome: Some(first.outcome),
-            failed: failed_among(&whole_group, report),
-            whole_group,
+            failed: failed_among(&executed, report),
+            whole_group: executed,
             ..Batch::default()
         };
-        Some(Rerun { batch, worker: self.worker.clone(), is_partial: affordable.start > 0 })
+        Some(Rerun { batch, worker: self.worker.clone(), is_partial: repeatable.start > 0 })
     }
 
-    /// Returns the failures of this process that no rerun has cleared, in the order of its batches.
+    /// Returns the failed tests of this process in the order of its batches, without those that passed in a rerun.
     fn failures(&self, report: &Report) -> Vec<Failure> {
         let mut failures = Vec::new();
         for (batch_index, tests) in self.batches.iter().enumerate() {
@@ -175,7 +179,7 @@ impl Process {
     }
 
     /// Returns `batch` and as many of its neighbours as one rerun can repeat. Earlier batches take precedence.
-    fn affordable_batches(&self, batch: usize, report: &Report) -> Range<usize> {
+    fn repeatable_batches(&self, batch: usize, report: &Report) -> Range<usize> {
         let mut start = batch;
         let mut end = batch + 1;
         while start > 0 && self.fits_one_rerun(start - 1..end, report) {
@@ -187,6 +191,7 @@ impl Process {
         start..end
     }
 
+    /// Whether these batches together stay within the size of one batch, and within [`MAX_RERUN_SECONDS`].
     fn fits_one_rerun(&self, batches: Range<usize>, report: &Report) -> bool {
         let tests: Vec<&str> =
             self.batches[batches].iter().flatten().map(|listed| listed.test.as_str()).collect();
@@ -210,6 +215,30 @@ impl Process {
         let earlier_tests = self.batches[first_batch..last.batch_index].iter().flatten();
         earlier_tests.chain(tests_of_last_batch).map(|listed| &listed.test).collect()
     }
+}
+
+/// Returns the due failures in these `batches` that have this `outcome`, and removes them from `due`. Takes at most
+/// [`MAX_TESTS`].
+///
+/// A rerun can't mix failures and errors, because its task tells the cluster one earlier outcome for all of its tests.
+fn take_due_failures<'a>(
+    due: &mut HashSet<String>,
+    failures: &'a [Failure],
+    batches: &Range<usize>,
+    outcome: TestOutcome,
+) -> Vec<&'a Failure> {
+    let mut taken = Vec::new();
+    for failure in failures {
+        let can_share_rerun = batches.contains(&failure.batch_index) && failure.outcome == outcome;
+        if !can_share_rerun || taken.len() >= MAX_TESTS {
+            continue;
+        }
+        let was_due = due.remove(&failure.test.test);
+        if was_due {
+            taken.push(failure);
+        }
+    }
+    taken
 }
 
 /// Returns the `repeated` tests and all members of the groups of `failures`, in the order of the listing.

@@ -1,12 +1,18 @@
 //! Collects the verdicts of a run, chooses the failed tests to rerun, and produces the lines that the user sees.
 //!
 //! - A *verdict* is the result of one test. A test keeps its first verdict, and a rerun that passes marks it as flaky.
+//!   That rerun *clears* the failure.
 //! - An *entry* is a name in the listing. It is usually a test, but the `command` runner may list files or packages.
 //!   The tests in such an entry, its *cases*, are known only from their verdicts.
 //! - The *cause* of a failure is the first line of its message. Failures with one cause are printed and rerun sparingly.
+//! - A test is *given up* if no worker could run it. The client then gives it the verdict "error".
+//! - The *runner's entry* is added to the entries if the runner fails outside of its tests. It has an error too.
 //! - A run is *green* if it passes.
 //! - A worker is *suspect* if several tests failed on it and then passed elsewhere. It is *faulty* if those tests came
 //!   from more than one batch.
+//!
+//! While at most [`MAX_RERUNS`] tests have failed, all of them are rerun. Of more failures, only the first of each cause
+//! is rerun. If those reruns make a worker suspect, all of that worker's failures are rerun too.
 
 mod junit;
 
@@ -68,8 +74,8 @@ impl ReportedTest {
         self.is_failure() && self.worker.is_some()
     }
 
-    /// Whether the client itself gave this error: no worker could run the test, or it stands for a failed runner.
-    fn is_given_up(&self) -> bool {
+    /// Whether the client itself gave this error: the test was given up, or this is the runner's entry.
+    fn is_error_from_client(&self) -> bool {
         self.result.outcome.is_bad() && self.worker.is_none()
     }
 }
@@ -96,8 +102,11 @@ pub struct Report {
     running_tally: Tally,
     /// The entries that have no verdict yet.
     unanswered: HashSet<String>,
-    /// The tests that get no rerun, because their runner has rerun them, a rerun would prove nothing, or the cluster
-    /// knows only their file.
+    /// The tests that get no rerun even if they fail, for one of these reasons:
+    ///
+    /// - The runner has already rerun the test itself.
+    /// - The runner says that a pass would prove nothing.
+    /// - The worker merged the verdicts of the test's file into one, so the cluster has no verdict for the test itself.
     exempt_from_rerun: HashSet<String>,
     /// What the runner reported about each test in addition to its verdict.
     pub details: HashMap<String, TestDetails>,
@@ -111,7 +120,7 @@ pub struct Report {
     pub progress_palette: Palette,
     /// The colours of the lines at the end of the run, which may go to another stream.
     pub result_palette: Palette,
-    /// The name of the entry that was added for a failure of the runner itself.
+    /// The name of the runner's entry, if the runner has failed.
     runner_entry: Option<String>,
     /// Remarks for the end of the run, such as why failures were not rerun, or not cleared by their rerun.
     pub notes: BTreeSet<String>,
@@ -227,7 +236,8 @@ impl Report {
     ) -> Vec<String> {
         self.ended_batches += 1;
 
-        // The supplement has the full verdicts if the worker had to shorten or merge those for the cluster.
+        // The result that the cluster reads has a size limit. To meet it, the worker may have shortened the verdicts, or
+        // merged all verdicts of a file into one. The supplement then has the original verdicts.
         if !supplement.verdicts.is_empty() {
             let were_merged = supplement.verdicts.len() > verdicts.len();
             if were_merged {
@@ -242,26 +252,40 @@ impl Report {
             self.exempt_from_rerun.extend(supplement.no_rerun);
         }
 
-        let is_users_variable =
-            |name: &String| !name.starts_with("HOLDFAST_") && std::env::var_os(name).is_some();
-        self.unset_variables.extend(supplement.unset.into_iter().filter(is_users_variable));
+        self.note_unset_variables(supplement.unset);
 
         let mut lines = Vec::new();
         for verdict in verdicts {
             let test = verdict.test.clone();
             let has_passed = verdict.outcome == TestOutcome::Passed;
             let was_rerun_by_runner = self.details.get(&test).is_some_and(|details| details.was_rerun);
-            lines.extend(self.record_verdict(verdict, worker, is_rerun));
 
-            // A test that the runner itself has rerun gets no further try, and is flaky if it passed in the end.
+            lines.extend(self.record_verdict(verdict, worker, is_rerun));
             if was_rerun_by_runner {
-                let is_newly_exempt = self.exempt_from_rerun.insert(test.clone());
-                if is_newly_exempt && has_passed {
-                    lines.extend(self.mark_flaky(&test, worker));
-                }
+                lines.extend(self.record_rerun_by_runner(&test, has_passed, worker));
             }
         }
         lines
+    }
+
+    /// Takes the variables that failures mention and that their worker lacks, and notes those that this shell has.
+    fn note_unset_variables(&mut self, unset_on_worker: BTreeSet<String>) {
+        let is_users_variable =
+            |name: &String| !name.starts_with("HOLDFAST_") && std::env::var_os(name).is_some();
+        self.unset_variables.extend(unset_on_worker.into_iter().filter(is_users_variable));
+    }
+
+    /// Records that the runner itself has rerun a test, which therefore gets no further try.
+    ///
+    /// If the test passed in the end, it is flaky, and this returns the line that says so.
+    fn record_rerun_by_runner(&mut self, test: &str, has_passed: bool, worker: &str) -> Option<String> {
+        // A test may be reported twice, but must count as flaky only once.
+        if self.exempt_from_rerun.contains(test) {
+            return None;
+        }
+
+        self.exempt_from_rerun.insert(test.to_owned());
+        if has_passed { self.mark_flaky(test, worker) } else { None }
     }
 
     /// Records one verdict.
@@ -294,11 +318,13 @@ impl Report {
         self.record_first_verdict(result, None)
     }
 
+    /// Records the verdict of a test that had none. Returns the line to show for a failure, if it gets one.
     fn record_first_verdict(&mut self, result: TestResult, worker: Option<&str>) -> Option<String> {
         *self.running_tally.counter(result.outcome) += 1;
         let line = if result.outcome.is_bad() { self.count_cause(&result, worker) } else { None };
 
-        // A test that is not an entry of the listing answers for the file or package that contains it.
+        // A test that is not an entry may be a case of the file or package `case.of`. That entry then stops waiting for a
+        // verdict, because its cases count in its place.
         let is_entry = self.unanswered.remove(&result.test);
         if !is_entry
             && let Some(case) = &result.case
@@ -349,7 +375,7 @@ impl Report {
         Some(format!("{label}  {details}"))
     }
 
-    /// Adds an entry with an error for a runner that failed outside of its tests and printed `output`.
+    /// Adds the runner's entry, for a runner that failed outside of its tests and printed `output`.
     ///
     /// Only the first such failure of a run counts. Returns the line to show to the user.
     pub fn blame_runner(&mut self, runner: Runner, why: &str, output: &str) -> Option<String> {
@@ -387,12 +413,13 @@ impl Report {
 impl Report {
     /// Chooses the failed tests to rerun next. The list is empty if no further test gets a rerun.
     pub fn take_reruns(&mut self) -> Vec<String> {
-        let tests = self.choose_all_if_few();
+        let tests = self.choose_all_if_few_or_on_suspect();
         if tests.is_empty() { self.choose_one_of_each_cause() } else { tests }
     }
 
-    /// Chooses all failed tests if they are few, and otherwise those that failed on a suspect worker.
-    fn choose_all_if_few(&mut self) -> Vec<String> {
+    /// Chooses all failed tests if they are few, and otherwise those that failed on a suspect worker. No test is chosen
+    /// twice.
+    fn choose_all_if_few_or_on_suspect(&mut self) -> Vec<String> {
         let suspects = self.suspect_workers();
         // Failures that a rerun has cleared also count toward the limit.
         let failures: Vec<&ReportedTest> = self
@@ -427,7 +454,7 @@ impl Report {
         self.choose_for_rerun(candidates)
     }
 
-    /// Marks the candidates that are not exempt as chosen, and returns them in sorted order.
+    /// Drops the candidates that are exempt from reruns. Marks the others as chosen, and returns them in sorted order.
     fn choose_for_rerun(&mut self, mut candidates: Vec<String>) -> Vec<String> {
         candidates.retain(|test| !self.exempt_from_rerun.contains(test));
         self.chosen_for_rerun.extend(candidates.iter().cloned());
@@ -438,8 +465,9 @@ impl Report {
     /// Returns the suspect workers: several of their failures were rerun, and every one passed on another worker.
     fn suspect_workers(&self) -> BTreeMap<&str, ClearedElsewhere> {
         let mut suspects: BTreeMap<&str, ClearedElsewhere> = BTreeMap::new();
-        // A rerun that passes on the same worker, or fails again, shows that the test is to blame.
-        let mut excused: HashSet<&str> = HashSet::new();
+        // A rerun that passes on the same worker, or fails again, shows that the test is to blame. One such rerun is
+        // enough for the worker of the first try not to be suspect.
+        let mut not_to_blame: HashSet<&str> = HashSet::new();
         for reported in self.reported.values() {
             let Some(worker) = reported.worker.as_deref() else { continue };
             let passed_elsewhere = reported.rerun_passed_on.as_deref().is_some_and(|other| other != worker);
@@ -448,11 +476,12 @@ impl Report {
                 cleared.tests += 1;
                 cleared.batches.insert(reported.batch_number);
             } else if reported.rerun_passed_on.is_some() || reported.rerun_failed_on.is_some() {
-                excused.insert(worker);
+                not_to_blame.insert(worker);
             }
         }
 
-        suspects.retain(|worker, cleared| cleared.tests >= SUSPECT_FAILURES && !excused.contains(worker));
+        suspects
+            .retain(|worker, cleared| cleared.tests >= SUSPECT_FAILURES && !not_to_blame.contains(worker));
         suspects
     }
 
@@ -468,7 +497,7 @@ impl Report {
 /// Reading the results.
 impl Report {
     /// Returns the name of every entry and case in the order of the listing, each with its verdict if it has one.
-    fn entries(&self) -> impl Iterator<Item = (&str, Option<&ReportedTest>)> {
+    fn entries_and_cases(&self) -> impl Iterator<Item = (&str, Option<&ReportedTest>)> {
         self.order.iter().flat_map(|name| {
             let cases = self.cases.get(name).map_or(&[][..], Vec::as_slice);
             let verdict = self.reported.get(name);
@@ -483,7 +512,7 @@ impl Report {
 
     /// Returns the tests that have a verdict, in the order of the listing.
     fn in_order(&self) -> impl Iterator<Item = &ReportedTest> {
-        self.entries().filter_map(|(_, reported)| reported)
+        self.entries_and_cases().filter_map(|(_, reported)| reported)
     }
 
     /// Returns the name of an entry, followed by its cases if it is a file or a package.
@@ -539,22 +568,27 @@ impl Report {
 
     /// Returns how many tests ended in which way.
     pub fn tally(&self) -> Tally {
-        // A failure on a faulty worker says nothing about the test. If the rerun passed, the test is not flaky.
+        // A test that failed only because of a faulty worker was counted as flaky when its rerun passed. It counts as
+        // passed instead, unless the user wants every test that needed a second try to fail the run.
+        let not_flaky = if self.fails_on_flaky { 0 } else { self.count_cleared_failures_of_faulty_workers() };
+
+        Tally {
+            passed: self.running_tally.passed + not_flaky,
+            flaky: self.running_tally.flaky - not_flaky,
+            not_collected: self.collection_errors.len(),
+            not_run: self.unanswered.len(),
+            ..self.running_tally
+        }
+    }
+
+    /// Counts the tests that failed on a faulty worker and then passed. Such a failure says nothing about the test.
+    fn count_cleared_failures_of_faulty_workers(&self) -> usize {
         let faulty = self.faulty_workers();
         let is_workers_fault = |reported: &&ReportedTest| {
             reported.rerun_passed_on.is_some()
                 && reported.worker.as_ref().is_some_and(|worker| faulty.contains(worker))
         };
-        let failed_by_worker =
-            if self.fails_on_flaky { 0 } else { self.reported.values().filter(is_workers_fault).count() };
-
-        Tally {
-            passed: self.running_tally.passed + failed_by_worker,
-            flaky: self.running_tally.flaky - failed_by_worker,
-            not_collected: self.collection_errors.len(),
-            not_run: self.unanswered.len(),
-            ..self.running_tally
-        }
+        self.reported.values().filter(is_workers_fault).count()
     }
 
     /// Whether every test has a verdict, and nothing fails the run.
@@ -567,8 +601,9 @@ impl Report {
 
     /// Whether any worker has reported a verdict or a failure of the runner.
     pub fn has_verdicts(&self) -> bool {
-        self.runner_entry.is_some()
-            || self.in_order().any(|reported| reported.batch_number > 0 && reported.worker.is_some())
+        // Files that the listing skipped have the batch number 0, and tests that were given up have no worker.
+        let is_from_worker = |reported: &ReportedTest| reported.batch_number > 0 && reported.worker.is_some();
+        self.runner_entry.is_some() || self.in_order().any(is_from_worker)
     }
 
     /// Whether the run fails regardless of the tests that could not be run.
@@ -582,13 +617,15 @@ impl Report {
     ///
     /// Returns `None` if neither happened.
     pub fn why_not_run(&self) -> Option<String> {
-        let mut given_up = self.in_order().filter(|reported| reported.is_given_up());
-        let first = &given_up.next()?.result;
+        let mut errors = self.in_order().filter(|reported| reported.is_error_from_client());
+        let first = &errors.next()?.result;
         let why = first_line(first.message.as_deref());
+
+        // The runner's entry is the last entry. So it is the first of these errors only if no test was given up.
         if self.runner_entry.as_ref() == Some(&first.test) {
             return Some(why.to_owned());
         }
-        Some(format!("{} could not run: {why}", print::counted(1 + given_up.count(), "test")))
+        Some(format!("{} could not run: {why}", print::counted(1 + errors.count(), "test")))
     }
 }
 
@@ -609,7 +646,8 @@ impl Report {
 
     /// Returns the command that runs the failed tests again.
     ///
-    /// The command runs all tests if a gate, the runner or a flaky test has failed the run.
+    /// In two cases, the command runs all tests instead. If the runner has failed, any test may have caused that. And if
+    /// only a gate or a flaky test has failed the run, there are no failed tests to choose.
     pub fn retry_command(&self, run: u64) -> String {
         let has_failures = self.failed() + self.collection_errors.len() + self.unanswered.len() > 0;
         let option = if has_failures && self.runner_entry.is_none() { " --failed" } else { "" };
@@ -647,7 +685,7 @@ impl Report {
         let has_pytest_reported = self.conclusion.as_ref().is_some_and(|conclusion| conclusion.is_complete);
         let mut shown_causes: HashSet<&str> = HashSet::new();
         for failure in self.failures() {
-            // pytest's report lacks the entry that stands for the runner itself.
+            // pytest's report lacks the runner's entry.
             let is_runner_entry = self.runner_entry.as_ref() == Some(&failure.test);
             if has_pytest_reported && !is_runner_entry {
                 continue;

@@ -9,6 +9,10 @@
 //!
 //! The *context* is the settings that a task passes to the runner on the worker. If `stays` is set in it, the runner's
 //! process stays alive after a batch and runs the next batch too.
+//!
+//! A batch's *number* is its position in the order of sending, counted from 0. A batch is *bound* if it names the workers
+//! that may run it. A batch may execute tests for which it asks no verdict, to *repeat* what an earlier process did
+//! ([`super::processes`]). Its field `whole_group` then lists all tests to execute.
 
 mod batch_queue;
 mod recut;
@@ -128,7 +132,7 @@ pub struct Run<'a> {
     must_name_workers: bool,
     /// The workers of an earlier release, which rerun a test without the rest of its batch.
     outdated_workers: HashSet<String>,
-    /// The ids of the tasks that were sent and have not ended, by their position in [`BatchQueue::sent`].
+    /// The ids of the tasks that were sent and have not ended, by the number of their batch.
     open_tasks: BTreeMap<usize, String>,
     /// The workers that keep processes or files of the run until they learn that it is over.
     workers_to_release: Rc<RefCell<BTreeSet<String>>>,
@@ -199,7 +203,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Notes the commit for the run's record, and for the workers of earlier releases, which compare nothing else.
+    /// Notes the state of the git checkout. The run's record names its commit. Workers of earlier releases also need it,
+    /// because that is their only way to compare their files with the client's.
     pub fn note_checkout(&mut self, git: &GitState) {
         self.checkout.clone_from(&git.checkout);
         self.context.fingerprints.clone_from(&git.fingerprints);
@@ -216,14 +221,21 @@ impl<'a> Run<'a> {
     }
 
     /// Divides the suite into batches. This also decides whether the batches of a slot share one runner process.
-    pub fn plan(&mut self, listing: &Listing, history: &History, start_seconds: f64) -> Vec<Vec<ListedTest>> {
+    pub fn plan_batches(
+        &mut self,
+        listing: &Listing,
+        history: &History,
+        start_seconds: f64,
+    ) -> Vec<Vec<ListedTest>> {
         self.start_seconds = start_seconds;
-        // A process that waits for its next batch keeps its fixtures, and a serial suite must not have them twice.
-        self.context.stays = listing.has_session_setup && listing.lanes.is_empty() && !self.command.detach;
+        // This has to be set first, because batches that share a process must follow the order of the listing.
+        self.context.stays = self.should_batches_share_process(listing);
 
         let awaits_workers = self.workers.is_empty();
         let slots = if awaits_workers { POSSIBLE_SLOTS } else { self.slots() };
         let batches = self.divide_into_batches(&listing.tests, listing, history, slots, awaits_workers);
+
+        // If there is only one batch, its process has nothing to wait for.
         self.context.stays &= batches.len() > 1;
 
         if let Some(listed) = find_split_group(&batches, listing) {
@@ -234,6 +246,15 @@ impl<'a> Run<'a> {
             ));
         }
         batches
+    }
+
+    /// Whether a runner's process should stay alive after a batch, so that its session fixtures are set up only once.
+    fn should_batches_share_process(&self, listing: &Listing) -> bool {
+        // A waiting process keeps its fixtures while another process sets up its own. A suite with serial tests must not
+        // have two sets of fixtures at once.
+        let has_serial_tests = !listing.lanes.is_empty();
+        // A detached run has no client that would end the waiting processes.
+        listing.has_session_setup && !has_serial_tests && !self.command.detach
     }
 
     /// Divides tests into batches for this many slots.
@@ -257,8 +278,9 @@ impl<'a> Run<'a> {
             })
             .collect();
 
-        // Without a history, the tests are assumed to be so short that few batches would do. But if workers were started
-        // for this run, the suite is probably longer. Assuming a cheaper start of the runner gives every slot a batch.
+        // Without a history, the tests are assumed to be very short. The planner then makes few batches, because more
+        // would not be worth their starts. But if workers were started for this run, the suite is probably longer. So the
+        // planner is told that a start takes no longer than one slot's share of the tests, and every slot gets a batch.
         let mut start_seconds = self.start_seconds;
         if is_for_new_workers && !history.is_known() {
             let total_seconds: f64 = planned.iter().map(|test| test.seconds).sum();
@@ -316,10 +338,13 @@ impl<'a> Run<'a> {
     /// Turns planned lists of tests into batches.
     ///
     /// If some worker has refused the run, the batches name the usable workers, unless those are too many to name.
-    fn batches_from_plan(&self, plan: Vec<Vec<ListedTest>>) -> Vec<Batch> {
+    fn batches_from_plan(&self, planned: Vec<Vec<ListedTest>>) -> Vec<Batch> {
         let names_workers = self.must_name_workers && self.workers.len() <= MAX_NAMED_WORKERS;
         let allowed = if names_workers { self.worker_ids() } else { Vec::new() };
-        plan.into_iter().map(|tests| Batch { allowed_workers: allowed.clone(), ..Batch::of(tests) }).collect()
+        planned
+            .into_iter()
+            .map(|tests| Batch { allowed_workers: allowed.clone(), ..Batch::of(tests) })
+            .collect()
     }
 
     /// Submits all batches of a detached run, without waiting for their results.
@@ -327,10 +352,10 @@ impl<'a> Run<'a> {
         &mut self,
         record: &StartedRun,
         listing: &Listing,
-        plan: Vec<Vec<ListedTest>>,
+        planned: Vec<Vec<ListedTest>>,
     ) -> Result<(), CliError> {
         let mut tasks: Vec<OutgoingTask> = Vec::new();
-        for (number, batch) in self.batches_from_plan(plan).iter().enumerate() {
+        for (number, batch) in self.batches_from_plan(planned).iter().enumerate() {
             tasks.push(self.build_task(
                 &batch_name(number),
                 batch,
@@ -355,7 +380,7 @@ impl<'a> Run<'a> {
         &mut self,
         listing: &Listing,
         history: &History,
-        plan: Vec<Vec<ListedTest>>,
+        planned: Vec<Vec<ListedTest>>,
         report: &mut Report,
         controller: Option<&Controller>,
     ) -> RunOutcome {
@@ -373,39 +398,30 @@ impl<'a> Run<'a> {
         }
 
         let fail_if_unplaceable = patience.is_some();
+        // The watch begins without tasks. Each batch is added to it when it is sent.
         let mut watch = Watch::new(self.client, [], needs, fail_if_unplaceable).of_run(self.number);
         let mut queue = BatchQueue::new(self, listing, report, controller);
-        queue.next = self.batches_from_plan(plan);
-
-        let first_check = tokio::time::Instant::now() + NEW_WORKERS_INTERVAL;
-        let mut checks = tokio::time::interval_at(first_check, NEW_WORKERS_INTERVAL);
-        checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        queue.next = self.batches_from_plan(planned);
+        let mut worker_checks = new_workers_timer();
 
         loop {
             if let Err(error) = self.send_ready(&mut watch, &mut queue).await {
                 return RunOutcome::Unknown(error);
             }
 
-            // The watch reports each ended task to the queue, and returns when this loop has something to do.
-            let known = self.known_workers.keys().cloned().collect();
-            let mut new_workers = Vec::new();
-            let followed = tokio::select! {
-                followed = watch.follow(GIVE_UP_RUNNING, &mut queue) => followed,
-                found = workers::wait_for_new(self.client, &self.requirements, known, &mut checks) => {
-                    new_workers = found;
-                    Ok(())
-                }
-            };
+            let waited = self.wait_for_event(&mut watch, &mut queue, &mut worker_checks).await;
+            // Forget the tasks that have ended meanwhile. The queue has set their batches to `None`.
             self.open_tasks.retain(|number, _| queue.sent[*number].is_some());
 
-            if let Err(error) = followed {
-                return RunOutcome::Unknown(explain_watch_error(error));
-            }
+            let new_workers = match waited {
+                Ok(new_workers) => new_workers,
+                Err(error) => return RunOutcome::Unknown(explain_watch_error(error)),
+            };
             if let Some(outcome) = queue.take_early_end() {
                 return outcome;
             }
 
-            // Batches that wait for particular workers in vain are cancelled, and sent again for the other workers.
+            // If bound batches wait for their workers in vain, they are cancelled, and sent again for the other workers.
             if queue.is_stalled {
                 queue.is_stalled = false;
                 let cancelled = self.cancel_bound_batches(&queue).await;
@@ -414,12 +430,31 @@ impl<'a> Run<'a> {
             if !new_workers.is_empty() {
                 self.share_with_new_workers(new_workers, &mut queue, history).await;
             }
+
+            // Once all batches have ended, the queue may have more work, such as reruns. If not, the run is over.
             if self.open_tasks.is_empty() && queue.next.is_empty() {
                 queue.next_round().await;
                 if queue.next.is_empty() {
                     return queue.outcome();
                 }
             }
+        }
+    }
+
+    /// Reports each task that ends to the queue, until the run has something to do: all tasks have ended, the queue needs
+    /// the run to act, or workers have joined.
+    ///
+    /// Returns the workers that have joined. In the other cases, the list is empty.
+    async fn wait_for_event(
+        &self,
+        watch: &mut Watch,
+        queue: &mut BatchQueue<'_>,
+        worker_checks: &mut tokio::time::Interval,
+    ) -> Result<Vec<WorkerRecord>, WatchError> {
+        let known = self.known_workers.keys().cloned().collect();
+        tokio::select! {
+            followed = watch.follow(GIVE_UP_RUNNING, queue) => followed.map(|()| Vec::new()),
+            joined = workers::wait_for_new(self.client, &self.requirements, known, worker_checks) => Ok(joined),
         }
     }
 
@@ -461,7 +496,7 @@ impl<'a> Run<'a> {
         (RERUN_STUCK_FACTOR * slowest).max(MIN_STUCK_SECONDS).min(limit)
     }
 
-    /// Cancels the batches that wait for particular workers, so that other workers can get them. Returns their numbers.
+    /// Cancels the bound batches that have not ended, so that other workers can get them. Returns their numbers.
     async fn cancel_bound_batches(&self, queue: &BatchQueue<'_>) -> BTreeSet<usize> {
         let bound: BTreeSet<usize> =
             self.open_tasks.keys().copied().filter(|number| queue.is_bound(*number)).collect();
@@ -475,20 +510,29 @@ impl<'a> Run<'a> {
     ///
     /// Failures are ignored, because the workers also do this by themselves, although much later.
     pub async fn release(&mut self) {
-        let preparing = self.questions.iter().map(|question| question.worker.clone());
-        self.workers_to_release.borrow_mut().extend(preparing);
+        // A worker that has not answered its question may already have some of the run's files.
+        let asked_workers = self.questions.iter().map(|question| question.worker.clone());
+        self.workers_to_release.borrow_mut().extend(asked_workers);
         let _ = tokio::time::timeout(RELEASE_LIMIT, self.withdraw_questions()).await;
+
         let worker_ids = self.workers_to_release.take();
         if worker_ids.is_empty() {
             return;
         }
 
+        self.switch_to_release_errands();
+        let _ = tokio::time::timeout(RELEASE_LIMIT, self.send_release_errands(&worker_ids)).await;
+    }
+
+    /// Changes the run's settings so that [`Self::build_task`] builds errands that release the run. No batch can be sent
+    /// afterwards.
+    fn switch_to_release_errands(&mut self) {
         // The errands can't belong to the run, because a run that has ended accepts no more tasks.
         self.number = 0;
+        // The errands need neither the files nor the runner's settings.
         self.files_variable = None;
         self.context =
             BatchContext { errand: Some(Errand::Release(self.run_id.clone())), ..BatchContext::default() };
-        let _ = tokio::time::timeout(RELEASE_LIMIT, self.send_release_errands(&worker_ids)).await;
     }
 
     /// Sends an errand to each of these workers that is still active or busy.
@@ -502,6 +546,7 @@ impl<'a> Run<'a> {
         let mut tasks: Vec<OutgoingTask> = Vec::new();
         for (number, worker) in present.enumerate() {
             let name = format!("end-{number}");
+            // An errand has no tests, so its batch only names the worker, and an empty listing will do.
             let batch = Batch { allowed_workers: vec![worker.worker_id], ..Batch::default() };
             tasks.push(self.build_task(&name, &batch, &Listing::default(), self.command.stuck_after_seconds));
         }
@@ -523,7 +568,8 @@ impl<'a> Run<'a> {
         let config = self.config_of(batch, &context, stuck_after_seconds);
         let requirements = self.requirements_of(batch);
 
-        // The time limit lets every test use all of its time. What normally stops a batch is a silent runner.
+        // The worker stops a runner that is silent for `stuck_after_seconds`, so the task's time limit is only a last
+        // resort. It allows that much time for each test, and once more for the rest of the batch.
         let test_count = batch.executed_tests().len();
         let timeout_seconds = stuck_after_seconds * (test_count + 1) as f64 + context.preparing_seconds;
 
@@ -585,14 +631,18 @@ impl<'a> Run<'a> {
         if let Some(process) = batch.ends_process {
             context.errand = Some(Errand::End(process));
         }
-        // The process waits for another batch only after a first try, and not after an errand or a repetition.
-        context.stays &= !tests.is_empty() && batch.whole_group.is_empty();
+
+        // The process waits for another batch only after a first try of tests.
+        let is_errand = tests.is_empty();
+        let repeats_earlier_process = !batch.whole_group.is_empty();
+        context.stays &= !is_errand && !repeats_earlier_process;
+
         context.is_alone = tests.iter().any(|listed| listing.lane_or_group_of(&listed.test) == Some(ALONE));
         context.whole_group.clone_from(&batch.whole_group);
         context.failed.clone_from(&batch.failed);
 
         // An errand needs nothing that concerns tests. pytest needs the identity and the group of each test.
-        if tests.is_empty() {
+        if is_errand {
             context.slots.clear();
             context.from_controller.clear();
         } else if self.command.runner == Runner::Pytest {
@@ -611,6 +661,14 @@ impl<'a> Run<'a> {
         let any_of = batch.allowed_workers.iter().map(id_label).collect();
         Requirements { any_of, ..self.requirements.clone() }
     }
+}
+
+/// Returns the timer for the checks for workers that have joined. Its first tick comes after one interval.
+fn new_workers_timer() -> tokio::time::Interval {
+    let first_check = tokio::time::Instant::now() + NEW_WORKERS_INTERVAL;
+    let mut timer = tokio::time::interval_at(first_check, NEW_WORKERS_INTERVAL);
+    timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    timer
 }
 
 /// Returns the end of the task id for the batch with this number. Batches count from 0, and their names from 1.

@@ -22,7 +22,7 @@ impl Report {
     /// Writes a case for each test, and returns their number. A test without a verdict gets the message `no_result`.
     fn write_tests(&self, junit: &mut Junit, runner: Runner, listing: &Listing, no_result: &str) -> usize {
         let mut count = 0;
-        for (test, reported) in self.entries() {
+        for (test, reported) in self.entries_and_cases() {
             let result = reported.map(|reported| &reported.result);
             let (class, name) = runner.junit_names(test, result.and_then(|result| result.case.as_ref()));
 
