@@ -24,7 +24,7 @@ use super::queue::Demand;
 use super::survey::{Ending, Grade};
 use super::version::HOLDS_SINCE;
 use super::worker_backoff::NotRun;
-use super::workers::{Worker, WorkerStatus};
+use super::workers::WorkerStatus;
 use super::{Machine, event, refused, unknown_worker};
 use crate::command::{HoldChange, Reply, Stamp, WorkerSpec};
 use api::ErrorCode;
