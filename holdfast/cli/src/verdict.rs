@@ -139,7 +139,7 @@ pub async fn ask_monitor(
         .await
         .map_err(|_| describe_failure("gives an answer that can't be read".into()))?;
     let monitor_faults = answer.monitor_faults.clone();
-    // This command knows a cluster id only if a node has answered it.
+    // Cluster ids come from the nodes, so a known id is taken as the sign that this command can reach a node.
     let is_blind = answer.sees_no_cluster() && !ids.is_empty();
     let limits = answer.limits.as_ref().map(Limits::with_changes);
 
@@ -205,7 +205,7 @@ pub async fn observe_with(
             return Ok(round);
         }
 
-        // Even if the first round leaves nothing unexplained, a second one is needed, but it can follow at once.
+        // There are always at least two rounds. If the first one left nothing unexplained, the second follows at once.
         if !is_explained {
             next_round.await;
         }

@@ -83,12 +83,13 @@ impl WorkerCommand {
     pub async fn run(self) -> Result<u8, CliError> {
         let worker_id = self.id.clone().or_else(|| self.id_in_token()).unwrap_or_else(worker::default_id);
 
-        // The process id tells this process from a second one that is waiting for the same worker id.
+        // Two processes can have the same worker id, while one waits for the other. The process id tells them apart.
         let place = std::process::id().to_string();
         let origin = Origin { service: SERVICE, name: worker_id.clone(), place, node_id: None };
-        let sampling_ratio = 0.0;
-        let export = Export::from_environment(&origin, sampling_ratio);
-        otlp::log_format::init(&export, SERVICE, false).map_err(CliError::Usage)?;
+        let default_sampling_ratio = 0.0;
+        let export = Export::from_environment(&origin, default_sampling_ratio);
+        let prints_results = false;
+        otlp::log_format::init(&export, SERVICE, prints_results).map_err(CliError::Usage)?;
 
         // Keep the tasks from reading the worker's token out of its memory.
         worker::secrets::close_memory();

@@ -138,8 +138,9 @@ impl<'a> SuiteFiles<'a> {
         };
         let files = Files {
             proof: self.proof.as_ref().map(|proof| proof.file().to_owned()),
-            // The files of a home folder are never listed. A worker may use its own folder all the same if the user
-            // sends nothing on purpose, or if git can compare the two.
+            // If the project is a home folder, its files are never listed, so a worker can't compare them with its own.
+            // The worker may still use its own folder in two cases: the user has chosen to send nothing, or the project
+            // is a checkout, which git can compare.
             trusts_unlisted: self.command.no_send || self.sources.project.join(".git").exists(),
             ..self.sources.describe(run_id, &snapshot, withheld.is_none())
         };

@@ -5,6 +5,8 @@
 //! - If the runner died in a test, the tests after that one never ran. They run again without it.
 //! - If the runner never began, it will probably fail in the same way next time, so it gets few attempts.
 //! - If the worker was lost, one of the tests may have caused that. Halving the batch repeatedly finds that test.
+//!
+//! A *follow-up* is a new batch for tests that got no verdict.
 
 use api::run::TestOutcome;
 use runners::{ListedTest, Listing, Runner};
@@ -26,8 +28,10 @@ pub struct Batch {
     pub allowed_workers: Vec<String>,
     /// How often in a row these tests were sent without getting any verdict.
     pub fruitless_attempts: u32,
-    /// All tests to execute, of which only those in `tests` get a verdict. If this is empty, just `tests` are executed.
-    /// A rerun uses this to repeat the tests that shared a process with the failed ones.
+    /// In a rerun, all tests to execute: the failed ones, and those that shared a process with them. Only the ones in
+    /// `tests` get a verdict. If this is empty, just `tests` are executed.
+    ///
+    /// Despite its name, this is not one of the [`Listing::groups`].
     pub whole_group: Vec<ListedTest>,
     /// The tests in `whole_group` that are known to fail.
     pub failed: Vec<String>,
@@ -66,47 +70,62 @@ impl Batch {
             return Some(Vec::new());
         }
 
-        let missing_count = missing.len();
-        let has_verdicts = missing_count < self.tests.len();
+        let has_verdicts = missing.len() < self.tests.len();
         let fruitless_attempts = if has_verdicts { 0 } else { self.fruitless_attempts + 1 };
+        let max_size = self.follow_up_size(missing.len(), fruitless_attempts, is_lost, runner, slots);
 
-        // Choose the size of the new batches. The first case that applies decides.
-        let max_size = if self.is_rerun() {
-            // A rerun is never divided, because its tests have to run together.
-            missing_count
-        } else if runner == Runner::Command && self.tests.len() > 1 {
-            // If a test runs alone, the command's exit code is its verdict.
-            1
-        } else if is_lost && missing_count > 1 && fruitless_attempts > 1 {
-            // Halving finds the test that takes its worker down.
-            missing_count.div_ceil(2)
-        } else if fruitless_attempts >= MAX_FRUITLESS_ATTEMPTS {
-            return None;
-        } else if has_verdicts {
-            // The runner died part of the way through, so the slots share the remaining tests.
-            missing_count.div_ceil(slots.max(1)).max(MIN_TESTS)
-        } else {
-            // Nothing ran, so the batch is repeated as it is.
-            missing_count
-        };
-
-        // If a worker lacks one test program, cargo and nextest run none of them. So at the last attempt, each
+        // If a worker lacks one test program, cargo and nextest run none of them. So in the last attempt, each
         // program (the `place` of its tests) gets a batch of its own.
-        let is_last_attempt = fruitless_attempts + 1 == MAX_FRUITLESS_ATTEMPTS;
-        let separates_places = is_last_attempt
+        let is_next_attempt_last = fruitless_attempts + 1 == MAX_FRUITLESS_ATTEMPTS;
+        let separates_places = is_next_attempt_last
             && !is_lost
             && !self.is_rerun()
             && matches!(runner, Runner::Cargo | Runner::Nextest);
         let division = Division { max_size, separates_places, keeps_groups: runner != Runner::Command };
         let parts = division.apply(missing, listing);
 
-        // Only smaller batches justify further attempts, and a group can't be halved.
+        // Once the attempts are used up, the tests are sent again only if they were divided into smaller batches.
         if fruitless_attempts >= MAX_FRUITLESS_ATTEMPTS && parts.len() == 1 {
             return None;
         }
 
+        // A follow-up differs from this batch only in its tests and its count of attempts.
         let template = Batch { tests: Vec::new(), fruitless_attempts, ..self.clone() };
         Some(parts.into_iter().map(|tests| Batch { tests, ..template.clone() }).collect())
+    }
+
+    /// Returns the most tests that one follow-up may have. `fruitless_attempts` includes the attempt that has just ended.
+    fn follow_up_size(
+        &self,
+        missing_count: usize,
+        fruitless_attempts: u32,
+        is_lost: bool,
+        runner: Runner,
+        slots: usize,
+    ) -> usize {
+        // A rerun is never divided, because its tests have to run together.
+        if self.is_rerun() {
+            return missing_count;
+        }
+
+        // The command did not report on these tests. So each runs alone, and the command's exit code is its verdict.
+        if runner == Runner::Command && self.tests.len() > 1 {
+            return 1;
+        }
+
+        // The batch was lost, and not in its first fruitless attempt. Halving finds the test that takes its worker down.
+        if is_lost && missing_count > 1 && fruitless_attempts > 1 {
+            return missing_count.div_ceil(2);
+        }
+
+        // The runner died part of the way through, so the slots share the remaining tests.
+        let has_verdicts = missing_count < self.tests.len();
+        if has_verdicts {
+            return missing_count.div_ceil(slots.max(1)).max(MIN_TESTS);
+        }
+
+        // Nothing ran, so the batch is repeated as it is.
+        missing_count
     }
 }
 
@@ -121,17 +140,20 @@ struct Division {
 }
 
 impl Division {
+    /// Divides the tests into parts, each of which becomes a batch.
     fn apply(&self, tests: Vec<ListedTest>, listing: &Listing) -> Vec<Vec<ListedTest>> {
         let mut parts: Vec<Vec<ListedTest>> = Vec::new();
         let mut part_of_group: HashMap<usize, usize> = HashMap::new();
         for test in tests {
             let fits_last_part = parts.last().is_some_and(|part| self.has_room(part, &test));
-            let mut at = if fits_last_part { parts.len() - 1 } else { parts.len() };
-            if self.keeps_groups
-                && let Some(group) = listing.lane_or_group_of(&test.test)
-            {
-                at = *part_of_group.entry(group).or_insert(at);
-            }
+            let next_free = if fits_last_part { parts.len() - 1 } else { parts.len() };
+
+            // The first test of a group goes where there is room. The later ones follow it, even if that part is full.
+            let group = if self.keeps_groups { listing.lane_or_group_of(&test.test) } else { None };
+            let at = match group {
+                Some(group) => *part_of_group.entry(group).or_insert(next_free),
+                None => next_free,
+            };
 
             if at == parts.len() {
                 parts.push(Vec::new());

@@ -4,8 +4,15 @@
 //! A batch is *bound* if it names the workers that may run it. The run is *stalled* if nothing starts while a bound
 //! batch waits. The run then cancels the bound batches, and the queue sends them again for other workers.
 //!
-//! A *group* is tests that have to run in one process. An *errand* is a batch without tests. The *supplement* is what
-//! a worker reports to the client in addition to the verdicts.
+//! A *group* is tests that have to run in one process. A *lane* is tests whose batches never run at the same time. The
+//! queue treats a group as one more lane, because a group must not run in two batches at once either.
+//!
+//! A batch is *fruitless* if it gives no verdict at all. The *supplement* is what a worker reports to the client in
+//! addition to the verdicts. A worker is *outdated* if it is of an earlier release that reruns a failed test without
+//! the other tests of its batch.
+//!
+//! Two kinds of batch ask for no verdicts. An *errand* ends a runner process that waits for another batch. An *exit
+//! check* repeats tests only to see how their runner exits. `rounds.rs` creates and handles both.
 
 use super::rounds::Rounds;
 use super::worker_notes::WorkerNotes;
@@ -38,7 +45,7 @@ pub struct BatchQueue<'a> {
     /// The run's verdicts so far.
     pub report: &'a mut Report,
     pub listing: &'a Listing,
-    /// The pytest process on this machine that prints pytest's usual output.
+    /// pytest's controller: the pytest process on this machine that prints pytest's usual output.
     pub controller: Option<&'a Controller>,
     /// The state for the steps that follow once all batches have ended.
     pub rounds: Rounds,
@@ -49,10 +56,10 @@ pub struct BatchQueue<'a> {
     pub sent: Vec<Option<Batch>>,
     /// The batches to send next.
     pub next: Vec<Batch>,
-    /// The batches that have to wait for a busy group or lane. They return to `next` whenever a batch ends.
+    /// The batches that have to wait for a busy lane. They return to `next` whenever a batch ends.
     blocked: Vec<Batch>,
-    /// The groups and lanes of the batches that were sent and have not ended.
-    busy_groups: HashSet<usize>,
+    /// The lanes of the batches that were sent and have not ended.
+    busy_lanes: HashSet<usize>,
     /// The numbers of the batches that the run itself has cancelled, and that therefore have to be sent again.
     cancelled_by_run: BTreeSet<usize>,
 
@@ -111,7 +118,7 @@ impl<'a> BatchQueue<'a> {
             sent: Vec::new(),
             next: Vec::new(),
             blocked: Vec::new(),
-            busy_groups: HashSet::new(),
+            busy_lanes: HashSet::new(),
             cancelled_by_run: BTreeSet::new(),
 
             workers: run.worker_ids(),
@@ -128,8 +135,8 @@ impl<'a> BatchQueue<'a> {
         }
     }
 
-    /// Returns the groups and lanes of the tests that a batch runs.
-    fn groups_of(&self, batch: &Batch) -> HashSet<usize> {
+    /// Returns the lanes of the tests that a batch runs. A group counts as a lane.
+    fn lanes_of(&self, batch: &Batch) -> HashSet<usize> {
         batch
             .executed_tests()
             .iter()
@@ -139,21 +146,20 @@ impl<'a> BatchQueue<'a> {
 
     /// Removes and returns the batches to send now.
     ///
-    /// Tests of one group or lane never run in two batches at once, and a batch of the lane [`ALONE`] overlaps with no
-    /// other batch.
+    /// Tests of one lane never run in two batches at once, and a batch of the lane [`ALONE`] overlaps with no other batch.
     pub fn take_ready(&mut self) -> Vec<Batch> {
         let mut ready = Vec::new();
         let is_idle = self.sent.iter().all(Option::is_none);
         for batch in std::mem::take(&mut self.next) {
-            let groups = self.groups_of(&batch);
-            let may_start = if groups.contains(&ALONE) {
+            let lanes = self.lanes_of(&batch);
+            let may_start = if lanes.contains(&ALONE) {
                 is_idle && ready.is_empty()
             } else {
-                !self.busy_groups.contains(&ALONE) && groups.is_disjoint(&self.busy_groups)
+                !self.busy_lanes.contains(&ALONE) && lanes.is_disjoint(&self.busy_lanes)
             };
 
             if may_start {
-                self.busy_groups.extend(groups);
+                self.busy_lanes.extend(lanes);
                 ready.push(batch);
             } else {
                 self.blocked.push(batch);
@@ -194,12 +200,17 @@ impl<'a> BatchQueue<'a> {
         RunOutcome::Complete
     }
 
-    /// Whether the sent batch with this number names its workers, and may be cancelled in a stall.
-    ///
-    /// No other worker can take over an errand that ends a runner, so that errand is cancelled only once it is overdue.
+    /// Whether the sent batch with this number counts as bound, so that the run may cancel it in a stall.
     pub fn is_bound(&self, number: usize) -> bool {
         let Some(Some(batch)) = self.sent.get(number) else { return false };
-        !batch.allowed_workers.is_empty() && (batch.ends_process.is_none() || self.rounds.is_overdue())
+        if batch.allowed_workers.is_empty() {
+            return false;
+        }
+
+        // Only the worker that has the runner process can end it. If that errand is cancelled, all tests of the process
+        // have to run again. So an errand counts as bound only after the round has waited for a while.
+        let is_errand = batch.ends_process.is_some();
+        !is_errand || self.rounds.is_overdue()
     }
 
     /// Notes that the run has cancelled these bound batches, and stops counting on the workers that they waited for.
@@ -221,11 +232,12 @@ impl<'a> BatchQueue<'a> {
         self.slots = slots;
     }
 
-    /// Whether this sent batch is a first try of tests that need not stay together.
+    /// Whether this sent batch may be divided into smaller ones. It has to be a first try, and none of its tests may be
+    /// in a lane or a group.
     pub fn may_be_cut(&self, number: usize) -> bool {
         let Some(batch) = &self.sent[number] else { return false };
         let is_first_try = !batch.is_rerun() && batch.fruitless_attempts == 0 && !batch.tests.is_empty();
-        is_first_try && self.groups_of(batch).is_empty()
+        is_first_try && self.lanes_of(batch).is_empty()
     }
 
     /// Returns the workers that a batch should name. The list is empty if any worker may run the batch.
@@ -265,6 +277,7 @@ impl<'a> BatchQueue<'a> {
             return;
         }
 
+        // A task that has vanished is no sign that one of its tests took the worker down.
         let is_lost = false;
         match batch.follow_ups(batch.tests.clone(), is_lost, self.runner, self.slots, self.listing) {
             Some(batches) => self.next.extend(batches),
@@ -285,6 +298,8 @@ impl<'a> BatchQueue<'a> {
         if let Some(batch_report) = &batch_report {
             self.note_worker(&worker, batch, &batch_report.supplement);
         }
+
+        // An errand or an exit check asks for no verdicts.
         if batch.tests.is_empty() {
             self.handle_exit(batch, batch_report, error);
             return;
@@ -315,7 +330,7 @@ impl<'a> BatchQueue<'a> {
             return;
         }
 
-        // The batch's error matters only if the run goes on.
+        // The rest deals with the batch's error. If the run is about to end early, nothing is sent again or blamed.
         let Some(error) = error else { return };
         if self.has_enough_failures() || self.stop_reason.is_some() {
             return;
@@ -336,12 +351,13 @@ impl<'a> BatchQueue<'a> {
             self.notes.record(worker, supplement);
         }
 
-        // Only a worker of an earlier release can't repeat a test's batch in a rerun.
-        if supplement.repeats_batches {
+        let is_outdated = !supplement.repeats_batches;
+        if !is_outdated {
             return;
         }
-
         self.outdated_workers.insert(worker.to_owned());
+
+        // Warn if this rerun was meant to repeat other tests besides the failed ones, because the worker left them out.
         let has_other_tests = batch.whole_group.len() > batch.tests.len();
         if batch.is_rerun() && self.runner != Runner::Pytest && has_other_tests {
             self.report.notes.insert(format!(
@@ -354,9 +370,10 @@ impl<'a> BatchQueue<'a> {
 
     /// Counts the batches in a row that gave no verdict although they should have.
     fn count_fruitless(&mut self, batch: &Batch, answered: &HashSet<String>) {
-        // A command that writes no report gives verdicts only when its tests run alone.
-        let is_joint_command = self.runner == Runner::Command && batch.tests.len() > 1;
-        let expects_verdicts = !is_joint_command && !batch.is_rerun();
+        // With the `command` runner, a command may write no report. Its exit code then gives a verdict only if the batch
+        // has a single test. So it is normal that a larger batch gives none.
+        let is_command_with_several_tests = self.runner == Runner::Command && batch.tests.len() > 1;
+        let expects_verdicts = !is_command_with_several_tests && !batch.is_rerun();
         if !answered.is_empty() {
             self.fruitless_batches = 0;
         } else if expects_verdicts {
@@ -379,7 +396,11 @@ impl<'a> BatchQueue<'a> {
         }
 
         if !is_rerun {
-            self.stop_reason = self.stop_reason.take().or(supplement.stop_reason.take());
+            // If several tests ask for the run to end, the first reason is kept.
+            let stop_reason = supplement.stop_reason.take();
+            if self.stop_reason.is_none() {
+                self.stop_reason = stop_reason;
+            }
             if verdicts.first().is_some_and(has_runner_died) {
                 self.deaths_in_first_test += 1;
             }
@@ -395,6 +416,7 @@ impl<'a> BatchQueue<'a> {
     fn resend_or_give_up(&mut self, batch: &Batch, unfinished: Unfinished) {
         let Unfinished { tests, worker, error, last_attempt, were_deferred } = unfinished;
         let is_lost = matches!(last_attempt, Some(AttemptOutcome::LeaseExpired | AttemptOutcome::TimedOut));
+        // A worker declines a batch that it can't start, for example because it can't get the run's files.
         let was_declined = last_attempt == Some(AttemptOutcome::NotRun);
 
         if !self.is_hopeless()
@@ -429,7 +451,9 @@ impl<'a> BatchQueue<'a> {
     }
 }
 
-/// Returns the names of the batch's tests that have a verdict, either their own or that of a test inside them.
+/// Returns the names of the batch's tests that have a verdict.
+///
+/// With the `command` runner, a listed test may be a whole file. A verdict on any test in that file then counts for it.
 fn answered_tests(batch: &Batch, verdicts: &[TestResult]) -> HashSet<String> {
     let asked: HashSet<&str> = batch.tests.iter().map(|test| test.test.as_str()).collect();
     let mut answered = HashSet::new();
@@ -465,8 +489,8 @@ impl Observer for BatchQueue<'_> {
     fn ended(&mut self, number: usize, end: WatchOutcome) {
         // The entry is already empty if the batch was replaced by smaller ones.
         let Some(batch) = self.sent.get_mut(number).and_then(Option::take) else { return };
-        for group in self.groups_of(&batch) {
-            self.busy_groups.remove(&group);
+        for lane in self.lanes_of(&batch) {
+            self.busy_lanes.remove(&lane);
         }
 
         match end {
@@ -505,7 +529,7 @@ impl Observer for BatchQueue<'_> {
         ));
     }
 
-    /// Makes the watch return whenever [`Run::follow`] has something to do.
+    /// Whether to stop watching the tasks and return to [`Run::follow`], which has to send or cancel batches, or end the run.
     fn is_enough(&self) -> bool {
         !self.next.is_empty()
             || self.is_stalled

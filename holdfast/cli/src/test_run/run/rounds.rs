@@ -2,14 +2,17 @@
 //!
 //! A round does the first of these steps that has any work left:
 //!
-//! 1. It ends the runner processes that wait for another batch, to learn how they exit.
+//! 1. It ends the runner processes that wait for another batch, to learn how they exit. A runner can still fail after
+//!    its last test, for example while it tears down a session fixture.
 //! 2. It reruns failed tests.
 //! 3. It repeats *joint failures*: batches whose command failed although each of their tests then passed alone.
 //!
 //! Step 1 sends *errands*, which are batches without tests. An *exit check* is a batch that repeats tests only to see
-//! how their runner exits.
+//! how their runner exits. Step 3 sends exit checks, and so does step 1 if an errand fails.
 //!
-//! Reruns wait for the other batches, because only then is it known whether the run has changed the project's files.
+//! A *second try* is step 2 or step 3. It proves nothing if the run has changed the project's files: a test that failed
+//! and wrote a missing snapshot would pass because of that file. So second tries wait for all other batches, because
+//! only then is it known which files have changed.
 
 use super::Run;
 use super::batch_queue::BatchQueue;
@@ -36,13 +39,13 @@ pub struct Rounds {
     expects_one_process_per_slot: bool,
     processes: Processes,
     /// The failed tests that were chosen for a rerun and have not been sent yet.
-    due: HashSet<String>,
+    due_for_rerun: HashSet<String>,
     joint_failures: Vec<JointFailure>,
     /// When the first batch was sent, on the clock that stamps files.
     run_began_at: SystemTime,
     /// The files of the project that have changed during the run.
     changed: BTreeSet<PathBuf>,
-    /// Whether a list of changed files was cut short, so that `changed` may be incomplete.
+    /// Whether a list of changed files has reached [`project_files::MAX_CHANGES`], so that `changed` may be incomplete.
     has_unnamed_changes: bool,
     /// When the current round began.
     round_began_at: Instant,
@@ -63,7 +66,7 @@ impl Rounds {
             allows_reruns: run.command.reruns > 0,
             expects_one_process_per_slot: run.context.stays,
             processes: Processes::default(),
-            due: HashSet::new(),
+            due_for_rerun: HashSet::new(),
             joint_failures: Vec::new(),
             run_began_at: project_files::file_clock_now(),
             changed: BTreeSet::new(),
@@ -109,10 +112,13 @@ impl Rounds {
         self.changed.extend(changed);
     }
 
-    /// Returns why a second try would prove nothing, if the run has changed any file other than its `outputs`.
+    /// Adds the changes in this machine's folder to `changed`. Then returns why a second try would prove nothing, or
+    /// `None` if no file that matters has changed.
     ///
-    /// Changes in this machine's folder count only if a worker may share that folder. Otherwise the user is free to edit.
-    async fn why_no_second_try(&mut self, outputs: &[PathBuf], may_share_folder: bool) -> Option<String> {
+    /// This machine's folder is scanned only if a worker may share it. Otherwise the user is free to edit it. Two kinds
+    /// of file do not matter: `outputs`, which are the runner's reports, and the files that the shell's pipeline writes,
+    /// as in `holdfast test | tee log`.
+    async fn check_for_changes(&mut self, outputs: &[PathBuf], may_share_folder: bool) -> Option<String> {
         let cwd = self.cwd.clone();
         let since = self.run_began_at;
         let scan = move || {
@@ -136,7 +142,8 @@ impl Rounds {
         let mut files = self.changed.iter().filter(|file| !project_files::is_among(file, ignored));
         let first = match files.next() {
             Some(file) => file,
-            // A list of changes was cut short, and the files left out may matter. So an ignored file is named instead.
+            // All known changes are ignored, but `changed` is incomplete, and a file that it lacks may matter. That
+            // file's name is unknown, so the message names an ignored file.
             None if self.has_unnamed_changes => self.changed.first()?,
             None => return None,
         };
@@ -166,6 +173,7 @@ impl BatchQueue<'_> {
         if self.next.is_empty() && self.rounds.allows_reruns {
             self.queue_reruns().await;
         }
+        // A failed test explains why a command failed. So joint failures are repeated only if no test has failed.
         if self.next.is_empty() && self.report.failed() == 0 {
             self.repeat_joint_failures().await;
         }
@@ -188,14 +196,15 @@ impl BatchQueue<'_> {
     async fn queue_reruns(&mut self) {
         // Tests that are due may yield no rerun, for example if their group is too large. The next ones are then tried.
         while self.next.is_empty() {
-            if self.rounds.due.is_empty() {
-                self.rounds.due.extend(self.report.take_reruns());
+            if self.rounds.due_for_rerun.is_empty() {
+                self.rounds.due_for_rerun.extend(self.report.take_reruns());
             }
-            if self.rounds.due.is_empty() || self.refuse_second_try_if_files_changed().await {
+            if self.rounds.due_for_rerun.is_empty() || self.refuse_second_try_if_files_changed().await {
                 return;
             }
 
-            let reruns = self.rounds.processes.take_reruns(&mut self.rounds.due, self.report, self.listing);
+            let reruns =
+                self.rounds.processes.take_reruns(&mut self.rounds.due_for_rerun, self.report, self.listing);
             if self.listing.has_session_setup && !reruns.is_empty() {
                 self.screen.remark("reruns start a new pytest, so session fixtures run again");
             }
@@ -219,7 +228,7 @@ impl BatchQueue<'_> {
     /// Returns whether changed files make a second try meaningless. If so, adds the reason to the report.
     async fn refuse_second_try_if_files_changed(&mut self) -> bool {
         let may_share_folder = self.notes.may_share_folder();
-        let Some(why) = self.rounds.why_no_second_try(&self.listing.outputs, may_share_folder).await else {
+        let Some(why) = self.rounds.check_for_changes(&self.listing.outputs, may_share_folder).await else {
             return false;
         };
         self.report.notes.insert(why);
@@ -230,10 +239,10 @@ impl BatchQueue<'_> {
     async fn repeat_joint_failures(&mut self) {
         let failures = std::mem::take(&mut self.rounds.joint_failures);
         let Some(JointFailure { how, .. }) = failures.first() else { return };
-        if !self.rounds.allows_reruns
-            || self.report.fails_on_flaky
-            || self.refuse_second_try_if_files_changed().await
-        {
+
+        // The failure stands if there can be no second try. With --fail-on-flaky, a pass would not clear it anyway.
+        let wants_second_try = self.rounds.allows_reruns && !self.report.fails_on_flaky;
+        if !wants_second_try || self.refuse_second_try_if_files_changed().await {
             self.blame_runner(&format!("each test passed alone, but in their batch {how}"), "");
             return;
         }
@@ -266,15 +275,14 @@ impl BatchQueue<'_> {
 
     /// Handles the end of a batch that asks for no verdicts: an errand that ends a runner, or an exit check.
     pub fn handle_exit(&mut self, batch: &Batch, report: Option<BatchReport>, error: Option<String>) {
-        // The report of an errand counts only if it is about the process that was to end.
         if let Some(report) = report
-            && (batch.ends_process.is_none() || report.supplement.process == batch.ends_process)
+            && tells_how_runner_exited(batch, &report)
         {
             self.record_exit_report(report);
             return;
         }
 
-        // The process can't report its exit any more, so new processes repeat its batches.
+        // An errand did not find out how its process exited. So exit checks repeat the batches of that process.
         if let Some(id) = batch.ends_process
             && let Some((worker, batches)) = self.rounds.processes.find(id)
         {
@@ -307,5 +315,15 @@ impl BatchQueue<'_> {
             self.blame_runner(why, &result.output);
         }
         self.rounds.note_changes(supplement.changed);
+    }
+}
+
+/// Whether `report` has the exit that `batch` was sent to find out.
+fn tells_how_runner_exited(batch: &Batch, report: &BatchReport) -> bool {
+    match batch.ends_process {
+        // The report of an errand has to be about the very process that the errand was to end.
+        Some(id) => report.supplement.process == Some(id),
+        // An exit check starts a process of its own, so any report will do.
+        None => true,
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! Before the first batch, each worker gets a [`Question`]. The worker prepares the run's files and looks for the
 //! runner, and the result of that task is its *answer*. The [`Supply`] sends the files to the workers that lack them.
+//!
+//! There are two answers with which a worker says that it can't run the tests. [`PreparedFiles::Refused`] means that the
+//! worker is healthy but does not suit this run. [`PreparedFiles::Failed`] means that it tried to copy the files and failed.
 
 use super::{MAX_CONCURRENT, Run, UsableWorker, cancel};
 use crate::files::hints;
@@ -23,7 +26,8 @@ use std::time::{Duration, Instant};
 
 /// How long it may take to submit the questions.
 const ASK_LIMIT: Duration = Duration::from_secs(2);
-/// After this time, the run stops waiting for further answers as soon as one worker is ready or none is preparing.
+/// How long the run waits for the answers of all workers. After that, it waits on only while no worker is ready and some
+/// worker is still preparing.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// The pause between two polls for answers, until [`ANSWER_LIMIT`] has passed.
 const EARLY_POLL_PAUSE: Duration = Duration::from_millis(20);
@@ -92,7 +96,8 @@ impl Run<'_> {
         let mut workers = testing_workers(self.client).await?;
         workers.sort_by(|a, b| a.worker_id.cmp(&b.worker_id));
 
-        // All workers count, whatever their labels, so that runs at the same time agree on the numbers of the slots.
+        // Each slot gets a number, which the tests see in a name such as `gw0`. The numbering includes the workers that
+        // this run can't use. So two runs with different requirements give a slot the same number.
         let mut slot_count = 0;
         for worker in workers {
             let slot_numbers = slot_count..slot_count + u64::from(worker.slots);
@@ -139,7 +144,8 @@ impl Run<'_> {
         }
 
         // Errors are ignored, because asking only saves time. Whatever is wrong shows when the batches are sent.
-        let quiet_screen = Screen::new(true);
+        let is_quiet = true;
+        let quiet_screen = Screen::new(is_quiet);
         let _ = send::send(self.client, &tasks, None, ASK_LIMIT, &quiet_screen).await;
     }
 
@@ -148,6 +154,7 @@ impl Run<'_> {
         let name = format!("begin-{}", self.questions_asked);
         self.questions_asked += 1;
 
+        // A question is an ordinary batch without any tests, so both the batch and the listing are empty.
         let mut task =
             self.build_task(&name, &Batch::default(), &Listing::default(), self.command.stuck_after_seconds);
         let mut requirements = self.requirements.clone();
@@ -169,7 +176,8 @@ impl Run<'_> {
             error = supply.failure() => return Err(CliError::CouldNotTell(error.to_string())),
         }
 
-        // The user may go on editing, so whatever a worker could still need is sent now.
+        // Normally the files are sent only when a worker asks for them. But the user may edit them during the run. So if a
+        // worker could ask later, they are sent to the nodes now.
         if self.may_need_files() {
             supply.require();
         }
@@ -189,14 +197,15 @@ impl Run<'_> {
         Ok(slowest)
     }
 
-    /// Whether a worker may fetch files later: one that tests a copy, one on another host that has not answered, or one
-    /// that has yet to join.
+    /// Whether a worker may fetch files later in the run.
     fn may_need_files(&self) -> bool {
         let own_host = Some(program::machine::host_name());
+        // A worker that tests a copy may fetch files. So may a worker on another host that has not answered yet.
         let may_fetch = |question: &Question| match question.answer() {
             Some(answer) => answer == PreparedFiles::Copy,
             None => self.known_workers[&question.worker].host != own_host,
         };
+        // If there is no worker yet, nothing is known about the ones that will join.
         self.workers.is_empty() || self.questions.iter().any(may_fetch)
     }
 
@@ -265,19 +274,22 @@ impl Run<'_> {
         for question in std::mem::take(&mut self.questions) {
             let worker = question.worker.clone();
             if let Some(report) = question.report() {
-                if !report.supplement.repeats_batches {
+                // A worker of an earlier release reruns a failed test without the other tests of its batch.
+                let is_outdated = !report.supplement.repeats_batches;
+                if is_outdated {
                     self.outdated_workers.insert(worker.clone());
                 }
                 self.notes.record(&worker, &report.supplement);
             }
 
             match question.answer() {
+                // The batches avoid this worker by naming the others.
                 Some(PreparedFiles::Refused(why)) => {
                     self.must_name_workers = true;
                     reasons_by_unable_worker.insert(worker, why);
                 }
-                // Batches need not avoid this worker. It declines them at no cost to the run, and those failures make
-                // the cluster hold the worker.
+                // The batches need not avoid this worker. If it gets one, it hands the batch back, which costs the run
+                // nothing. The cluster counts each such failure, and then holds the worker.
                 Some(PreparedFiles::Failed(why)) => {
                     reasons_by_unable_worker.insert(worker, why);
                 }
