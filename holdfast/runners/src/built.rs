@@ -90,6 +90,7 @@ impl Built {
 
         let libraries = self.built_libraries();
         for path in self.test_programs.iter().chain(&self.others).chain(&libraries) {
+            // A file that is in no target folder goes with the innermost known folder around it, if there is one.
             let known_folder =
                 by_target.keys().rfind(|folder| path.starts_with(folder)).map(PathBuf::as_path);
             let Some(folder) = target_folder_of(path).or(known_folder).map(Path::to_owned) else { continue };

@@ -9,6 +9,8 @@
 //!
 //! Doc tests are left out: they are compiled while they run, so only `cargo test --doc` can run them. A program with
 //! `harness = false` that lists no tests counts as one test, and its exit code is the verdict.
+//!
+//! A rerun also repeats tests for which it wants no verdict. [`BatchContext::widen`] returns the batch with those tests.
 
 mod loaded;
 
@@ -22,15 +24,18 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::{Duration, SystemTime};
 
-/// Between a package's or program's name and the test's.
+/// Separates the program from the test function in a test's name.
 const SEPARATOR: char = ' ';
 /// The estimated startup time of a batch, which only has to load a program.
 const STARTUP_TIME: Duration = Duration::from_millis(10);
 /// The script that cargo starts instead of each test program during the listing. It records the program's environment
-/// and tests in a new folder. The folders are numbered in the order of the programs.
+/// and tests in a new folder. [`ProgramInvocation`] says what the files in that folder hold.
+///
+/// The folders are numbered in the order of the programs. The script adds 10000 to each number, so that all names have the
+/// same length and sort correctly as text.
 const RECORDING_SCRIPT: &str = r#"at="${0%/*}/$(($(ls "${0%/*}" | wc -l) + 10000))" && mkdir "$at" || exit
 pwd >"$at/cwd"; env -0 >"$at/environment"; printf %s "$1" >"$at/program"
 program=$1; shift
@@ -62,6 +67,8 @@ const JSON_MESSAGES: &str = "--message-format=json-render-diagnostics";
 const TEST_FAILED: i32 = 101;
 /// The crate behind `#[serial]`. Its locks work only within one process.
 const SERIAL_TEST: &str = "serial_test";
+/// The number of the one lane that holds the tests of all programs that use `#[serial]`.
+const SERIAL_LANE: usize = 0;
 
 /// Cargo's JSON message about a program that it has built.
 #[derive(Deserialize)]
@@ -92,13 +99,21 @@ impl Target {
 
 impl BuildArtifact {
     /// Returns the name of the package.
-    ///
-    /// A package id is `URL#name@version`, `URL#version` if the URL ends with the name, or `name version (URL)`.
     fn package(&self) -> &str {
         let id = self.package_id.as_str();
+        // The id is `name version (URL)`.
+        if let Some((name, _)) = id.split_once(' ') {
+            return name;
+        }
+
+        // The id is `URL#name@version`.
         let (url, fragment) = id.rsplit_once('#').unwrap_or((id, ""));
-        let named = id.split_once(' ').or(fragment.split_once('@')).map(|(name, _)| name);
-        named.or(url.rsplit('/').next()).unwrap_or(id)
+        if let Some((name, _)) = fragment.split_once('@') {
+            return name;
+        }
+
+        // The id is `URL#version`, and the URL ends with the name.
+        url.rsplit('/').next().unwrap_or(id)
     }
 
     /// The library's name, or `package::program`.
@@ -135,6 +150,7 @@ impl BuildArtifact {
         let manifest = read_toml(&self.manifest_path);
         let is_this =
             |table: &&toml::Value| table.get("name").and_then(toml::Value::as_str) == Some(&self.target.name);
+        // A manifest has an array of tables for each kind of target, except for its one library.
         let table = match manifest.as_ref().and_then(|manifest| manifest.get(self.target.section())) {
             Some(toml::Value::Array(tables)) => tables.iter().find(is_this),
             library => library,
@@ -145,85 +161,112 @@ impl BuildArtifact {
 
 /// Builds the test programs and asks each for its tests. Arguments after `--` go to the programs.
 pub fn list(request: &ListRequest, folder: &Path) -> Result<Listing, ListError> {
-    let ListRequest { program, arguments, cwd, .. } = request;
-    let command_name = || format!("{} test", program.display());
-    let start_error = |source| ListError::Start { program: command_name(), source };
-    let cargo_arguments = arguments.split(|argument| argument == "--").next().unwrap_or_default();
+    let cargo_arguments = request.arguments.split(|argument| argument == "--").next().unwrap_or_default();
     if cargo_arguments.iter().any(|argument| argument == "--doc") {
         let why = "tests in documentation can't be distributed: run them with `cargo test --doc`";
         return Err(ListError::Usage(why.to_owned()));
     }
 
-    // Cargo builds the programs, and starts each through our script, which is set as its `runner`.
-    let script = folder.join("note.sh");
-    std::fs::write(&script, RECORDING_SCRIPT).map_err(start_error)?;
-    let option = |argument: &String| argument.split('=').next().unwrap_or_default().to_owned();
-    let selects_targets =
-        cargo_arguments.iter().any(|argument| TARGET_OPTIONS.contains(&option(argument).as_str()));
-    let build = Command::new(program)
-        .args(["test", "--no-fail-fast", JSON_MESSAGES, "--config"])
-        .arg(format!("target.'cfg(all())'.runner=['/bin/sh','{}']", script.display()))
-        .args((!selects_targets).then_some("--tests"))
-        .args(arguments)
-        .current_dir(cwd)
-        .stdin(Stdio::null())
-        .stderr(Stdio::inherit())
-        .output()
-        .map_err(start_error)?;
-    let refused = |output: &str| ListError::Refused {
-        program: command_name(),
-        ended: build.status.to_string(),
-        output: output.to_owned(),
-    };
-    if !build.status.success() {
-        return Err(refused("cargo says above why"));
-    }
+    let selects_targets = cargo_arguments.iter().any(|argument| is_target_option(argument));
+    let build = build_and_record(request, folder, selects_targets)?;
 
     // Find the test programs in cargo's messages.
     let mut listing = Listing { start: Some(STARTUP_TIME), ..Listing::default() };
-    let mut programs = HashMap::new();
+    let mut artifacts = HashMap::new();
     let lines = build.stdout.split(|byte| *byte == b'\n');
     for artifact in lines.filter_map(|line| serde_json::from_slice::<BuildArtifact>(line).ok()) {
         if artifact.target.is_library() && !selects_targets {
             listing.remark = Some("tests in documentation are not included: `cargo test --doc` runs them");
         }
-        programs.insert(artifact.executable.clone(), artifact);
+        artifacts.insert(artifact.executable.clone(), artifact);
     }
     let mut messages = String::from_utf8_lossy(&build.stdout).into_owned();
 
-    // `cargo test` fails if an example does not compile, but `--tests` builds none.
-    if !selects_targets && programs.values().any(BuildArtifact::has_examples) {
-        let examples_build = Command::new(program)
-            .args(["test", "--no-run", JSON_MESSAGES])
-            .args(cargo_arguments)
-            .current_dir(cwd)
-            .output()
-            .map_err(start_error)?;
-        if !examples_build.status.success() {
-            let ended = examples_build.status.to_string();
-            let output = end_of(&examples_build.stderr);
-            return Err(ListError::Refused { program: command_name(), ended, output });
-        }
-        messages.push_str(&String::from_utf8_lossy(&examples_build.stdout));
+    // Plain `cargo test` fails if an example does not compile. The build above used `--tests`, which builds no examples.
+    if !selects_targets && artifacts.values().any(BuildArtifact::has_examples) {
+        messages.push_str(&build_examples(request, cargo_arguments)?);
     }
 
-    // Read what the script has recorded, which is one folder for each program.
-    let entries = std::fs::read_dir(folder).map_err(start_error)?.flatten().map(|entry| entry.path());
-    let mut record_folders: Vec<PathBuf> = entries.filter(|path| path.is_dir()).collect();
-    record_folders.sort();
-    if record_folders.is_empty() && !programs.is_empty() {
-        return Err(refused(
-            "it did not start the programs as asked: does its configuration name a `runner`?",
-        ));
+    let io_error = |source: io::Error| start_error(request, source);
+    let invocations = read_invocations(folder).map_err(io_error)?;
+    if invocations.is_empty() && !artifacts.is_empty() {
+        let why = "it did not start the programs as asked: does its configuration name a `runner`?";
+        return Err(refusal(request, &build, why.to_owned()));
     }
-    let invocations: io::Result<Vec<ProgramInvocation>> =
-        record_folders.iter().map(|record_folder| ProgramInvocation::read(record_folder)).collect();
-    let invocations = invocations.map_err(start_error)?;
 
-    add_tests(&mut listing, &invocations, &programs).map_err(start_error)?;
+    add_tests(&mut listing, &invocations, &artifacts).map_err(io_error)?;
     add_lanes(&mut listing, request, &invocations, &messages);
-    listing.built.roots = loaded::files_loaded_by(&invocations, &messages).roots().map_err(start_error)?;
+    listing.built.roots = loaded::files_loaded_by(&invocations, &messages).roots().map_err(io_error)?;
     Ok(listing)
+}
+
+/// Whether this argument of cargo selects test programs, as `--lib` and `--test=name` do.
+fn is_target_option(argument: &str) -> bool {
+    let option = argument.split('=').next().unwrap_or_default();
+    TARGET_OPTIONS.contains(&option)
+}
+
+/// Runs `cargo test` with the [`RECORDING_SCRIPT`] as cargo's `runner`. So cargo builds the test programs, and the script
+/// records each of them in `folder`.
+fn build_and_record(
+    request: &ListRequest,
+    folder: &Path,
+    selects_targets: bool,
+) -> Result<Output, ListError> {
+    let script = folder.join("note.sh");
+    std::fs::write(&script, RECORDING_SCRIPT).map_err(|source| start_error(request, source))?;
+
+    let build = Command::new(&request.program)
+        .args(["test", "--no-fail-fast", JSON_MESSAGES, "--config"])
+        .arg(format!("target.'cfg(all())'.runner=['/bin/sh','{}']", script.display()))
+        // Without an option that selects targets, cargo would also run the doc tests.
+        .args((!selects_targets).then_some("--tests"))
+        .args(&request.arguments)
+        .current_dir(&request.cwd)
+        .stdin(Stdio::null())
+        .stderr(Stdio::inherit())
+        .output()
+        .map_err(|source| start_error(request, source))?;
+    if !build.status.success() {
+        return Err(refusal(request, &build, "cargo says above why".to_owned()));
+    }
+    Ok(build)
+}
+
+/// Builds everything that plain `cargo test` builds, which includes the examples. Returns cargo's JSON messages.
+fn build_examples(request: &ListRequest, cargo_arguments: &[String]) -> Result<String, ListError> {
+    let build = Command::new(&request.program)
+        .args(["test", "--no-run", JSON_MESSAGES])
+        .args(cargo_arguments)
+        .current_dir(&request.cwd)
+        .output()
+        .map_err(|source| start_error(request, source))?;
+    if !build.status.success() {
+        return Err(refusal(request, &build, end_of(&build.stderr)));
+    }
+    Ok(String::from_utf8_lossy(&build.stdout).into_owned())
+}
+
+/// Reads what the [`RECORDING_SCRIPT`] has left in `folder`, which is one subfolder for each program.
+fn read_invocations(folder: &Path) -> io::Result<Vec<ProgramInvocation>> {
+    let entries = std::fs::read_dir(folder)?.flatten().map(|entry| entry.path());
+    let mut subfolders: Vec<PathBuf> = entries.filter(|path| path.is_dir()).collect();
+    subfolders.sort();
+    subfolders.iter().map(|subfolder| ProgramInvocation::read(subfolder)).collect()
+}
+
+/// Returns the error for a listing that could not start cargo, or could not read or write a file.
+fn start_error(request: &ListRequest, source: io::Error) -> ListError {
+    ListError::Start { program: command_name(request), source }
+}
+
+/// Returns the error for a `build` that has ended without listing the tests. `output` tells the user why.
+fn refusal(request: &ListRequest, build: &Output, output: String) -> ListError {
+    ListError::Refused { program: command_name(request), ended: build.status.to_string(), output }
+}
+
+fn command_name(request: &ListRequest) -> String {
+    format!("{} test", request.program.display())
 }
 
 /// Puts the tests that must not overlap into one lane, whose batches run one after the other. With one test thread,
@@ -235,17 +278,20 @@ fn add_lanes(
     build_messages: &str,
 ) {
     let threads_of_run = request.variable("RUST_TEST_THREADS");
-    if invocations
-        .iter()
-        .any(|invocation| invocation.test_threads().or(threads_of_run.as_deref()) == Some("1"))
-    {
-        return listing.make_serial();
+    let has_one_thread =
+        |invocation: &ProgramInvocation| invocation.test_threads().or(threads_of_run.as_deref()) == Some("1");
+    if invocations.iter().any(has_one_thread) {
+        listing.make_serial();
+        return;
     }
-    if build_messages.contains(&format!("\"name\":\"{SERIAL_TEST}\"")) {
+
+    // A program counts as using `#[serial]` if its file contains the name of that crate.
+    let has_built_serial_test = build_messages.contains(&format!("\"name\":\"{SERIAL_TEST}\""));
+    if has_built_serial_test {
         let programs = invocations.iter().map(|invocation| invocation.program.as_path());
         let serial: HashSet<&Path> = programs.filter(|program| mentions(program, SERIAL_TEST)).collect();
         let tests = listing.tests.iter().filter(|listed| serial.contains(Path::new(&listed.place)));
-        listing.lanes = tests.map(|listed| (listed.test.clone(), 0)).collect();
+        listing.lanes = tests.map(|listed| (listed.test.clone(), SERIAL_LANE)).collect();
     }
 }
 
@@ -253,13 +299,13 @@ fn add_lanes(
 fn add_tests(
     listing: &mut Listing,
     invocations: &[ProgramInvocation],
-    programs: &HashMap<PathBuf, BuildArtifact>,
+    artifacts: &HashMap<PathBuf, BuildArtifact>,
 ) -> io::Result<()> {
     // Count how many programs with tests have each short name.
     let mut name_uses: HashMap<String, usize> = HashMap::new();
     for invocation in invocations {
-        if let Some(artifact) = programs.get(&invocation.program)
-            && (!invocation.listed.is_empty() || artifact.has_own_harness())
+        if let Some(artifact) = artifacts.get(&invocation.program)
+            && (!invocation.list_stdout.is_empty() || artifact.has_own_harness())
         {
             *name_uses.entry(artifact.short_name()).or_default() += 1;
         }
@@ -267,7 +313,7 @@ fn add_tests(
 
     for invocation in invocations {
         let place = invocation.program.display().to_string();
-        let artifact = programs.get(&invocation.program);
+        let artifact = artifacts.get(&invocation.program);
         let program_name = match artifact {
             Some(artifact) => artifact.unique_name(&name_uses),
             None => place.clone(),
@@ -308,7 +354,7 @@ fn is_whole_program(tests: &[&str]) -> bool {
     matches!(tests, [only] if !only.contains(SEPARATOR))
 }
 
-/// What the [`RECORDING_SCRIPT`] script recorded about one test program.
+/// What the [`RECORDING_SCRIPT`] recorded about one test program.
 #[derive(Default)]
 struct ProgramInvocation {
     program: PathBuf,
@@ -318,11 +364,11 @@ struct ProgramInvocation {
     /// The arguments that cargo gave the program, each followed by a NUL byte.
     arguments: String,
     /// The exit code of the program when it was called with `--list`.
-    code: String,
+    list_exit_code: String,
     /// The standard output of that call.
-    listed: String,
+    list_stdout: String,
     /// The standard error of that call.
-    said: String,
+    list_stderr: String,
     /// When that call began.
     began_at: Option<SystemTime>,
 }
@@ -336,26 +382,27 @@ impl ProgramInvocation {
             cwd: text("cwd")?.trim_end_matches('\n').to_owned(),
             environment: text("environment")?,
             arguments: text("arguments")?,
-            code: text("code")?.trim().to_owned(),
-            listed: text("tests")?,
-            said: text("said")?,
+            list_exit_code: text("code")?.trim().to_owned(),
+            list_stdout: text("tests")?,
+            list_stderr: text("said")?,
+            // The script writes this file first.
             began_at: at.join("cwd").metadata()?.modified().ok(),
         })
     }
 
     /// Builds the error for a program whose tests can't be listed. It quotes the end of the program's standard error.
     fn collection_error(&self, program_name: String, message: String) -> CollectionError {
-        CollectionError { place: program_name, message, output: end_of(self.said.as_bytes()) }
+        CollectionError { place: program_name, message, output: end_of(self.list_stderr.as_bytes()) }
     }
 
     /// Returns the names of the tests that the program listed, or an error message if its output is no such list.
     fn tests(&self) -> Result<impl Iterator<Item = &str>, String> {
         let is_list =
-            self.listed.lines().all(|line| line.ends_with(": test") || line.ends_with(": benchmark"));
-        if self.code != "0" || !is_list {
-            return Err(format!("it does not list its tests (--list ended with {})", self.code));
+            self.list_stdout.lines().all(|line| line.ends_with(": test") || line.ends_with(": benchmark"));
+        if self.list_exit_code != "0" || !is_list {
+            return Err(format!("it does not list its tests (--list ended with {})", self.list_exit_code));
         }
-        Ok(self.listed.lines().filter_map(|line| line.strip_suffix(": test")))
+        Ok(self.list_stdout.lines().filter_map(|line| line.strip_suffix(": test")))
     }
 
     /// Returns an error message if the program failed under `--list` and changed a file of the project.
@@ -363,7 +410,7 @@ impl ProgramInvocation {
     /// A program that ignores `--list` has already run its tests during the listing. If they failed and wrote a file,
     /// such as a missing snapshot, running them again could pass only because of that file.
     fn error_if_listing_changed_files(&self) -> Option<String> {
-        if self.code == "0" {
+        if self.list_exit_code == "0" {
             return None;
         }
         let since = self.began_at?;
@@ -372,10 +419,15 @@ impl ProgramInvocation {
         let file = changed
             .iter()
             .find(|file| !project_files::is_among(file, &project_files::written_by_pipeline()))?;
-        Some(format!("with --list it failed (exit code {}) and changed {}", self.code, file.display()))
+        Some(format!(
+            "with --list it failed (exit code {}) and changed {}",
+            self.list_exit_code,
+            file.display()
+        ))
     }
 
-    /// The number of threads that the arguments ask for, or else the shell or cargo's configuration.
+    /// Returns the value of the program's `--test-threads`, or else of its `RUST_TEST_THREADS`. That variable comes from
+    /// the user's shell or from cargo's configuration.
     fn test_threads(&self) -> Option<&str> {
         let mut given = self.arguments.split(['\0', '=']).skip_while(|word| *word != "--test-threads");
         let mut variables = self.environment.split('\0');
@@ -386,9 +438,10 @@ impl ProgramInvocation {
     fn write_environment_script(&self) -> io::Result<()> {
         let mut script = format!("cd {}\n", quoted(&self.cwd));
         for (name, value) in self.environment.split('\0').filter_map(|pair| pair.split_once('=')) {
-            let is_name = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-            let is_new = std::env::var(name).ok().as_deref() != Some(value);
-            if is_name && is_new && !LISTING_ONLY_VARIABLES.contains(&name) {
+            let is_valid_name = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+            // A variable that this process has too, with the same value, was only inherited.
+            let is_set_by_cargo = std::env::var(name).ok().as_deref() != Some(value);
+            if is_valid_name && is_set_by_cargo && !LISTING_ONLY_VARIABLES.contains(&name) {
                 script.push_str(&format!("export {name}={}\n", quoted(value)));
             }
         }
@@ -515,12 +568,8 @@ pub fn read(
             verdicts(&output, &wanted, &program_exit)
         };
 
-        // If no verdict explains a bad exit code, the program itself has failed.
-        let explains = |test: &TestResult| match test.outcome {
-            TestOutcome::Failed => program_exit.code == Some(TEST_FAILED) || is_whole_program(&wanted),
-            outcome => outcome == TestOutcome::Error,
-        };
-        if program_exit.code != Some(0) && !found.is_empty() && !found.iter().any(explains) {
+        // A program without any verdict is not blamed here. Its tests are reported as missing instead.
+        if !found.is_empty() && !is_exit_explained(&program_exit, &found, is_whole_program(&wanted)) {
             failed_program = Some(super::failed_command(place, &program_exit));
         }
         if found.len() < wanted.len() {
@@ -530,6 +579,19 @@ pub fn read(
     }
 
     conclude(batch, tests, &why_no_verdict, failed_program, supplement)
+}
+
+/// Whether a program has exited with code 0, or one of its verdicts accounts for its exit. If not, the program itself has
+/// failed.
+fn is_exit_explained(exit: &RunnerExit, verdicts: &[TestResult], has_own_harness: bool) -> bool {
+    let explains_exit = |verdict: &TestResult| match verdict.outcome {
+        // libtest has one exit code for failed tests. A program with its own harness may use any code.
+        TestOutcome::Failed => exit.code == Some(TEST_FAILED) || has_own_harness,
+        // The program ended in this test, whatever the code.
+        TestOutcome::Error => true,
+        TestOutcome::Passed | TestOutcome::Skipped => false,
+    };
+    exit.code == Some(0) || verdicts.iter().any(explains_exit)
 }
 
 /// Reads how one program ended. If the script wrote no exit code for it, the program ended together with the script.
@@ -553,29 +615,23 @@ fn verdicts(output: &str, wanted: &[&str], ended: &RunnerExit) -> Vec<TestResult
     let mut by_name: BTreeMap<&str, &str> =
         wanted.iter().map(|test| (name_in_program(test), *test)).collect();
     let summary_line = output.lines().find_map(|line| line.strip_prefix("test result: "));
-    let took = summary_line
-        .and_then(|line| line.rsplit_once("finished in "))
-        .map(|(_, took)| took.trim_end_matches('s'));
-    let seconds = took.and_then(|took| took.parse::<f64>().ok()).unwrap_or(0.0) / wanted.len().max(1) as f64;
-    let failure_list = output.rsplit_once("\nfailures:\n").map_or("", |(_, names)| names);
-    let failed: HashSet<&str> = failure_list.lines().map_while(|line| line.strip_prefix("    ")).collect();
+    let seconds = summary_line.and_then(total_seconds).unwrap_or(0.0) / wanted.len().max(1) as f64;
+    let failed = failed_names(output);
 
     let mut tests = Vec::new();
     let mut unfinished_test = None;
     for line in output.lines() {
-        let Some((name, verdict)) = line.split_once("test ").and_then(|(_, rest)| rest.split_once(" ... "))
-        else {
-            continue;
-        };
-        let name = name.strip_suffix(" - should panic").unwrap_or(name);
+        let Some((name, verdict)) = split_test_line(line) else { continue };
         let Some(test) = by_name.remove(name) else { continue };
 
+        // Another test has begun, so the program did not end in an earlier one.
         unfinished_test = None;
         let (outcome, message) = match verdict.split_once(", ").unwrap_or((verdict, "")) {
             ("ignored", why) => {
                 (TestOutcome::Skipped, Some(if why.is_empty() { "ignored" } else { why }.to_owned()))
             }
             _ if failed.contains(name) || verdict == "FAILED" => (TestOutcome::Failed, None),
+            // A program that printed its summary ran to its end, so every test that it did not list as failed has passed.
             _ if summary_line.is_some() || verdict == "ok" => (TestOutcome::Passed, None),
             _ => {
                 unfinished_test = Some(test);
@@ -598,6 +654,25 @@ fn verdicts(output: &str, wanted: &[&str], ended: &RunnerExit) -> Vec<TestResult
     // A test that began but has no verdict was running when the program ended.
     tests.extend(unfinished_test.map(|test| ended.while_running(test.to_owned())));
     tests
+}
+
+/// Returns the duration in libtest's summary line, which ends like `finished in 0.40s`.
+fn total_seconds(summary_line: &str) -> Option<f64> {
+    let (_, took) = summary_line.rsplit_once("finished in ")?;
+    took.trim_end_matches('s').parse().ok()
+}
+
+/// Returns the names in the list of failures at the end of libtest's output. Each name is on an indented line.
+fn failed_names(output: &str) -> HashSet<&str> {
+    let failure_list = output.rsplit_once("\nfailures:\n").map_or("", |(_, names)| names);
+    failure_list.lines().map_while(|line| line.strip_prefix("    ")).collect()
+}
+
+/// Splits a line such as `test a::b ... ok` into the test's name and the text after the dots.
+fn split_test_line(line: &str) -> Option<(&str, &str)> {
+    let (_, rest) = line.split_once("test ")?;
+    let (name, verdict) = rest.split_once(" ... ")?;
+    Some((name.strip_suffix(" - should panic").unwrap_or(name), verdict))
 }
 
 /// What a failed test printed.
@@ -752,8 +827,8 @@ test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; 
     fn a_program_that_lists_no_tests_is_not_passed_over() {
         let tests = |code: &str, listed: &str| {
             let invocation = ProgramInvocation {
-                code: code.into(),
-                listed: listed.into(),
+                list_exit_code: code.into(),
+                list_stdout: listed.into(),
                 ..ProgramInvocation::default()
             };
             invocation.tests().map(|tests| tests.map(str::to_owned).collect::<Vec<_>>())

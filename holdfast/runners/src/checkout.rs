@@ -6,6 +6,8 @@
 //!
 //! The git state has two parts. A [`Checkout`] holds the commit and the hashes of the first changed files. The
 //! [`fingerprints`] cover the remaining changed files and the submodules.
+//!
+//! In this file, a *tree* is one of git's work trees: the top folder of a checkout or of a submodule.
 
 use api::run::Checkout;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +31,7 @@ pub fn git(cwd: &Path, arguments: &[&str]) -> Option<String> {
     let mut git = Command::new("git");
     let config = trusting_config();
     if let Ok(folder) = &config {
-        // Before 2.32, git knows only the second variable.
+        // Git before 2.32 ignores `GIT_CONFIG_GLOBAL`, and finds the same file through `XDG_CONFIG_HOME`.
         git.env("GIT_CONFIG_GLOBAL", folder.path().join("git/config")).env("XDG_CONFIG_HOME", folder.path());
     }
 
@@ -146,26 +148,18 @@ pub fn fingerprints(cwd: &Path) -> Option<BTreeMap<String, String>> {
 fn fingerprints_of(cwd: &Path, changes: &[String]) -> Option<BTreeMap<String, String>> {
     let top = work_tree(cwd)?;
     let mut all = BTreeMap::new();
-    let digest = |tree: &Path, names: &[String]| {
-        Some(format!("{:x}", xxh3_64(&serde_json::to_vec(&hashes(tree, names)?).ok()?)))
-    };
     if let Some(rest) = changes.get(MAX_CHANGES..).filter(|rest| !rest.is_empty()) {
-        all.insert(format!("a changed file after the first {MAX_CHANGES}"), digest(top, rest)?);
+        all.insert(format!("a changed file after the first {MAX_CHANGES}"), fingerprint_of_files(top, rest)?);
     }
 
-    // Visit every submodule that is checked out, nested ones too. Git's index gives them the mode 160000.
+    // Visit every submodule that is checked out, nested ones too.
     let mut trees = vec![top.to_owned()];
     while let Some(tree) = trees.pop() {
-        if !tree.join(".gitmodules").exists() {
-            continue;
-        }
-        let index = git(&tree, &["ls-files", "--stage", "-z"])?;
-        let links = index.split('\0').filter_map(|entry| entry.strip_prefix("160000 ")?.split_once('\t'));
-        for module in links.map(|(_, path)| tree.join(path)).filter(|module| module.join(".git").exists()) {
+        for module in checked_out_submodules(&tree)? {
             let name = format!("submodule {}", module.strip_prefix(top).ok()?.display());
             let edits = changed_files(&module)?;
             if !edits.is_empty() {
-                all.insert(format!("a file in {name}"), digest(&module, &edits)?);
+                all.insert(format!("a file in {name}"), fingerprint_of_files(&module, &edits)?);
             }
             all.insert(name, git(&module, &["rev-parse", "HEAD"])?.trim().to_owned());
             trees.push(module);
@@ -174,17 +168,36 @@ fn fingerprints_of(cwd: &Path, changes: &[String]) -> Option<BTreeMap<String, St
     Some(all)
 }
 
+/// Returns one hash over the names and the contents of these files.
+fn fingerprint_of_files(tree: &Path, names: &[String]) -> Option<String> {
+    let json = serde_json::to_vec(&hashes(tree, names)?).ok()?;
+    Some(format!("{:x}", xxh3_64(&json)))
+}
+
+/// Returns the folders of the tree's direct submodules that are checked out. Returns `None` if git fails.
+fn checked_out_submodules(tree: &Path) -> Option<Vec<PathBuf>> {
+    if !tree.join(".gitmodules").exists() {
+        return Some(Vec::new());
+    }
+
+    // An entry of git's index begins with its mode, which is 160000 for a submodule. The path follows a tab.
+    let index = git(tree, &["ls-files", "--stage", "-z"])?;
+    let entries = index.split('\0').filter_map(|entry| entry.strip_prefix("160000 ")?.split_once('\t'));
+    Some(entries.map(|(_, path)| tree.join(path)).filter(|module| module.join(".git").exists()).collect())
+}
+
 /// Describes how the worker's files at `cwd` differ from the client's files, or why they can't be compared. Returns
-/// `None` if they match. `theirs` are the client's [`fingerprints`].
+/// `None` if they match.
 ///
-/// Tests may change tracked files. So a change that only the worker has is a difference only in the run's first check.
+/// `is_first_check` says that none of the run's tests has run on this worker yet. An edit that only the worker has is then
+/// a difference. Later it is not, because a test may have made that edit.
 pub fn difference(
     cwd: &Path,
     client: &Checkout,
-    theirs: Option<&BTreeMap<String, String>>,
+    client_fingerprints: Option<&BTreeMap<String, String>>,
     is_first_check: bool,
 ) -> Option<String> {
-    // The client's own folder needs no comparison, and so no git.
+    // The client's own folder needs no comparison, and so no git. A checkout's `place` is its `folder_identity`.
     if work_tree(cwd).and_then(|tree| folder_identity(&tree.join(".git"))).as_ref() == Some(&client.place) {
         return None;
     }
@@ -193,69 +206,81 @@ pub fn difference(
         "git can't tell which commit {} has on this worker: install git there, and make `git status` work in that folder",
         cwd.display()
     );
-    let Some(here) = of(cwd) else { return Some(unknown) };
-    if here.place == client.place {
+    let Some(worker) = of(cwd) else { return Some(unknown) };
+    // The check above misses the client's own folder if `.git` is a file that points to the git folder.
+    if worker.place == client.place {
         return None;
     }
-    checkout_difference(cwd, &here, client, is_first_check).or_else(|| {
-        let theirs = theirs?;
-        fingerprints(cwd).map_or(Some(unknown), |ours| fingerprint_difference(&ours, theirs, is_first_check))
-    })
+    if let Some(difference) = checkout_difference(cwd, &worker, client, is_first_check) {
+        return Some(difference);
+    }
+
+    // A client that sends no fingerprints leaves nothing more to compare.
+    let client_fingerprints = client_fingerprints?;
+    let Some(worker_fingerprints) = fingerprints(cwd) else { return Some(unknown) };
+    fingerprint_difference(&worker_fingerprints, client_fingerprints, is_first_check)
 }
 
-/// Describes one fingerprint that differs between the worker (`ours`) and the client (`theirs`).
+/// Describes one of the [`fingerprints`] that differs between the worker and the client.
 fn fingerprint_difference(
-    ours: &BTreeMap<String, String>,
-    theirs: &BTreeMap<String, String>,
+    worker: &BTreeMap<String, String>,
+    client: &BTreeMap<String, String>,
     is_first_check: bool,
 ) -> Option<String> {
-    let is_module = |what: &str| what.starts_with("submodule ");
-    // All of the client's fingerprints are compared. The first check also looks for changed files that only the worker
-    // has. The reverse order puts a submodule before the files in it.
-    let worker_keys = ours.keys().filter(|what| is_first_check && !is_module(what));
-    let what = theirs.keys().rev().chain(worker_keys).find(|what| ours.get(*what) != theirs.get(*what))?;
+    // The key "submodule x" holds the commit of a submodule. All other keys hold a hash of edited files.
+    let is_submodule = |key: &str| key.starts_with("submodule ");
 
-    if is_module(what) && !ours.contains_key(what) {
+    // All of the client's keys are compared. In reverse order, "submodule x" comes before "a file in submodule x". So a
+    // wrong commit is reported rather than an edit.
+    let mut keys: Vec<&String> = client.keys().rev().collect();
+    // The first check also looks for edits that only the worker has.
+    if is_first_check {
+        keys.extend(worker.keys().filter(|key| !is_submodule(key)));
+    }
+    let what = keys.into_iter().find(|key| worker.get(*key) != client.get(*key))?;
+
+    if is_submodule(what) && !worker.contains_key(what) {
         Some(format!("{what} is empty: run `git submodule update --init --recursive` on this worker"))
     } else {
         Some(format!("{what} is not as where the run was started"))
     }
 }
 
-/// Describes how the commit or the changed files differ between the worker (`here`) and the client.
+/// Describes how the commit or the changed files differ between the worker and the client.
 fn checkout_difference(
     cwd: &Path,
-    here: &Checkout,
+    worker: &Checkout,
     client: &Checkout,
     is_first_check: bool,
 ) -> Option<String> {
-    if here.commit != client.commit {
+    if worker.commit != client.commit {
         let short = |commit: &str| commit.chars().take(SHOWN_COMMIT_CHARACTERS).collect::<String>();
         return Some(format!(
             "{} is at commit {} on this worker, and at {} where the run was started",
             cwd.display(),
-            short(&here.commit),
+            short(&worker.commit),
             short(&client.commit)
         ));
     }
 
     let mut files: BTreeSet<&String> = client.changes.keys().collect();
     if is_first_check {
-        files.extend(here.changes.keys());
+        files.extend(worker.changes.keys());
     }
-    let differ = files.into_iter().filter(|file| here.changes.get(*file) != client.changes.get(*file));
+    let differ = files.into_iter().filter(|file| worker.changes.get(*file) != client.changes.get(*file));
     let mut differ: Vec<&str> = differ.map(String::as_str).collect();
+    if differ.is_empty() {
+        return None;
+    }
 
     let not_shown = differ.len().saturating_sub(SHOWN_FILES);
     differ.truncate(SHOWN_FILES);
     let more = if not_shown > 0 { format!(" and {not_shown} more") } else { String::new() };
-    (!differ.is_empty()).then(|| {
-        format!(
-            "these files in {} are not as where the run was started: {}{more}",
-            cwd.display(),
-            differ.join(", ")
-        )
-    })
+    Some(format!(
+        "these files in {} are not as where the run was started: {}{more}",
+        cwd.display(),
+        differ.join(", ")
+    ))
 }
 
 #[cfg(test)]

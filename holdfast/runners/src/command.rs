@@ -5,10 +5,16 @@
 //! tests appear only in the report. Each such test gets its own verdict, under a name that begins with the entry, such
 //! as `a.test.js::adds`. To rerun one of these tests, the whole entry runs again.
 //!
+//! In a batch, `tests` has the names for which the batch *asks* for a verdict, and `places` has the entry of each. A batch
+//! is a *rerun* if its field `again` is set. A rerun also repeats entries for which it asks for no verdict, and
+//! [`BatchContext::widen`] returns the batch with all of them.
+//!
 //! A *case* is a `<testcase>` in a report. A batch's *own* reports are those in its `{batch}` folder. Reports elsewhere
 //! may come from other batches.
 //!
 //! A test that is in no report gets no verdict, unless it ran alone: then the exit code is its verdict.
+//!
+//! A failure is *unexplained* if no failed test accounts for it, as when all tests pass but the command exits with 1.
 //!
 //! Invariant: if the command fails, the batch's result never consists only of passed tests.
 
@@ -104,10 +110,11 @@ pub fn list(shell: &Path, arguments: &[String], cwd: &Path) -> Result<Listing, L
     let options = options(arguments).map_err(ListError::Usage)?;
     let lines = command_list::lines(Command::new(shell).current_dir(cwd), &options.list)?;
     let cwd = cwd.display().to_string();
-    let listed = |place: String| ListedTest { test: plain(&place, &cwd).to_owned(), place };
+    let listed = |place: String| ListedTest { test: relative_name(&place, &cwd).to_owned(), place };
     let tests: Vec<ListedTest> = lines.into_iter().map(listed).collect();
 
-    // A name that begins with a dash is safe only if `--run` has `--` before every `{tests}`.
+    // A name that begins with a dash is safe only if `--run` has `--` before every `{tests}`. To check that,
+    // remove each ` -- {tests}`, and see whether a `{tests}` is left.
     let ends_options = !options.run.replace(&format!(" -- {TESTS}"), "").contains(TESTS);
     let is_option = |name: &str| INFO_OPTIONS.contains(&name) || (name.starts_with('-') && !ends_options);
     if let Some(option) = tests.iter().find(|listed| is_option(&listed.place)) {
@@ -151,14 +158,14 @@ fn is_serial_vitest(run: &str, cwd: &Path) -> bool {
     turns_off(run) || configs.any(|file| std::fs::read_to_string(file).is_ok_and(|text| turns_off(&text)))
 }
 
-/// The entries of the list that this batch runs, each once. A test that is rerun is represented by its file.
+/// The entries of the list that this batch runs, each once. A test inside an entry is represented by that entry.
 fn entries_of(batch: &TestBatch) -> Vec<&str> {
     let names = if batch.places.len() == batch.tests.len() { &batch.places } else { &batch.tests };
     let mut seen = HashSet::new();
     names.iter().map(String::as_str).filter(|name| seen.insert(*name)).collect()
 }
 
-/// A file's name without what differs between lists, reports and machines: the folder and `./`.
+/// Removes `cwd` and `./` from the front of a name. Lists and reports differ in whether they put these before a file.
 fn plain<'a>(name: &'a str, cwd: &str) -> &'a str {
     let inner = name.strip_prefix(cwd).and_then(|rest| rest.strip_prefix('/')).unwrap_or(name);
     inner.strip_prefix("./").unwrap_or(inner)
@@ -185,94 +192,61 @@ pub fn read(
 ) -> BatchResult {
     let widened = BatchContext::widen(batch);
     let mut found = BatchReports::new(batch, &widened);
-    let ReadErrors { report_error, may_hide_failure } = found.read_reports(folder, view, supplement);
-    let how =
-        format!("{} {}", if ended.code.is_some() { "ended with" } else { "did not finish:" }, ended.text);
+    let errors = found.read_reports(folder, view, supplement);
 
-    // A sign of failure that no failed test accounts for.
-    let has_failure = !found.failures.is_empty();
-    let unexplained = if has_failure {
-        None
-    } else if let Some(failure) = &found.unmatched_failure {
-        Some(format!("the report has a failure that belongs to no listed test: {failure}"))
-    } else if ended.code != Some(0) {
-        Some(format!("{NO_TEST_FAILED} the command {how}"))
-    } else if may_hide_failure {
-        report_error.clone()
-    } else {
-        None
-    };
-
-    // True if the batch wrote a report, and that report has no passed case apart from those that got a verdict.
-    let has_no_pass = found.has_own_report && !found.has_unmatched_pass;
-    let is_new = is_new_failure(batch);
-    let new_failure = found
-        .failures
-        .iter()
-        .find(|(test, entry)| is_new(test) && is_new(entry))
-        .map(|(test, _)| test.clone());
+    let has_failed_test = !found.failures.is_empty();
+    let unexplained = found.unexplained_failure(ended, &errors);
+    let new_failure = found.first_new_failure();
+    let report_rules_out_pass = found.rules_out_unmatched_pass();
     let mut tests = found.verdicts(supplement);
 
+    // Decide what the command's exit adds to the reports.
+    let how = describe_exit(ended);
     let mut runner_failure = None;
-    let mut why_missing = format!("no report speaks of it, and the command {how}");
-    if ended.code.is_some_and(|code| RunnerExit::NOT_THERE.contains(&code))
-        && let Some(last_line) = ended.output.lines().rfind(|line| !line.trim().is_empty())
-    {
-        // That is where the shell names the program which the worker lacks.
-        why_missing = format!("{why_missing}: {}", api::name::one_line(last_line, 200));
-    }
-
-    // Decide what the command's exit adds to the reports. The first case that applies counts.
-    match (&batch.tests[..], unexplained) {
+    let mut why_missing = why_no_verdict(ended);
+    if batch.tests.is_empty() {
         // The batch asks for no verdicts. Its tests have passed one by one, and ran together again only to check the
         // exit code.
-        ([], _) => {
-            runner_failure = (ended.code != Some(0))
-                .then(|| format!("tests that pass one by one fail together: the command {how}"))
+        if ended.code != Some(0) {
+            runner_failure = Some(format!("tests that pass one by one fail together: the command {how}"));
         }
+    } else if has_failed_test && is_signalled(ended) {
         // A failed test explains a bad exit code, but not a signal. So a signal counts as a failure of the runner.
-        _ if has_failure && is_signalled(ended) => {
-            runner_failure = Some(format!("{}: the command {how}", crate::RUNNER_FAILED));
-        }
-        // One test ran alone and has no verdict from a report, so the exit code decides, with the exceptions below.
-        ([only], unexplained) if tests.is_empty() => {
-            if ended.code != Some(0) {
-                let output = match &report_error {
-                    Some(error) => format!("{}\n{error}", ended.output),
-                    None => ended.output.clone(),
-                };
-                tests.extend(RunnerExit { output, ..ended.clone() }.verdict(only));
-            } else if let Some(error) = report_error.clone().or(unexplained) {
-                tests.push(ended.error(only, error));
-            } else {
-                tests.extend(verdict_after_clean_exit(batch, only, ended, has_no_pass));
-            }
-        }
-        // In a rerun (`again`), an unexplained failure counts as a failure of the runner.
-        (_, Some(unexplained)) if batch.again.is_some() => runner_failure = Some(unexplained),
-        // A command can fail although its tests pass, for instance while it cleans up. Only one entry ran, so that
-        // entry gets the error.
-        ([only], Some(unexplained)) => {
-            for verdicts in [&mut tests, &mut supplement.verdicts].into_iter().filter(|all| !all.is_empty()) {
-                verdicts.retain(|test| test.test != *only);
-                verdicts.push(ended.error(only, unexplained.clone()));
-            }
-        }
-        // Several entries ran, and any of them may have caused the failure. Drop their verdicts, so that each runs
-        // again alone.
-        (_, Some(unexplained)) if !tests.is_empty() => {
+        runner_failure = Some(format!("{}: the command {how}", crate::RUNNER_FAILED));
+    } else if let [only] = &batch.tests[..]
+        && tests.is_empty()
+    {
+        // One test ran alone and has no verdict from a report, so the exit code decides. But exit code 0 is no pass if
+        // something is wrong with the reports.
+        let verdict = if ended.code != Some(0) {
+            verdict_after_bad_exit(only, ended, errors.report_error.as_deref())
+        } else if let Some(error) = errors.report_error.clone().or(unexplained) {
+            Some(ended.error(only, error))
+        } else {
+            verdict_after_clean_exit(batch, only, ended, report_rules_out_pass)
+        };
+        tests.extend(verdict);
+    } else if let Some(unexplained) = unexplained {
+        if batch.again.is_some() {
+            // In a rerun, an unexplained failure counts as a failure of the runner.
+            runner_failure = Some(unexplained);
+        } else if let [only] = &batch.tests[..] {
+            // A command can fail although its tests pass, for instance while it cleans up. Only one entry ran, so that
+            // entry gets the error.
+            blame_entry(ended.error(only, unexplained), &mut tests, supplement);
+        } else if !tests.is_empty() {
+            // Several entries ran, and any of them may have caused the failure. Drop their verdicts, so that each runs
+            // again alone.
             supplement.joint_failure = Some(unexplained.clone());
             why_missing = unexplained;
             tests.clear();
+        } else if ended.code.is_some_and(|code| code != 0 && !MISUSE_CODES.contains(&code)) {
+            // Several entries ran without any verdict, and the exit code may mean that one of them has failed.
+            supplement.joint_failure = Some(unexplained);
         }
-        // Record the failure for the entries together, unless the exit code only says that the command was misused.
-        (_, unexplained) if ended.code.is_some_and(|code| code != 0 && !MISUSE_CODES.contains(&code)) => {
-            supplement.joint_failure = unexplained;
-        }
-        _ => {}
     }
 
-    if let Some(report_error) = report_error {
+    if let Some(report_error) = errors.report_error {
         why_missing = format!("{why_missing}; {report_error}");
     }
     let mut result = settle(batch, tests, &why_missing);
@@ -280,26 +254,72 @@ pub fn read(
     result
 }
 
-/// The verdict on a test that ran alone and is in no report, after the command has exited with code 0. `has_no_pass`
-/// says that the batch wrote a report in which no case passed.
+/// Says how the command ended, in words that can follow "the command".
+fn describe_exit(ended: &RunnerExit) -> String {
+    let verb = if ended.code.is_some() { "ended with" } else { "did not finish:" };
+    format!("{verb} {}", ended.text)
+}
+
+/// Says why a test that is in no report has no verdict.
+fn why_no_verdict(ended: &RunnerExit) -> String {
+    let why = format!("no report speaks of it, and the command {}", describe_exit(ended));
+
+    // If the worker lacks a program, the shell names that program in its last line.
+    if ended.code.is_some_and(|code| RunnerExit::NOT_THERE.contains(&code))
+        && let Some(last_line) = ended.output.lines().rfind(|line| !line.trim().is_empty())
+    {
+        return format!("{why}: {}", api::name::one_line(last_line, 200));
+    }
+    why
+}
+
+/// Makes `error` the verdict on the entry that it names. The tests inside that entry keep their verdicts.
+fn blame_entry(error: TestResult, tests: &mut Vec<TestResult>, supplement: &mut Supplement) {
+    // If the verdicts in `tests` had to be merged, the supplement holds the separate ones. It then needs the error too.
+    if !supplement.verdicts.is_empty() {
+        supplement.verdicts.retain(|test| test.test != error.test);
+        supplement.verdicts.push(error.clone());
+    }
+    tests.retain(|test| test.test != error.test);
+    tests.push(error);
+}
+
+/// The verdict on a test that ran alone and is in no report, after the command has failed. If a report could not be read,
+/// the test's output ends with that `report_error`.
+fn verdict_after_bad_exit(test: &str, ended: &RunnerExit, report_error: Option<&str>) -> Option<TestResult> {
+    let output = match report_error {
+        Some(error) => format!("{}\n{error}", ended.output),
+        None => ended.output.clone(),
+    };
+    RunnerExit { output, ..ended.clone() }.verdict(test)
+}
+
+/// The verdict on a test that ran alone and is in no report, after the command has exited with code 0.
+///
+/// `report_rules_out_pass` says that the batch wrote a report, in which no passed case could be this test.
 fn verdict_after_clean_exit(
     batch: &TestBatch,
     test: &str,
     ended: &RunnerExit,
-    has_no_pass: bool,
+    report_rules_out_pass: bool,
 ) -> Option<TestResult> {
-    // Exit code 0 shows only that the entry passed, and not that a test which is missing from the report ran at all.
-    if is_part_of_file(batch, test) || (batch.again.is_some() && has_no_pass) {
+    // The exit code shows only that the entry passed. It does not show that this test inside the entry ran at all.
+    if is_inside_entry(batch, test) {
         return None;
     }
-    if has_no_pass {
-        return Some(TestResult {
-            outcome: TestOutcome::Skipped,
-            output: None,
-            ..ended.error(test, "its report has no test that ran".to_owned())
-        });
+    if !report_rules_out_pass {
+        return ended.verdict(test);
     }
-    ended.verdict(test)
+
+    // According to the report, the test did not run. In a rerun, it gets no verdict, and so keeps its failure.
+    if batch.again.is_some() {
+        return None;
+    }
+    Some(TestResult {
+        outcome: TestOutcome::Skipped,
+        output: None,
+        ..ended.error(test, "its report has no test that ran".to_owned())
+    })
 }
 
 /// Whether a signal ended the command. A shell says so with 128 and the signal's number.
@@ -308,11 +328,10 @@ fn is_signalled(ended: &RunnerExit) -> bool {
 }
 
 /// Whether `test` names a test inside one of the batch's entries, as `a.test.js::adds` does.
-fn is_part_of_file(batch: &TestBatch, test: &str) -> bool {
-    batch
-        .places
-        .iter()
-        .any(|place| test.strip_prefix(plain(place, &batch.cwd)).is_some_and(|rest| rest.starts_with("::")))
+fn is_inside_entry(batch: &TestBatch, test: &str) -> bool {
+    batch.places.iter().any(|place| {
+        test.strip_prefix(relative_name(place, &batch.cwd)).is_some_and(|rest| rest.starts_with("::"))
+    })
 }
 
 fn read_file(file: &Path) -> io::Result<JunitReport> {
@@ -323,7 +342,7 @@ fn read_file(file: &Path) -> io::Result<JunitReport> {
 }
 
 /// The reports that were written since the batch began. An older report belongs to an earlier run, and is ignored.
-fn reports(batch: &TestBatch, folder: &Path, view: &View) -> BTreeSet<PathBuf> {
+fn find_reports(batch: &TestBatch, folder: &Path, view: &View) -> BTreeSet<PathBuf> {
     let Ok(options) = options(&batch.arguments) else { return BTreeSet::new() };
     let modified = |file: &Path| file.metadata().and_then(|found| found.modified()).ok();
     let began = modified(&folder.join(START_MARKER));
@@ -356,10 +375,10 @@ struct BatchReports<'a> {
     asked: HashSet<&'a str>,
     /// Adds a number to a test's name if an earlier test has the same name.
     names: Numbering,
-    /// For each test that runs again, its name without the number.
-    repeated: HashMap<String, String>,
+    /// For each test that runs again, its name without the number: `a #2` maps to `a`. See `fail_namesakes_together`.
+    unnumbered_names: HashMap<String, String>,
     /// For each name without a number, the first verdict that is not a pass.
-    not_passed: HashMap<String, TestResult>,
+    first_non_pass: HashMap<String, TestResult>,
     /// The verdicts so far.
     tests: MergedResults,
     /// Entries that appear in a report which could not be read to its end. Some of their tests may be missing.
@@ -370,7 +389,8 @@ struct BatchReports<'a> {
     has_own_report: bool,
     /// A failed case in the batch's own reports that matches nothing in the list.
     unmatched_failure: Option<String>,
-    /// Whether a passed case matches no entry, or (except in a rerun) nothing for which the batch wants a verdict.
+    /// Whether a passed case got no verdict because its name matched nothing. This does not count the cases that a rerun
+    /// repeats without asking for them.
     has_unmatched_pass: bool,
 }
 
@@ -379,11 +399,11 @@ impl<'a> BatchReports<'a> {
     fn new(batch: &'a TestBatch, widened: &'a TestBatch) -> BatchReports<'a> {
         BatchReports {
             batch,
-            entries: entries_of(widened).into_iter().map(|name| plain(name, &batch.cwd)).collect(),
+            entries: entries_of(widened).into_iter().map(|name| relative_name(name, &batch.cwd)).collect(),
             asked: batch.tests.iter().map(String::as_str).collect(),
             names: Numbering::default(),
-            repeated: HashMap::new(),
-            not_passed: HashMap::new(),
+            unnumbered_names: HashMap::new(),
+            first_non_pass: HashMap::new(),
             tests: MergedResults::default(),
             incomplete: HashSet::new(),
             failures: Vec::new(),
@@ -396,7 +416,7 @@ impl<'a> BatchReports<'a> {
     /// Returns the test name for a case, and the entry that the case belongs to. `None` if the case matches no entry.
     fn identify(&self, case: &ReportedCase) -> Option<(String, &'a str)> {
         let entry_named = |name: &String| {
-            self.entries.get(plain(name, &self.batch.cwd)).copied().filter(|name| !name.is_empty())
+            self.entries.get(relative_name(name, &self.batch.cwd)).copied().filter(|name| !name.is_empty())
         };
         let ReportedCase { class, name, details, .. } = case;
 
@@ -413,7 +433,7 @@ impl<'a> BatchReports<'a> {
 
     /// Reads all of the batch's reports, and adds their cases.
     fn read_reports(&mut self, folder: &Path, view: &View, supplement: &mut Supplement) -> ReadErrors {
-        let files = reports(self.batch, folder, view);
+        let files = find_reports(self.batch, folder, view);
         let mut report_error =
             (files.len() > MAX_REPORTS).then(|| format!("there are more than {MAX_REPORTS} reports"));
         let mut may_hide_failure = report_error.is_some();
@@ -449,25 +469,22 @@ impl<'a> BatchReports<'a> {
             };
 
             let test = self.names.unique(&name);
-            self.failures.extend(case.is_bad().then(|| (test.clone(), entry)));
-            if self.asked.contains(test.as_str()) && (is_rerun || !self.asked.contains(entry)) {
-                self.repeated.insert(test.clone(), name.clone());
+            if case.is_bad() {
+                self.failures.push((test.clone(), entry));
             }
-            if case.outcome.is_some() {
-                self.not_passed.entry(name).or_insert_with(|| verdict(&case, String::new(), entry));
-            }
+            self.note_namesake(&case, &test, name, entry);
 
             // Keep the verdict if the batch asks for the test, or for its whole entry.
-            let verdict = verdict(&case, test.clone(), entry);
+            let verdict = verdict_of_case(&case, test.clone(), entry);
             if self.asked.contains(test.as_str()) {
                 self.tests.add(verdict);
             } else if self.asked.contains(entry) {
                 if report.error.is_some() {
                     self.incomplete.insert(entry);
                 }
-                // A file is rerun as a whole only if it had one verdict for all of its tests, so it gets one verdict
-                // again.
-                self.tests.add(if is_rerun { as_part_of(verdict, entry) } else { verdict });
+                // A rerun asks for a whole entry only if the first try gave one verdict on that entry. So the rerun merges
+                // the entry's tests into one verdict too.
+                self.tests.add(if is_rerun { as_verdict_on_entry(verdict, entry) } else { verdict });
             } else {
                 self.has_unmatched_pass |= !is_rerun && case.outcome.is_none();
                 continue;
@@ -476,77 +493,132 @@ impl<'a> BatchReports<'a> {
         }
     }
 
-    /// The verdicts that count. A file whose report could not be read to its end has none.
-    fn verdicts(self, supplement: &mut Supplement) -> Vec<TestResult> {
-        let BatchReports {
-            tests: MergedResults { mut tests, .. },
-            incomplete,
-            asked,
-            repeated,
-            not_passed,
-            ..
-        } = self;
-        // Tests with the same name are numbered in order, and that order may differ from the first try. So none of them
-        // passes unless all of them do.
-        for test in tests.iter_mut().filter(|test| test.outcome == TestOutcome::Passed) {
-            if let Some(other) = repeated.get(&test.test).and_then(|name| not_passed.get(name)) {
-                *test = TestResult { test: test.test.clone(), ..other.clone() };
-            }
+    /// Notes what [`Self::fail_namesakes_together`] needs to know about a case. `test` is the case's unique name, and
+    /// `name` is that name without its number.
+    fn note_namesake(&mut self, case: &ReportedCase, test: &str, name: String, entry: &str) {
+        // A first try asks for entries. So a batch that asks for a test, but not for its entry, runs that test again.
+        let runs_again = self.batch.again.is_some() || !self.asked.contains(entry);
+        if self.asked.contains(test) && runs_again {
+            self.unnumbered_names.insert(test.to_owned(), name.clone());
         }
 
+        // This verdict has an empty name, because it will take the name of each verdict that it replaces.
+        let has_passed = case.outcome.is_none();
+        if !has_passed {
+            self.first_non_pass.entry(name).or_insert_with(|| verdict_of_case(case, String::new(), entry));
+        }
+    }
+
+    /// Replaces the pass of a test that runs again, if another test with the same name did not pass.
+    ///
+    /// Tests with the same name are numbered in the order of the report: `a`, `a #2`. That order may differ from the first
+    /// try, so `a #2` may mean another test this time. Therefore none of them passes unless all of them do.
+    fn fail_namesakes_together(&mut self) {
+        for test in self.tests.tests.iter_mut().filter(|test| test.outcome == TestOutcome::Passed) {
+            if let Some(name) = self.unnumbered_names.get(&test.test)
+                && let Some(non_pass) = self.first_non_pass.get(name)
+            {
+                *test = TestResult { test: test.test.clone(), ..non_pass.clone() };
+            }
+        }
+    }
+
+    /// Describes a sign of failure that no failed test accounts for, if there is one.
+    fn unexplained_failure(&self, ended: &RunnerExit, errors: &ReadErrors) -> Option<String> {
+        if !self.failures.is_empty() {
+            return None;
+        }
+        if let Some(failure) = &self.unmatched_failure {
+            return Some(format!("the report has a failure that belongs to no listed test: {failure}"));
+        }
+        if ended.code != Some(0) {
+            return Some(format!("{NO_TEST_FAILED} the command {}", describe_exit(ended)));
+        }
+        if errors.may_hide_failure { errors.report_error.clone() } else { None }
+    }
+
+    /// In a rerun, returns the first failed test of which neither the test nor its entry was known to fail.
+    fn first_new_failure(&self) -> Option<String> {
+        let is_new = is_new_failure(self.batch);
+        let (test, _) = self.failures.iter().find(|(test, entry)| is_new(test) && is_new(entry))?;
+        Some(test.clone())
+    }
+
+    /// Whether the reports show that a test without a verdict has not passed under another name. They do if the batch
+    /// wrote a report, and every passed case in it was matched.
+    fn rules_out_unmatched_pass(&self) -> bool {
+        self.has_own_report && !self.has_unmatched_pass
+    }
+
+    /// Returns the verdicts that count. An entry whose report could not be read to its end has none.
+    fn verdicts(mut self, supplement: &mut Supplement) -> Vec<TestResult> {
+        self.fail_namesakes_together();
+
+        let BatchReports { tests: MergedResults { mut tests, .. }, incomplete, asked, .. } = self;
         tests.retain(|test| {
             test.asked_as(|name| asked.contains(name)).is_some_and(|name| !incomplete.contains(name))
         });
 
-        // A single entry can't be split over batches, so it gets more room. If its verdicts still don't fit, `fit` merges
-        // them, and the supplement keeps the separate ones.
+        // A single entry can't be split over batches, so it gets more room. If its verdicts still don't fit, they are
+        // merged, and the supplement keeps the separate ones.
         let is_alone = asked.len() == 1;
         let limit = if is_alone { MAX_RESULT_BYTES * 5 / 6 } else { MAX_RESULT_BYTES / 2 };
         if is_alone && tests.iter().map(bare_bytes).sum::<usize>() > limit {
             supplement.verdicts.clone_from(&tests);
         }
-        fit(tests, is_alone, limit)
+        fit_into_limit(tests, is_alone, limit)
     }
 }
 
-/// Turns a test's verdict into one for its file or package `of`. The test's own name moves into the message.
-fn as_part_of(test: TestResult, of: &str) -> TestResult {
-    let name = test.test.strip_prefix(of).map_or("", |name| name.trim_start_matches("::"));
+/// Turns a test's verdict into one on its `entry`. The test's own name moves into the message.
+fn as_verdict_on_entry(test: TestResult, entry: &str) -> TestResult {
+    let name = test.test.strip_prefix(entry).map_or("", |name| name.trim_start_matches("::"));
     let message = test.message.map(|message| format!("{}: {message}", shortened_name(name)));
-    TestResult { test: of.to_owned(), message, case: None, ..test }
+    TestResult { test: entry.to_owned(), message, case: None, ..test }
 }
 
-/// Keeps a result within `limit` bytes. The files whose verdicts take the most room are left out, and so run again by
-/// themselves. If the batch has only one file (`is_alone`), its verdicts are merged into one instead.
-fn fit(tests: Vec<TestResult>, is_alone: bool, limit: usize) -> Vec<TestResult> {
-    let mut bytes: usize = tests.iter().map(bare_bytes).sum();
-    let file = |test: &TestResult| {
-        test.case.as_ref().filter(|case| case.of != test.test).map(|case| case.of.clone())
-    };
-    let mut sizes: HashMap<String, usize> = HashMap::new();
-    for (test, file) in tests.iter().filter_map(|test| Some((test, file(test)?))) {
-        *sizes.entry(file).or_default() += bare_bytes(test);
-    }
-
-    let mut sizes: Vec<(usize, String)> = sizes.into_iter().map(|(file, bytes)| (bytes, file)).collect();
-    sizes.sort_unstable();
-    let mut left_out = HashSet::new();
-    while bytes > limit
-        && let Some((size, largest)) = sizes.pop()
-    {
-        bytes -= size;
-        left_out.insert(largest);
-    }
+/// Keeps a result within `limit` bytes. The entries whose verdicts take the most room are left out, and so run again by
+/// themselves. If the batch has only one entry (`is_alone`), its verdicts are merged into one instead.
+fn fit_into_limit(tests: Vec<TestResult>, is_alone: bool, limit: usize) -> Vec<TestResult> {
+    let too_large = entries_that_do_not_fit(&tests, limit);
 
     let mut kept = MergedResults::default();
     for test in tests {
-        match file(&test).filter(|file| left_out.contains(file)) {
+        match entry_around(&test).filter(|entry| too_large.contains(entry)) {
             None => kept.add(test),
-            Some(file) if is_alone => kept.add(as_part_of(test, &file)),
+            Some(entry) if is_alone => kept.add(as_verdict_on_entry(test, &entry)),
             Some(_) => {}
         }
     }
     kept.tests
+}
+
+/// Chooses entries, the largest first, until the verdicts of the remaining ones take at most `limit` bytes.
+fn entries_that_do_not_fit(tests: &[TestResult], limit: usize) -> HashSet<String> {
+    let mut bytes_by_entry: HashMap<String, usize> = HashMap::new();
+    for test in tests {
+        if let Some(entry) = entry_around(test) {
+            *bytes_by_entry.entry(entry).or_default() += bare_bytes(test);
+        }
+    }
+    let mut by_size: Vec<(usize, String)> =
+        bytes_by_entry.into_iter().map(|(entry, bytes)| (bytes, entry)).collect();
+    by_size.sort_unstable();
+
+    let mut remaining_bytes: usize = tests.iter().map(bare_bytes).sum();
+    let mut chosen = HashSet::new();
+    while remaining_bytes > limit
+        && let Some((bytes, largest)) = by_size.pop()
+    {
+        remaining_bytes -= bytes;
+        chosen.insert(largest);
+    }
+    chosen
+}
+
+/// Returns the entry that contains the test, or `None` if the test is an entry itself.
+fn entry_around(test: &TestResult) -> Option<String> {
+    test.case.as_ref().filter(|case| case.of != test.test).map(|case| case.of.clone())
 }
 
 /// Verdicts, one for each name: the worst one counts.
@@ -569,7 +641,7 @@ impl MergedResults {
     }
 }
 
-/// The full name of a test that belongs to `case.of`. It includes the class if that adds information.
+/// The full name of a test inside the entry `case.of`. It includes the class if that adds information.
 fn name_of(case: &Case, name: &str) -> String {
     let Case { of, class } = case;
     if class_adds_information(case, name) {
@@ -583,8 +655,8 @@ fn class_adds_information(case: &Case, name: &str) -> bool {
     !case.class.is_empty() && case.class != name && case.class != case.of
 }
 
-/// Turns a reported case into the verdict on `test`, which belongs to the entry `of`.
-fn verdict(case: &ReportedCase, test: String, of: &str) -> TestResult {
+/// Turns a reported case into the verdict on `test`, which belongs to `entry`.
+fn verdict_of_case(case: &ReportedCase, test: String, entry: &str) -> TestResult {
     let has_failed = case.is_bad() || case.details.was_rerun;
     TestResult {
         test,
@@ -592,7 +664,7 @@ fn verdict(case: &ReportedCase, test: String, of: &str) -> TestResult {
         seconds: case.seconds,
         message: (has_failed || case.outcome.is_some()).then(|| case.reason()),
         output: (has_failed && !case.text.is_empty()).then(|| case.text.clone()),
-        case: Some(Case { of: of.to_owned(), class: case.class.clone() }),
+        case: Some(Case { of: entry.to_owned(), class: case.class.clone() }),
     }
 }
 

@@ -7,7 +7,7 @@ fn batch(tests: &[&str], cwd: &Path) -> TestBatch {
         places: names.clone().map(str::to_owned).collect(),
         arguments: ["--list", "ls", "--run", "run {tests}", "--report", "*.xml"].map(str::to_owned).into(),
         cwd: cwd.display().to_string(),
-        tests: names.map(|name| plain(name, &folder).to_owned()).collect(),
+        tests: names.map(|name| relative_name(name, &folder).to_owned()).collect(),
         ..TestBatch::default()
     }
 }

@@ -1,4 +1,6 @@
 //! PURE. Reads the JUnit reports that runners write. A truncated report yields the cases that are complete.
+//!
+//! A *suite* is a `<testsuite>`, which may contain other suites. A *case* is a `<testcase>`.
 
 use crate::result::{MAX_TEXT_BYTES, Properties, TestDetails};
 use crate::text::shorten;
@@ -9,9 +11,10 @@ use quick_xml::events::{BytesStart, Event};
 use quick_xml::{Reader, XmlVersion};
 use std::collections::BTreeMap;
 
-/// The length to which a suite's name and file are shortened, because each of its cases stores both again.
+/// The length to which a suite's name and file are shortened, because each of its cases gets a copy of both.
 const MAX_SUITE_BYTES: usize = 1024;
-/// The limit for the total size of the suite names and files that are stored again in cases and in nested suites.
+/// The most bytes that may be copied from suites into their cases and nested suites. Without this limit, a small report
+/// with a long suite name and many cases could take a lot of memory.
 const MAX_COPIED_BYTES: usize = 32 << 20;
 const MAX_CASES: usize = 200_000;
 
@@ -77,9 +80,10 @@ pub fn parse(bytes: &[u8]) -> JunitReport {
 /// The part of a case that an element's text belongs to.
 #[derive(Clone, Copy, PartialEq)]
 enum Part {
-    Nothing,
-    /// The text of a failure, an error or a skip.
-    Text,
+    /// The text is dropped.
+    Ignored,
+    /// The text of a failure, an error or a skip, which says why the case did not pass.
+    Reason,
     /// The case's standard output.
     Out,
     /// The case's standard error.
@@ -88,15 +92,28 @@ enum Part {
     Property,
 }
 
+/// A suite whose end tag has not come yet.
+#[derive(Clone, Default)]
+struct OpenSuite {
+    name: String,
+    file: String,
+}
+
+/// A case whose end tag has not come yet.
+struct OpenCase {
+    case: ReportedCase,
+    /// How many elements are open around the case's element.
+    depth: usize,
+}
+
 #[derive(Default)]
 struct Parser {
     report: JunitReport,
-    /// Name and file of each open suite.
-    suites: Vec<(String, String)>,
+    /// The open suites, with the innermost one last.
+    suites: Vec<OpenSuite>,
     /// For each open element, the part of the case that its text belongs to.
     parts: Vec<Part>,
-    /// The open case, and the depth of its element.
-    case: Option<(ReportedCase, usize)>,
+    case: Option<OpenCase>,
     /// The name of the last suite whose `failures` or `errors` attribute is above zero.
     failed_suite: Option<String>,
     /// The bytes that count towards [`MAX_COPIED_BYTES`] so far.
@@ -159,80 +176,67 @@ impl Parser {
 
     /// Handles a start tag. Returns the part of the open case that the element's text belongs to.
     fn open(&mut self, element: &BytesStart<'_>) -> Part {
-        let attr = |name: &str| attribute(element, name);
         let local_name = element.local_name();
         let tag: &str = local_name.as_ref();
         self.report.is_junit |= matches!(tag, "testsuites" | "testsuite" | "testcase");
 
-        let counts = |key| attr(key).parse::<u64>().is_ok_and(|count| count > 0);
-        if matches!(tag, "testsuites" | "testsuite") && (counts("failures") || counts("errors")) {
-            self.failed_suite = Some(shorten(&attr("name"), MAX_SUITE_BYTES, char::len_utf8));
+        if matches!(tag, "testsuites" | "testsuite") && counts_failures(element) {
+            self.failed_suite = Some(suite_attribute(element, "name"));
         }
-
         if tag == "testsuite" {
-            let [name, file] =
-                ["name", "file"].map(|key| shorten(&attr(key), MAX_SUITE_BYTES, char::len_utf8));
-            // A suite that names no file inherits the file of the suite around it.
-            let outer = if file.is_empty() { self.suites.last().map(|(_, file)| file.clone()) } else { None };
-            self.copied_bytes += outer.as_ref().map_or(0, String::len);
-            self.suites.push((name, outer.unwrap_or(file)));
+            self.open_suite(element);
         }
-
-        // Begin a case. A `<failure>` or `<error>` outside of any `<testcase>`, such as that of a suite's setup,
-        // becomes a case with the suite's name.
         if self.case.is_none() && matches!(tag, "testcase" | "failure" | "error") {
-            let (suite, suite_file) = self.suites.last().cloned().unwrap_or_default();
-            self.copied_bytes += suite.len() + suite_file.len();
-            let file = Some(attr("file")).filter(|file| !file.is_empty()).unwrap_or(suite_file);
-            let case = ReportedCase {
-                class: attr("classname"),
-                name: if tag == "testcase" { attr("name") } else { suite.clone() },
-                seconds: seconds(&attr("time")),
-                outcome: outcome_of_status(&attr("status")),
-                details: TestDetails { suite, file, line: attr("line"), ..TestDetails::default() },
-                ..ReportedCase::default()
-            };
-            self.case = Some((case, self.parts.len()));
+            self.open_case(tag, element);
         }
 
-        // Outside of a case, only the properties of a suite remain of interest.
-        let Some((case, _)) = &mut self.case else {
-            if let ("property", Some((suite, _))) = (tag, self.suites.last()) {
-                self.report.suites.entry(suite.clone()).or_default().push((attr("name"), attr("value")));
-            }
-            return Part::Nothing;
-        };
-
-        // Inside a case, an element either gives an outcome, or only decides where its text goes.
-        let outcome = match tag {
-            "failure" => Some(TestOutcome::Failed),
-            "error" => Some(TestOutcome::Error),
-            "skipped" => Some(TestOutcome::Skipped),
-            "flakyFailure" | "flakyError" | "rerunFailure" | "rerunError" => {
-                case.details.was_rerun = true;
-                case.outcome
-            }
-            _ if self.parts.last() == Some(&Part::Text) => return Part::Text,
-            "system-out" => return Part::Out,
-            "system-err" => return Part::Err,
-            "property" => {
-                case.details.properties.push((attr("name"), attr("value")));
-                return if attr("value").is_empty() { Part::Property } else { Part::Nothing };
-            }
-            _ => return Part::Nothing,
-        };
-
-        // The element's outcome and message replace those that the case has so far, for example from its `status`
-        // attribute. But if the case has failed, and either has a reason already or would become skipped, the failure
-        // stays and the message is only appended.
-        let has_reason = !case.message.is_empty() || !case.text.is_empty();
-        if case.is_bad() && (has_reason || outcome == Some(TestOutcome::Skipped)) {
-            case.text.push_str(&format!("\n{}\n", attr("message")));
-        } else {
-            case.outcome = outcome;
-            case.message = attr("message");
+        if let Some(OpenCase { case, .. }) = &mut self.case {
+            let is_inside_reason = self.parts.last() == Some(&Part::Reason);
+            return add_to_case(case, tag, element, is_inside_reason);
         }
-        Part::Text
+
+        // Outside of a case, only the properties of a suite are of interest.
+        if tag == "property"
+            && let Some(suite) = self.suites.last()
+        {
+            let property = (attribute(element, "name"), attribute(element, "value"));
+            self.report.suites.entry(suite.name.clone()).or_default().push(property);
+        }
+        Part::Ignored
+    }
+
+    /// Begins a suite. If it names no file, it inherits the file of the suite around it.
+    fn open_suite(&mut self, element: &BytesStart<'_>) {
+        let name = suite_attribute(element, "name");
+        let mut file = suite_attribute(element, "file");
+        if file.is_empty()
+            && let Some(outer) = self.suites.last()
+        {
+            file.clone_from(&outer.file);
+            self.copied_bytes += file.len();
+        }
+        self.suites.push(OpenSuite { name, file });
+    }
+
+    /// Begins a case. A `<failure>` or `<error>` outside of any `<testcase>`, such as that of a suite's setup, becomes a
+    /// case with the suite's name.
+    fn open_case(&mut self, tag: &str, element: &BytesStart<'_>) {
+        let attr = |name: &str| attribute(element, name);
+        let suite = self.suites.last().cloned().unwrap_or_default();
+        self.copied_bytes += suite.name.len() + suite.file.len();
+
+        let name = if tag == "testcase" { attr("name") } else { suite.name.clone() };
+        let own_file = attr("file");
+        let file = if own_file.is_empty() { suite.file } else { own_file };
+        let case = ReportedCase {
+            class: attr("classname"),
+            name,
+            seconds: seconds(&attr("time")),
+            outcome: outcome_of_status(&attr("status")),
+            details: TestDetails { suite: suite.name, file, line: attr("line"), ..TestDetails::default() },
+            ..ReportedCase::default()
+        };
+        self.case = Some(OpenCase { case, depth: self.parts.len() });
     }
 
     /// Handles an end tag. The end of a case's element completes the case.
@@ -241,7 +245,7 @@ impl Parser {
         if tag == "testsuite" {
             self.suites.pop();
         }
-        if let Some((mut case, _)) = self.case.take_if(|(_, depth)| *depth == self.parts.len()) {
+        if let Some(OpenCase { mut case, .. }) = self.case.take_if(|open| open.depth == self.parts.len()) {
             for text in [&mut case.text, &mut case.details.out, &mut case.details.err] {
                 *text = shorten(text, MAX_TEXT_BYTES, char::len_utf8);
             }
@@ -251,14 +255,83 @@ impl Parser {
 
     /// Appends `text` to the part of the open case that the innermost element belongs to.
     fn append_text(&mut self, text: &str) {
-        let Some((case, _)) = &mut self.case else { return };
+        let Some(OpenCase { case, .. }) = &mut self.case else { return };
         match (self.parts.last(), case.details.properties.last_mut()) {
-            (Some(Part::Text), _) => case.text.push_str(text),
+            (Some(Part::Reason), _) => case.text.push_str(text),
             (Some(Part::Out), _) => case.details.out.push_str(text),
             (Some(Part::Err), _) => case.details.err.push_str(text),
             (Some(Part::Property), Some((_, value))) => value.push_str(text),
             _ => {}
         }
+    }
+}
+
+/// Adds what a start tag says to the open case. Returns the part of the case that the element's text belongs to.
+fn add_to_case(case: &mut ReportedCase, tag: &str, element: &BytesStart<'_>, is_inside_reason: bool) -> Part {
+    if let Some(outcome) = outcome_of_tag(tag) {
+        set_outcome(case, Some(outcome), attribute(element, "message"));
+        return Part::Reason;
+    }
+
+    // These elements describe a failed try of a test that the runner itself ran again. They don't change the outcome.
+    if matches!(tag, "flakyFailure" | "flakyError" | "rerunFailure" | "rerunError") {
+        case.details.was_rerun = true;
+        let unchanged_outcome = case.outcome;
+        set_outcome(case, unchanged_outcome, attribute(element, "message"));
+        return Part::Reason;
+    }
+
+    // Whatever is nested in one of the elements above, such as a `<stackTrace>`, is part of the reason.
+    if is_inside_reason {
+        return Part::Reason;
+    }
+
+    match tag {
+        "system-out" => Part::Out,
+        "system-err" => Part::Err,
+        "property" => {
+            // The value is either an attribute or the element's text.
+            let value = attribute(element, "value");
+            let part = if value.is_empty() { Part::Property } else { Part::Ignored };
+            case.details.properties.push((attribute(element, "name"), value));
+            part
+        }
+        _ => Part::Ignored,
+    }
+}
+
+/// Replaces the outcome and the message that the case has so far, for example from its `status` attribute.
+///
+/// There are two exceptions for a case that has failed: it keeps its first reason, and it never becomes skipped. The new
+/// message is then only appended to the case's text.
+fn set_outcome(case: &mut ReportedCase, outcome: Option<TestOutcome>, message: String) {
+    let has_reason = !case.message.is_empty() || !case.text.is_empty();
+    let keeps_failure = case.is_bad() && (has_reason || outcome == Some(TestOutcome::Skipped));
+    if keeps_failure {
+        case.text.push_str(&format!("\n{message}\n"));
+    } else {
+        case.outcome = outcome;
+        case.message = message;
+    }
+}
+
+/// Whether a suite's `failures` or `errors` attribute is above zero.
+fn counts_failures(suite: &BytesStart<'_>) -> bool {
+    let is_above_zero = |name: &str| attribute(suite, name).parse::<u64>().is_ok_and(|count| count > 0);
+    is_above_zero("failures") || is_above_zero("errors")
+}
+
+/// Returns an attribute of a suite, shortened to [`MAX_SUITE_BYTES`].
+fn suite_attribute(suite: &BytesStart<'_>, name: &str) -> String {
+    shorten(&attribute(suite, name), MAX_SUITE_BYTES, char::len_utf8)
+}
+
+fn outcome_of_tag(tag: &str) -> Option<TestOutcome> {
+    match tag {
+        "failure" => Some(TestOutcome::Failed),
+        "error" => Some(TestOutcome::Error),
+        "skipped" => Some(TestOutcome::Skipped),
+        _ => None,
     }
 }
 

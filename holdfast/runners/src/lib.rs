@@ -97,7 +97,7 @@ pub struct ListRequest {
     pub slot_count: u64,
     /// Whether the client ends before the tests do.
     pub is_detached: bool,
-    /// Whether the workers build the programs that they can build, so that none are collected for them.
+    /// Whether the workers build the test programs themselves, so that none are sent. Only nextest supports this.
     pub builds_on_workers: bool,
     /// Whether only some of the listed tests will run, so that a coverage minimum does not apply.
     pub is_partial: bool,
@@ -175,6 +175,7 @@ impl Listing {
         for (at, listed) in self.tests.iter_mut().enumerate() {
             let unique = names.unique(&listed.test);
             if unique != listed.test {
+                // Join the group of the first test with this name. A new group takes this test's index as its number.
                 let group = *self.groups.entry(listed.test.clone()).or_insert(at);
                 self.groups.insert(unique.clone(), group);
                 let lane = self.lanes.get(&listed.test).copied();
@@ -371,7 +372,7 @@ impl Runner {
         pytest::start_in(session, batch, folder, slot)
     }
 
-    /// Returns the reason, if the session process gave one, why it ended before any batch could be forked from it.
+    /// Returns why the session process ended before any batch could be forked from it, or `None` if it gave no reason.
     pub fn why_unshareable(self, session: &Path) -> Option<String> {
         pytest::why_unshareable(session)
     }

@@ -3,10 +3,18 @@
 //! Runners report tests twice, report unrequested ones, and omit requested ones. Only requested tests count,
 //! each once, and missing ones are reported.
 //!
-//! Invariant: a test that passes in a rerun never hides a failure of the runner itself. A runner has the same exit
-//! status for a failed test as for a failure outside its tests, such as a leak that it finds at the end. So a rerun
-//! repeats all tests of the first try's process, and its passes count only if its own exit status is *explained*: the
-//! status is success, or the tests that failed before account for it.
+//! A runner's exit is *explained* if it is a success, or if failed tests account for it. A batch is a *rerun* if its field
+//! `again` is set.
+//!
+//! Invariant: a test that passes in a rerun never hides a failure of the runner itself.
+//!
+//! For example, a test fails, and at its end the runner also finds a memory leak. The exit status is the same as without
+//! the leak, so the leak goes unnoticed. If the test then passed alone, the run would be green. So a rerun repeats all tests
+//! of the first try's process, which brings the leak back. The rerun's passes count only if its exit is a success, or if
+//! tests that had failed before account for it.
+//!
+//! [`settle`] matches the verdicts with the requested tests, and [`account_for_exit`] applies the invariant. [`conclude`]
+//! does both.
 
 use crate::{BatchContext, NO_TEST_FAILED, RUNNER_FAILED, Supplement};
 use api::name::without_escapes;
@@ -40,28 +48,33 @@ pub fn settle(batch: &TestBatch, reported: Vec<TestResult>, why: &str) -> BatchR
         }
     }
 
-    let mut missing = batch.tests.iter().filter(|test| !answered.contains(test.as_str()));
-    let error = missing.next().map(|first| {
-        let count = missing.count() + 1;
-        let total = batch.tests.len();
-        let first = shortened_name(first);
-        let other = unrequested.first().map(|other| {
-            format!(
-                "; instead it reported {}, for instance: names that change with each start can't be distributed",
-                shortened_name(other)
-            )
-        });
-        format!("{count} of {total} tests did not run, {first}{REASON_SEPARATOR}{why}{}", other.unwrap_or_default())
-    });
+    let missing: Vec<&str> =
+        batch.tests.iter().map(String::as_str).filter(|test| !answered.contains(test)).collect();
+    let error = describe_missing(&missing, batch.tests.len(), &unrequested, why);
 
     for test in &mut tests {
-        // People read this in reports and on pages.
+        // Remove the terminal's escape codes, because people read these texts in reports and on pages.
         for text in [&mut test.message, &mut test.output].into_iter().flatten() {
             *text = without_escapes(text);
         }
     }
 
     BatchResult { tests, error, ..BatchResult::default() }
+}
+
+/// Returns the error of a batch in which the `missing` tests, out of `total`, got no verdict. Returns `None` if there are
+/// none. `unrequested` are the tests that the runner reported although the batch did not ask for them.
+fn describe_missing(missing: &[&str], total: usize, unrequested: &[String], why: &str) -> Option<String> {
+    let first = shortened_name(missing.first()?);
+    let count = missing.len();
+    let hint = match unrequested.first() {
+        Some(other) => format!(
+            "; instead it reported {}, for instance: names that change with each start can't be distributed",
+            shortened_name(other)
+        ),
+        None => String::new(),
+    };
+    Some(format!("{count} of {total} tests did not run, {first}{REASON_SEPARATOR}{why}{hint}"))
 }
 
 /// Extracts the reason from the error that `settle` builds for tests that did not run. Other errors are returned
@@ -89,7 +102,10 @@ pub fn conclude(
 ) -> BatchResult {
     let failures: Vec<String> =
         reported.iter().filter(|test| test.outcome.is_bad()).map(|test| test.test.clone()).collect();
-    if batch.again.is_some() {
+
+    // A rerun repeats other tests on purpose. Drop their verdicts, so that `settle` does not call them unrequested.
+    let is_rerun = batch.again.is_some();
+    if is_rerun {
         reported.retain(|test| batch.tests.contains(&test.test));
     }
 
@@ -100,13 +116,8 @@ pub fn conclude(
     });
 
     let is_new = is_new_failure(batch);
-    account_for_exit(
-        batch,
-        &mut result,
-        failures.into_iter().find(|test| is_new(test)),
-        unexplained,
-        supplement,
-    );
+    let new_failure = failures.into_iter().find(|test| is_new(test));
+    account_for_exit(batch, &mut result, new_failure, unexplained, supplement);
     result
 }
 
@@ -115,7 +126,9 @@ pub fn conclude(
 pub fn is_new_failure(batch: &TestBatch) -> impl Fn(&str) -> bool + use<> {
     let BatchContext { whole_group, failed, .. } = BatchContext::of(batch).unwrap_or_default();
     let known: HashSet<String> = failed.into_iter().chain(batch.tests.iter().cloned()).collect();
-    move |test| !whole_group.is_empty() && !known.contains(test)
+    // `whole_group` lists the tests of the first try's process. Only a batch that repeats that process has any.
+    let repeats_process = !whole_group.is_empty();
+    move |test| repeats_process && !known.contains(test)
 }
 
 /// Records an unexplained exit as a failure of the runner. In a first try, it also becomes the batch's error, unless
@@ -131,19 +144,21 @@ pub fn account_for_exit(
     supplement: &mut Supplement,
 ) {
     supplement.runner_failure.clone_from(&unexplained);
-    if batch.again.is_none() {
+    let is_first_try = batch.again.is_none();
+    if is_first_try {
         result.error = result.error.take().or(unexplained);
         return;
     }
 
     let new_failure =
         new_failure.map(|test| format!("{} passed at first and failed now", shortened_name(&test)));
-    if let Some(doubt) = unexplained.or(new_failure) {
-        result.tests.retain(|test| test.outcome.is_bad());
-        supplement.verdicts.clear();
-        result.error = Some(doubt.clone());
-        supplement.doubt = Some(doubt);
-    }
+    let Some(why_passes_are_void) = unexplained.or(new_failure) else { return };
+
+    // The supplement may hold a second copy of the verdicts, so that copy goes too.
+    result.tests.retain(|test| test.outcome.is_bad());
+    supplement.verdicts.clear();
+    result.error = Some(why_passes_are_void.clone());
+    supplement.doubt = Some(why_passes_are_void);
 }
 
 /// Makes duplicate test names distinct: `a`, `a #2`, `a #3`.

@@ -104,7 +104,7 @@ fn built_by(binaries: &Value, target: &Path) -> Built {
     let other_programs = members(&build["non-test-binaries"]).flat_map(members);
     built.others.extend(other_programs.filter_map(|it| path_of(&it["path"])).map(|path| target.join(path)));
     for out_folder in members(&build["build-script-out-dirs"]).filter_map(path_of) {
-        // nextest reads the variables that a build script has set from the file beside its folder.
+        // The file `output` beside the folder has the variables that the build script has set, and nextest reads it.
         let out_folder = build_folder.join(out_folder);
         built.others.extend([out_folder.with_file_name("output"), out_folder]);
     }
