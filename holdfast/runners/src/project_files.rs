@@ -6,13 +6,13 @@
 use crate::View;
 use crate::checkout::git;
 use std::collections::HashSet;
-use std::fs::Metadata;
+use std::fs::{DirEntry, Metadata};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use trees::Ignores;
 
-/// The most changes that are named.
+/// The most changed paths that are returned.
 pub const MAX_CHANGES: usize = 200;
 /// The most entries that are looked at. A larger project counts as changed.
 const MAX_ENTRIES: usize = 1_000_000;
@@ -47,6 +47,7 @@ pub fn changed_since(cwd: &Path, since: SystemTime) -> Vec<PathBuf> {
 
 /// Finds the files changed since `since` on a worker that may test a copy. The paths are those that the tests see.
 pub fn changed_in_view(cwd: &Path, view: &View, since: SystemTime) -> Vec<PathBuf> {
+    // The worker stores the files in the folder `copy`, but the tests see them at `root`, their path on the client.
     let Some((root, copy)) = view.copy_with(cwd) else { return changed_since(cwd, since) };
     let changed = changed_below(copy, since);
     changed.iter().map(|file| root.join(file.strip_prefix(copy).unwrap_or(file))).collect()
@@ -57,31 +58,36 @@ fn changed_below(root: &Path, since: SystemTime) -> Vec<PathBuf> {
     // In a repository, git says which files are ignored, because it also knows which files it tracks in spite of a
     // pattern. Elsewhere, the walk below applies the ignore patterns itself.
     let is_repository = root.join(".git").exists();
-    let mut ignored = ignored_in(root);
-    let is_recent = |path: &Path| path.symlink_metadata().is_ok_and(|found| changed_at(&found) >= since);
-    let mut changed =
-        if is_repository { paths_from_git(root, &["ls-files", "-z", "--deleted"]) } else { Vec::new() };
-    // A deleted file has no timestamp, so it counts if the nearest folder above it that still exists has changed.
-    changed.retain(|file| file.ancestors().find(|folder| folder.exists()).is_some_and(is_recent));
+    let mut ignored_by_git = ignored_in(root);
+    let mut changed = if is_repository { deleted_since(root, since) } else { Vec::new() };
 
-    let mut folders = vec![(root.to_owned(), Ignores::default())];
+    // Each folder that is still to be read comes with the ignore patterns of the folders above it.
+    let mut to_visit = vec![(root.to_owned(), Ignores::default())];
     let mut entry_count = 0;
     while changed.len() < MAX_CHANGES
-        && let Some((folder, outer_patterns)) = folders.pop()
+        && let Some((folder, outer_patterns)) = to_visit.pop()
     {
-        let entries: Vec<_> = std::fs::read_dir(&folder).into_iter().flatten().flatten().collect();
-        let subfolder_has =
-            |name: &str| folder != root && entries.iter().any(|entry| entry.file_name() == name);
+        let entries: Vec<_> = entries_of(&folder).collect();
         entry_count += entries.len();
-        // Give up on a project that is too large, and skip a cache or a virtual environment. A nested repository has
-        // its own ignored files. A new empty folder is a change itself, because it has no file that would show it.
         if entry_count > MAX_ENTRIES {
+            // The project is too large to search, so all of it counts as changed.
             return vec![root.to_owned()];
-        } else if MARKER_FILES.into_iter().any(subfolder_has) {
-            continue;
-        } else if subfolder_has(".git") {
-            ignored.extend(ignored_in(&folder));
-        } else if entries.is_empty() && folder.metadata().is_ok_and(|found| created_at(&found) >= since) {
+        }
+
+        if folder != root {
+            let contains = |name: &str| entries.iter().any(|entry| entry.file_name() == name);
+            // Skip a cache or a virtual environment.
+            if MARKER_FILES.into_iter().any(contains) {
+                continue;
+            }
+            // A nested repository has its own ignored files.
+            if contains(".git") {
+                ignored_by_git.extend(ignored_in(&folder));
+            }
+        }
+
+        // A new empty folder is a change itself, because it has no file that would show it.
+        if entries.is_empty() && folder.metadata().is_ok_and(|found| created_at(&found) >= since) {
             changed.push(folder.clone());
         }
 
@@ -89,23 +95,45 @@ fn changed_below(root: &Path, since: SystemTime) -> Vec<PathBuf> {
         for entry in entries {
             let path = entry.path();
             let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
-            let is_ignored = ignored.contains(&path) || patterns.covers(&path, is_folder);
+            let is_ignored = ignored_by_git.contains(&path) || patterns.covers(&path, is_folder);
             if is_ignored || is_by_product(&entry.file_name().to_string_lossy(), is_folder) {
                 continue;
             }
             if is_folder {
-                folders.push((path, patterns.clone()));
-            } else if is_recent(&path) {
+                to_visit.push((path, patterns.clone()));
+            } else if has_changed_since(&path, since) {
                 changed.push(path);
             }
         }
     }
+
     changed.truncate(MAX_CHANGES);
     changed.sort();
     changed
 }
 
-/// Whether `file` is one of these files, lies in one of these folders, or matches one of these patterns.
+/// Returns the files that git tracks in the repository at `root`, and that were deleted since `since`.
+///
+/// A deleted file has no timestamp, so it counts if the nearest folder above it that still exists has changed.
+fn deleted_since(root: &Path, since: SystemTime) -> Vec<PathBuf> {
+    let mut deleted = paths_from_git(root, &["ls-files", "-z", "--deleted"]);
+    deleted.retain(|file| {
+        let nearest_folder = file.ancestors().find(|folder| folder.exists());
+        nearest_folder.is_some_and(|folder| has_changed_since(folder, since))
+    });
+    deleted
+}
+
+fn has_changed_since(path: &Path, since: SystemTime) -> bool {
+    path.symlink_metadata().is_ok_and(|found| changed_at(&found) >= since)
+}
+
+/// Returns the entries of `folder` that can be read.
+fn entries_of(folder: &Path) -> impl Iterator<Item = DirEntry> {
+    std::fs::read_dir(folder).into_iter().flatten().flatten()
+}
+
+/// Whether any of the `outputs` covers `file`. An output is the path of a file, the path of a folder, or a glob pattern.
 pub fn is_among(file: &Path, outputs: &[PathBuf]) -> bool {
     let matches =
         |output: &Path| glob::Pattern::new(&output.to_string_lossy()).is_ok_and(|it| it.matches_path(file));
@@ -113,20 +141,35 @@ pub fn is_among(file: &Path, outputs: &[PathBuf]) -> bool {
 }
 
 /// The files that this process and the rest of its pipeline have open for writing, such as the file of `| tee`.
+///
+/// A shell puts all processes of a pipeline into one process group, so this searches the group of this process.
 pub fn written_by_pipeline() -> Vec<PathBuf> {
-    let entries =
-        |folder: PathBuf| std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    let group_of = |process: &Path| {
-        let status = std::fs::read_to_string(process.join("stat")).ok()?;
-        // The program's name is followed by the state, the parent and the process group.
-        let (_, after_name) = status.rsplit_once(") ")?;
-        after_name.split(' ').nth(2).map(str::to_owned)
-    };
-    let own_group = group_of(Path::new("/proc/self"));
-    let pipeline = entries("/proc".into()).filter(|process| group_of(process) == own_group);
-    let open = pipeline.flat_map(|process| entries(process.join("fd")));
+    let own_group = process_group(Path::new("/proc/self"));
+
+    let mut files = Vec::new();
+    for entry in entries_of(Path::new("/proc")) {
+        let process = entry.path();
+        if process_group(&process) == own_group {
+            files.extend(open_for_writing(&process));
+        }
+    }
+    files
+}
+
+/// Returns the id of a process's group. `process` is its folder in `/proc`.
+fn process_group(process: &Path) -> Option<String> {
+    let status = std::fs::read_to_string(process.join("stat")).ok()?;
+    // The program's name is followed by the state, the parent and the process group.
+    let (_, after_name) = status.rsplit_once(") ")?;
+    after_name.split(' ').nth(2).map(str::to_owned)
+}
+
+/// Returns the regular files that a process has open for writing. `process` is its folder in `/proc`.
+fn open_for_writing(process: &Path) -> Vec<PathBuf> {
+    let descriptors = process.join("fd");
+    let links = entries_of(&descriptors).map(|entry| entry.path());
     // A link in `/proc/PID/fd` has the write bit if the file was opened for writing.
-    let written = open.filter(|link| link.symlink_metadata().is_ok_and(|found| found.mode() & 0o200 != 0));
+    let written = links.filter(|link| link.symlink_metadata().is_ok_and(|found| found.mode() & 0o200 != 0));
     written.filter_map(|link| link.read_link().ok()).filter(|file| file.is_file()).collect()
 }
 

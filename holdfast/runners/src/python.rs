@@ -1,8 +1,8 @@
 //! The Python environment of a pytest run: which folders make it up, and whether a worker may use its own environment
 //! instead of the client's.
 //!
-//! pytest itself describes its environment, through our plugin. That way shims, wrappers and `.pth` files are all
-//! taken into account, as in the real run.
+//! To learn about an environment, we start pytest in it, and our plugin writes a *description* of the environment to a
+//! file. That way shims, wrappers and `.pth` files are all taken into account, as in the real run.
 //!
 //! A *root* is a folder that the client offers to its workers.
 
@@ -27,7 +27,7 @@ const ENVIRONMENT_PARTS: [&str; 6] = ["bin", "include", "lib", "lib64", "pyvenv.
 /// The most packages that one warning names.
 const SHOWN_PACKAGES: usize = 3;
 
-/// What two environments are compared by.
+/// The facts about an environment that the client sends to the workers, which compare them with their own.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Python {
@@ -35,7 +35,8 @@ pub struct Python {
     pub program: PathBuf,
     /// Such as `3.12`.
     pub version: String,
-    /// A file of the standard library, if the interpreter is the system's and so is not sent.
+    /// A file of the standard library. Set only for the system's interpreter, which the client does not send. A worker
+    /// checks that it has this file.
     pub system_library: Option<PathBuf>,
     /// The version of each installed package.
     pub packages: BTreeMap<String, String>,
@@ -48,7 +49,8 @@ pub struct Python {
 struct Description {
     python: Python,
     virtual_environment: Option<PathBuf>,
-    /// The interpreter's folder under each of its names. Empty if it is the system's.
+    /// The paths of the interpreter's folder. There are several if symbolic links lead to that folder, and none for
+    /// the system's interpreter.
     interpreters: Vec<PathBuf>,
     /// Whether the packages in the interpreter's own `site-packages` are in use.
     uses_interpreters_packages: bool,
@@ -58,17 +60,18 @@ struct Description {
     sources: Vec<PathBuf>,
 }
 
-/// Why a worker's own environment would test other code than the client's. `own` is the worker's value.
+/// Why a worker's own environment would test other code than the client's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Conflict {
-    #[error("it would import {name} from {}, and not from {}", .own.display(), .clients.display())]
-    OtherInstall { name: String, own: PathBuf, clients: PathBuf },
-    #[error("it has {name} {own}, and the run has {name} {clients}")]
-    OtherVersion { name: String, own: String, clients: String },
+    #[error("it would import {name} from {}, and not from {}", .on_worker.display(), .on_client.display())]
+    OtherInstall { name: String, on_worker: PathBuf, on_client: PathBuf },
+    #[error("it has {name} {on_worker}, and the run has {name} {on_client}")]
+    OtherVersion { name: String, on_worker: String, on_client: String },
 }
 
-/// The roots of the environment in which this request lists its tests. None if pytest does not get as far as loading
-/// plugins; the listing then says why.
+/// Runs pytest on the client to describe its environment, and returns what the workers need of that environment.
+///
+/// Returns `None` if pytest fails before it loads its plugins. Listing the tests then fails too, and reports why.
 pub(crate) fn needs(request: &ListRequest, project: &Path) -> Option<Needs> {
     let folder = tempfile::Builder::new().prefix("holdfast-describe-").tempdir().ok()?;
     let start = pytest::describe_on_client(request, folder.path()).ok()?;
@@ -76,85 +79,118 @@ pub(crate) fn needs(request: &ListRequest, project: &Path) -> Option<Needs> {
     pytest.args(&start.command[1..]).current_dir(&request.cwd);
     pytest.envs(request.variables.iter().cloned()).envs(start.env);
     pytest.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status().ok()?;
-    read(folder.path()).map(|description| description.needs(project))
+    read_description(folder.path()).map(|description| description.into_needs(project))
 }
 
-/// The process that describes a worker's environment, for [`described`] to read.
-pub fn describe(batch: &TestBatch, program: &Path, clients: &Python, folder: &Path) -> io::Result<Start> {
-    pytest::describe_on_worker(batch, program, clients.modules.keys().collect(), folder)
+/// Returns how to start the process that writes the description of a worker's environment into `folder`. Once that
+/// process has ended, [`described`] reads the result. `client` is the client's environment.
+pub fn describe(batch: &TestBatch, program: &Path, client: &Python, folder: &Path) -> io::Result<Start> {
+    pytest::describe_on_worker(batch, program, client.modules.keys().collect(), folder)
 }
 
 /// Reads the description that the process from [`describe`] has written into `folder`.
 pub fn described(folder: &Path) -> Option<Python> {
-    read(folder).map(|description| description.python)
+    read_description(folder).map(|description| description.python)
 }
 
-fn read(folder: &Path) -> Option<Description> {
+fn read_description(folder: &Path) -> Option<Description> {
     serde_json::from_slice(&std::fs::read(folder.join(DESCRIPTION_FILE)).ok()?).ok()
 }
 
 impl Description {
     /// Returns the roots that make up this environment, and the patterns of files in them that are left out.
-    fn needs(self, project: &Path) -> Needs {
-        let environment_root = |path: &PathBuf| {
-            // After `python -m venv ~/work`, the environment's folder also holds the user's other projects.
-            let parts = Selection::Named(ENVIRONMENT_PARTS.map(PathBuf::from).into());
-            let selection = if project.starts_with(path) { parts } else { Selection::Everything };
-            Root::new(path, Role::Environment, selection)
-        };
-        let environments = self.virtual_environment.iter().chain(&self.interpreters).chain(&self.installed);
-        let mut roots: Vec<Root> = environments.map(environment_root).collect();
+    fn into_needs(self, project: &Path) -> Needs {
+        let mut roots = self.environment_roots(project);
+        roots.extend(self.source_roots(project));
+        let exclude = self.excluded_patterns();
 
-        // A source folder needs its own root if it lies outside the project and outside every earlier source folder. A
-        // folder inside one of those is sent with it, and needs its own root only if git ignores it there.
-        let mut sources = self.sources;
+        let environment = Environment { python: Some(self.python), ..Environment::default() };
+        Needs { roots, exclude, environment }
+    }
+
+    /// Returns the roots for the virtual environment, the interpreter and the other folders with installed packages.
+    fn environment_roots(&self, project: &Path) -> Vec<Root> {
+        let mut roots = Vec::new();
+        for folder in self.virtual_environment.iter().chain(&self.interpreters).chain(&self.installed) {
+            // A folder that contains the project, as after `python -m venv ~/work`, may also hold the user's other
+            // projects. So only the environment's own parts are sent from it.
+            let selection = if project.starts_with(folder) {
+                Selection::Named(ENVIRONMENT_PARTS.map(PathBuf::from).into())
+            } else {
+                Selection::Everything
+            };
+            roots.push(Root::new(folder, Role::Environment, selection));
+        }
+        roots
+    }
+
+    /// Returns a root for each source folder that would not be sent as a part of the project or of another source
+    /// folder.
+    fn source_roots(&self, project: &Path) -> Vec<Root> {
+        // Sorting puts each folder before the folders inside it.
+        let mut sources = self.sources.clone();
         sources.sort();
-        let mut tops = vec![project.to_owned()];
+
+        let mut roots = Vec::new();
+        let mut sent_folders = vec![project.to_owned()];
         for source in sources {
-            let top = tops.iter().rfind(|top| source.starts_with(top));
-            if top.is_none() {
+            if let Some(outer) = sent_folders.iter().rfind(|sent| source.starts_with(sent)) {
+                // The source is sent with the outer folder, unless git ignores it there.
+                if trees::is_ignored(outer, &source) {
+                    roots.push(Root::new(source, Role::Source, Selection::Everything));
+                }
+            } else {
                 roots.push(Root::new(&source, Role::Source, Selection::Source));
-                tops.push(source);
-            } else if top.is_some_and(|top| trees::is_ignored(top, &source)) {
-                roots.push(Root::new(source, Role::Source, Selection::Everything));
+                sent_folders.push(source);
             }
         }
+        roots
+    }
 
-        let unused_packages = (!self.uses_interpreters_packages).then_some("lib/python*/site-packages");
+    /// Returns the patterns of the files in the environment that are not sent.
+    fn excluded_patterns(&self) -> Vec<String> {
+        let mut patterns = Vec::new();
         // Leave out the `.git` folders of pip's checkouts in `src`, because a repository's URL may contain a token.
-        let checkouts =
-            self.virtual_environment.iter().map(|path| format!("{}/src/*/.git", Rules::literal(path)));
-        let mut exclude: Vec<String> = checkouts.collect();
+        if let Some(folder) = &self.virtual_environment {
+            patterns.push(format!("{}/src/*/.git", Rules::literal(folder)));
+        }
+
+        let mut unused_parts = NOT_NEEDED.to_vec();
+        if !self.uses_interpreters_packages {
+            unused_parts.push("lib/python*/site-packages");
+        }
         for interpreter in &self.interpreters {
-            let parts = NOT_NEEDED.into_iter().chain(unused_packages);
-            exclude.extend(parts.map(|part| format!("{}/{part}", Rules::literal(interpreter))));
+            for part in &unused_parts {
+                patterns.push(format!("{}/{part}", Rules::literal(interpreter)));
+            }
         }
-        Needs {
-            roots,
-            exclude,
-            environment: Environment { python: Some(self.python), ..Environment::default() },
-        }
+        patterns
     }
 }
 
 impl Python {
-    /// Compares a worker's environment with this one, the client's. Returns warnings about smaller differences.
+    /// Compares a worker's environment with this one, the client's. Fails if the worker would test other code.
+    /// Otherwise returns a warning for each smaller difference.
     pub fn compare(&self, worker: &Python) -> Result<Vec<String>, Conflict> {
-        for (name, clients) in &self.modules {
-            if let Some(own) = worker.modules.get(name).filter(|own| *own != clients) {
+        for (name, on_client) in &self.modules {
+            if let Some(on_worker) = worker.modules.get(name)
+                && on_worker != on_client
+            {
                 return Err(Conflict::OtherInstall {
                     name: name.clone(),
-                    own: own.clone(),
-                    clients: clients.clone(),
+                    on_worker: on_worker.clone(),
+                    on_client: on_client.clone(),
                 });
             }
         }
-        for (name, clients) in self.compared_packages() {
-            if let Some(own) = worker.packages.get(name).filter(|own| *own != clients) {
+        for (name, on_client) in self.compared_packages() {
+            if let Some(on_worker) = worker.packages.get(name)
+                && on_worker != on_client
+            {
                 return Err(Conflict::OtherVersion {
                     name: name.clone(),
-                    own: own.clone(),
-                    clients: clients.clone(),
+                    on_worker: on_worker.clone(),
+                    on_client: on_client.clone(),
                 });
             }
         }
@@ -163,12 +199,12 @@ impl Python {
         if worker.version != self.version {
             warnings.push(format!("has Python {}, and the run has {}", worker.version, self.version));
         }
-        warnings.extend(
-            self.packages_lacking_in(worker).map(|names| format!("lacks the Python packages {names}")),
-        );
-        warnings.extend(
-            worker.packages_lacking_in(self).map(|names| format!("also has the Python packages {names}")),
-        );
+        if let Some(names) = self.packages_lacking_in(worker) {
+            warnings.push(format!("lacks the Python packages {names}"));
+        }
+        if let Some(names) = worker.packages_lacking_in(self) {
+            warnings.push(format!("also has the Python packages {names}"));
+        }
         Ok(warnings)
     }
 

@@ -1,8 +1,9 @@
 //! PURE. The result of a batch on the wire: verdicts that the cluster reads, and a compressed supplement for the client.
 //!
-//! The *plain* part of a result is the uncompressed part, which the cluster reads.
+//! A *verdict* is the result of one test, and its *texts* are its message and its output. The *plain* part of a result
+//! is the uncompressed part, which the cluster reads. To *pack* a supplement is to compress it and encode it in Base64.
 //!
-//! Invariant: to make a result fit the size limit, messages and outputs are shortened, but no verdict is dropped.
+//! Invariant: to make a result fit the size limit, texts are shortened, but no verdict is dropped.
 
 use crate::text::{fair_share, shorten};
 use api::run::{BatchResult, TestResult};
@@ -15,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::PathBuf;
 
-/// JSON bytes of a result. The cluster accepts 512 KiB.
+/// The largest JSON of a result. The cluster accepts 512 KiB.
 pub(crate) const MAX_RESULT_BYTES: usize = 508 * 1024;
 /// The longest output of one test.
 pub(crate) const MAX_TEXT_BYTES: usize = 64 * 1024;
@@ -61,9 +62,10 @@ pub struct Supplement {
     pub details: BTreeMap<String, TestDetails>,
     /// Properties by suite name.
     pub suites: BTreeMap<String, Properties>,
-    /// Words in the failures that could name a variable, and that are not set on the worker.
+    /// The words in the failures that look like names of environment variables, such as `DATABASE_URL`, but are not
+    /// set on the worker.
     pub unset: BTreeSet<String>,
-    /// Whether `verdicts`, `details` and `suites` were dropped for their size.
+    /// Whether `verdicts`, `details` and `suites` were dropped for their size, and no `recording` makes up for them.
     pub is_truncated: bool,
     /// pytest's own reports, for the controller. Only the plugin reads them.
     pub recording: Vec<String>,
@@ -103,7 +105,8 @@ pub struct Preparation {
     pub files: PreparedFiles,
     /// What the user should know, each as a sentence that follows the worker's name.
     pub notes: Vec<String>,
-    /// Whether the worker should be told when the run is over.
+    /// Whether the client should tell the worker when the run is over, so that the worker can free what it keeps for
+    /// the run.
     pub wants_release: bool,
 }
 
@@ -155,27 +158,31 @@ impl BatchReport {
         }
     }
 
-    /// The task's result, within the cluster's limit.
+    /// Encodes the report as the task's result, within the cluster's size limit.
+    ///
+    /// The verdicts without their texts are always kept. The supplement gets the room that they leave, except for a
+    /// reserve for the plain texts. The plain texts then share whatever the supplement has not used.
     pub fn encode(self) -> serde_json::Result<Box<RawValue>> {
         let BatchReport { mut result, mut supplement } = self;
-        cut(texts(&mut result.tests), MAX_TEXT_BYTES);
-        cut(result.error.iter_mut().chain([&mut result.output]), MAX_TEXT_BYTES / 4);
+        shorten_all(texts(&mut result.tests), MAX_TEXT_BYTES);
+        shorten_all(result.error.iter_mut().chain([&mut result.output]), MAX_TEXT_BYTES / 4);
 
-        // Work out how much room the verdicts leave for texts and the supplement.
-        let sizes: Vec<usize> =
+        let text_sizes: Vec<usize> =
             texts(&mut result.tests).map(|text| text.chars().map(json_bytes).sum()).collect();
-        let text_bytes: usize = sizes.iter().sum();
-        let room =
-            MAX_RESULT_BYTES.saturating_sub(serde_json::to_vec(&result)?.len().saturating_sub(text_bytes));
+        let total_text_bytes: usize = text_sizes.iter().sum();
+        let bytes_without_texts = serde_json::to_vec(&result)?.len().saturating_sub(total_text_bytes);
+        let free_bytes = MAX_RESULT_BYTES.saturating_sub(bytes_without_texts);
 
-        // The plain texts may be shortened below, so the supplement gets the verdicts too. Compressed, more of the
-        // texts fit.
-        if text_bytes > RESERVED_PLAIN_TEXT_BYTES && supplement.verdicts.is_empty() {
+        // Plain texts that exceed their reserve may be shortened below. So copy the verdicts into the supplement,
+        // where compression lets more of the texts fit.
+        if total_text_bytes > RESERVED_PLAIN_TEXT_BYTES && supplement.verdicts.is_empty() {
             supplement.verdicts.clone_from(&result.tests);
         }
-        let packed = supplement.pack(room.saturating_sub(text_bytes.min(RESERVED_PLAIN_TEXT_BYTES)));
-        let text_room = room.saturating_sub(packed.len()).min(MAX_PLAIN_TEXT_BYTES);
-        cut(texts(&mut result.tests), fair_share(sizes, text_room));
+        let reserved_bytes = total_text_bytes.min(RESERVED_PLAIN_TEXT_BYTES);
+        let packed = supplement.shrink_and_pack(free_bytes.saturating_sub(reserved_bytes));
+
+        let room_for_texts = free_bytes.saturating_sub(packed.len()).min(MAX_PLAIN_TEXT_BYTES);
+        shorten_all(texts(&mut result.tests), fair_share(text_sizes, room_for_texts));
         to_raw_value(&WireResult { result, supplement: packed })
     }
 
@@ -187,45 +194,59 @@ impl BatchReport {
 }
 
 impl Supplement {
-    /// Encodes the supplement in fewer than `room` bytes. Returns an empty string if it is empty or can't be made to
-    /// fit.
-    fn pack(mut self, room: usize) -> String {
+    /// Packs the supplement into fewer than `room` bytes, and leaves out as much as that requires. Returns an empty
+    /// string if the supplement is empty or can't be made to fit.
+    fn shrink_and_pack(mut self, room: usize) -> String {
         if self == Supplement::default() {
             return String::new();
         }
 
-        // Cut the texts shorter and shorter, until the supplement fits.
+        // Make the texts and the tests' output streams shorter and shorter, until the supplement fits.
         for limit in [MAX_TEXT_BYTES, 16_384, 4_096, 1_024, 256, 64] {
             let streams = self.details.values_mut().flat_map(|details| [&mut details.out, &mut details.err]);
-            cut(texts(&mut self.verdicts).chain(streams), limit);
-            if let Some(packed) = self.compress(room) {
+            shorten_all(texts(&mut self.verdicts).chain(streams), limit);
+            if let Some(packed) = self.pack(room) {
                 return packed;
             }
         }
 
-        // As a last resort, drop the details, and then the recording too.
-        (self.verdicts, self.details, self.suites) = Default::default();
+        // Drop what the supplement says about each test and suite. If there is a recording, pytest's controller can
+        // still get the details from that.
+        self.verdicts.clear();
+        self.details.clear();
+        self.suites.clear();
         self.is_truncated = self.recording.is_empty();
-        self.compress(room)
-            .or_else(|| Supplement { recording: Vec::new(), is_truncated: true, ..self }.compress(room))
-            .unwrap_or_default()
+        if let Some(packed) = self.pack(room) {
+            return packed;
+        }
+
+        // As a last resort, drop the recording too.
+        self.recording.clear();
+        self.is_truncated = true;
+        self.pack(room).unwrap_or_default()
     }
 
-    /// Returns the compressed supplement in Base64, or `None` if that takes `room` bytes or more.
-    fn compress(&self, room: usize) -> Option<String> {
-        let json = serde_json::to_vec(self).ok().filter(|json| json.len() <= MAX_UNPACKED_BYTES)?;
-        let mut packed = Vec::new();
+    /// Packs the supplement as it is. Returns `None` if that takes `room` bytes or more.
+    fn pack(&self, room: usize) -> Option<String> {
+        let json = serde_json::to_vec(self).ok()?;
+        if json.len() > MAX_UNPACKED_BYTES {
+            return None;
+        }
+
+        // Stop compressing after `room` bytes. Data that is cut off in this way fails the check of the length below.
+        let mut compressed = Vec::new();
         ZlibEncoder::new(&json[..], Compression::default())
             .take(room as u64)
-            .read_to_end(&mut packed)
+            .read_to_end(&mut compressed)
             .ok()?;
-        Some(BASE64_STANDARD.encode(packed)).filter(|text| text.len() < room)
+        let packed = BASE64_STANDARD.encode(compressed);
+        (packed.len() < room).then_some(packed)
     }
 
     fn unpack(text: &str) -> Option<Supplement> {
-        let packed = BASE64_STANDARD.decode(text).ok()?;
+        let compressed = BASE64_STANDARD.decode(text).ok()?;
         let mut json = Vec::new();
-        ZlibDecoder::new(&packed[..]).take(MAX_UNPACKED_BYTES as u64).read_to_end(&mut json).ok()?;
+        ZlibDecoder::new(&compressed[..]).take(MAX_UNPACKED_BYTES as u64).read_to_end(&mut json).ok()?;
         serde_json::from_slice(&json).ok()
     }
 }
@@ -236,7 +257,7 @@ fn texts(tests: &mut [TestResult]) -> impl Iterator<Item = &mut String> {
 }
 
 /// Shortens each text to at most `limit` bytes of JSON.
-fn cut<'a>(texts: impl Iterator<Item = &'a mut String>, limit: usize) {
+fn shorten_all<'a>(texts: impl Iterator<Item = &'a mut String>, limit: usize) {
     texts.for_each(|text| *text = shorten(text, limit, json_bytes));
 }
 
@@ -249,13 +270,19 @@ fn json_bytes(c: char) -> usize {
     }
 }
 
-/// An upper bound for the size of a verdict in JSON, if its message and output are shortened to nothing. The numbers
-/// allow for keys, punctuation and the other fields.
+/// An upper bound for the size of a verdict in JSON, if its message and output are shortened to nothing.
 pub(crate) fn bare_bytes(test: &TestResult) -> usize {
+    // The length of `,"case":{"of":"","class":""}`.
+    const EMPTY_CASE_BYTES: usize = 28;
+    // The length of `,"message":""`, which is longer than `,"output":""`.
+    const EMPTY_TEXT_BYTES: usize = 13;
+    // Room for the outcome, the duration, and the remaining keys and punctuation.
+    const OTHER_BYTES: usize = 64;
+
     let bytes = |text: &str| text.chars().map(json_bytes).sum::<usize>();
-    let case = test.case.as_ref().map_or(0, |case| bytes(&case.of) + bytes(&case.class) + 28);
-    let keys = test.message.iter().chain(&test.output).count() * 13;
-    bytes(&test.test) + case + keys + 64
+    let case = test.case.as_ref().map_or(0, |case| bytes(&case.of) + bytes(&case.class) + EMPTY_CASE_BYTES);
+    let text_count = test.message.iter().chain(&test.output).count();
+    bytes(&test.test) + case + text_count * EMPTY_TEXT_BYTES + OTHER_BYTES
 }
 
 #[cfg(test)]

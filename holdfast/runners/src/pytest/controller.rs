@@ -18,13 +18,15 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// The note for a detached run that measures coverage, where no controller remains to combine the measurements.
+/// The note for a detached run that measures coverage. The controller exits before such a run ends, so the user has to
+/// combine the measurements.
 const COVERAGE_REMARK: &str =
     "each batch measures its coverage; afterwards, `coverage combine .` joins it for `coverage report`";
 /// Options with which pytest runs no test.
 const INFO_OPTIONS: [&str; 9] =
     ["--collect-only", "--collectonly", "--co", "--fixtures", "--markers", "--version", "-V", "--help", "-h"];
-/// How long a client that ends early waits for the controller, which otherwise finishes its cleanup alone.
+/// How long dropping a [`Controller`] waits for the process to exit. A slower process is not killed, and finishes its
+/// cleanup alone.
 const EXIT_LIMIT: Duration = Duration::from_millis(700);
 
 /// One line of the controller's journal.
@@ -54,10 +56,11 @@ enum ControllerEvent {
 struct Collection {
     tests: Vec<CollectedTest>,
     /// Becomes [`Controller::for_batches`].
-    run: String,
+    #[serde(rename = "run")]
+    for_batches: String,
     max_failures: usize,
-    /// Whether the run measures coverage.
-    covers: bool,
+    #[serde(rename = "covers")]
+    measures_coverage: bool,
     junit: Option<PathBuf>,
     writes_junit: bool,
     suite: String,
@@ -70,8 +73,11 @@ struct Collection {
 #[derive(Deserialize)]
 struct CollectedTest {
     name: String,
+    /// The test's file.
     place: String,
+    /// The test's key in [`Listing::identities`]. Empty if the name is enough to find the test.
     identity: String,
+    /// The test's number in [`Listing::groups`].
     group: Option<usize>,
 }
 
@@ -88,7 +94,7 @@ pub struct Controller {
     pub for_batches: String,
 }
 
-/// What a controller leaves behind.
+/// The results of a controller that has exited.
 #[derive(Debug)]
 pub struct Conclusion {
     /// pytest's verdict on the whole run.
@@ -119,44 +125,57 @@ impl Controller {
             return Err(ListError::Usage(format!("{option} runs no test: give it to pytest itself")));
         }
 
-        let program = || request.program.display().to_string();
-        let failed = |source| ListError::Start { program: program(), source };
+        let failed = |source| ListError::Start { program: request.program.display().to_string(), source };
         let mut journal_reader =
             BufReader::new(File::create_new(folder.path().join(REPORT)).map_err(failed)?);
         let mut controller = Controller::spawn(request, folder).map_err(failed)?;
 
-        // Follow the journal while the controller writes it. An incomplete line stays in `line` until its rest comes.
+        // Follow the journal while the controller writes it.
         let mut listing = Listing::default();
         let mut line = Vec::new();
         loop {
             journal_reader.read_until(b'\n', &mut line).map_err(failed)?;
-            if line.ends_with(b"\n") {
-                match serde_json::from_slice(&std::mem::take(&mut line)).map_err(|e| failed(e.into()))? {
-                    ControllerEvent::Broken(broken) => listing.broken.push(broken),
-                    ControllerEvent::Skipped(place, reason) => listing.skipped.push((place, reason)),
-                    ControllerEvent::Listed(collection) => {
-                        listing.remark =
-                            (collection.covers && request.is_detached).then_some(COVERAGE_REMARK);
-                        return Ok((controller.apply_collection(listing, collection), controller));
-                    }
-                    _ => {}
+            if !line.ends_with(b"\n") {
+                // The journal has no further complete line. A partial line stays in `line` until its rest comes.
+                if let Some(conclusion) = controller.conclusion().map_err(failed)? {
+                    return Err(controller.early_exit_error(request, conclusion));
                 }
-            } else if let Some(Conclusion { status, out, err, .. }) =
-                controller.conclusion().map_err(failed)?
-            {
-                // The controller has exited without a listing. The file that it was collecting is the likely cause.
-                let last_file =
-                    journal(controller.folder.path()).into_iter().rev().find_map(|event| match event {
-                        ControllerEvent::Collecting(file) => Some(file),
-                        _ => None,
-                    });
-                let place =
-                    last_file.map(|file| format!("the last file that it began to collect: {file:?}\n"));
-                let output = place.unwrap_or_default() + &end_of((out + &err).as_bytes());
-                return Err(ListError::Refused { program: program(), ended: status.to_string(), output });
-            } else {
                 std::thread::sleep(Self::POLL);
+                continue;
             }
+
+            let event: ControllerEvent = serde_json::from_slice(&line).map_err(|e| failed(e.into()))?;
+            line.clear();
+            match event {
+                ControllerEvent::Broken(broken) => listing.broken.push(broken),
+                ControllerEvent::Skipped(place, reason) => listing.skipped.push((place, reason)),
+                ControllerEvent::Listed(collection) => {
+                    if collection.measures_coverage && request.is_detached {
+                        listing.remark = Some(COVERAGE_REMARK);
+                    }
+                    let listing = controller.apply_collection(listing, collection);
+                    return Ok((listing, controller));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns the error for a controller that has exited before it listed the tests. The error names the file that
+    /// pytest was collecting, because that file is the likely cause.
+    fn early_exit_error(&self, request: &ListRequest, conclusion: Conclusion) -> ListError {
+        let Conclusion { status, out, err, .. } = conclusion;
+        let last_file = journal(self.folder.path()).into_iter().rev().find_map(|event| match event {
+            ControllerEvent::Collecting(file) => Some(file),
+            _ => None,
+        });
+
+        let hint = last_file.map(|file| format!("the last file that it began to collect: {file:?}\n"));
+        let output = hint.unwrap_or_default() + &end_of((out + &err).as_bytes());
+        ListError::Refused {
+            program: request.program.display().to_string(),
+            ended: status.to_string(),
+            output,
         }
     }
 
@@ -168,8 +187,10 @@ impl Controller {
             "role": "controller", "worker_count": slot_count, "is_detached": is_detached, "is_partial": is_partial,
         });
 
+        // The command line begins with the program itself.
+        let command_line = command(program, arguments);
         let mut child = Command::new(program)
-            .args(&command(program, arguments)[1..])
+            .args(&command_line[1..])
             .current_dir(cwd)
             .envs(variables.iter().cloned())
             .envs(install(folder.path(), job, python_path.as_deref())?)
@@ -198,14 +219,26 @@ impl Controller {
     /// Stores the settings that the controller needs later, and returns `listing` with the rest of `collection` added.
     fn apply_collection(&mut self, mut listing: Listing, collection: Collection) -> Listing {
         let Collection {
-            tests, run, max_failures, junit, writes_junit, suite, class_prefix, outputs, ..
+            tests,
+            for_batches,
+            max_failures,
+            junit,
+            writes_junit,
+            suite,
+            class_prefix,
+            outputs,
+            ..
         } = collection;
-        self.for_batches = run;
+        self.for_batches = for_batches;
         self.writes_junit = writes_junit;
 
         for CollectedTest { name, place, identity, group } in tests {
-            listing.groups.extend(group.map(|group| (name.clone(), group)));
-            listing.identities.extend((!identity.is_empty()).then(|| (name.clone(), identity)));
+            if let Some(group) = group {
+                listing.groups.insert(name.clone(), group);
+            }
+            if !identity.is_empty() {
+                listing.identities.insert(name.clone(), identity);
+            }
             listing.tests.push(ListedTest { test: name, place });
         }
         if collection.is_serial {
@@ -230,7 +263,7 @@ impl Controller {
         let _ = self.messages.as_ref().map(|messages| messages.send(message));
     }
 
-    /// Returns what the controller has left behind, or `None` while it runs.
+    /// Returns the controller's results, or `None` while it runs.
     pub fn conclusion(&mut self) -> io::Result<Option<Conclusion>> {
         let Some(status) = self.child.try_wait()? else { return Ok(None) };
         let text = |name| {
@@ -244,10 +277,12 @@ impl Controller {
         let mut properties = Properties::new();
         for event in journal(self.folder.path()) {
             match event {
-                ControllerEvent::Details(test, of_test) => details.push((test, of_test)),
+                ControllerEvent::Details(test, test_details) => details.push((test, test_details)),
                 ControllerEvent::Property(name, value) => properties.push((name, value)),
-                ControllerEvent::Lost(kind) => drop(lost.insert(kind)),
-                ControllerEvent::Replayed(all) => is_complete = all,
+                ControllerEvent::Lost(kind) => {
+                    lost.insert(kind);
+                }
+                ControllerEvent::Replayed(has_replayed_all) => is_complete = has_replayed_all,
                 _ => {}
             }
         }
