@@ -78,12 +78,15 @@ impl Authority {
     }
 }
 
-/// Permits `host`, as the first entry, and nothing else.
+/// Returns the constraints that restrict an authority to certificates for `host`. The host is the first permitted
+/// entry, because [`Authority::only_host`] reads it from there.
 ///
-/// A kind of name that has no entry is not constrained at all (RFC 5280, 4.2.1.10), so names and addresses each get one.
+/// Constraints on DNS names leave IP addresses unrestricted, and the other way round (RFC 5280, 4.2.1.10). So the
+/// result always has entries of both kinds.
 fn constraints_to(host: &str) -> NameConstraints {
     if let Ok(address) = host.parse::<Ipv4Addr>() {
         let only_address = IpAddress(CidrSubnet::from_v4_prefix(address.octets(), 32));
+        // Permitting only a name that can't exist forbids all real names.
         let no_real_name = DnsName("holdfast.invalid".into());
         return NameConstraints {
             permitted_subtrees: vec![only_address, no_real_name],

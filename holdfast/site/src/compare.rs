@@ -2,6 +2,9 @@
 //!
 //! A *bundle* holds the services and files that a site gives one host. Each change of the site begins a new *revision*.
 //! The host's *record* says which revision and which files it has installed.
+//!
+//! Each service runs as a systemd *unit*. Prometheus and Alertmanager take their command-line *flags* from a file in
+//! `/etc/default`. A site takes over either of them by writing that file.
 
 use crate::bundle::{Action, Bundle, File, Service};
 use crate::{DATA_DIR, RECORD, digest};
@@ -10,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A host refuses a bundle that was issued this far in its future. Certificates are valid from a day before they are
-/// issued, so this limit leaves a margin.
+/// A host refuses a bundle whose time of issue is this far ahead of the host's clock. Certificates are valid from a day
+/// before they are issued, so this limit leaves a margin.
 const MAX_SKEW_HOURS: u64 = 12;
 /// The content that the site leaves in the `/etc/default` file of Prometheus or Alertmanager when it stops managing
 /// that service.
@@ -76,7 +79,7 @@ pub struct Host {
     pub now_s: u64,
 }
 
-/// A file on the host.
+/// A file that is present on the host.
 pub struct Present {
     pub content: Vec<u8>,
     /// Whether it is as its package installed it.
@@ -85,6 +88,7 @@ pub struct Present {
     pub has_access: bool,
 }
 
+/// The state of a service's systemd unit.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Unit {
     pub is_active: bool,
@@ -115,14 +119,14 @@ pub struct Findings {
     /// The id of the site's cluster according to the host's record. A copy of the site's folder that was made before
     /// the cluster formed lacks this id.
     pub recorded_cluster_id: Option<String>,
-    /// Whether the host's package is later than 0.2.0. An older package does not check whether others use the host's
-    /// Prometheus, and reports none of the fields below.
+    /// Whether the host's version of Holdfast is later than 0.2.0. This has nothing to do with the revision. An older
+    /// version does not check whether others use the host's Prometheus, and reports none of the fields below.
     #[serde(default)]
     pub is_current: bool,
     /// The bundle's services that the host does not run yet.
     #[serde(default)]
     pub new_services: BTreeSet<Service>,
-    /// The name under which the site has set this machine up, if the bundle corrects that.
+    /// The host name in the host's record, if the bundle gives the host another name.
     #[serde(default)]
     pub earlier_name: Option<String>,
 }
@@ -218,48 +222,49 @@ impl Host {
 
     /// Returns what `bundle` would change on this host. With `overwrite`, files that someone edited may be replaced.
     pub fn compare(&self, bundle: &Bundle, overwrite: bool) -> Result<Findings, Refusal> {
-        // Ignore the record of another site if none of that site's services is left. The host may then join any site.
-        let record =
-            self.record.as_ref().filter(|it| !it.services.is_empty() || it.site_id == bundle.site_id);
-        match record {
-            Some(record) if record.site_id != bundle.site_id => return Err(Refusal::OtherSite),
-            Some(record) if record.has_other_name(bundle) && !self.may_be_renamed(record, bundle) => {
-                return Err(Refusal::OtherName(record.host.clone()));
-            }
-            Some(record) if !bundle.revisions.contains(&record.revision) => return Err(Refusal::Stale),
-            _ => {}
+        let record = self.relevant_record(bundle);
+        if let Some(record) = record {
+            self.check_record(record, bundle)?;
         }
-        let hours_ahead = bundle.issued_s.saturating_sub(self.now_s) / 3600;
-        if hours_ahead >= MAX_SKEW_HOURS {
-            return Err(Refusal::Clock(hours_ahead));
-        }
+        self.check_clock(bundle)?;
 
         let installed = BTreeSet::from_iter(record.iter().flat_map(|record| record.services.keys().copied()));
         let cluster_id = self.checked_cluster_id(bundle, installed.contains(&Service::Node))?;
 
+        // Find what each of the bundle's services needs.
         let mut changes = BTreeMap::new();
-        let mut edited = BTreeSet::new();
         for (&service, files) in &bundle.services {
-            self.check_monitoring(service, files, installed.contains(&service))?;
-            let replaced = files.iter().filter(|file| !self.has_content(file)).map(|file| file.path.as_str());
-            edited.extend(replaced.filter(|path| self.is_edited(path)).map(str::to_owned));
-            let pending = record.and_then(|record| record.pending.get(&service).copied());
-            // A service that is not in the record needs at least an update, even if its files are right already.
-            let adoption = (!installed.contains(&service)).then_some(Action::Update);
-            changes
-                .extend(self.change(service, files, pending.or(adoption))?.map(|change| (service, change)));
+            let is_installed = installed.contains(&service);
+            self.check_monitoring(service, files, is_installed)?;
+
+            let mut due_action = record.and_then(|record| record.pending.get(&service).copied());
+            if due_action.is_none() && !is_installed {
+                // Even if the service's files are right already, it needs an update in order to enter the record.
+                due_action = Some(Action::Update);
+            }
+            if let Some(change) = self.change(service, files, due_action)? {
+                changes.insert(service, change);
+            }
         }
+
+        let edited = self.edited_files_replaced_by(bundle);
         if !overwrite && !edited.is_empty() {
             return Err(Refusal::Edited(Vec::from_iter(edited)));
         }
 
-        let new_services = bundle.services.keys().filter(|it| !installed.contains(it)).copied().collect();
-        let unwanted = installed.into_iter().filter(|service| !bundle.services.contains_key(service));
-        changes.extend(unwanted.map(|service| (service, Change { action: Action::Stop, files: Vec::new() })));
+        // Stop the installed services that the bundle lacks.
+        for &service in &installed {
+            if !bundle.services.contains_key(&service) {
+                changes.insert(service, Change { action: Action::Stop, files: Vec::new() });
+            }
+        }
 
-        // A host without a record counts as up to date only if the bundle changes nothing on it.
-        let has_revision =
-            record.map_or(changes.is_empty(), |record| Some(&record.revision) == bundle.revisions.last());
+        let new_services = bundle.services.keys().filter(|it| !installed.contains(it)).copied().collect();
+        let has_revision = match record {
+            Some(record) => Some(&record.revision) == bundle.revisions.last(),
+            // A host without a record counts as up to date only if the bundle changes nothing on it.
+            None => changes.is_empty(),
+        };
         Ok(Findings {
             changes,
             has_revision,
@@ -269,6 +274,42 @@ impl Host {
             new_services,
             earlier_name: record.filter(|record| record.has_other_name(bundle)).map(|it| it.host.clone()),
         })
+    }
+
+    /// Returns the host's record, unless it is from another site and has no services left. A host with such a record
+    /// may join any site.
+    fn relevant_record(&self, bundle: &Bundle) -> Option<&Record> {
+        self.record.as_ref().filter(|record| !record.services.is_empty() || record.site_id == bundle.site_id)
+    }
+
+    /// Refuses a bundle that is from another site, is for another host, or lacks the revision that the host has.
+    fn check_record(&self, record: &Record, bundle: &Bundle) -> Result<(), Refusal> {
+        if record.site_id != bundle.site_id {
+            return Err(Refusal::OtherSite);
+        }
+        if record.has_other_name(bundle) && !self.may_be_renamed(record, bundle) {
+            return Err(Refusal::OtherName(record.host.clone()));
+        }
+        if !bundle.revisions.contains(&record.revision) {
+            return Err(Refusal::Stale);
+        }
+        Ok(())
+    }
+
+    /// Refuses a bundle whose certificates might not be valid yet by the host's clock.
+    fn check_clock(&self, bundle: &Bundle) -> Result<(), Refusal> {
+        let hours_ahead = bundle.issued_s.saturating_sub(self.now_s) / 3600;
+        if hours_ahead >= MAX_SKEW_HOURS {
+            return Err(Refusal::Clock(hours_ahead));
+        }
+        Ok(())
+    }
+
+    /// Returns the paths of the files that someone has edited, and that the bundle would replace.
+    fn edited_files_replaced_by(&self, bundle: &Bundle) -> BTreeSet<String> {
+        let files = bundle.services.values().flatten();
+        let edited = files.filter(|file| !self.has_content(file) && self.is_edited(&file.path));
+        edited.map(|file| file.path.clone()).collect()
     }
 
     /// Whether the bundle may give this machine another host name. That requires that no cluster has formed, because
@@ -290,14 +331,15 @@ impl Host {
         let Some(flags_file) = service.flags_file() else { return Ok(()) };
         let Some(flags) = files.iter().find(|file| file.path == flags_file) else { return Ok(()) };
 
-        // A service that has the bundle's flags already belongs to the site, even if the host has lost its record.
+        // If the flags file has the bundle's content, the service belongs to the site, even if the record is lost.
         if self.has_content(flags) {
             return Ok(());
         }
         if !is_installed {
-            return self
-                .sign_of_use(service)
-                .map_or(Ok(()), |sign| Err(Refusal::OtherMonitoring { service, sign }));
+            return match self.sign_of_use(service) {
+                Some(sign) => Err(Refusal::OtherMonitoring { service, sign }),
+                None => Ok(()),
+            };
         }
 
         if self.is_edited(flags_file) {
@@ -342,66 +384,102 @@ impl Host {
         }
         let Some(identity) = &self.identity else { return Ok(None) };
 
-        let whose = match (&identity.cluster_id, &bundle.cluster_id, &identity.node_id) {
-            (Some(found), Some(ours), _) if found != ours => format!("another cluster, {found}"),
-            // The site knows no cluster yet, and did not install the node that wrote this data.
-            (Some(found), None, _) if !has_our_node => format!("another cluster, {found}"),
-            // The site's own node has not joined a cluster yet. Its id may differ from the host's name, because a wrong
-            // name may still be corrected.
-            (None, None, Some(_)) if has_our_node => return Ok(None),
-            (_, _, Some(node)) if *node != bundle.host => format!("another node, {node:?}"),
-            (None, _, None) if !has_our_node => "an unknown cluster".to_owned(),
-            _ => return Ok(identity.cluster_id.clone()),
-        };
-        Err(Refusal::OtherData(whose))
+        if let Some(found) = &identity.cluster_id {
+            let is_other_cluster = match &bundle.cluster_id {
+                Some(ours) => found != ours,
+                // The site knows no cluster yet, so the data is the site's only if the site's own node wrote it.
+                None => !has_our_node,
+            };
+            if is_other_cluster {
+                return Err(Refusal::OtherData(format!("another cluster, {found}")));
+            }
+        }
+
+        // The node's id must be the host's name. The site's own node is exempt until a cluster has formed, because a
+        // wrong host name may be corrected until then.
+        let may_have_other_id = has_our_node && identity.cluster_id.is_none() && bundle.cluster_id.is_none();
+        if let Some(node) = &identity.node_id
+            && *node != bundle.host
+            && !may_have_other_id
+        {
+            return Err(Refusal::OtherData(format!("another node, {node:?}")));
+        }
+
+        // The data does not say whose it is, and the site has installed no node that could have written it.
+        if identity.cluster_id.is_none() && identity.node_id.is_none() && !has_our_node {
+            return Err(Refusal::OtherData("an unknown cluster".to_owned()));
+        }
+        Ok(identity.cluster_id.clone())
     }
 
+    /// Whether the host has this file with exactly this content.
     fn has_content(&self, file: &File) -> bool {
         self.files.get(&file.path).is_some_and(|present| present.content == file.content.as_bytes())
     }
 
-    /// Returns what the service needs in order to run with `files`, or `None` if it needs nothing. `pending` is an
-    /// action that is due even if the files and the unit are as they should be.
+    /// Returns what the service needs in order to run with `files`, or `None` if it needs nothing. `due_action` is
+    /// needed even if the files and the unit are as they should be.
     fn change(
         &self,
         service: Service,
         files: &[File],
-        pending: Option<Action>,
+        due_action: Option<Action>,
     ) -> Result<Option<Change>, Refusal> {
         let unit = self.units.get(&service).ok_or(Refusal::NoPackage(service))?;
         if let Some(port) = unit.taken_port {
             return Err(Refusal::PortTaken(port, service));
         }
 
-        // Each file, and each property of the unit, may need an action. The strongest of them covers all others.
-        let action_for_file = |file: &File| match self.files.get(&file.path) {
-            Some(old) if self.has_content(file) => (!old.has_access).then_some(Action::Update),
-            Some(old) if file.path == Service::Node.config() && can_reload(&old.content, &file.content) => {
-                Some(Action::Reload)
+        // Collect the actions that the files and the unit need.
+        let mut actions = Vec::new();
+        let mut files_to_write = Vec::new();
+        for file in files {
+            if let Some(action) = self.action_for_file(file) {
+                actions.push(action);
+                files_to_write.push(file.path.clone());
             }
-            _ => Some(file.needs),
-        };
-        let unit_actions = [
-            (!unit.is_enabled).then_some(Action::Update),
-            unit.is_outdated.then_some(Action::Restart),
-            (!unit.is_active).then_some(Action::Start),
-            pending.map(|action| action.min(Action::Restart)),
-        ];
-        let action = files.iter().map(action_for_file).chain(unit_actions).flatten().max();
+        }
+        if !unit.is_enabled {
+            actions.push(Action::Update);
+        }
+        if unit.is_outdated {
+            actions.push(Action::Restart);
+        }
+        if !unit.is_active {
+            actions.push(Action::Start);
+        }
+        if let Some(action) = due_action {
+            // An interrupted `Start` or `Stop` becomes a `Restart`, because the service may be running, and the bundle
+            // wants it to run. If it is not running, `Start` has been added above.
+            actions.push(action.min(Action::Restart));
+        }
+
+        // The strongest action covers all others.
+        let Some(mut action) = actions.into_iter().max() else { return Ok(None) };
 
         // If the node still waits for its cluster to form, any action beyond an update becomes `Start`. Such a node
         // serves nothing, so it needs no careful restart, and it reads its peers only when it starts.
-        let is_waiting = service == Service::Node
-            && self.identity.as_ref().is_some_and(|it| it.node_id.is_some() && it.cluster_id.is_none());
-        let action =
-            action.map(|action| if is_waiting && action > Action::Update { Action::Start } else { action });
+        if service == Service::Node && self.is_waiting_for_cluster() && action > Action::Update {
+            action = Action::Start;
+        }
+        Ok(Some(Change { action, files: files_to_write }))
+    }
 
-        let files = files
-            .iter()
-            .filter(|file| action_for_file(file).is_some())
-            .map(|file| file.path.clone())
-            .collect();
-        Ok(action.map(|action| Change { action, files }))
+    /// Returns the action that is needed to put `file` into effect, or `None` if the host has it as it should be.
+    fn action_for_file(&self, file: &File) -> Option<Action> {
+        let Some(present) = self.files.get(&file.path) else { return Some(file.needs) };
+        if self.has_content(file) {
+            return if present.has_access { None } else { Some(Action::Update) };
+        }
+        if file.path == Service::Node.config() && can_reload(&present.content, &file.content) {
+            return Some(Action::Reload);
+        }
+        Some(file.needs)
+    }
+
+    /// Whether the host's node has been started, but has not joined a cluster yet.
+    fn is_waiting_for_cluster(&self) -> bool {
+        self.identity.as_ref().is_some_and(|it| it.node_id.is_some() && it.cluster_id.is_none())
     }
 }
 
@@ -414,10 +492,10 @@ fn storage_flags(text: &str) -> Vec<&str> {
 
 /// Whether two configs of a node differ only in keys that a running node can reload.
 fn can_reload(old: &[u8], new: &str) -> bool {
-    let fixed_keys = |text| {
+    let without_live_keys = |text| {
         let mut config: Map<String, Value> = serde_json::from_slice(text).ok()?;
         config.retain(|name, _| !KEYS.iter().any(|key| key.name == name && key.reload == Reload::Live));
         Some(config)
     };
-    fixed_keys(old) == fixed_keys(new.as_bytes())
+    without_live_keys(old) == without_live_keys(new.as_bytes())
 }

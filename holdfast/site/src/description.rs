@@ -1,4 +1,4 @@
-//! PURE. The two files of a site that an operator may edit.
+//! PURE. The two files of a site that an operator may edit: `site.json` and `receivers.json`.
 
 use crate::Error;
 use serde::{Deserialize, Serialize};
@@ -113,40 +113,51 @@ impl Description {
             ));
         }
 
-        let monitor = std::slice::from_ref(&self.monitor);
-        for (key, hosts) in [("nodes", &self.nodes[..]), ("monitor", monitor), ("workers", &self.workers)] {
-            let mut seen = BTreeSet::new();
-            for host in hosts {
-                check_host(host).map_err(|why| Error::Invalid(format!("`{key}`: {why}")))?;
-                if !seen.insert(host) {
-                    return invalid(format!("`{key}` lists {host} twice"));
-                }
-            }
-        }
+        check_host_list("nodes", &self.nodes)?;
+        check_host_list("monitor", std::slice::from_ref(&self.monitor))?;
+        check_host_list("workers", &self.workers)?;
         check_host(self.monitor_name())
             .map_err(|why| Error::Invalid(format!("`monitor_certificate.name`: {why}")))?;
 
-        // A setting for a host must name a host that has the role which the setting is for.
-        for (key, by_host, list, hosts) in [
-            ("zones", &self.zones, "nodes", &self.nodes),
-            ("worker_arguments", &self.worker_arguments, "workers", &self.workers),
-        ] {
-            for (host, value) in by_host {
-                if !hosts.contains(host) {
-                    return invalid(format!("`{key}` names {host:?}, which is not in `{list}`"));
-                }
-                if value.contains(char::is_control) {
-                    return invalid(format!("`{key}` of {host} must be one line"));
-                }
-            }
-        }
-        Ok(())
+        check_setting_by_host("zones", &self.zones, "nodes", &self.nodes)?;
+        check_setting_by_host("worker_arguments", &self.worker_arguments, "workers", &self.workers)
     }
+}
+
+/// Checks that the `hosts`, which site.json has under `key`, are valid and all differ.
+fn check_host_list(key: &str, hosts: &[String]) -> Result<(), Error> {
+    let mut seen = BTreeSet::new();
+    for host in hosts {
+        check_host(host).map_err(|why| Error::Invalid(format!("`{key}`: {why}")))?;
+        if !seen.insert(host) {
+            return Err(Error::Invalid(format!("`{key}` lists {host} twice")));
+        }
+    }
+    Ok(())
+}
+
+/// Checks a setting that has a value for each host. It may name only the `hosts` that have the role which it is for: for
+/// example, only a node has a zone. `key` and `hosts_key` are the names of `values` and `hosts` in site.json.
+fn check_setting_by_host(
+    key: &str,
+    values: &BTreeMap<String, String>,
+    hosts_key: &str,
+    hosts: &[String],
+) -> Result<(), Error> {
+    for (host, value) in values {
+        if !hosts.contains(host) {
+            return Err(Error::Invalid(format!("`{key}` names {host:?}, which is not in `{hosts_key}`")));
+        }
+        if value.contains(char::is_control) {
+            return Err(Error::Invalid(format!("`{key}` of {host} must be one line")));
+        }
+    }
+    Ok(())
 }
 
 impl Receivers {
     /// Alertmanager's receivers, each with its name.
-    pub(crate) fn of_alertmanager(&self) -> [(&'static str, &Value); 3] {
+    pub(crate) fn alertmanager_receivers(&self) -> [(&'static str, &Value); 3] {
         [
             ("people", &self.people),
             ("people-urgent", &self.people_urgent),
@@ -160,20 +171,23 @@ impl Receivers {
             return Vec::new();
         }
 
-        let kinds =
-            [("critical alerts", "people-urgent", &self.people_urgent), ("warnings", "people", &self.people)];
-        kinds
-            .into_iter()
-            .filter(|(.., receiver)| receiver.is_null())
-            .map(|(kind, key, _)| (kind, key))
-            .collect()
+        let mut missing = Vec::new();
+        if self.people_urgent.is_null() {
+            missing.push(("critical alerts", "people-urgent"));
+        }
+        if self.people.is_null() {
+            missing.push(("warnings", "people"));
+        }
+        missing
     }
 
+    /// Checks that each receiver is unset, a URL, or an object with valid integrations.
     pub fn check(&self) -> Result<(), Error> {
         let is_url =
             |text| reqwest::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
+        // As a JSON value, the daemons' webhook can go through the same checks as Alertmanager's receivers.
         let webhook = Value::from(self.webhook.clone());
-        for (key, value) in self.of_alertmanager().into_iter().chain([("webhook", &webhook)]) {
+        for (key, value) in self.alertmanager_receivers().into_iter().chain([("webhook", &webhook)]) {
             if !(value.is_null() || value.is_object() || value.as_str().is_some_and(is_url)) {
                 return Err(Error::Invalid(format!("the receiver `{key}` is not an http or https URL")));
             }
@@ -192,24 +206,30 @@ fn is_word(text: &str, signs: &str) -> bool {
         && text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c))
 }
 
-/// Accepts only what means the same host to ssh, in a URL and in a certificate.
+/// Accepts only a name or an address that means the same host to ssh, in a URL and in a certificate.
 pub fn check_host(host: &str) -> Result<(), String> {
-    let in_url = reqwest::Url::parse(&format!("https://{host}"));
-    let why = if host.contains('@') {
-        "has a user; set `ssh_user` instead".into()
-    } else if host.contains(':') {
-        "must have no scheme or port; set an ssh port in ~/.ssh/config, and give an IPv6 address a name"
-            .into()
-    } else if host.len() > MAX_HOST_BYTES {
-        format!("is longer than {MAX_HOST_BYTES} characters")
-    } else if host == "localhost" || host.starts_with("127.") {
-        "can't be reached from the other hosts; for one machine, use `holdfast up`".into()
-    } else if !host.split('.').all(|label| is_word(label, "-") && !label.ends_with('-'))
-        || !in_url.is_ok_and(|url| url.host_str() == Some(host))
-    {
-        "is not a lower-case host name or an IPv4 address".into()
-    } else {
-        return Ok(());
-    };
-    Err(format!("{host:?} {why}"))
+    let refuse = |why: &str| Err(format!("{host:?} {why}"));
+    if host.contains('@') {
+        return refuse("has a user; set `ssh_user` instead");
+    }
+    if host.contains(':') {
+        return refuse(
+            "must have no scheme or port; set an ssh port in ~/.ssh/config, and give an IPv6 address a name",
+        );
+    }
+    if host.len() > MAX_HOST_BYTES {
+        return refuse(&format!("is longer than {MAX_HOST_BYTES} characters"));
+    }
+    if host == "localhost" || host.starts_with("127.") {
+        return refuse("can't be reached from the other hosts; for one machine, use `holdfast up`");
+    }
+
+    let has_valid_labels = host.split('.').all(|label| is_word(label, "-") && !label.ends_with('-'));
+    // Parsing a URL rewrites some hosts. For example, `Node1` becomes `node1`, and `10.1` becomes `10.0.0.1`.
+    let is_unchanged_in_url =
+        reqwest::Url::parse(&format!("https://{host}")).is_ok_and(|url| url.host_str() == Some(host));
+    if !has_valid_labels || !is_unchanged_in_url {
+        return refuse("is not a lower-case host name or an IPv4 address");
+    }
+    Ok(())
 }

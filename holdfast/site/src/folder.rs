@@ -127,7 +127,7 @@ impl Folder {
             ".gitignore",
             &format!("# Everything else holds secrets.\n*\n!.gitignore\n!{DESCRIPTION}\n"),
         )?;
-        // Unlike a JSON value, the struct keeps the order of its keys.
+        // Serialize the struct directly, so that the file has its keys in the order of the fields.
         let description =
             serde_json::to_string_pretty(&site.description).map_err(|e| Error::Invalid(e.to_string()))?;
         folder.write(DESCRIPTION, &(description + "\n"))?;
@@ -170,8 +170,8 @@ impl Folder {
     fn lock(path: &Path) -> Result<Folder, Error> {
         let path = path.canonicalize().map_err(Error::file("open", path))?;
         let lock = File::open(&path).map_err(Error::file("open", &path))?;
-        // Ignore other errors, because some network file systems can't lock a folder. The hosts then still refuse the
-        // bundles of a command that lacks their revision.
+        // Ignore other errors, because some network file systems can't lock a folder. If two commands then run at once,
+        // the hosts still protect themselves: a host refuses a bundle that lacks the revision which it has installed.
         if let Err(TryLockError::WouldBlock) = lock.try_lock() {
             return Err(Error::Invalid(format!(
                 "another `holdfast site` is using {}; wait until it ends",
@@ -198,7 +198,8 @@ impl Folder {
         Ok(value)
     }
 
-    /// Stores the keys, and then the files for the operator that follow from them.
+    /// Writes `keys.json`, and then the files that are made from it: the operator's credentials in `client/`, and the
+    /// configs for external tools.
     pub fn save(&self, site: &Site) -> Result<(), Error> {
         self.write(STATE, &json_text(&site.state))?;
         let of_client = site.client_files().map(|(name, text)| (format!("client/{name}"), text));

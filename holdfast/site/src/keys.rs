@@ -1,4 +1,8 @@
 //! A site's secrets, the credentials issued with them, and their rotation.
+//!
+//! A *credential* is a certificate, which one of the site's authorities signs, or a token, which the token secret
+//! signs. Its name has the form `WHAT@PLACE`, such as `node.pem@HOST` or `worker@HOST`. The *place* is the host that
+//! uses the credential, or the site's name if the credential belongs to no one host.
 
 use crate::certificates::{Authority, DAY_S};
 use crate::description::Description;
@@ -42,7 +46,8 @@ pub enum Phase {
     Remove,
 }
 
-/// The key in use and, during a rotation, another that is accepted.
+/// A keyring: the key in use and, during a rotation, a second key that is accepted too. The second key is the new one
+/// after [`Phase::Add`], and the old one after [`Phase::Use`].
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Ring<T> {
     pub used: T,
@@ -62,19 +67,25 @@ impl<T> Ring<T> {
     fn apply_phase(&mut self, phase: Phase, fresh: T) {
         match phase {
             Phase::Add => self.other = Some(fresh),
-            Phase::Use => self.other.iter_mut().for_each(|other| std::mem::swap(other, &mut self.used)),
+            Phase::Use => {
+                if let Some(other) = &mut self.other {
+                    std::mem::swap(other, &mut self.used);
+                }
+            }
             Phase::Remove => self.other = None,
         }
     }
 }
 
 impl Ring<String> {
+    /// The content of a keyring file: one secret on each line, beginning with the one in use.
     pub(crate) fn text(&self) -> String {
         self.all().flat_map(|secret| [secret, "\n"]).collect()
     }
 }
 
 impl Ring<Authority> {
+    /// The authorities' certificates as one PEM text, without their keys.
     pub(crate) fn text(&self) -> String {
         self.all().map(|authority| authority.certificate.as_str()).collect()
     }
@@ -135,7 +146,7 @@ pub struct Keys {
     pub(crate) nodes_ca: Ring<Authority>,
     pub(crate) monitor_ca: Ring<Authority>,
     pub(crate) passwords: Passwords,
-    /// The credentials, by a name such as `node.pem@HOST` or `worker@HOST`.
+    /// The credentials, by name.
     issued: BTreeMap<String, Credential>,
 }
 
@@ -160,12 +171,14 @@ impl Keys {
         now_s: u64,
     ) -> Result<Phase, Error> {
         let phase = match last {
+            // Passwords are replaced in one step, so their first step is also the last.
             _ if kind == Kind::Passwords => Phase::Remove,
             None | Some(Phase::Remove) => Phase::Add,
             Some(Phase::Add) => Phase::Use,
             Some(Phase::Use) => Phase::Remove,
         };
 
+        // A fresh key is made in every phase, to keep this simple. Only `Add` stores it in the ring.
         match kind {
             Kind::TokenSecret => self.tokens.apply_phase(phase, secret()),
             Kind::ClusterSecret => self.cluster.apply_phase(phase, secret()),
@@ -180,75 +193,106 @@ impl Keys {
     }
 
     /// Issues the credentials that are missing, expire soon, are `revoked`, or were signed by a key no longer in use.
-    /// Returns the ids of the tokens that are revoked, or whose host has lost its role.
+    ///
+    /// Returns the ids of the old tokens that must not be accepted any more: those in `revoked`, and those whose host
+    /// has lost its role.
     pub fn renew(
         &mut self,
         site: &Description,
         revoked: &BTreeSet<String>,
         now_s: u64,
     ) -> Result<Vec<String>, Error> {
-        // The monitor's authority is restricted to one host, so it is replaced when the monitor moves to another host.
-        for authority in std::iter::once(&mut self.monitor_ca.used).chain(&mut self.monitor_ca.other) {
-            if authority.only_host().is_some_and(|host| host != site.monitor) {
-                *authority = Authority::for_monitor(&site.monitor, now_s)?;
+        self.replace_monitor_authority_if_moved(&site.monitor, now_s)?;
+
+        let mut credentials = self.renewed_certificates(site, revoked, now_s)?;
+        credentials.extend(self.renewed_tokens(site, revoked, now_s)?);
+        let previous = std::mem::replace(&mut self.issued, credentials);
+
+        let mut retired_ids = Vec::new();
+        for (name, credential) in previous {
+            let has_lost_role = is_host_token(&name) && !self.issued.contains_key(&name);
+            if revoked.contains(&credential.id) || has_lost_role {
+                retired_ids.push(credential.id);
             }
         }
+        Ok(retired_ids)
+    }
 
-        // A credential is kept if the key in use signed it, it is not revoked, and it expires within this range. An
-        // earlier expiry is due for renewal. A later one means that the credential was issued by a clock that was
-        // ahead.
-        let acceptable_expiry = now_s + RENEWAL_S..now_s + LIFE_S + DAY_S / 2;
-        let mut issued = BTreeMap::new();
-        let mut keep_or_issue = |name: String, key: &str, issue: &dyn Fn(&str) -> Result<String, Error>| {
-            let id = random();
-            let signer = digest(key);
-            let credential = match self.issued.get(&name) {
-                Some(old)
-                    if old.signer == signer
-                        && acceptable_expiry.contains(&old.end_s)
-                        && !revoked.contains(&old.id) =>
-                {
-                    old.clone()
+    /// The monitor's authority is restricted to one host, so it is replaced when the monitor moves to another host.
+    fn replace_monitor_authority_if_moved(&mut self, monitor: &str, now_s: u64) -> Result<(), Error> {
+        for authority in std::iter::once(&mut self.monitor_ca.used).chain(&mut self.monitor_ca.other) {
+            if authority.only_host().is_some_and(|host| host != monitor) {
+                *authority = Authority::for_monitor(monitor, now_s)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the certificates that the site needs, by name. Each is either kept or newly issued.
+    fn renewed_certificates(
+        &self,
+        site: &Description,
+        revoked: &BTreeSet<String>,
+        now_s: u64,
+    ) -> Result<BTreeMap<String, Credential>, Error> {
+        let nodes = site.nodes.iter().map(|host| ("node.pem", host, &self.nodes_ca.used));
+        let monitor = ("monitor.pem", &site.monitor, &self.monitor_ca.used);
+
+        let mut certificates = BTreeMap::new();
+        for (file, host, authority) in nodes.chain([monitor]) {
+            let name = format!("{file}@{host}");
+            let signer = digest(&authority.key);
+            let certificate = match self.reusable_credential(&name, &signer, revoked, now_s) {
+                Some(old) => old.clone(),
+                None => {
+                    let id = random();
+                    let text = authority.issue(host, now_s, LIFE_S)?;
+                    Credential { id, text, signer, end_s: now_s + LIFE_S }
                 }
-                _ => Credential { text: issue(&id)?, id, signer, end_s: now_s + LIFE_S },
             };
-            issued.insert(name, credential);
-            Ok::<(), Error>(())
-        };
-
-        let servers = site.nodes.iter().map(|host| ("node.pem", host, &self.nodes_ca.used));
-        for (file, host, authority) in servers.chain([("monitor.pem", &site.monitor, &self.monitor_ca.used)])
-        {
-            keep_or_issue(format!("{file}@{host}"), &authority.key, &|_| {
-                authority.issue(host, now_s, LIFE_S)
-            })?;
+            certificates.insert(name, certificate);
         }
+        Ok(certificates)
+    }
 
-        let callers = [
-            ("admin", &site.name, Role::Admin),
-            ("prometheus", &site.name, Role::Viewer),
-            ("monitor", &site.monitor, Role::Viewer),
-            ("backup", &site.monitor, Role::Operator),
-        ];
-        let daemons = site.nodes.iter().map(|host| ("recovery", host, Role::Operator));
-        let workers = site.workers.iter().map(|host| ("worker", host, Role::Worker));
-        for (name, place, role) in callers.into_iter().chain(daemons).chain(workers) {
-            let worker_id = (role == Role::Worker).then(|| place.clone());
-            let caller = Caller { subject: format!("{name}@{place}"), role, worker_id };
-            keep_or_issue(caller.subject.clone(), &self.tokens.used, &|id| {
-                self.sign(&caller, Duration::from_secs(LIFE_S), now_s, id)
-            })?;
+    /// Returns the tokens that the site needs, by name. Each is either kept or newly issued.
+    fn renewed_tokens(
+        &self,
+        site: &Description,
+        revoked: &BTreeSet<String>,
+        now_s: u64,
+    ) -> Result<BTreeMap<String, Credential>, Error> {
+        let mut renewed = BTreeMap::new();
+        for caller in token_holders(site) {
+            let signer = digest(&self.tokens.used);
+            let token = match self.reusable_credential(&caller.subject, &signer, revoked, now_s) {
+                Some(old) => old.clone(),
+                None => {
+                    let id = random();
+                    let text = self.sign(&caller, Duration::from_secs(LIFE_S), now_s, &id)?;
+                    Credential { id, text, signer, end_s: now_s + LIFE_S }
+                }
+            };
+            renewed.insert(caller.subject, token);
         }
+        Ok(renewed)
+    }
 
-        let previous = std::mem::replace(&mut self.issued, issued);
-        let has_lost_role = |name: &str| {
-            let is_host_token =
-                ["monitor@", "backup@", "recovery@", "worker@"].iter().any(|it| name.starts_with(it));
-            is_host_token && !self.issued.contains_key(name)
-        };
-        let retired =
-            previous.into_iter().filter(|(name, token)| revoked.contains(&token.id) || has_lost_role(name));
-        Ok(retired.map(|(_, token)| token.id).collect())
+    /// Returns the existing credential with this name, unless it must be replaced. `signer` is the digest of the key
+    /// that would sign its replacement.
+    fn reusable_credential(
+        &self,
+        name: &str,
+        signer: &str,
+        revoked: &BTreeSet<String>,
+        now_s: u64,
+    ) -> Option<&Credential> {
+        // A credential that expires before this range is due for renewal. One that expires after it was issued by a
+        // clock that was ahead.
+        let acceptable_expiry = now_s + RENEWAL_S..now_s + LIFE_S + DAY_S / 2;
+        self.issued.get(name).filter(|old| {
+            old.signer == signer && acceptable_expiry.contains(&old.end_s) && !revoked.contains(&old.id)
+        })
     }
 
     /// When the newest credential was issued, in seconds since the Unix epoch.
@@ -288,11 +332,38 @@ impl Keys {
             ("authorities", ids(&self.nodes_ca.text())),
         ];
 
-        lists.into_iter().all(|(field, ids)| answer[field] == serde_json::json!(ids))
-            && host.is_none_or(|host| {
-                answer["certificate"] == serde_json::json!(ids(self.credential("node.pem", host)).first())
-            })
+        if !lists.into_iter().all(|(field, expected)| answer[field] == serde_json::json!(expected)) {
+            return false;
+        }
+
+        let Some(host) = host else { return true };
+        let certificate_ids = ids(self.credential("node.pem", host));
+        answer["certificate"] == serde_json::json!(certificate_ids.first())
     }
+}
+
+/// Returns everyone who gets a token from the site. A holder's `subject` is also the name of its token.
+fn token_holders(site: &Description) -> Vec<Caller> {
+    let holder = |name: &str, place: &str, role: Role| {
+        // A worker's token is valid only for the worker whose id is the host's name.
+        let worker_id = (role == Role::Worker).then(|| place.to_owned());
+        Caller { subject: format!("{name}@{place}"), role, worker_id }
+    };
+
+    let mut holders = vec![
+        holder("admin", &site.name, Role::Admin),
+        holder("prometheus", &site.name, Role::Viewer),
+        holder("monitor", &site.monitor, Role::Viewer),
+        holder("backup", &site.monitor, Role::Operator),
+    ];
+    holders.extend(site.nodes.iter().map(|host| holder("recovery", host, Role::Operator)));
+    holders.extend(site.workers.iter().map(|host| holder("worker", host, Role::Worker)));
+    holders
+}
+
+/// Whether the credential with this name is a token whose place is a host.
+fn is_host_token(name: &str) -> bool {
+    ["monitor@", "backup@", "recovery@", "worker@"].iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// 128 bits from a cryptographic generator.

@@ -1,4 +1,7 @@
 //! PURE. A site's files for Prometheus, Alertmanager and Grafana. Their YAML is written as JSON, which is a subset.
+//!
+//! If site.json sets `prometheus`, the site runs Prometheus and Alertmanager itself, and their files go into the bundle
+//! of the monitor's host. Otherwise the files are written into the site's folder, for the team's own servers.
 
 use crate::bundle::Action::{Reload, Restart};
 use crate::bundle::{ALERTMANAGER_PORT, DAEMON_PORT, File, MONITOR_PORT, PROMETHEUS_PORT, Readers, Service};
@@ -17,17 +20,25 @@ fn etc(name: &str) -> String {
     format!("{FOLDER}{name}")
 }
 
+/// A file in the folder of Prometheus and Alertmanager, which their group may read.
 fn file(name: &str, content: impl Into<String>) -> File {
     File::new(etc(name), Readers::Prometheus, content)
 }
 
-/// Adds to `settings` the authority to trust, and the file with the token to send.
-fn secured(mut settings: Value, authority: &str, token: Option<&str>) -> Value {
-    settings["tls_config"] = json!({"ca_file": etc(authority)});
-    if let Some(token) = token {
-        settings["authorization"] = configs::bearer(Path::new(&etc(token)))["authorization"].take();
+/// Adds to the `settings` of an HTTP client the authority that it trusts, and the token that it sends. Both files are
+/// given by their names in [`FOLDER`].
+fn with_credentials(mut settings: Value, authority_file: &str, token_file: Option<&str>) -> Value {
+    settings["tls_config"] = json!({"ca_file": etc(authority_file)});
+    if let Some(token_file) = token_file {
+        let bearer_settings = configs::bearer(Path::new(&etc(token_file)));
+        settings["authorization"] = bearer_settings["authorization"].clone();
     }
     settings
+}
+
+/// Adds to the `settings` of an HTTP client what it needs in order to call the monitor.
+fn with_monitor_credentials(settings: Value) -> Value {
+    with_credentials(settings, "monitor-ca.pem", Some("monitor.password"))
 }
 
 impl Site {
@@ -48,13 +59,15 @@ impl Site {
         ];
         files.extend(configs::RULES.map(|(name, text)| file(&format!("rules/{name}"), text).needs(Reload)));
 
+        // The address of Alertmanager is known only if the site runs it.
         if site.prometheus {
             let alertmanager = json!({
                 "scheme": "https",
                 "static_configs": [{"targets": [format!("{}:{ALERTMANAGER_PORT}", site.monitor_name())]}],
                 "basic_auth": {"username": PROGRAMS_USER, "password": keys.passwords.programs},
             });
-            config["alerting"] = json!({"alertmanagers": [secured(alertmanager, "monitor-ca.pem", None)]});
+            let alertmanager = with_credentials(alertmanager, "monitor-ca.pem", None);
+            config["alerting"] = json!({"alertmanagers": [alertmanager]});
         }
 
         files.push(file("prometheus.yml", json_text(&config)).needs(Reload));
@@ -63,42 +76,39 @@ impl Site {
         files
     }
 
-    /// The jobs for the nodes, the daemons and the monitor. Prometheus asks the monitor for the addresses of the first
-    /// two.
+    /// Prometheus's jobs for scraping the nodes, the daemons and the monitor.
     fn scrape_jobs(&self) -> [Value; 3] {
-        let site = &self.description;
-        let with_monitor_access = |settings| secured(settings, "monitor-ca.pem", Some("monitor.password"));
-        let discovered_job = |name: &str, list: &str, token| {
-            let url = format!("{}/api/targets/{list}?cluster={}", self.monitor_url(), site.name);
-            let source = with_monitor_access(json!({"url": url, "refresh_interval": "10s"}));
-            secured(
-                json!({"job_name": name, "honor_labels": true, "http_sd_configs": [source]}),
-                "nodes-ca.pem",
-                token,
-            )
-        };
-
-        let monitor = json!({"targets": [format!("{}:{MONITOR_PORT}", site.monitor_name())], "labels": {"cluster": site.name}});
         [
-            discovered_job("holdfast-coordinator", "nodes", Some("nodes.token")),
-            discovered_job("holdfast-recovery", "daemons", None),
-            with_monitor_access(
-                json!({"job_name": "holdfast-monitor", "honor_labels": true, "scheme": "https", "static_configs": [monitor]}),
-            ),
+            self.discovered_job("holdfast-coordinator", "nodes", Some("nodes.token")),
+            self.discovered_job("holdfast-recovery", "daemons", None),
+            self.monitor_job(),
         ]
+    }
+
+    /// A job for which Prometheus asks the monitor for the addresses. `targets` is `nodes` or `daemons`. `token_file`
+    /// holds the token that Prometheus sends to those targets.
+    fn discovered_job(&self, name: &str, targets: &str, token_file: Option<&str>) -> Value {
+        let url = format!("{}/api/targets/{targets}?cluster={}", self.monitor_url(), self.description.name);
+        let discovery = with_monitor_credentials(json!({"url": url, "refresh_interval": "10s"}));
+        let job = json!({"job_name": name, "honor_labels": true, "http_sd_configs": [discovery]});
+        with_credentials(job, "nodes-ca.pem", token_file)
+    }
+
+    fn monitor_job(&self) -> Value {
+        let site = &self.description;
+        let address = format!("{}:{MONITOR_PORT}", site.monitor_name());
+        with_monitor_credentials(json!({
+            "job_name": "holdfast-monitor",
+            "honor_labels": true,
+            "scheme": "https",
+            "static_configs": [{"targets": [address], "labels": {"cluster": site.name}}],
+        }))
     }
 
     /// The files of Alertmanager.
     pub(crate) fn alertmanager(&self) -> Vec<File> {
         let keys = &self.state.keys;
-        let config = configs::alertmanager(|name| {
-            if name == "recovery" {
-                let access = secured(json!({}), "nodes-ca.pem", Some("daemons.password"));
-                return Some(configs::daemon_receiver(&self.urls(DAEMON_PORT), &access));
-            }
-            let (_, given) = self.receivers.of_alertmanager().into_iter().find(|(key, _)| *key == name)?;
-            Some(given.as_str().map(str::trim).map_or_else(|| given.clone(), configs::webhook_receiver))
-        });
+        let config = configs::alertmanager(|name| self.receiver_settings(name));
 
         let mut files = vec![
             file("nodes-ca.pem", keys.nodes_ca.text()),
@@ -111,8 +121,25 @@ impl Site {
         files
     }
 
-    /// The files that make Debian's unit use the site's config, serve TLS and ask for a login.
-    fn server_files(&self, service: Service, flag: &str) -> Vec<File> {
+    /// Returns the settings of the receiver that Alertmanager's shipped routes call `name`. The receiver `recovery` is
+    /// the daemons. The others come from receivers.json.
+    fn receiver_settings(&self, name: &str) -> Option<Value> {
+        if name == "recovery" {
+            let http_config = with_credentials(json!({}), "nodes-ca.pem", Some("daemons.password"));
+            return Some(configs::daemon_receiver(&self.urls(DAEMON_PORT), &http_config));
+        }
+
+        let (_, receiver) =
+            self.receivers.alertmanager_receivers().into_iter().find(|(key, _)| *key == name)?;
+        match receiver.as_str() {
+            Some(url) => Some(configs::webhook_receiver(url.trim())),
+            None => Some(receiver.clone()),
+        }
+    }
+
+    /// The files that make Debian's unit of `service` use the site's config, serve TLS and ask for a login. There are
+    /// none if the site does not run the service itself.
+    fn server_files(&self, service: Service, extra_flag: &str) -> Vec<File> {
         let host = self.description.monitor_name();
         let keys = &self.state.keys;
         if !self.description.prometheus {
@@ -125,7 +152,7 @@ impl Site {
             "basic_auth_users": {"admin": keys.passwords.admin_bcrypt, PROGRAMS_USER: keys.passwords.programs_bcrypt},
         });
         let flags = format!(
-            "ARGS=\"--config.file={} --web.config.file={} --web.external-url=https://{host}:{} {flag}\"\n",
+            "ARGS=\"--config.file={} --web.config.file={} --web.external-url=https://{host}:{} {extra_flag}\"\n",
             service.config(),
             etc("web.yml"),
             service.ports()[0]
@@ -140,7 +167,7 @@ impl Site {
     /// The files for the programs that the site does not run itself, by their path in its folder.
     pub fn files_for_external_tools(&self) -> Vec<(String, String)> {
         let keys = &self.state.keys;
-        let mut pieces = vec![("grafana/dashboards.yml".to_owned(), DASHBOARDS.to_owned())];
+        let mut files = vec![("grafana/dashboards.yml".to_owned(), DASHBOARDS.to_owned())];
         if self.description.prometheus {
             let source = json!({
                 "name": format!("Holdfast {}", self.description.name),
@@ -152,14 +179,15 @@ impl Site {
                 "jsonData": {"timeInterval": "5s", "tlsAuthWithCACert": true},
                 "secureJsonData": {"basicAuthPassword": keys.passwords.programs, "tlsCACert": self.monitor_authorities()},
             });
-            pieces.push((
+            files.push((
                 "grafana/datasources.yml".into(),
                 json_text(&json!({"apiVersion": 1, "datasources": [source]})),
             ));
         } else {
-            let files = self.prometheus().into_iter().chain(self.alertmanager());
-            pieces.extend(files.map(|file| (file.path.replacen(FOLDER, "prometheus/", 1), file.content)));
+            for file in self.prometheus().into_iter().chain(self.alertmanager()) {
+                files.push((file.path.replacen(FOLDER, "prometheus/", 1), file.content));
+            }
         }
-        pieces
+        files
     }
 }

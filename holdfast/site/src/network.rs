@@ -80,8 +80,8 @@ fn is_new(hosts: &BTreeMap<String, Findings>, host: &str, service: Service) -> b
     !has_formed || hosts[host].new_services.contains(&service)
 }
 
-/// Returns, for each host, the connections that it should try. A skipped host is missing from `hosts`, and is neither
-/// asked nor called.
+/// Returns, for each host, the connections that it should try. A host of `--skip` is missing from `hosts`, so no
+/// connection begins or ends there.
 pub fn between_hosts(
     site: &Description,
     hosts: &BTreeMap<String, Findings>,

@@ -3,6 +3,9 @@
 //! New nodes join before old nodes leave, every program learns the new addresses before an old address disappears, and
 //! the leader is restarted last. A plan depends only on what the hosts have now, so a new plan also finishes the work
 //! of an interrupted plan.
+//!
+//! A node is *listed* if site.json names it in `nodes`. It is *leaving* if its host would stop it, or if it is a member
+//! of the cluster but is not listed.
 
 use crate::bundle::{Action, Service};
 use crate::compare::Findings;
@@ -11,20 +14,23 @@ use api::cluster::Member;
 use stack::layout::MAX_NODES;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One thing that is done on a host, or about its node.
+/// One step of a plan. Each step concerns one host, or the node of that host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
+    /// Write the service's files, and take this action.
     Install(Service, Action),
     /// Write only the files that the node rereads while it runs.
     WriteCredentials,
-    /// Wait until the node votes, and has caught up.
+    /// Wait until the node is a voter, and has caught up.
     AwaitVote,
+    /// Remove the node from the cluster's members.
     RemoveMember,
 }
 
 /// Why the changes must not be applied.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
+    /// The second field is " as a node" if site.json still lists the host in another role, and is empty otherwise.
     #[error("{0}: site.json no longer lists it{1}. Put it back, or add `--remove {0}`")]
     Unlisted(String, &'static str),
     #[error("{0}: to remove it, first take it out of site.json")]
@@ -45,8 +51,10 @@ pub enum Refusal {
     TooMany,
 }
 
-/// Returns the steps in order, each with its host. `members` is empty if no leader answers. Skipped hosts are missing
-/// from `hosts`. `remove` has the hosts of `--remove`, and `is_new_cluster` is `--new-cluster`.
+/// Returns the steps in order, each with its host.
+///
+/// `hosts` says what would change on each host, and lacks the hosts of `--skip`. `members` is empty if no leader
+/// answers. `remove` has the hosts of `--remove`, and `is_new_cluster` is `--new-cluster`.
 pub fn plan(
     site: &Site,
     hosts: &BTreeMap<String, Findings>,
@@ -54,120 +62,228 @@ pub fn plan(
     remove: &[String],
     is_new_cluster: bool,
 ) -> Result<Vec<(String, Step)>, Refusal> {
-    let action_of = |host: &String, service| Some(hosts.get(host)?.changes.get(&service)?.action);
-    let member = |host: &String| members.iter().find(|member| member.node_id == *host);
-    let nodes = &site.description.nodes;
-    let stopping = hosts.keys().filter(|host| action_of(host, Service::Node) == Some(Action::Stop));
-    let unlisted = members.iter().map(|member| &member.node_id).filter(|id| !nodes.contains(id));
-    let leaving = BTreeSet::from_iter(stopping.chain(unlisted));
+    let planner = Planner { site, hosts, members };
+    let leaving = planner.leaving_nodes();
+    planner.check_safety(&leaving, remove, is_new_cluster)?;
 
-    // Refuse a plan that would found an empty cluster by mistake, or that can't remove or add its nodes safely.
-    let has_data = has_data(hosts)?;
-    let known_cluster_id = site
-        .state
-        .cluster_id
-        .iter()
-        .chain(hosts.values().flat_map(|found| &found.recorded_cluster_id))
-        .next();
-    if !has_data
-        && !is_new_cluster
-        && let Some(id) = known_cluster_id
-    {
-        return Err(Refusal::NoData(id.clone()));
-    }
-    check_removals(site, &leaving, remove)?;
-    let has_lost_leader = members.is_empty() && has_data && !is_new_cluster;
-    if has_lost_leader && let Some(host) = remove.first() {
-        return Err(Refusal::NoLeader(host.clone()));
-    }
-    let leaving_voters = leaving.iter().filter(|host| member(host).is_some_and(|it| it.voter)).count();
-    if nodes.len() + leaving_voters > MAX_NODES {
-        return Err(Refusal::TooMany);
-    }
-
-    let install =
-        |host: &String, service| Some((host.clone(), Step::Install(service, action_of(host, service)?)));
-    let mut staying = Vec::from_iter(nodes.iter().filter(|host| hosts.contains_key(*host)));
-    staying.sort_by_key(|host| member(host).is_some_and(|member| member.leader));
-
-    // The nodes' steps come in three stages, with the leader last in each: first the steps that need no waiting, then
-    // `joins`, then `restarts`.
-    let has_leader = !members.is_empty();
+    let NodeSteps { immediate, joins, restarts } = planner.steps_of_listed_nodes();
     let mut steps = Vec::new();
-    let mut joins = Vec::new();
-    let mut restarts = Vec::new();
-    for host in staying {
-        let action = action_of(host, Service::Node);
-        let step = install(host, Service::Node);
-        match action {
-            // Without a leader, every node gets its credentials before any node is restarted. The cluster may be unable
-            // to elect a leader until all nodes have started and have their new certificates.
-            Some(Action::Restart) if !has_leader => {
-                steps.push((host.clone(), Step::WriteCredentials));
-                restarts.extend(step);
-            }
-            Some(Action::Start) if has_leader => joins.extend(step),
-            Some(Action::Reload | Action::Restart) if has_leader => restarts.extend(step),
-            _ => steps.extend(step),
-        }
-        // Wait for the vote of a node that is started, and of a node that does not vote yet. A node that is restarted
-        // is left out, because its restart comes only after these waits.
-        let is_voter = member(host).is_some_and(|member| member.voter);
-        if action == Some(Action::Start) || (!is_voter && action != Some(Action::Restart)) {
-            joins.push((host.clone(), Step::AwaitVote));
-        }
-    }
+    steps.extend(immediate);
     steps.extend(joins);
-
     // Remove the unreachable members that are leaving before any restart. As long as they are voters, they count as
     // down, and a restart could cost the quorum.
-    let dead = leaving.iter().filter(|host| member(host).is_some_and(|member| !member.reachable));
-    steps.extend(dead.map(|&host| (host.clone(), Step::RemoveMember)).chain(restarts));
-
-    // Then come the services other than nodes, in their start order. Those that stop come last, in reverse order.
-    let changes = hosts.iter().flat_map(|(host, found)| {
-        found.changes.iter().map(move |(service, change)| (*service, host, change.action))
-    });
-    let (stops, others): (BTreeSet<_>, BTreeSet<_>) = changes
-        .filter(|(service, ..)| *service != Service::Node)
-        .partition(|(.., action)| *action == Action::Stop);
-    steps.extend(
-        others.iter().chain(stops.iter().rev()).filter_map(|(service, host, _)| install(host, *service)),
-    );
-
-    // Nodes leave at the end, and the leader is the last of them.
-    let mut leaving = Vec::from_iter(leaving);
-    leaving.sort_by_key(|host| member(host).map(|member| member.leader));
-    for host in leaving {
-        steps.extend(
-            member(host).filter(|member| member.reachable).map(|_| (host.clone(), Step::RemoveMember)),
-        );
-        steps.extend(install(host, Service::Node));
-    }
+    steps.extend(planner.removals_of_unreachable_members(&leaving));
+    steps.extend(restarts);
+    steps.extend(planner.steps_of_other_services());
+    steps.extend(planner.steps_of_leaving_nodes(&leaving));
     Ok(steps)
 }
 
-/// Whether any node has data. Fails if two nodes have the data of different clusters.
-fn has_data(hosts: &BTreeMap<String, Findings>) -> Result<bool, Refusal> {
-    let mut clusters = hosts.iter().filter_map(|(host, found)| Some((host, found.cluster_id.as_ref()?)));
-    let Some((host, cluster)) = clusters.next() else { return Ok(false) };
-    clusters
-        .find(|(_, id)| *id != cluster)
-        .map_or(Ok(true), |(other, _)| Err(Refusal::TwoClusters(host.clone(), other.clone())))
+/// The steps of the listed nodes, in three stages. The leader comes last in each stage.
+#[derive(Default)]
+struct NodeSteps {
+    /// The steps that need not wait for any other node.
+    immediate: Vec<(String, Step)>,
+    /// The starts of nodes in a cluster that has a leader, and the waits for nodes to become voters.
+    joins: Vec<(String, Step)>,
+    /// The restarts, and the reloads in a cluster that has a leader.
+    restarts: Vec<(String, Step)>,
+}
+
+/// What a plan is made from. See [`plan`] for the fields.
+struct Planner<'a> {
+    site: &'a Site,
+    hosts: &'a BTreeMap<String, Findings>,
+    members: &'a [Member],
+}
+
+impl Planner<'_> {
+    fn has_leader(&self) -> bool {
+        !self.members.is_empty()
+    }
+
+    fn member(&self, host: &str) -> Option<&Member> {
+        self.members.iter().find(|member| member.node_id == host)
+    }
+
+    fn is_voter(&self, host: &str) -> bool {
+        self.member(host).is_some_and(|member| member.voter)
+    }
+
+    /// The action that `service` needs on `host`, if any.
+    fn action(&self, host: &str, service: Service) -> Option<Action> {
+        Some(self.hosts.get(host)?.changes.get(&service)?.action)
+    }
+
+    /// The step that takes the action which `service` needs on `host`, if it needs any.
+    fn install_step(&self, host: &str, service: Service) -> Option<(String, Step)> {
+        let action = self.action(host, service)?;
+        Some((host.to_owned(), Step::Install(service, action)))
+    }
+
+    fn leaving_nodes(&self) -> BTreeSet<&String> {
+        let listed = &self.site.description.nodes;
+        let stopping =
+            self.hosts.keys().filter(|host| self.action(host, Service::Node) == Some(Action::Stop));
+        let unlisted = self.members.iter().map(|member| &member.node_id).filter(|id| !listed.contains(id));
+        stopping.chain(unlisted).collect()
+    }
+
+    /// Refuses a plan that would found an empty cluster by mistake, or that can't remove or add its nodes safely.
+    fn check_safety(
+        &self,
+        leaving: &BTreeSet<&String>,
+        remove: &[String],
+        is_new_cluster: bool,
+    ) -> Result<(), Refusal> {
+        check_one_cluster(self.hosts)?;
+
+        // If the site has had a cluster but no node has its data, the nodes would found an empty one.
+        let has_data = self.hosts.values().any(|findings| findings.cluster_id.is_some());
+        if !has_data
+            && !is_new_cluster
+            && let Some(id) = self.known_cluster_id()
+        {
+            return Err(Refusal::NoData(id.clone()));
+        }
+
+        check_removals(self.site, leaving, remove)?;
+
+        // Only a leader can remove a member.
+        let has_lost_leader = !self.has_leader() && has_data && !is_new_cluster;
+        if has_lost_leader && let Some(host) = remove.first() {
+            return Err(Refusal::NoLeader(host.clone()));
+        }
+
+        // New nodes join before old ones leave, so for a while both are voters.
+        let leaving_voters = leaving.iter().filter(|host| self.is_voter(host)).count();
+        if self.site.description.nodes.len() + leaving_voters > MAX_NODES {
+            return Err(Refusal::TooMany);
+        }
+        Ok(())
+    }
+
+    /// The id of the site's cluster, according to the site's folder or else to any host's record.
+    fn known_cluster_id(&self) -> Option<&String> {
+        let recorded = self.hosts.values().find_map(|findings| findings.recorded_cluster_id.as_ref());
+        self.site.state.cluster_id.as_ref().or(recorded)
+    }
+
+    fn steps_of_listed_nodes(&self) -> NodeSteps {
+        let listed = &self.site.description.nodes;
+        let mut nodes = Vec::from_iter(listed.iter().filter(|host| self.hosts.contains_key(*host)));
+        // Put the leader last.
+        nodes.sort_by_key(|host| self.member(host).is_some_and(|member| member.leader));
+
+        let has_leader = self.has_leader();
+        let mut steps = NodeSteps::default();
+        for host in nodes {
+            let action = self.action(host, Service::Node);
+            if let Some(install) = self.install_step(host, Service::Node) {
+                match action {
+                    // Without a leader, every node gets its credentials before any node is restarted. The cluster may
+                    // be unable to elect a leader until all nodes have started and have their new certificates.
+                    Some(Action::Restart) if !has_leader => {
+                        steps.immediate.push((host.clone(), Step::WriteCredentials));
+                        steps.restarts.push(install);
+                    }
+                    Some(Action::Start) if has_leader => steps.joins.push(install),
+                    Some(Action::Reload | Action::Restart) if has_leader => steps.restarts.push(install),
+                    _ => steps.immediate.push(install),
+                }
+            }
+
+            let must_await_vote = match action {
+                Some(Action::Start) => true,
+                // Don't wait for a node that needs a restart, because the restarts come only after these waits.
+                Some(Action::Restart) => false,
+                _ => !self.is_voter(host),
+            };
+            if must_await_vote {
+                steps.joins.push((host.clone(), Step::AwaitVote));
+            }
+        }
+        steps
+    }
+
+    fn removals_of_unreachable_members(&self, leaving: &BTreeSet<&String>) -> Vec<(String, Step)> {
+        let mut steps = Vec::new();
+        for &host in leaving {
+            if self.member(host).is_some_and(|member| !member.reachable) {
+                steps.push((host.clone(), Step::RemoveMember));
+            }
+        }
+        steps
+    }
+
+    /// The steps of the services other than nodes, in the order in which services start. The services that stop come
+    /// last, in the reverse order.
+    fn steps_of_other_services(&self) -> Vec<(String, Step)> {
+        // These sets sort by service, which is the order of starting, and then by host.
+        let mut staying = BTreeSet::new();
+        let mut stopping = BTreeSet::new();
+        for (host, findings) in self.hosts {
+            for (&service, change) in &findings.changes {
+                if service == Service::Node {
+                    continue;
+                }
+                if change.action == Action::Stop {
+                    stopping.insert((service, host));
+                } else {
+                    staying.insert((service, host));
+                }
+            }
+        }
+
+        let in_order = staying.into_iter().chain(stopping.into_iter().rev());
+        in_order.filter_map(|(service, host)| self.install_step(host, service)).collect()
+    }
+
+    /// The steps that remove each leaving node from the cluster, and then stop it. An unreachable node is only stopped,
+    /// because an earlier step has removed it.
+    fn steps_of_leaving_nodes(&self, leaving: &BTreeSet<&String>) -> Vec<(String, Step)> {
+        // Nodes that are not members (`None`) come first, then the followers, and the leader last.
+        let mut nodes = Vec::from_iter(leaving.iter().copied());
+        nodes.sort_by_key(|host| self.member(host).map(|member| member.leader));
+
+        let mut steps = Vec::new();
+        for host in nodes {
+            if self.member(host).is_some_and(|member| member.reachable) {
+                steps.push((host.clone(), Step::RemoveMember));
+            }
+            if let Some(stop) = self.install_step(host, Service::Node) {
+                steps.push(stop);
+            }
+        }
+        steps
+    }
+}
+
+/// Fails if two nodes have the data of different clusters.
+fn check_one_cluster(hosts: &BTreeMap<String, Findings>) -> Result<(), Refusal> {
+    let mut with_data =
+        hosts.iter().filter_map(|(host, findings)| Some((host, findings.cluster_id.as_ref()?)));
+    let Some((first_host, first_id)) = with_data.next() else { return Ok(()) };
+    match with_data.find(|(_, id)| *id != first_id) {
+        Some((other_host, _)) => Err(Refusal::TwoClusters(first_host.clone(), other_host.clone())),
+        None => Ok(()),
+    }
 }
 
 /// Fails unless `remove` names every host and node that would be removed, so that an editing mistake or an old
 /// site.json can't remove one. Also fails if `remove` names a host that is still listed as a node.
 fn check_removals(site: &Site, leaving: &BTreeSet<&String>, remove: &[String]) -> Result<(), Refusal> {
-    let listed = BTreeSet::from_iter(site.description.hosts());
     if let Some(host) = remove.iter().find(|host| site.description.nodes.contains(host)) {
         return Err(Refusal::StillListed(host.clone()));
     }
-    let dropped = site.state.hosts.iter().filter(|host| !listed.contains(host));
-    match dropped.chain(leaving.iter().copied()).find(|host| !remove.contains(host)) {
-        Some(host) => {
-            Err(Refusal::Unlisted(host.clone(), if listed.contains(host) { " as a node" } else { "" }))
-        }
-        None => Ok(()),
+
+    // A former host may still have files of the site, but site.json gives it no role at all.
+    let hosts_with_role = BTreeSet::from_iter(site.description.hosts());
+    let former_hosts = site.state.hosts.iter().filter(|host| !hosts_with_role.contains(host));
+    let unconfirmed = former_hosts.chain(leaving.iter().copied()).find(|host| !remove.contains(host));
+    if let Some(host) = unconfirmed {
+        let lost_role = if hosts_with_role.contains(host) { " as a node" } else { "" };
+        return Err(Refusal::Unlisted(host.clone(), lost_role));
     }
+    Ok(())
 }

@@ -86,7 +86,7 @@ impl Site {
         }
     }
 
-    /// Whether the certificate in `monitor_certificate` has expired.
+    /// Whether the team's own certificate, which site.json names in `monitor_certificate`, has expired.
     pub fn has_expired_monitor_certificate(&self) -> bool {
         self.team_certificate.as_ref().is_some_and(|certificate| certificate.has_expired)
     }
@@ -108,7 +108,8 @@ impl Site {
         ]
     }
 
-    /// A profile for commands, which lies beside the authorities and `token_file`.
+    /// Renders a profile for the `holdfast` command. Its paths are relative, so it must be written into the folder
+    /// that holds the authorities and `token_file`.
     pub fn profile(&self, token_file: &str) -> String {
         json_text(&json!({
             "coordinators": self.urls(NODE_PORT),
@@ -242,7 +243,7 @@ impl Site {
     fn backup_files(&self) -> Vec<File> {
         let token = self.state.keys.credential("backup", &self.description.monitor);
         let variables = self.variables(&[("HOLDFAST_TOKEN_FILE", &etc("backup.token"))]);
-        // A restart takes a backup, which shows that the new token works.
+        // A new token needs `Restart`, because the host then takes a backup, which shows that the token works.
         vec![
             File::new(etc("backup.token"), Holdfast, token).needs(Restart),
             File::new(Service::Backup.config(), Root, variables),
