@@ -91,6 +91,7 @@ pub fn deleted_by_fresh_start(layout: &Layout) -> Result<Vec<PathBuf>, Error> {
 
 /// The files and folders that an earlier start has left.
 fn files_of_last_start(layout: &Layout) -> Vec<PathBuf> {
+    // The earlier start may have had more nodes than this one, so look for the files of every possible node.
     let nodes = Layout { nodes: MAX_NODES, ..layout.clone() }.node_places();
     let others = ["logs", "monitor", "observability", "recovery"].map(|name| layout.data.join(name));
     nodes
@@ -101,7 +102,7 @@ fn files_of_last_start(layout: &Layout) -> Vec<PathBuf> {
         .collect()
 }
 
-/// The folder's contents, without what a volume's root has anyway: `lost+found` and hidden files.
+/// The folder's contents, except for `lost+found` and hidden files, which even a freshly mounted volume may have.
 fn content(folder: &Path) -> impl Iterator<Item = PathBuf> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let is_content =

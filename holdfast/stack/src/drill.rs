@@ -1,5 +1,7 @@
 //! `holdfast drill`: causes a fault on the leader of a local stack under a light load, and reports what came of it.
 //!
+//! A *stack* is the set of programs that one `holdfast up` runs on this machine. A *write* is the submission of a task.
+//!
 //! The drill repairs nothing. It learns from the monitor and from the recovery daemon's audit log when the fault was
 //! detected, and which repair steps were taken. It measures the end of the fault and the gap in writes itself.
 //!
@@ -72,6 +74,7 @@ pub struct DrillReport {
     fault: Fault,
     node: String,
     detected_seconds: Option<f64>,
+    /// The kind of incident as which the fault was detected.
     detected_as: Option<&'static str>,
     repaired_seconds: Option<f64>,
     /// The repair steps that the recovery daemon took.
@@ -134,7 +137,8 @@ struct Incident {
     ended_at: Option<Timestamp>,
 }
 
-/// The process that the drill attacks. Dropping this sends SIGCONT, so that an interrupted drill leaves nothing frozen.
+/// The leader's process, which gets the fault. Dropping this sends SIGCONT, so that an interrupted drill leaves nothing
+/// frozen.
 struct Victim {
     process: ProcessRef,
 }
@@ -157,52 +161,41 @@ pub async fn run(data: &Path, fault: Fault) -> Result<DrillReport, Error> {
     let _only_drill = data_dir::lock(data)?;
     let drill = Drill { layout: &record.layout, http: wait::http(), fault };
     drill.refuse_if_unfit().await?;
-    drill.await_earlier_work().await?;
+    drill.await_long_jobs().await?;
+    let leader = drill.await_healthy_leader().await?;
+    let victim = Victim { process: process_of(&record, &leader)? };
 
-    let unfit = |error| Error::Setting(format!("no failure was caused: {error}; see: holdfast repair plan"));
-    let leader = wait::until("a healthy stack", HEALTH_LIMIT, || drill.leader_without_incident())
-        .await
-        .map_err(unfit)?;
-    let process = record.running_coordinators().into_iter().find(|process| process.name == leader.id);
-    let process = process
-        .ok_or_else(|| Error::Setting(format!("{} is not a process of this stack", leader.address())))?;
-    let victim = Victim { process };
-
+    // Start one writer, and see that the cluster accepts its writes.
     let addresses: Vec<String> = record.layout.node_places().iter().map(NodePlace::address).collect();
-    let writers = Writers::with_deadline(WRITE_DEADLINE, &addresses, 1, WRITE_INTERVAL, noop)
+    let writers = Writers::with_deadline(WRITE_DEADLINE, &addresses, 1, WRITE_INTERVAL, noop_task)
         .map_err(Error::client("start the load"))?;
     await_more_writes(&writers).await?;
 
-    let nodes = addresses.iter().flat_map(|address| Client::new([address.clone()])).collect();
-    let announcement = Announcement::begin(nodes, fault.kind(), &leader.id, "a local user".into()).await;
+    // Announce the drill to the nodes, so that the fault does not count as a real one. Then cause the fault.
+    let clients = addresses.iter().flat_map(|address| Client::new([address.clone()])).collect();
+    let announcement = Announcement::begin(clients, fault.kind(), &leader.id, "a local user".into()).await;
     let began = drill.cause_fault(&leader, &victim).await?;
     let repaired = drill.await_repair(&leader, began).await;
+    // If the repair has failed, the process may still be frozen. This lets it continue.
     drop(victim);
 
+    // Stop the writer once the cluster accepts writes again. If it never does, the last gap lasts until now.
     let resumed = await_more_writes(&writers).await;
-    // The present ends the last gap between writes, in case the writes never resumed.
-    let mut moments = writers.moments();
-    moments.push(Instant::now());
+    let seconds_without_writes = longest_gap(writers.moments(), Instant::now()).as_secs_f64();
     let acknowledged = writers.finish().await.acknowledged;
 
+    // Ask the daemon and the monitor what they have seen.
     let audit_records = drill.audit(&leader, began).await.unwrap_or_default();
-    let daemon_detection = audit_records.iter().find(|entry| entry.kind == fault.kind());
     let incident = drill.settled_incident(&leader, began, repaired.is_ok()).await;
     announcement.end().await;
-
-    // Use the time at which the incident was detected, unless that was before the drill began. That happens when the
-    // fault follows an earlier one so closely that the monitor continues the earlier incident. Then use the incident's
-    // end.
-    let monitor_detected_at = incident
-        .iter()
-        .flat_map(|one| [Some(one.detected_at), one.ended_at])
-        .flatten()
-        .find(|at| *at >= began);
-    // The fault counts as detected as soon as either the daemon or the monitor has noticed it.
-    let detected = daemon_detection.and_then(AuditRecord::time).into_iter().chain(monitor_detected_at).min();
+    let detected = detection_time(fault, &audit_records, incident.as_ref(), began);
     let incident_url = incident.map(|one| record.layout.monitor_url(&format!("/incidents/{}", one.id)));
-    let seconds = |at: Timestamp| at.duration_since(began).as_secs_f64();
 
+    // In a stack without workers, the drill's tasks would wait for ever.
+    let cancel_tasks = record.workers.is_empty();
+    let writes_lost = count_lost(addresses, &acknowledged, cancel_tasks).await?;
+
+    let seconds = |at: Timestamp| at.duration_since(began).as_secs_f64();
     Ok(DrillReport {
         fault,
         node: leader.id,
@@ -211,19 +204,50 @@ pub async fn run(data: &Path, fault: Fault) -> Result<DrillReport, Error> {
         repaired_seconds: repaired.as_ref().ok().copied().map(seconds),
         steps: steps_in(&audit_records),
         failure: repaired.err().or(resumed.err()).map(|error| error.to_string()),
-        seconds_without_writes: moments
-            .windows(2)
-            .map(|pair| pair[1] - pair[0])
-            .max()
-            .unwrap_or_default()
-            .as_secs_f64(),
+        seconds_without_writes,
         writes_acknowledged: acknowledged.len(),
-        writes_lost: count_lost(addresses, &acknowledged, record.workers.is_empty()).await?,
+        writes_lost,
         incident_url,
     })
 }
 
-/// The steps that the daemon took, with those that failed marked.
+/// Returns the running process of `node`. Fails if it is not one of the stack's processes.
+fn process_of(record: &Record, node: &NodePlace) -> Result<ProcessRef, Error> {
+    let process = record.running_coordinators().into_iter().find(|process| process.name == node.id);
+    process.ok_or_else(|| Error::Setting(format!("{} is not a process of this stack", node.address())))
+}
+
+/// Returns the longest time between two of the sorted `moments`, or between the last of them and `end`.
+fn longest_gap(mut moments: Vec<Instant>, end: Instant) -> Duration {
+    moments.push(end);
+    moments.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
+}
+
+/// Returns when the fault was first noticed, by either the daemon or the monitor.
+fn detection_time(
+    fault: Fault,
+    audit_records: &[AuditRecord],
+    incident: Option<&Incident>,
+    began: Timestamp,
+) -> Option<Timestamp> {
+    let by_daemon =
+        audit_records.iter().find(|record| record.kind == fault.kind()).and_then(AuditRecord::time);
+    let by_monitor = incident.and_then(|incident| monitor_detection_time(incident, began));
+    by_daemon.into_iter().chain(by_monitor).min()
+}
+
+/// Returns when the monitor noticed the fault that was caused at `began`.
+fn monitor_detection_time(incident: &Incident, began: Timestamp) -> Option<Timestamp> {
+    if incident.detected_at >= began {
+        return Some(incident.detected_at);
+    }
+    // The fault followed an earlier one so closely that the monitor continued the earlier incident. That incident's
+    // time of detection belongs to the earlier fault, so use its end instead.
+    incident.ended_at.filter(|end| *end >= began)
+}
+
+/// The steps that the daemon took, with those that failed marked. The daemon writes an `intent` record before each step,
+/// and an `outcome` record after it.
 fn steps_in(records: &[AuditRecord]) -> Vec<String> {
     let mut steps: Vec<String> = Vec::new();
     for record in records {
@@ -260,7 +284,8 @@ impl Drill<'_> {
     /// Refuses at once if waiting would not make the stack healthy.
     async fn refuse_if_unfit(&self) -> Result<(), Error> {
         let health = wait::get::<DaemonHealth>(&self.http, &self.layout.recovery_url("/api/health")).await;
-        if health.is_ok_and(|health| health.brake.is_some()) {
+        let is_paused = health.is_ok_and(|health| health.brake.is_some());
+        if is_paused {
             return Err(Error::Setting(
                 "automatic repair is paused; first run: holdfast repair resume".into(),
             ));
@@ -271,13 +296,23 @@ impl Drill<'_> {
             return Err(Error::Setting("maintenance is on; first run: holdfast maintenance disable".into()));
         }
 
+        // The daemon does not start a node that was stopped on purpose, or whose crash needs an operator.
         let stays_down = |plan: &Plan| {
             plan.kind == "process_crash" && (plan.needs_operator || plan.cause.as_deref() == Some("stopped"))
         };
-        if let Some(Plan { why, .. }) = self.plans().await.into_iter().flatten().find(stays_down) {
+        let plans = self.plans().await.unwrap_or_default();
+        if let Some(Plan { why, .. }) = plans.into_iter().find(stays_down) {
             return Err(Error::Setting(format!("a drill needs a healthy stack, but: {why}")));
         }
         Ok(())
+    }
+
+    /// Waits until the stack is ready for the fault, and returns its leader.
+    async fn await_healthy_leader(&self) -> Result<NodePlace, Error> {
+        let leader = wait::until("a healthy stack", HEALTH_LIMIT, || self.leader_without_incident()).await;
+        leader.map_err(|error| {
+            Error::Setting(format!("no failure was caused: {error}; see: holdfast repair plan"))
+        })
     }
 
     /// Returns the leader if the stack is healthy and the monitor has no open incident of this kind about it.
@@ -292,6 +327,7 @@ impl Drill<'_> {
     /// Returns the leader if every node is a ready voter with healthy files and a complete history, and no repair is
     /// under way.
     async fn healthy_leader(&self) -> Result<NodePlace, String> {
+        // The callers poll this function, and this pause paces them.
         tokio::time::sleep(POLL_INTERVAL).await;
 
         let mut leader = Err("there is no leader".to_owned());
@@ -305,21 +341,22 @@ impl Drill<'_> {
             if !history.is_whole() {
                 return Err(storage::describe(&node.id, &history));
             }
-            if let Some(work) = storage::progress(&report).pop() {
-                return Err(work);
+            if let Some(long_job) = storage::progress(&report).pop() {
+                return Err(long_job);
+            }
+            if !report.db.healthy || !report.log.healthy {
+                return Err(format!("{} has an unhealthy log or database", node.id));
             }
 
             match report.status.role {
-                _ if !report.db.healthy || !report.log.healthy => {
-                    return Err(format!("{} has an unhealthy log or database", node.id));
-                }
                 Role::Leader => leader = Ok(node),
                 Role::Follower => {}
                 role => return Err(format!("{} is {role}", node.id)),
             }
         }
 
-        // A plan's `standing` says how far the daemon is with that repair.
+        // A plan's `standing` is its state. It is `allowed` when the daemon takes a step, and `verifying` while the
+        // daemon checks the result.
         let is_repair = |plan: &Plan| plan.standing == "allowed" || plan.standing == "verifying";
         if let Some(plan) = self.plans().await?.into_iter().find(is_repair) {
             return Err(format!("a repair is under way: {}", plan.why));
@@ -434,7 +471,7 @@ impl Drill<'_> {
             }
 
             let Err(why_unhealthy) = self.healthy_leader().await else { return Ok(Timestamp::now()) };
-            progress.show(&self.long_work().await?.join("; "));
+            progress.show(&self.long_jobs().await?.join("; "));
             if progress.unchanged_for() >= REPAIR_LIMIT {
                 let what = "progress of the repair".to_owned();
                 let waited_s = REPAIR_LIMIT.as_secs_f64();
@@ -443,23 +480,23 @@ impl Drill<'_> {
         }
     }
 
-    /// Waits while long work, such as a migration, makes progress.
-    async fn await_earlier_work(&self) -> Result<(), Error> {
+    /// Waits until no node has a long job, such as a migration, or until the jobs stop making progress.
+    async fn await_long_jobs(&self) -> Result<(), Error> {
         let mut progress = Progress::default();
         loop {
-            let work = self.long_work().await?;
-            if work.is_empty() || progress.unchanged_for() >= HEALTH_LIMIT {
+            let jobs = self.long_jobs().await?;
+            if jobs.is_empty() || progress.unchanged_for() >= HEALTH_LIMIT {
                 return Ok(());
             }
-            progress.show(&work.join("; "));
+            progress.show(&jobs.join("; "));
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Returns one sentence of progress for each long job on a node, such as a migration. Fails if a node's history is
     /// blocked or lost, and so needs an operator.
-    async fn long_work(&self) -> Result<Vec<String>, Error> {
-        let mut work = Vec::new();
+    async fn long_jobs(&self) -> Result<Vec<String>, Error> {
+        let mut jobs = Vec::new();
         for node in self.layout.node_places() {
             let Ok(report) = wait::get::<Report>(&self.http, &node.url("/api/report")).await else {
                 continue;
@@ -471,13 +508,14 @@ impl Drill<'_> {
                     storage::describe(&node.id, &history)
                 )));
             }
-            work.extend(storage::progress(&report));
+            jobs.extend(storage::progress(&report));
         }
-        Ok(work)
+        Ok(jobs)
     }
 }
 
-fn noop(_number: u64) -> NewTask {
+/// Builds the task for each of the drill's writes. A worker completes it without running anything.
+fn noop_task(_number: u64) -> NewTask {
     NewTask {
         kind: "noop".into(),
         task_id: None,
@@ -517,11 +555,11 @@ async fn count_lost(
     let mut lost = 0;
     for (id, _) in acknowledged {
         match client.get::<TaskRecord>(&format!("/api/tasks/{id}")).await {
-            Ok(_) if cancel => drop(
-                client
-                    .post::<_, Value>(&format!("/api/tasks/{id}/cancel"), &json!({}), Repeat::Idempotent)
-                    .await,
-            ),
+            Ok(_) if cancel => {
+                // A failure to cancel does not change the drill's result.
+                let path = format!("/api/tasks/{id}/cancel");
+                let _ = client.post::<_, Value>(&path, &json!({}), Repeat::Idempotent).await;
+            }
             Ok(_) => {}
             Err(error) if error.code() == Some(ErrorCode::UnknownTask) => lost += 1,
             Err(error) => return Err(Error::client("read the drill's writes back")(error)),

@@ -90,7 +90,7 @@ pub enum Error {
         "{data} holds a cluster of {nodes} nodes; use --nodes {nodes}, another folder with --data, or delete its data with --fresh"
     )]
     KeptDiffers { data: PathBuf, nodes: usize },
-    /// A setting can't be used.
+    /// A setting, or the state of the stack, does not allow what was asked. The text is the whole message.
     #[error("{0}")]
     Setting(String),
     /// A fault was not repaired, or writes were lost.
@@ -103,7 +103,7 @@ pub enum Error {
         /// The client's error.
         source: client::ClientError,
     },
-    /// A raw HTTP exchange of the bench went wrong.
+    /// A raw HTTP request of the testbed's benchmark failed.
     #[error("{address}: {why}")]
     Http { address: String, why: String },
     /// Fewer tasks were read back than were acknowledged.

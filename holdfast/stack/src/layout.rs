@@ -18,7 +18,7 @@ pub struct NodePlace {
     /// Port of its Prometheus endpoint.
     pub prometheus_port: u16,
     pub data_dir: PathBuf,
-    /// Config file; also what its process is recognised by.
+    /// Its config file. The stack recognises the node's process by this path in its command line.
     pub config: PathBuf,
     /// Standard output and error of its process.
     pub log_file: PathBuf,
@@ -178,7 +178,7 @@ impl Layout {
         ports
     }
 
-    /// Writes the recovery daemon's config: it may start each coordinator's process again.
+    /// Writes the recovery daemon's config, which lets the daemon restart each node with the program `coordinator`.
     ///
     /// With a token file, its webhook accepts only callers that send that token.
     pub fn write_recovery_config(&self, coordinator: &Path, token_file: Option<&Path>) -> Result<(), Error> {

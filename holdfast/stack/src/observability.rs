@@ -1,7 +1,8 @@
 //! Runs Prometheus and Alertmanager beside a local stack, with the config files that Holdfast ships.
 //!
 //! The rules, the routes and the scrape config are the shipped ones, with the same labels as in production. Only
-//! addresses and paths are replaced (targets, receivers and the token file) and, without a pager, the intervals.
+//! addresses and paths are replaced (targets, receivers and the token file). Without a pager, the intervals are
+//! shortened too.
 //!
 //! In this module, `recovery` says whether the stack has a recovery daemon. `pager` is the local port, if any, that
 //! receives the alerts for people.
@@ -87,7 +88,7 @@ pub fn write_files(layout: &Layout, recovery: bool, pager: Option<u16>) -> Resul
     write(&folder.join("alertmanager.yml"), &alertmanager_config(layout, recovery, pager))
 }
 
-/// Changes every file that Prometheus and Alertmanager read.
+/// Rewrites the rules and both configs by passing each file's text through `change`. Tests use this to shorten the waits.
 pub fn change_files(layout: &Layout, change: impl Fn(&str) -> String) -> Result<(), Error> {
     let folder = folder(layout);
     let rules = RULES.map(|(name, _)| folder.join("rules").join(name));
@@ -182,6 +183,7 @@ fn prometheus_config(layout: &Layout, recovery: bool, pager: Option<u16>) -> Res
         }
         text = text.replace(shipped, &replacement);
     }
+    // Without a daemon, cut off its job, which is the last thing in the file.
     if !recovery && let Some(at) = text.find("\n  - job_name: holdfast-recovery") {
         text.truncate(at + 1);
     }

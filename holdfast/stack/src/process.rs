@@ -21,7 +21,7 @@ const KILL_GRACE: Duration = Duration::from_secs(5);
 /// Bytes from the end of a log that are searched for its last lines.
 const TAIL_BYTES: u64 = 16 * 1024;
 
-/// A process that can be told from a later one with the same pid.
+/// Identifies a process. The start time distinguishes it from a later process with the same pid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessRef {
     /// The name that messages use for the process, such as `node-1` or `monitor`.
@@ -101,7 +101,8 @@ impl Stat {
         })
     }
 
-    /// True if the process has ended. A zombie with a thread that is still blocked keeps its files and ports.
+    /// True if all threads of the process have exited. The state alone does not show that: a process is a zombie once its
+    /// first thread has exited, but keeps its files and ports while another thread is still blocked.
     fn has_ended(&self) -> bool {
         matches!(self.state, b'Z' | b'X') && self.threads <= 1
     }
@@ -221,6 +222,7 @@ impl ChildProcess {
             }
         }
 
+        // The user's profile may name another cluster, so the process must not read it.
         command.env("HOLDFAST_PROFILE", "none");
         command.args(arguments).envs(environment.iter().map(|(name, value)| (name, value)));
         ChildProcess::spawn_command(name, command, log_file, lifetime)

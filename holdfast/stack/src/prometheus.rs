@@ -3,7 +3,7 @@
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// A rule that has not been evaluated yet counts as a fault only if its group's interval is at most this long.
+/// [`Prometheus::health`] expects a rule to have been evaluated only if its group's interval is at most this long.
 const AWAITED_INTERVAL_SECONDS: f64 = 15.0;
 
 /// A client for one Prometheus server.
