@@ -2,6 +2,10 @@
 //!
 //! A *lease* is the worker's right to one attempt at a task. It is *taken back* when the cluster revokes it. A task is
 //! *stopped from outside* if its lease is taken back or the worker is killed, and then it has no result.
+//!
+//! The *grace period* is the time that a task's processes get between SIGTERM and SIGKILL.
+//!
+//! This module runs tasks of the types `noop` and `command` itself. The module `batch` runs those of the type `tests`.
 
 use super::process::{self, ProcessOutcome, Spec, Stop};
 use super::state::WorkerState;
@@ -27,9 +31,9 @@ use trees::Files;
 const MAX_RESULT_BYTES: usize = 6 * 1024 * 1024;
 /// The longest error text, in bytes.
 pub(super) const MAX_ERROR_BYTES: usize = 4096;
-/// How long the files of a run of shell commands are kept for its next task.
+/// How long the worker keeps the files of a run of shell commands, in case another task of that run comes.
 const COMMAND_LINGER: Duration = Duration::from_secs(10);
-/// How long work may continue after its lease was taken back, beyond the grace period of its processes.
+/// How long the worker waits for a task whose lease was taken back, in addition to the grace period.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 
 /// Runs the task of one lease and delivers the result. The log lines carry the task's trace context, even if this
@@ -52,38 +56,35 @@ async fn run_lease(
 ) {
     let started_at = Timestamp::now();
     let began = Instant::now();
-    let done = tokio::select! {
-        done = run_task(&worker, &task, trace, &taken_back) => done,
+    let report = tokio::select! {
+        report = run_task(&worker, &task, trace, &taken_back) => report,
         () = stop_is_overdue(&task, &taken_back) => None,
     };
 
-    worker.metrics.ended(&task.kind, done.as_ref().map(|done| done.status), began.elapsed());
-    if let (Some(span), Some(done)) = (&mut span, &done) {
-        done.attributes.iter().for_each(|(name, value)| span.put(name, value.clone()));
-        if let Some(error) = &done.error {
-            span.fail(error.clone());
-        }
+    worker.metrics.ended(&task.kind, report.as_ref().map(|report| report.status), began.elapsed());
+    if let (Some(span), Some(report)) = (&mut span, &report) {
+        report.annotate(span);
     }
     drop(span);
 
     // The result of a lease that was taken back is not reported.
     let mut accepted = false;
-    if let Some(done) = done
+    if let Some(report) = report
         && !taken_back.is_cancelled()
     {
-        let report = FinishedAttempt {
+        let finished = FinishedAttempt {
             task_id: task.task_id.clone(),
             token: task.token,
-            status: done.status,
-            result: done.result,
-            error: done.error,
+            status: report.status,
+            result: report.result,
+            error: report.error,
             started_at,
             finished_at: Timestamp::now(),
-            resources: done.resources,
+            resources: report.resources,
             traceparent: trace.map(|trace| trace.traceparent()),
         };
         worker.mark_reporting(task.token);
-        accepted = worker.reporter.deliver(&task.task_id, report, &taken_back, &worker.shutdown.kill).await;
+        accepted = worker.reporter.deliver(&task.task_id, finished, &taken_back, &worker.shutdown.kill).await;
     }
 
     // If the worker's shutdown has cut the attempt short, note the lease, so that it is handed back to the cluster.
@@ -101,7 +102,7 @@ async fn run_task(
     taken_back: &CancellationToken,
 ) -> Option<AttemptReport> {
     match task.kind.as_str() {
-        "noop" => Some(AttemptReport { status: ReportedStatus::Completed, ..AttemptReport::failed(None) }),
+        "noop" => Some(AttemptReport::with_status(ReportedStatus::Completed)),
         "command" => run_command(worker, task, trace, taken_back).await,
         api::run::TESTS => super::batch::run(worker, task, trace, taken_back).await,
         other => Some(AttemptReport::not_run(format!("this worker can't run tasks of type {other:?}"))),
@@ -125,7 +126,8 @@ pub(super) fn timeout_of(task: &LeasedTask) -> Duration {
 
 /// Starts the span of this attempt, as a child of the lease's span.
 fn start_span(worker: &WorkerState, task: &LeasedTask) -> Option<Span> {
-    let parent = worker.config.tracer.accept(task.traceparent.as_deref(), false)?;
+    let may_begin_trace = false;
+    let parent = worker.config.tracer.accept(task.traceparent.as_deref(), may_begin_trace)?;
     let span = worker.config.tracer.span("task.run", SpanKind::Consumer, parent)?;
     Some(
         span.with("holdfast.task.id", task.task_id.clone())
@@ -146,24 +148,42 @@ pub(super) struct AttemptReport {
 }
 
 impl AttemptReport {
+    /// Creates a report that has nothing but a status.
+    fn with_status(status: ReportedStatus) -> AttemptReport {
+        AttemptReport { status, result: None, error: None, resources: None, attributes: Vec::new() }
+    }
+
     /// Reports that this worker could not run the task. Another worker may have what is missing here.
     pub(super) fn not_run(why: String) -> AttemptReport {
         let why = output::shorten(&why, MAX_ERROR_BYTES).text;
-        AttemptReport { status: ReportedStatus::NotRun, ..AttemptReport::failed(Some(why)) }
+        AttemptReport { error: Some(why), ..AttemptReport::with_status(ReportedStatus::NotRun) }
     }
 
-    pub(super) fn failed(error: Option<String>) -> AttemptReport {
-        AttemptReport {
-            status: ReportedStatus::Failed,
-            result: None,
-            error,
-            resources: None,
-            attributes: Vec::new(),
+    /// Reports that the task itself is at fault.
+    fn failed(error: String) -> AttemptReport {
+        AttemptReport { error: Some(error), ..AttemptReport::with_status(ReportedStatus::Failed) }
+    }
+
+    /// Adds the attributes and the error to the attempt's span.
+    fn annotate(&self, span: &mut Span) {
+        for (name, value) in &self.attributes {
+            span.put(name, value.clone());
+        }
+        if let Some(error) = &self.error {
+            span.fail(error.clone());
         }
     }
 }
 
-/// Runs a `command` task. None when it was stopped from outside.
+/// Why a command did not get its working folder.
+enum NoFolder {
+    /// The task was stopped from outside meanwhile.
+    Stopped,
+    /// The command can't run on this worker, for this reason.
+    Unusable(String),
+}
+
+/// Runs a `command` task. Returns `None` if it was stopped from outside.
 async fn run_command(
     worker: &WorkerState,
     task: &LeasedTask,
@@ -172,103 +192,111 @@ async fn run_command(
 ) -> Option<AttemptReport> {
     let mut spec = match command_spec(task, trace) {
         Ok(spec) => spec,
-        Err(error) => return Some(AttemptReport::failed(Some(error))),
+        Err(error) => return Some(AttemptReport::failed(error)),
     };
-    let files = match prepare_folder(worker, task, &mut spec, taken_back).await? {
-        Ok(files) => files,
-        Err(why) => {
-            return Some(command_report(
-                ProcessOutcome { not_started: Some(why), ..Default::default() },
-                None,
-                task,
-            ));
+    let workspace_use = match prepare_folder(worker, task, &mut spec, taken_back).await {
+        Ok(workspace_use) => workspace_use,
+        Err(NoFolder::Stopped) => return None,
+        Err(NoFolder::Unusable(why)) => {
+            // No process was started. The task gets the same report as one whose program can't be started.
+            let outcome = ProcessOutcome { not_started: Some(why), ..Default::default() };
+            return Some(command_report(outcome, None, task));
         }
     };
 
-    let ran = run_process(worker, task, &spec, taken_back).await;
-    if ran.stopped {
+    let outcome = run_process(worker, task, &spec, taken_back).await;
+    if outcome.stopped {
         return None;
     }
-    if let Some(files) = &files
-        && let Err(why) = files.check_after_task().await
+    if let Some(in_use) = &workspace_use
+        && let Err(why) = in_use.check_after_task().await
     {
         return Some(AttemptReport::not_run(why));
     }
 
-    let full = match ran.exit_code {
+    // A command that exits with an error may only have run out of disk space.
+    let full_folder = match outcome.exit_code {
         None | Some(0) => None,
         Some(_) => folder_on_full_disk(spec).await,
     };
-    Some(command_report(ran, full, task))
+    Some(command_report(outcome, full_folder, task))
 }
 
-/// Prepares the working folder of a command, and adjusts `spec` to it. The result is one of these:
+/// Prepares the working folder of a command, and adjusts `spec` to it.
 ///
-/// - `None`: the task was stopped meanwhile.
-/// - `Some(Err(why))`: the command can't run on this worker.
-/// - `Some(Ok(None))`: the task describes no files, and runs in the worker's own folder.
-/// - `Some(Ok(Some(files)))`: the files that the task describes are ready, and stay while `files` is held.
+/// If the task describes its files, it gets a *workspace* with those files, which lasts while the result is held.
+/// Otherwise the result is `Ok(None)`, and the command runs in whatever folder the worker has at that path.
 async fn prepare_folder(
     worker: &WorkerState,
     task: &LeasedTask,
     spec: &mut Spec,
     taken_back: &CancellationToken,
-) -> Option<Result<Option<InUse>, String>> {
-    let files = match Files::from_env(&spec.env) {
-        Ok(Some(files)) => Arc::new(files),
-        Ok(None) => {
-            let Some(cwd) = spec.cwd.as_ref().map(PathBuf::from) else { return Some(Ok(None)) };
-            let began = Instant::now();
-            let folder = cwd.clone();
-            let check_folder = move || process::why_folder_is_unusable(&folder);
-            let why_unusable = match blocked_start::read_folder_within_limit(
-                worker,
-                &cwd,
-                spec.timeout,
-                taken_back,
-                check_folder,
-            )
-            .await?
-            {
-                Ok(why_unusable) => why_unusable,
-                Err(blocked) => return Some(Err(blocked)),
-            };
-
-            spec.timeout = spec.timeout.saturating_sub(began.elapsed());
-            let advice = "pass --send to `holdfast submit` to send the folder, or --cwd to name one that the workers have";
-            return match why_unusable {
-                Some(why) => Some(Err(format!("{why}; {advice}"))),
-                None => Some(Ok(None)),
-            };
-        }
-        Err(error) => return Some(Err(error.to_string())),
+) -> Result<Option<InUse>, NoFolder> {
+    let described = Files::from_env(&spec.env).map_err(|error| NoFolder::Unusable(error.to_string()))?;
+    let Some(files) = described else {
+        check_own_folder(worker, spec, taken_back).await?;
+        return Ok(None);
     };
 
+    // The description is meant for the worker, so the command does not get its variable.
     spec.env.remove(api::tree::VARIABLE);
-    let request = Request { worker, task, taken_back, files, suite: None, linger: COMMAND_LINGER };
-    let entered = worker.workspaces.enter(&request).await?;
-    spec.namespace = entered.as_ref().ok().and_then(|files| files.workspace.namespace.clone());
-    Some(entered.map(Some).map_err(|error| error.to_string()))
+
+    let request =
+        Request { worker, task, taken_back, files: Arc::new(files), suite: None, linger: COMMAND_LINGER };
+    let entered = worker.workspaces.enter(&request).await.ok_or(NoFolder::Stopped)?;
+    let in_use = entered.map_err(|error| NoFolder::Unusable(error.to_string()))?;
+    spec.namespace = in_use.workspace.namespace.clone();
+    Ok(Some(in_use))
 }
 
-/// Runs the task's process to its end, or until `stop`.
+/// Checks that this worker can use the working folder of `spec`, if it names one.
+///
+/// On a network share, the check may be slow. Its time counts as the task's, and so is taken off `spec.timeout`.
+async fn check_own_folder(
+    worker: &WorkerState,
+    spec: &mut Spec,
+    taken_back: &CancellationToken,
+) -> Result<(), NoFolder> {
+    let Some(cwd) = spec.cwd.as_ref().map(PathBuf::from) else { return Ok(()) };
+
+    let began = Instant::now();
+    let folder = cwd.clone();
+    let check = move || process::why_folder_is_unusable(&folder);
+    let checked =
+        blocked_start::read_folder_within_limit(worker, &cwd, spec.timeout, taken_back, check).await;
+    let why_unusable = match checked {
+        None => return Err(NoFolder::Stopped),
+        Some(Err(blocked)) => return Err(NoFolder::Unusable(blocked)),
+        Some(Ok(why_unusable)) => why_unusable,
+    };
+    spec.timeout = spec.timeout.saturating_sub(began.elapsed());
+
+    let Some(why) = why_unusable else { return Ok(()) };
+    let advice =
+        "pass --send to `holdfast submit` to send the folder, or --cwd to name one that the workers have";
+    Err(NoFolder::Unusable(format!("{why}; {advice}")))
+}
+
+/// Runs the task's process until it ends, or until the task is stopped from outside.
 async fn run_process(
     worker: &WorkerState,
     task: &LeasedTask,
     spec: &Spec,
-    stop: &CancellationToken,
+    taken_back: &CancellationToken,
 ) -> ProcessOutcome {
     let worker_id = worker.config.worker_id.as_str();
     tracing::info!(task_id = %task.task_id, worker_id, token = task.token, attempt = task.attempt, "starts");
-    let stop = Stop { cancel: stop.clone(), kill: worker.shutdown.kill.clone(), ..Stop::default() };
-    let ran = process::run(spec, &worker.guard, &stop).await;
-    if ran.stopped {
+
+    let stop = Stop { cancel: taken_back.clone(), kill: worker.shutdown.kill.clone(), ..Stop::default() };
+    let outcome = process::run(spec, &worker.guard, &stop).await;
+    if outcome.stopped {
         tracing::info!(task_id = %task.task_id, worker_id, token = task.token, "stopped");
-        return ran;
+        return outcome;
     }
-    let error = failure_message(&ran, None, task);
+
+    let error = failure_message(&outcome, None, task);
     tracing::info!(task_id = %task.task_id, worker_id, token = task.token, error, "ended");
-    ran
+    outcome
 }
 
 /// The process that a task's config asks for.
@@ -326,12 +354,13 @@ pub(super) fn process_of(
     })
 }
 
-/// The first of the task's folders on whose file system no space is left.
+/// Returns the task's temporary folder or else its working folder, if no space is left on that folder's file system.
 async fn folder_on_full_disk(spec: Spec) -> Option<String> {
     let temporary = spec.env.get("TMPDIR").map_or_else(std::env::temp_dir, PathBuf::from);
     let folders = [Some(temporary), spec.cwd.map(PathBuf::from)];
-    let full = || folders.into_iter().flatten().find(|folder| is_full(folder));
-    spawn_blocking(full).await.ok().flatten().map(|folder| folder.display().to_string())
+    let find_full = || folders.into_iter().flatten().find(|folder| is_full(folder));
+    let full_folder = spawn_blocking(find_full).await.ok()??;
+    Some(full_folder.display().to_string())
 }
 
 /// Finds out whether the file system of `folder` is full, by writing 64 KiB to an unnamed file.
@@ -344,78 +373,101 @@ fn is_full(folder: &Path) -> bool {
 }
 
 /// Returns the resources that a process has used, as a report lists them.
-pub(super) fn resources(ran: &ProcessOutcome) -> Option<BTreeMap<String, u64>> {
-    let cpu_ms = u64::try_from(ran.cpu?.as_millis()).unwrap_or(u64::MAX);
+pub(super) fn resources(outcome: &ProcessOutcome) -> Option<BTreeMap<String, u64>> {
+    let cpu_ms = u64::try_from(outcome.cpu?.as_millis()).unwrap_or(u64::MAX);
     Some(BTreeMap::from([("cpu_ms".to_owned(), cpu_ms)]))
 }
 
 /// Converts the outcome of a process to the result of a command task.
-pub(super) fn output(ran: ProcessOutcome) -> CommandOutput {
+pub(super) fn output(outcome: ProcessOutcome) -> CommandOutput {
     CommandOutput {
-        exit_code: ran.exit_code,
-        signal: ran.signal,
-        timed_out: ran.timed_out,
-        stdout: ran.stdout,
-        stderr: ran.stderr,
-        dropped_bytes: ran.dropped_bytes,
-        duration_seconds: ran.duration.as_secs_f64(),
+        exit_code: outcome.exit_code,
+        signal: outcome.signal,
+        timed_out: outcome.timed_out,
+        stdout: outcome.stdout,
+        stderr: outcome.stderr,
+        dropped_bytes: outcome.dropped_bytes,
+        duration_seconds: outcome.duration.as_secs_f64(),
     }
 }
 
 /// Builds the report of a command. Only exit code 0 is a success. If this worker lacks a program or disk space, the
 /// task counts as not run instead of failed, because another worker may be able to run it.
-fn command_report(ran: ProcessOutcome, full_folder: Option<String>, task: &LeasedTask) -> AttemptReport {
+///
+/// `full_folder` is the result of [`folder_on_full_disk`].
+fn command_report(outcome: ProcessOutcome, full_folder: Option<String>, task: &LeasedTask) -> AttemptReport {
     // A shell exits with 126 if it can't execute a command, and with 127 if it can't find the command.
-    let not_run =
-        ran.not_started.is_some() || matches!(ran.exit_code, Some(126 | 127)) || full_folder.is_some();
-    let error = failure_message(&ran, full_folder, task).map(|e| output::shorten(&e, MAX_ERROR_BYTES).text);
+    let not_run = outcome.not_started.is_some()
+        || matches!(outcome.exit_code, Some(126 | 127))
+        || full_folder.is_some();
+    let error =
+        failure_message(&outcome, full_folder, task).map(|e| output::shorten(&e, MAX_ERROR_BYTES).text);
     let status = match error {
         None => ReportedStatus::Completed,
         Some(_) if not_run => ReportedStatus::NotRun,
         Some(_) => ReportedStatus::Failed,
     };
 
-    let resources = resources(&ran);
-    let reason = match status {
+    let resources = resources(&outcome);
+    let attributes = span_attributes(&outcome, status);
+    AttemptReport { status, result: Some(bounded_json(output(outcome))), error, resources, attributes }
+}
+
+/// Returns the attributes for the span of a command: its exit code, and the type of its error.
+fn span_attributes(outcome: &ProcessOutcome, status: ReportedStatus) -> Vec<(&'static str, Value)> {
+    let error_type = match status {
         ReportedStatus::Completed => None,
         ReportedStatus::NotRun => Some("not_run"),
-        ReportedStatus::Failed if ran.timed_out => Some("timeout"),
+        ReportedStatus::Failed if outcome.timed_out => Some("timeout"),
         ReportedStatus::Failed => Some("exit"),
     };
-    let code = ran.exit_code.map(|code| ("process.exit.code", Value::from(i64::from(code))));
-    let attributes = code.into_iter().chain(reason.map(|reason| ("error.type", reason.into()))).collect();
-    AttemptReport { status, result: Some(bounded_json(output(ran))), error, resources, attributes }
+
+    let mut attributes = Vec::new();
+    if let Some(code) = outcome.exit_code {
+        attributes.push(("process.exit.code", Value::from(i64::from(code))));
+    }
+    if let Some(error_type) = error_type {
+        attributes.push(("error.type", Value::from(error_type)));
+    }
+    attributes
 }
 
 /// The error message for a task's process, or `None` if the process succeeded.
-fn failure_message(ran: &ProcessOutcome, full_folder: Option<String>, task: &LeasedTask) -> Option<String> {
-    if ran.timed_out && ran.error.is_none() {
-        Some(timed_out(task, ran.killed))
+fn failure_message(
+    outcome: &ProcessOutcome,
+    full_folder: Option<String>,
+    task: &LeasedTask,
+) -> Option<String> {
+    if outcome.timed_out && outcome.error.is_none() {
+        Some(timed_out(task, outcome.killed))
     } else {
-        bad_exit(ran, full_folder)
+        bad_exit(outcome, full_folder)
     }
 }
 
 /// The error message for a process that did not time out, or `None` if it exited with code 0.
-pub(super) fn bad_exit(ran: &ProcessOutcome, full_folder: Option<String>) -> Option<String> {
-    if let Some(error) = ran.not_started.as_ref().or(ran.error.as_ref()) {
+pub(super) fn bad_exit(outcome: &ProcessOutcome, full_folder: Option<String>) -> Option<String> {
+    if let Some(error) = outcome.not_started.as_ref().or(outcome.error.as_ref()) {
         return Some(error.clone());
     }
-    Some(match (ran.exit_code, ran.signal) {
-        (Some(0), _) => return None,
-        (Some(code), _) => match (full_folder, code) {
-            (Some(folder), _) => {
-                format!("exit code {code}, and no space is left on the file system of {folder}")
-            }
-            (None, 126) => "exit code 126 (a command can't be executed)".into(),
-            (None, 127) => {
-                "exit code 127 (a command, or the interpreter on a script's #! line, was not found)".into()
-            }
-            (None, _) => format!("exit code {code}"),
-        },
-        (None, Some(signal)) => format!("ended by signal {}", signal_name(signal)),
-        (None, None) => "ended with an unknown status".into(),
-    })
+    match (outcome.exit_code, outcome.signal) {
+        (Some(0), _) => None,
+        (Some(code), _) => Some(exit_code_message(code, full_folder)),
+        (None, Some(signal)) => Some(format!("ended by signal {}", signal_name(signal))),
+        (None, None) => Some("ended with an unknown status".into()),
+    }
+}
+
+/// The error message for an exit code other than 0, with the likely cause if one is known.
+fn exit_code_message(code: i32, full_folder: Option<String>) -> String {
+    if let Some(folder) = full_folder {
+        return format!("exit code {code}, and no space is left on the file system of {folder}");
+    }
+    match code {
+        126 => "exit code 126 (a command can't be executed)".into(),
+        127 => "exit code 127 (a command, or the interpreter on a script's #! line, was not found)".into(),
+        _ => format!("exit code {code}"),
+    }
 }
 
 /// The error message for a timeout. It says which setting each exceeded limit comes from.

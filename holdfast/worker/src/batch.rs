@@ -1,12 +1,24 @@
 //! Runs a batch of tests in a runner process, and reports the tests' verdicts as the task's result.
 //!
-//! A batch first gets its files (`workspace`). Then it runs in the first of these processes that is available:
+//! A batch first gets its *workspace*, the folders with the run's files (see `workspace`). An older client does not
+//! describe its files. Its batches have no workspace, and run in the worker's own folder at the client's path.
+//!
+//! Then the batch runs in the first of these processes that is available:
 //!
 //! - a runner that has paused in the batch's slot after an earlier batch ([`super::run_remains`]);
 //! - a fork of a *collection*, which is a runner that has already loaded the suite ([`super::collections`]);
 //! - a new runner.
 //!
-//! A *probe* is a batch without tests. It only asks whether this worker can run the suite, and lets the worker get ready.
+//! Two kinds of batch have no tests. A *probe* asks whether this worker can run the suite, and lets the worker get ready.
+//! An *errand* asks the worker to end one runner, or to clean up after a run.
+//!
+//! The messages between client and worker use these words:
+//!
+//! - A runner *stays* if it pauses after its batch instead of exiting.
+//! - *Leftovers* are processes that tests have left running, such as a server.
+//! - A run's files and leftovers *linger*: the worker keeps them for a while, in case another batch of the run comes.
+//! - To *release* a run is to end its processes and free its files, without waiting for that time to pass.
+//! - The *supplement* is the part of a batch's report that only the client reads.
 
 use super::attempt::{self, AttemptReport, MAX_ERROR_BYTES};
 use super::blocked_start;
@@ -14,6 +26,7 @@ use super::collections::Collection;
 use super::process::{self, Spec};
 use super::run_remains::RunRemains;
 use super::runner_process::{RunnerProcess, Turn};
+use super::slot_numbers::SlotNumber;
 use super::state::{RunningBatch, WorkerState};
 use super::workspace::{InUse, PrepareError, Request, Suite, Workspace};
 use api::run::{BatchResult, TestBatch};
@@ -46,10 +59,12 @@ struct Batch<'a> {
     runner: Runner,
     /// The runner's executable on this worker.
     program: PathBuf,
-    config: Arc<TestBatch>,
+    /// The tests and the runner's arguments, as the client sent them, with the workspace's variables added.
+    test_batch: Arc<TestBatch>,
+    /// The client's further instructions, such as whether the runner stays.
     context: Arc<BatchContext>,
-    /// `None` if the client is an older version that does not describe its files.
-    files: Option<InUse>,
+    /// Keeps the workspace from being freed. `None` if the client does not describe its files.
+    workspace_use: Option<InUse>,
 }
 
 /// Whether the worker's checkout may have edits that the client's lacks.
@@ -59,18 +74,21 @@ enum WorkerEdits {
     Refused,
 }
 
-/// Runs a `tests` task. None when it was stopped from outside.
+/// Runs a `tests` task. Returns `None` if the task was stopped, because its lease was taken back or the worker is killed.
 pub async fn run(
     worker: &WorkerState,
     task: &LeasedTask,
     trace: Option<Context>,
     taken_back: &CancellationToken,
 ) -> Option<AttemptReport> {
-    run_here(worker, task, trace, taken_back).await.unwrap_or_else(|why| Some(AttemptReport::not_run(why)))
+    match try_run(worker, task, trace, taken_back).await {
+        Ok(report) => report,
+        Err(why) => Some(AttemptReport::not_run(why)),
+    }
 }
 
-/// Runs a `tests` task. An error says why this worker can't run it. `Ok(None)` means that it was stopped from outside.
-async fn run_here(
+/// Runs a `tests` task. An error says why this worker can't run it. `Ok(None)` means that the task was stopped.
+async fn try_run(
     worker: &WorkerState,
     task: &LeasedTask,
     trace: Option<Context>,
@@ -80,82 +98,86 @@ async fn run_here(
     if let Some(errand) = &suite.context.errand {
         return Ok(run_errand(worker, errand).await);
     }
+    let is_probe = !has_tests(&suite);
 
-    let is_probe = suite.batch.tests.is_empty() && suite.context.whole_group.is_empty();
-    let files = match Files::from_env(&suite.batch.env).map_err(|error| error.to_string())? {
-        None => None,
-        Some(files) => {
-            let linger = Duration::from_secs(suite.context.linger_seconds.min(MAX_LINGER_SECONDS));
-            let request = Request {
-                worker,
-                task,
-                taken_back,
-                files: Arc::new(files),
-                suite: Some(suite.clone()),
-                linger,
-            };
-            match worker.workspaces.enter(&request).await {
-                None => return Ok(None),
-                Some(Ok(files)) => Some(files),
-                Some(Err(error)) if is_probe => return Ok(Some(cannot_prepare(error))),
-                Some(Err(error)) => return Err(error.to_string()),
-            }
+    let mut workspace_use = None;
+    if let Some(files) = Files::from_env(&suite.batch.env).map_err(|error| error.to_string())? {
+        let request = workspace_request(worker, task, &suite, files, taken_back);
+        let Some(entered) = worker.workspaces.enter(&request).await else { return Ok(None) };
+        match entered {
+            Ok(in_use) => workspace_use = Some(in_use),
+            Err(error) if is_probe => return Ok(Some(negative_probe_report(error))),
+            Err(error) => return Err(error.to_string()),
         }
-    };
+    }
 
-    let program = match &files {
-        Some(files) => files.workspace.program.clone(),
-        None => match find_program_in_own_folder(worker, task, &suite, taken_back).await {
-            Some(found) => found?,
-            None => return Ok(None),
-        },
+    let program = match &workspace_use {
+        Some(in_use) => Some(in_use.workspace.program.clone()),
+        None => find_program_in_own_folder(worker, task, &suite, taken_back).await?,
     };
-    let batch = Batch::new(worker, task, trace, suite, program, files);
-    if batch.files.is_none() {
-        // A probe comes before the run's tests, which may change tracked files.
+    let Some(program) = program else { return Ok(None) };
+
+    let batch = Batch::new(worker, task, trace, suite, program, workspace_use);
+    if batch.workspace_use.is_none() {
+        // Tests may edit tracked files, so an edit on the worker usually proves nothing. But a probe comes before the
+        // run's first test, so the edits that it finds are somebody else's.
         let edits = if is_probe { WorkerEdits::Refused } else { WorkerEdits::Allowed };
         batch.compare_checkout(edits).await?;
     }
+
+    // A probe starts the collection too, so that the suite is already loading when the first tests arrive.
     let collection = batch.join_collection();
     if is_probe {
-        let mut report = BatchReport::default();
-        report.supplement.preparation = batch.preparation();
-        return Ok(Some(attempt_report(report, None)));
+        return Ok(Some(batch.positive_probe_report()));
     }
 
-    let done = batch.run(collection, taken_back).await?;
-    // Check the files again, unless the batch was stopped. A CI job may have checked out another commit while the tests
-    // ran, and the result would then be about other code.
-    if done.is_some() {
-        match &batch.files {
-            Some(files) => files.check_after_task().await?,
-            None => batch.compare_checkout(WorkerEdits::Allowed).await?,
-        }
-    }
-    Ok(done)
+    let Some(report) = batch.run_tests(collection, taken_back).await? else { return Ok(None) };
+    batch.check_files_after_tests().await?;
+    Ok(Some(report))
 }
 
-/// Finds the runner's program in this worker's own folder, for an older client that does not describe its files.
-/// Returns `None` if the task was stopped meanwhile.
+/// Whether the batch runs any test. In a rerun, `whole_group` has the tests of the first try's process, which all run again.
+fn has_tests(suite: &Suite) -> bool {
+    !suite.batch.tests.is_empty() || !suite.context.whole_group.is_empty()
+}
+
+/// Builds the request for a workspace with the `files` that the client has described.
+fn workspace_request<'a>(
+    worker: &'a WorkerState,
+    task: &'a LeasedTask,
+    suite: &Suite,
+    files: Files,
+    taken_back: &'a CancellationToken,
+) -> Request<'a> {
+    let linger = Duration::from_secs(suite.context.linger_seconds.min(MAX_LINGER_SECONDS));
+    Request { worker, task, taken_back, files: Arc::new(files), suite: Some(suite.clone()), linger }
+}
+
+/// Finds the runner's program for a batch without a workspace. Returns `Ok(None)` if the task was stopped meanwhile.
 async fn find_program_in_own_folder(
     worker: &WorkerState,
     task: &LeasedTask,
     suite: &Suite,
     taken_back: &CancellationToken,
-) -> Option<Result<PathBuf, String>> {
+) -> Result<Option<PathBuf>, String> {
     let Suite { runner, batch, .. } = suite.clone();
     let find = move || {
-        process::why_folder_is_unusable(Path::new(&batch.cwd)).map_or(Ok(()), Err)?;
+        if let Some(why) = process::why_folder_is_unusable(Path::new(&batch.cwd)) {
+            return Err(why);
+        }
         program::on_worker(runner, &batch, &View::default())
     };
 
     let cwd = Path::new(&suite.batch.cwd);
-    let found =
-        blocked_start::read_folder_within_limit(worker, cwd, attempt::timeout_of(task), taken_back, find)
-            .await?;
-    Some(found.flatten())
+    let timeout = attempt::timeout_of(task);
+    match blocked_start::read_folder_within_limit(worker, cwd, timeout, taken_back, find).await {
+        None => Ok(None),
+        Some(Err(blocked)) => Err(blocked),
+        Some(Ok(found)) => found.map(Some),
+    }
 }
 
+/// Reads the batch, its runner and its context from the task's config.
 fn suite_of(task: &LeasedTask) -> Result<Suite, String> {
     let batch: TestBatch = serde_json::from_str(task.config.get())
         .map_err(|e| format!("the config of this batch of tests can't be read: {e}"))?;
@@ -165,7 +187,7 @@ fn suite_of(task: &LeasedTask) -> Result<Suite, String> {
 }
 
 /// Answers a probe for which the worker can't prepare the files. The task succeeds, because it has given an answer.
-fn cannot_prepare(error: PrepareError) -> AttemptReport {
+fn negative_probe_report(error: PrepareError) -> AttemptReport {
     let why = super::output::shorten(&error.to_string(), MAX_ERROR_BYTES).text;
     let files = match error {
         PrepareError::Refused(_) => PreparedFiles::Refused(why),
@@ -176,7 +198,7 @@ fn cannot_prepare(error: PrepareError) -> AttemptReport {
     attempt_report(report, None)
 }
 
-/// Carries out an errand: a client's request to end one runner, or to clean up after a run, instead of running tests.
+/// Carries out an errand. Ending a runner gives that runner's final report, and otherwise the report is empty.
 async fn run_errand(worker: &WorkerState, errand: &Errand) -> Option<AttemptReport> {
     let report = match errand {
         Errand::End(process) => worker.remains.end_runner(*process).await,
@@ -196,50 +218,73 @@ impl<'a> Batch<'a> {
         trace: Option<Context>,
         suite: Suite,
         program: PathBuf,
-        files: Option<InUse>,
+        workspace_use: Option<InUse>,
     ) -> Batch<'a> {
-        let Suite { runner, batch: mut config, context } = suite;
-        if let Some(InUse { workspace, .. }) = &files {
-            Arc::make_mut(&mut config).env.extend(workspace.variables.clone());
+        let Suite { runner, batch: mut test_batch, context } = suite;
+        if let Some(InUse { workspace, .. }) = &workspace_use {
+            Arc::make_mut(&mut test_batch).env.extend(workspace.variables.clone());
         }
-        Batch { worker, task, trace, runner, program, config, context, files }
+        Batch { worker, task, trace, runner, program, test_batch, context, workspace_use }
     }
 
     fn workspace(&self) -> Option<&Arc<Workspace>> {
-        self.files.as_ref().map(|files| &files.workspace)
+        self.workspace_use.as_ref().map(|in_use| &in_use.workspace)
     }
 
-    /// What the client is told about the files.
+    /// The name that the batches of this run share. The messages call it the `session`.
+    fn run_name(&self) -> Option<&str> {
+        self.test_batch.session.as_deref()
+    }
+
+    /// Describes for the client which files this worker tests. Returns `None` without a workspace.
     fn preparation(&self) -> Option<Preparation> {
         let workspace = self.workspace()?;
-        let wants_release =
-            workspace.files != PreparedFiles::Shared || self.worker.config.exit_when_done.is_some();
+
+        // The worker asks the client to release the run at its end, if it has files to free or waits to exit.
+        let uses_clients_folder = workspace.files == PreparedFiles::Shared;
+        let wants_release = !uses_clients_folder || self.worker.config.exit_when_done.is_some();
         Some(Preparation { files: workspace.files.clone(), notes: workspace.notes.clone(), wants_release })
     }
 
-    /// Fails if git shows that the worker's checkout differs from the client's. This check is for an older client that
-    /// does not describe its files.
+    /// Answers a probe for which the worker is ready.
+    fn positive_probe_report(&self) -> AttemptReport {
+        let mut report = BatchReport::default();
+        report.supplement.preparation = self.preparation();
+        attempt_report(report, None)
+    }
+
+    /// Fails if git shows that the worker's checkout differs from the client's. This check is for a batch without a
+    /// workspace.
     async fn compare_checkout(&self, edits: WorkerEdits) -> Result<(), String> {
         let refuses_edits = matches!(edits, WorkerEdits::Refused);
-        let config = Arc::clone(&self.config);
+        let test_batch = Arc::clone(&self.test_batch);
         let client_fingerprints = self.context.fingerprints.clone();
         let compare = move || {
-            checkout::difference(
-                Path::new(&config.cwd),
-                config.checkout.as_ref()?,
-                client_fingerprints.as_ref(),
-                refuses_edits,
-            )
+            let client_checkout = test_batch.checkout.as_ref()?;
+            let cwd = Path::new(&test_batch.cwd);
+            checkout::difference(cwd, client_checkout, client_fingerprints.as_ref(), refuses_edits)
         };
-        let difference = spawn_blocking(compare).await.map_err(|e| e.to_string())?;
-        difference.map_or(Ok(()), Err)
+
+        match spawn_blocking(compare).await.map_err(|e| e.to_string())? {
+            Some(difference) => Err(difference),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails if the files were replaced while the tests ran, because the result would then be about other code. For
+    /// example, a CI job may have checked out another commit.
+    async fn check_files_after_tests(&self) -> Result<(), String> {
+        match &self.workspace_use {
+            Some(in_use) => in_use.check_after_task().await,
+            None => self.compare_checkout(WorkerEdits::Allowed).await,
+        }
     }
 
     fn temporary_folder(&self) -> PathBuf {
         self.workspace().map_or_else(std::env::temp_dir, |workspace| workspace.temporary_folder())
     }
 
-    /// An empty folder for the runner's job and reports.
+    /// Creates an empty folder, through which the worker and a runner exchange batches and results.
     fn create_runner_folder(&self) -> Result<TempDir, String> {
         let folder = TempDir::with_prefix_in("holdfast-tests-", self.temporary_folder());
         folder.map_err(|e| format!("can't make a temporary folder: {e}"))
@@ -248,79 +293,107 @@ impl<'a> Batch<'a> {
     /// Describes the process that runs `start` in this batch's folder and namespace.
     fn spec(&self, start: std::io::Result<Start>) -> Result<Spec, String> {
         let start = start.map_err(|e| format!("can't prepare the batch: {e}"))?;
-        let spec = attempt::process_of(
-            self.task,
-            start.command,
-            Some(self.config.cwd.clone()),
-            start.env,
-            self.trace,
-        )?;
+        let cwd = Some(self.test_batch.cwd.clone());
+        let spec = attempt::process_of(self.task, start.command, cwd, start.env, self.trace)?;
         Ok(Spec { namespace: self.workspace().and_then(|workspace| workspace.namespace.clone()), ..spec })
     }
 
-    /// Returns the shared process that collects this batch's suite, and starts it if necessary.
+    /// Returns the variables that identify this batch's task, such as `HOLDFAST_TASK_ID`.
+    fn task_variables(&self) -> Result<BTreeMap<String, String>, String> {
+        // `spec` adds these variables to every process. So they are all that the spec of an empty command has.
+        let empty = Start { command: Vec::new(), env: BTreeMap::new() };
+        Ok(self.spec(Ok(empty))?.env)
+    }
+
+    /// Returns the collection of this batch's suite, and starts it if necessary. Returns `None` if there can't be one.
+    ///
+    /// In the methods of [`Runner`], a collection is called a session.
     fn join_collection(&self) -> Option<Arc<Collection>> {
         if !self.runner.has_sessions() {
             return None;
         }
-        let name = self.files.as_ref().map(InUse::collection_name).or_else(|| self.config.session.clone())?;
+
+        let name = match &self.workspace_use {
+            Some(in_use) => in_use.collection_name(),
+            None => self.run_name()?.to_owned(),
+        };
         self.worker.collections.join(&name, self.runner, &self.temporary_folder(), |folder| {
-            let spec = self.spec(self.runner.start_session(&self.config, &self.program, folder))?;
+            let spec = self.spec(self.runner.start_session(&self.test_batch, &self.program, folder))?;
             // A collection has no time limit, because it ends when it is unused. Stopping it must not stop its forks,
             // which belong to their batches.
             Ok(Spec { timeout: Duration::MAX, owns_descendants: false, ..spec })
         })
     }
 
-    /// Runs the batch in the first available process, in the order that the module comment gives.
-    async fn run(
+    /// Runs the tests in the first available process, in the order that the module comment gives. Returns `Ok(None)` if
+    /// the task was stopped.
+    async fn run_tests(
         &self,
         collection: Option<Arc<Collection>>,
         taken_back: &CancellationToken,
     ) -> Result<Option<AttemptReport>, String> {
-        let WorkerState { remains, slot_numbers, config, .. } = self.worker;
-        // `run` holds the processes that earlier batches of the same run have left on this worker.
-        let run = remains
-            .find_or_create(self.config.session.as_deref().unwrap_or_default(), self.context.linger_seconds);
-        let cost = |index| remains.cost_of_slot(index, &run);
-        // Every batch takes a slot, although only pytest uses the slot's number.
-        let slot = slot_numbers.take(&self.context, &config.worker_id, self.task.token, cost);
+        // These are the paused runners and the leftovers from earlier batches of the same run.
+        let run_name = self.run_name().unwrap_or_default();
+        let run_remains = self.worker.remains.find_or_create(run_name, self.context.linger_seconds);
+        let slot = self.take_slot(&run_remains);
 
         // First choice: resume a runner that has paused in this slot after an earlier batch.
-        let paused_runner = if self.runner.has_sessions() {
-            remains.take_slot(slot.index, self.context.stays.then_some(&run)).await
-        } else {
-            None
-        };
-        if let Some(mut process) = paused_runner {
-            let variables = self.spec(Ok(Start { command: Vec::new(), env: BTreeMap::new() }))?.env;
+        if let Some(mut process) = self.take_paused_runner(&slot, &run_remains).await {
+            let variables = self.task_variables()?;
             process
-                .resume(Arc::clone(&self.config), &variables)
+                .resume(Arc::clone(&self.test_batch), &variables)
                 .await
                 .map_err(|e| format!("can't pass the batch to its runner: {e}"))?;
-            return Ok(self.await_report(process, &run, slot.index, taken_back).await);
+            return Ok(self.await_report(process, &run_remains, &slot, taken_back).await);
         }
 
         // Second choice: fork a runner that has already collected the suite.
         if let Some(collection) = collection.filter(|collection| !collection.has_ended()) {
             let folder = self.create_runner_folder()?;
-            let start = self.runner.start_in(collection.folder(), &self.config, folder.path(), slot.number);
-            let mut process = self.start_runner(start, folder, slot.number)?;
+            let start =
+                self.runner.start_in(collection.folder(), &self.test_batch, folder.path(), slot.number);
+            let mut process = self.start_runner(start, folder, &slot)?;
             process.collection = Some(Arc::clone(&collection));
             tokio::select! {
                 biased;
-                done = self.await_report(process, &run, slot.index, taken_back) => return Ok(done),
+                report = self.await_report(process, &run_remains, &slot, taken_back) => return Ok(report),
                 // An unusable collection ends before it forks for the first time, so fall back to a new runner.
                 () = collection.ended() => {}
             }
         }
 
-        // Otherwise the batch gets a new runner.
+        // Otherwise the batch gets a new runner. The `View` says where the worker keeps the files that the tests see.
         let folder = self.create_runner_folder()?;
         let view = self.workspace().map(|workspace| workspace.view.clone()).unwrap_or_default();
-        let start = self.runner.start(&self.config, &self.program, folder.path(), slot.number, &view);
-        let process = self.start_runner(start, folder, slot.number)?;
-        Ok(self.await_report(process, &run, slot.index, taken_back).await)
+        let start = self.runner.start(&self.test_batch, &self.program, folder.path(), slot.number, &view);
+        let process = self.start_runner(start, folder, &slot)?;
+        Ok(self.await_report(process, &run_remains, &slot, taken_back).await)
+    }
+
+    /// Takes a free slot until the result is dropped. A slot in which a runner of this run has paused is preferred.
+    ///
+    /// The slot's `index` identifies it on this worker. Its `number` identifies it among all workers, and pytest makes a
+    /// name such as `gw3` from it. The other runners don't use the number, but their batches take a slot too.
+    fn take_slot(&self, run_remains: &Arc<RunRemains>) -> SlotNumber {
+        let cost = |index| self.worker.remains.cost_of_slot(index, run_remains);
+        self.worker.slot_numbers.take(&self.context, &self.worker.config.worker_id, self.task.token, cost)
+    }
+
+    /// Returns the runner that has paused in `slot`, if this batch may reuse it, and ends that runner otherwise.
+    ///
+    /// Only pytest can pause. A batch of another runner leaves the slot's runner alone.
+    async fn take_paused_runner(
+        &self,
+        slot: &SlotNumber,
+        run_remains: &Arc<RunRemains>,
+    ) -> Option<RunnerProcess> {
+        if !self.runner.has_sessions() {
+            return None;
+        }
+
+        // A batch reuses only a runner of its own run, and only if the client wants the runner to stay.
+        let reusable_from = self.context.stays.then_some(run_remains);
+        self.worker.remains.take_slot(slot.index, reusable_from).await
     }
 
     /// Starts a runner process with the command and variables in `start`.
@@ -328,67 +401,94 @@ impl<'a> Batch<'a> {
         &self,
         start: std::io::Result<Start>,
         folder: TempDir,
-        slot: u64,
+        slot: &SlotNumber,
     ) -> Result<RunnerProcess, String> {
-        // The process gets no time limit, because it may run several batches. `await_report` limits each batch.
+        // The process gets no time limit, because it may run several batches. `await_turn` limits each batch.
         let spec = Spec {
             timeout: Duration::MAX,
             keeps_leftovers: self.context.linger_seconds > 0,
             pid_file: Some(folder.path().join(runners::PID_FILE)),
             ..self.spec(start)?
         };
-        let id = self.context.stays.then_some(self.task.token);
+
+        // A runner that stays needs an id, by which the client ends it later. The task's fencing token is unique.
+        let runner_id = self.context.stays.then_some(self.task.token);
+        let test_batch = Arc::clone(&self.test_batch);
         let started =
-            RunnerProcess::start(self.worker, self.runner, Arc::clone(&self.config), spec, folder, slot, id);
+            RunnerProcess::start(self.worker, self.runner, test_batch, spec, folder, slot.number, runner_id);
         let mut process = started.map_err(|e| format!("can't prepare the batch: {e}"))?;
         process.workspace = self.workspace().cloned();
         Ok(process)
     }
 
-    /// Waits until the process has run the batch, and reports on it.
+    /// Waits until the process has run the batch, and builds the report. Returns `None` if the task was stopped.
+    ///
+    /// The leftovers, and the runner if it has paused, are kept in `run_remains` for the run's next batch.
     async fn await_report(
         &self,
         mut process: RunnerProcess,
-        run: &Arc<RunRemains>,
-        slot_index: usize,
+        run_remains: &Arc<RunRemains>,
+        slot: &SlotNumber,
         taken_back: &CancellationToken,
     ) -> Option<AttemptReport> {
-        let LeasedTask { task_id, token, attempt, .. } = self.task;
-        let worker_id = self.worker.config.worker_id.as_str();
-        tracing::info!(%task_id, worker_id, token, attempt, "starts");
-        let batch = Arc::clone(&self.config);
-        let folder = process.folder().to_owned();
-        self.worker.record_running_batch(*token, RunningBatch { runner: self.runner, batch, folder });
-
-        let timeout_seconds = self.task.timeout_seconds - self.context.preparing_seconds;
-        let timed_out = attempt::timed_out(&LeasedTask { timeout_seconds, ..self.task.clone() }, false);
-        let limit = (seconds(timeout_seconds), timed_out);
-        let turn = process.wait(limit, taken_back).await;
-        self.worker.batch_ended(*token);
-        let Some(Turn { mut report, error, resources, leftovers }) = turn else {
-            tracing::info!(%task_id, worker_id, token, "stopped");
-            return None;
-        };
-        tracing::info!(%task_id, worker_id, token, error, "ended");
-
+        let Turn { mut report, resources, leftovers, .. } = self.await_turn(&mut process, taken_back).await?;
         report.supplement.preparation = self.preparation();
-        if let Some(files) = &self.files
-            && report.result.tests.iter().any(|test| test.outcome.is_bad())
-        {
-            // Add the files that tests have deleted from the worker's copy of the project. The copy has no `.git`, so
-            // git can't report them.
-            report.supplement.changed.extend(files.deleted_files(Path::new(&self.config.cwd)).await);
-            report.supplement.changed.truncate(project_files::MAX_CHANGES);
-        }
-        report.supplement.has_leftovers = run.keep_leftovers(leftovers);
+        self.add_deleted_files(&mut report).await;
+
+        report.supplement.has_leftovers = run_remains.keep_leftovers(leftovers);
         if report.supplement.stays {
-            run.pause(process, slot_index);
+            run_remains.pause(process, slot.index);
         }
 
         self.record_test_spans(&report.result);
-        let done = spawn_blocking(move || attempt_report(report, resources)).await.ok()?;
-        let run_attribute = self.config.session.clone().map(|id| ("cicd.pipeline.run.id", id.into()));
-        Some(AttemptReport { attributes: done.attributes.into_iter().chain(run_attribute).collect(), ..done })
+        let mut encoded = spawn_blocking(move || attempt_report(report, resources)).await.ok()?;
+        if let Some(run_name) = self.run_name() {
+            encoded.attributes.push(("cicd.pipeline.run.id", run_name.to_owned().into()));
+        }
+        Some(encoded)
+    }
+
+    /// Waits for the end of the runner's *turn*, which is when it pauses or exits. Returns `None` if the task was stopped.
+    async fn await_turn(&self, process: &mut RunnerProcess, taken_back: &CancellationToken) -> Option<Turn> {
+        let LeasedTask { task_id, token, attempt, .. } = self.task;
+        let worker_id = self.worker.config.worker_id.as_str();
+        tracing::info!(%task_id, worker_id, token, attempt, "starts");
+
+        let batch = Arc::clone(&self.test_batch);
+        let folder = process.folder().to_owned();
+        self.worker.record_running_batch(*token, RunningBatch { runner: self.runner, batch, folder });
+        let turn = process.wait(self.time_limit(), taken_back).await;
+        self.worker.batch_ended(*token);
+
+        let Some(turn) = turn else {
+            tracing::info!(%task_id, worker_id, token, "stopped");
+            return None;
+        };
+        tracing::info!(%task_id, worker_id, token, error = turn.error, "ended");
+        Some(turn)
+    }
+
+    /// Returns how long the tests may take, and the error message for the case that they take longer.
+    fn time_limit(&self) -> (Duration, String) {
+        // A part of the task's timeout is meant for preparing the workspace, and the tests don't get that part.
+        let timeout_seconds = self.task.timeout_seconds - self.context.preparing_seconds;
+
+        // `timed_out` takes the number for its message from a task, so it gets a clone with the shorter timeout.
+        let task_for_message = LeasedTask { timeout_seconds, ..self.task.clone() };
+        let was_killed = false;
+        (seconds(timeout_seconds), attempt::timed_out(&task_for_message, was_killed))
+    }
+
+    /// If a test has failed, adds the files that tests have deleted from the worker's copy of the project to the report.
+    /// The copy has no `.git`, so git can't report them.
+    async fn add_deleted_files(&self, report: &mut BatchReport) {
+        if let Some(in_use) = &self.workspace_use
+            && report.result.tests.iter().any(|test| test.outcome.is_bad())
+        {
+            let deleted = in_use.deleted_files(Path::new(&self.test_batch.cwd)).await;
+            report.supplement.changed.extend(deleted);
+            report.supplement.changed.truncate(project_files::MAX_CHANGES);
+        }
     }
 
     /// Records a span for each test that failed or was rerun. Other tests get no span, because thousands of spans would
@@ -396,11 +496,12 @@ impl<'a> Batch<'a> {
     /// durations of the later tests.
     fn record_test_spans(&self, result: &BatchResult) {
         let Some(trace) = self.trace else { return };
+        let is_rerun = self.test_batch.again.is_some();
         let mut started_seconds_ago = 0.0;
         let mut span_count = 0;
         for test in result.tests.iter().rev() {
             started_seconds_ago += test.seconds.max(0.0);
-            let is_notable = test.outcome.is_bad() || self.config.again.is_some();
+            let is_notable = test.outcome.is_bad() || is_rerun;
             if span_count == MAX_TEST_SPANS || !is_notable {
                 continue;
             }
@@ -429,13 +530,16 @@ impl<'a> Batch<'a> {
     }
 }
 
+/// Converts seconds to a duration. A negative or invalid number becomes zero.
 fn seconds(seconds: f64) -> Duration {
     Duration::try_from_secs_f64(seconds).unwrap_or_default()
 }
 
 /// Builds the report of a batch. It counts as completed if every test has a verdict, even if some have failed.
 fn attempt_report(mut report: BatchReport, resources: Option<BTreeMap<String, u64>>) -> AttemptReport {
+    // This tells the client that the worker understands `whole_group`. An older worker reruns only the failed test.
     report.supplement.repeats_batches = true;
+
     let result = &report.result;
     let error = result.error.as_ref().map(|error| super::output::shorten(error, MAX_ERROR_BYTES).text);
     let status = if error.is_none() { ReportedStatus::Completed } else { ReportedStatus::Failed };

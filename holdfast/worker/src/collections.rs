@@ -2,7 +2,7 @@
 //!
 //! A *collection* is a runner process that has collected a suite, and forks for each batch. It belongs to no task. The
 //! first batch that needs the collection starts it. It ends when no batch has used it for a while, or when the worker
-//! ends.
+//! ends. In the methods of [`Runner`], in folder names and in log lines, a collection is called a *session*.
 //!
 //! A collection is only an optimization. If it ends early or was never usable, each batch starts its own runner.
 
@@ -86,14 +86,13 @@ impl Collections {
             return None;
         }
 
-        let folder = tempfile::Builder::new()
-            .prefix("holdfast-session-")
-            .tempdir_in(temporary)
-            .map_err(|e| e.to_string());
-        let made = folder.and_then(|folder| Ok((make_spec(folder.path())?, folder)));
-        let (spec, folder) = made
-            .inspect_err(|error| program::passing!(warn, error, "can't collect a suite for several batches"))
-            .ok()?;
+        let (spec, folder) = match create_folder_and_spec(temporary, make_spec) {
+            Ok(created) => created,
+            Err(error) => {
+                program::passing!(warn, error, "can't collect a suite for several batches");
+                return None;
+            }
+        };
 
         let collection = Arc::new(Collection {
             folder,
@@ -105,7 +104,7 @@ impl Collections {
         Some(collection)
     }
 
-    /// Ends the collection of that name, if there is one, and waits for that.
+    /// Ends the collection with this name, if there is one, and waits until its process has ended.
     pub async fn end(&self, name: &str) {
         let Some(collection) = self.by_name.lock().get(name).cloned() else { return };
         collection.unwanted.cancel();
@@ -113,44 +112,64 @@ impl Collections {
     }
 }
 
+/// Creates the folder of a new collection inside `temporary`, and describes the collection's process.
+fn create_folder_and_spec(
+    temporary: &Path,
+    make_spec: impl FnOnce(&Path) -> Result<Spec, String>,
+) -> Result<(Spec, TempDir), String> {
+    let folder = tempfile::Builder::new()
+        .prefix("holdfast-session-")
+        .tempdir_in(temporary)
+        .map_err(|e| e.to_string())?;
+    let spec = make_spec(folder.path())?;
+    Ok((spec, folder))
+}
+
 /// Runs a collection's process until the collection is unused or unwanted, and then removes it from the table.
 async fn run_until_unused(
-    all: Arc<Collections>,
+    collections: Arc<Collections>,
     name: String,
     runner: Runner,
     collection: Arc<Collection>,
     spec: Spec,
 ) {
-    let stop = Stop { kill: all.kill.clone(), ..Stop::default() };
-    let running = async {
-        let ran = process::run(&spec, &all.guard, &stop).await;
+    let stop = Stop { kill: collections.kill.clone(), ..Stop::default() };
+    let run_process = async {
+        let outcome = process::run(&spec, &collections.guard, &stop).await;
         collection.ended.cancel();
         let why = runner.why_unshareable(collection.folder());
         tracing::debug!(
             session = name,
-            exit_code = ran.exit_code,
+            exit_code = outcome.exit_code,
             why,
             "a runner that had collected a suite ended"
         );
     };
-    tokio::pin!(running);
-    let unused = collection.unwanted.run_until_cancelled(wait_until_unused(&collection));
-    tokio::pin!(unused);
+    tokio::pin!(run_process);
+    let unused_or_unwanted = collection.unwanted.run_until_cancelled(wait_until_unused(&collection));
+    tokio::pin!(unused_or_unwanted);
 
     tokio::select! {
-        // If the process ends early, its entry stays in the table until it is unused. Otherwise every batch would try
-        // to start the collection again.
-        () = &mut running => drop(unused.await),
-        _ = &mut unused => {
-            all.by_name.lock().remove(&name);
+        () = &mut run_process => {
+            // The process has ended early. Its entry stays in the table for as long as batches ask for it. Otherwise
+            // every batch would try to start the collection again.
+            unused_or_unwanted.await;
+        }
+        _ = &mut unused_or_unwanted => {
+            // The process still runs. Remove its entry at once, so that no batch joins it while it ends.
+            collections.by_name.lock().remove(&name);
+
+            // Ask the process to exit, and stop it with a signal if it takes too long.
             runner.end_session(collection.folder());
-            if tokio::time::timeout(END_LIMIT, &mut running).await.is_err() {
+            if tokio::time::timeout(END_LIMIT, &mut run_process).await.is_err() {
                 stop.cancel.cancel();
-                running.await;
+                run_process.await;
             }
         }
     }
-    all.by_name.lock().remove(&name);
+
+    // If the process ended early, its entry is still in the table.
+    collections.by_name.lock().remove(&name);
 }
 
 /// Returns after [`UNUSED_CHECKS`] checks in a row at which no batch held the collection.
@@ -158,7 +177,7 @@ async fn wait_until_unused(collection: &Arc<Collection>) {
     let mut unused_checks = 0;
     while unused_checks < UNUSED_CHECKS {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        unused_checks =
-            if Arc::strong_count(collection) > REFERENCES_WHEN_UNUSED { 0 } else { unused_checks + 1 };
+        let is_in_use = Arc::strong_count(collection) > REFERENCES_WHEN_UNUSED;
+        unused_checks = if is_in_use { 0 } else { unused_checks + 1 };
     }
 }

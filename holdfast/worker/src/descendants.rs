@@ -35,6 +35,9 @@ impl Stat {
         let (_pid_and_name, after_name) = text.rsplit_once(") ")?;
         let fields: Vec<&str> = after_name.split(' ').collect();
 
+        // proc(5) numbers the fields from 1, and `fields` begins with the third. So the indexes are: 0 for the state, 1 for
+        // the parent, 2 for the group, 17 for the number of threads, and 19 for the start time.
+        //
         // A process with other threads counts as running, although it looks like a zombie once its first thread has
         // exited.
         let has_other_threads = fields.get(17)?.parse::<u32>().ok()? > 1;
@@ -57,7 +60,8 @@ impl Stat {
 
     /// Signals the process, unless it has ended meanwhile.
     fn signal(&self, signal: Signal) {
-        // The descriptor is opened before the check, so that it is for the process that was checked.
+        // A pidfd stays with its process even if the pid is reused. It is opened first, so if the pid still belongs to our
+        // process at the check below, the pidfd does too.
         let descriptor = pidfd_open(self.pid, PidfdFlags::empty());
         if !Stat::read(self.pid).is_some_and(|current| current.is_same(self)) {
             return;
@@ -99,7 +103,7 @@ impl Descendants {
         self.known.is_empty()
     }
 
-    /// Whether any of them is in the task's group.
+    /// Whether the last search found a process in the task's group.
     pub fn any_in_group(&self) -> bool {
         self.roots.is_some_and(|roots| self.known.iter().any(|it| it.group == roots.group))
     }

@@ -1,20 +1,23 @@
-//! The guard: ends the tasks' processes when the worker itself is killed.
+//! Kills the tasks' processes when the worker itself is killed.
 //!
-//! A worker that gets SIGKILL can't tidy up, and its tasks would run on, holding ports, devices
-//! and disk while another worker runs the same task again. The parent-death signal of Linux does
-//! not help: it follows the *thread* that spawned and reaches only the direct child. So the worker
-//! keeps one small shell beside it and writes to its standard input which process groups live.
-//! When that pipe ends, for whatever reason, the shell kills what is left and ends.
+//! A worker that gets SIGKILL can't clean up. Its tasks would keep running, and hold ports, devices and disk space while
+//! another worker runs the same tasks again.
 //!
-//! Invariant: a group is on the list before its task begins ([`super::process`]): a worker may be
-//! killed at any moment.
+//! So the worker starts a small shell, the *guard*, which keeps a *list* of the tasks' process groups. The worker writes
+//! each change of the list to the shell's standard input. That pipe closes when the worker ends, for whatever reason. The
+//! shell then kills the groups on the list, and exits.
+//!
+//! Two other mechanisms are not enough:
+//!
+//! - Linux's parent-death signal reaches only the direct child, and fires when the *thread* that started the child ends.
+//! - A *reaper* is a process between the worker and one task. It kills the task's processes when the worker is gone, even
+//!   those that have left the group. But it has the worker's command line, so `pkill -f` kills it together with the worker.
+//!
+//! Invariant: a group is on the list before its task begins ([`super::process`]). Otherwise a worker that is killed
+//! between those two steps would leave the task running.
 //!
 //! Invariant: a group is taken off the list before its leader is reaped, so the guard never kills a group
 //! whose number has been reused.
-//!
-//! A task's `reaper` also kills the task's processes, including those that have left the group. The
-//! guard is needed anyway: a reaper is a fork with the worker's command line, so `pkill -f` kills the reapers together
-//! with the worker.
 
 use parking_lot::Mutex;
 use program::condition::Reason;
@@ -38,7 +41,7 @@ done
 for group in $groups; do kill -s KILL -- "-$group" 2>/dev/null; done
 "#;
 
-/// The shell and the groups it knows.
+/// The guard's shell, and the worker's copy of its list.
 #[derive(Debug, Default)]
 pub struct Guard {
     inner: Mutex<Inner>,
@@ -51,7 +54,7 @@ struct Inner {
     groups: BTreeSet<i32>,
 }
 
-/// A group on the list; taken off it when this is dropped.
+/// A process group that stays on the list until this is dropped.
 #[derive(Debug)]
 pub struct GuardedGroup<'a> {
     guard: &'a Guard,
@@ -78,7 +81,7 @@ impl Guard {
     pub fn kill_all(&self) {
         for group in &self.inner.lock().groups {
             if let Some(pid) = Pid::from_raw(*group) {
-                // A group that has ended meanwhile is no fault.
+                // This fails if the group has ended meanwhile, which is fine.
                 let _ = kill_process_group(pid, Signal::KILL);
             }
         }
@@ -97,37 +100,43 @@ impl Guard {
 }
 
 impl Inner {
-    /// Tells the shell of a change. If the shell has exited, a new one is started and given all groups.
-    fn send_change(&mut self, mark: char, group: i32) {
+    /// Tells the shell that `group` was added (`sign` is `+`) or removed (`-`). `self.groups` must already have the change.
+    fn send_change(&mut self, sign: char, group: i32) {
         if let Some((_, pipe)) = &mut self.shell
-            && pipe.write_all(format!("{mark} {group}\n").as_bytes()).is_ok()
+            && pipe.write_all(format!("{sign} {group}\n").as_bytes()).is_ok()
         {
             return;
         }
 
-        if let Some((mut gone, _)) = self.shell.take() {
-            program::passing!(warn, "the guard process has exited; starting another");
-            // Reaps it; it has ended, or ends now that its input is closed.
-            let _ = gone.kill();
-            let _ = gone.wait();
+        // The shell has exited, or was never started. A new shell gets the entire list, which includes this change.
+        self.discard_shell();
+        if !self.groups.is_empty() {
+            self.start_shell_or_report();
         }
-        if self.groups.is_empty() {
-            return;
-        }
+    }
 
-        // A failure to start the shell is reported as a condition of the worker, and a success clears that condition.
-        let failure = match self.start_shell() {
+    /// Reaps the shell, if there is one. Call this after a write to its pipe has failed.
+    fn discard_shell(&mut self) {
+        if let Some((mut shell, _)) = self.shell.take() {
+            program::passing!(warn, "the guard process has exited; starting another");
+            // The shell has almost certainly exited. Killing it makes sure that the wait returns.
+            let _ = shell.kill();
+            let _ = shell.wait();
+        }
+    }
+
+    /// Starts a shell. A failure is reported as a condition of the worker, and a success clears that condition.
+    fn start_shell_or_report(&mut self) {
+        let problem = match self.start_shell() {
             Ok(shell) => {
                 self.shell = Some(shell);
                 None
             }
-            Err(error) => Some(error),
+            Err(error) => {
+                Some(format!("no guard process: if this worker is killed, its tasks keep running: {error}"))
+            }
         };
-        let explain =
-            |error| format!("no guard process: if this worker is killed, its tasks keep running: {error}");
-        Reason::Impaired
-            .about("guard")
-            .set(failure.map(explain), "Make sure that the worker can run /bin/sh.");
+        Reason::Impaired.about("guard").set(problem, "Make sure that the worker can run /bin/sh.");
     }
 
     /// Starts the shell, and sends it all groups on the list.
@@ -147,7 +156,7 @@ impl Inner {
 }
 
 impl Drop for Inner {
-    /// Closes the pipe, which makes the shell kill what is left, and waits for that.
+    /// Closes the pipe, which makes the shell kill the groups on its list. Then waits until the shell has exited.
     fn drop(&mut self) {
         if let Some((mut shell, pipe)) = self.shell.take() {
             drop(pipe);

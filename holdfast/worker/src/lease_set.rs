@@ -34,7 +34,7 @@ pub enum Admission {
     Run(CancellationToken),
     /// The worker already has this lease.
     Known,
-    /// More leases than slots: it can't be run.
+    /// The worker has no free slot, so it can't run the task.
     Full,
 }
 
@@ -101,8 +101,9 @@ impl LeaseSet {
 
     /// Cancels a lease that the coordinator no longer knows. Returns the task's id if it is still running.
     ///
-    /// This also happens in normal operation, when a result was accepted but the answer has not arrived yet. Either
-    /// way, there is nothing more to deliver.
+    /// A reporting lease is taken back in normal operation too. The coordinator forgets a lease when it accepts the
+    /// result, and a heartbeat may reveal that before the answer to the result arrives. Whether the lease was revoked or
+    /// its result was accepted, there is nothing more to deliver.
     pub fn take_back(&mut self, token: u64) -> Option<&str> {
         let lease = self.leases.get(&token).filter(|lease| !lease.taken_back.is_cancelled())?;
         lease.taken_back.cancel();

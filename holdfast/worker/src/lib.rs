@@ -151,7 +151,8 @@ impl Shutdown {
             if !has_signal {
                 return Poll::Pending;
             }
-            // A closing terminal may send SIGHUP several times, which must not count as a second signal.
+            // Stop listening for SIGHUP. A closing terminal may send it several times, which must not count as a second
+            // signal.
             hangup = None;
             Poll::Ready(Some(()))
         });
@@ -202,8 +203,8 @@ pub async fn run(
     session::Session::new(config, client, shutdown).run().await
 }
 
-/// A default id: the host's name and a random part, so that two workers on a host differ and a
-/// restarted one is a new worker.
+/// Returns a default worker id: the host's name and a random part. So two workers on one host have different ids, and a
+/// restarted worker counts as a new one.
 pub fn default_id() -> String {
     format!("{}-{}", program::machine::host_name(), random_part())
 }
