@@ -2,6 +2,9 @@
 //!
 //! The coordinators start first; once they serve, the recovery daemon, the monitor and the workers start together.
 //! If a stage fails, or the user interrupts it, everything that was started is stopped again.
+//!
+//! The stack's *record* is a file in its data folder that lists its processes, so that `holdfast down` can stop them.
+//! While `holdfast up` runs in the foreground, the record lists it too, as the *supervisor*.
 
 mod missing_parts;
 
@@ -29,6 +32,14 @@ const PROMETHEUS_LIMIT: Duration = Duration::from_secs(90);
 const MIN_SLOTS: usize = 2;
 /// Each worker is named after a letter of the alphabet.
 const MAX_WORKERS: usize = 26;
+/// The lowest and the highest base port that is suggested when a port is taken, and the step between two candidates.
+const LOWEST_BASE_PORT: u16 = 8080;
+const HIGHEST_BASE_PORT: u16 = 65_000;
+const BASE_PORT_STEP: usize = 200;
+
+/// The result of the crash drill, which is `Ok` if no drill was asked for. Unlike a failed start, a failed drill leaves
+/// the stack running, so that the user can examine it.
+type DrillOutcome = Result<(), Error>;
 
 /// The options of `holdfast up`.
 #[derive(Debug, Clone)]
@@ -68,35 +79,19 @@ pub async fn run(options: Options, binaries: &Binaries) -> Result<(), Error> {
     data_dir::refuse_if_running(&layout.data)?;
     check_ports(&options)?;
 
-    let lock = data_dir::prepare(layout, options.keep)?;
-    let mut running = RunningStack { record: Record::new(layout.clone()), children: Vec::new() };
-    running.record.supervisor = ProcessRef::of("holdfast up", std::process::id());
-    running.record.write()?;
-    drop(lock);
-    if options.register
-        && let Err(why) = registry::add(layout)
-    {
-        say!(
-            "warning: other commands will need --data or --coordinators to find this stack ({why}); set XDG_STATE_HOME to a folder that you can write to"
-        );
+    let mut running = RunningStack::prepare(&options)?;
+    if options.register {
+        register_or_warn(layout);
     }
 
-    // The outer result is that of the start, and the inner result is that of the drill.
-    let start_and_drill = async {
-        running.start_all(&options, &programs).await?;
-        say!("ready in {:.1} s", began.elapsed().as_secs_f64());
-        print_urls(&options);
-        // A drill that fails leaves the stack running, to be looked at.
-        Ok(if options.drill { running.crash_drill().await } else { Ok(()) })
-    };
     let started = tokio::select! {
-        started = start_and_drill => started,
+        started = running.start_and_drill(&options, &programs, began) => started,
         why = stop.recv() => Err(Error::Interrupted(why)),
     };
     let drill_outcome = match started {
         Ok(drill_outcome) => drill_outcome,
         Err(error) => {
-            running.end().await?;
+            running.stop_all().await?;
             return Err(error);
         }
     };
@@ -114,12 +109,21 @@ pub async fn run(options: Options, binaries: &Binaries) -> Result<(), Error> {
         say!("{error}");
     }
 
-    // From here on the output is a log: the stack must stop even if nobody reads it.
+    // From here on, print through the logger. The stack must be able to stop even if nobody reads the output.
     let _ = program::log::start(program::log::Output::TextStdout);
     say!("running until Ctrl-C");
     running.wait_for_stop(&mut stop).await;
-    running.end().await?;
+    running.stop_all().await?;
     drill_outcome
+}
+
+/// Lets other commands find the stack without flags. The stack also works without that, so a failure is only a warning.
+fn register_or_warn(layout: &Layout) {
+    if let Err(why) = registry::add(layout) {
+        say!(
+            "warning: other commands will need --data or --coordinators to find this stack ({why}); set XDG_STATE_HOME to a folder that you can write to"
+        );
+    }
 }
 
 /// A command for this stack that the user can paste.
@@ -143,8 +147,12 @@ fn check_ports(options: &Options) -> Result<(), Error> {
 
     let base_port = options.layout.base_port;
     let Some((port, purpose)) = first_taken_port(base_port) else { return Ok(()) };
-    let mut others = (base_port..=65_000).chain(8080..base_port).step_by(200);
-    let free_base_port = others.find(|base_port| first_taken_port(*base_port).is_none()).unwrap_or(base_port);
+
+    // Try the higher base ports first, and then the lower ones.
+    let mut candidates =
+        (base_port..=HIGHEST_BASE_PORT).chain(LOWEST_BASE_PORT..base_port).step_by(BASE_PORT_STEP);
+    let free_base_port =
+        candidates.find(|candidate| first_taken_port(*candidate).is_none()).unwrap_or(base_port);
     Err(Error::PortTaken { port, purpose, holder: listener_on(port), free_base_port })
 }
 
@@ -204,6 +212,30 @@ struct RunningStack {
 }
 
 impl RunningStack {
+    /// Prepares the data folder, and writes a record that lists only this process. Starts no program.
+    fn prepare(options: &Options) -> Result<RunningStack, Error> {
+        let _lock = data_dir::prepare(&options.layout, options.keep)?;
+        let mut record = Record::new(options.layout.clone());
+        record.supervisor = ProcessRef::of("holdfast up", std::process::id());
+        record.write()?;
+        Ok(RunningStack { record, children: Vec::new() })
+    }
+
+    /// Starts every program, prints the addresses, and runs the drill if the options ask for it. Fails if the start fails.
+    async fn start_and_drill(
+        &mut self,
+        options: &Options,
+        programs: &Programs,
+        began: std::time::Instant,
+    ) -> Result<DrillOutcome, Error> {
+        self.start_all(options, programs).await?;
+        say!("ready in {:.1} s", began.elapsed().as_secs_f64());
+        print_urls(options);
+
+        let drill_outcome = if options.drill { self.crash_drill().await } else { Ok(()) };
+        Ok(drill_outcome)
+    }
+
     /// Starts every program, and waits until all of them answer.
     async fn start_all(&mut self, options: &Options, programs: &Programs) -> Result<(), Error> {
         let layout = &options.layout;
@@ -243,10 +275,11 @@ impl RunningStack {
         Ok(())
     }
 
-    async fn crash_drill(&mut self) -> Result<(), Error> {
-        // The drill kills a coordinator, which must not stay a zombie. So detach the coordinators, which are the first
-        // children.
+    async fn crash_drill(&mut self) -> DrillOutcome {
+        // The drill kills a coordinator, which stays a zombie until this process reaps it. Detaching a child starts a
+        // thread that reaps it as soon as it exits. The coordinators were started first, so they are the first children.
         self.children.drain(..self.record.coordinators.len()).for_each(ChildProcess::detach);
+
         let report = drill::run(&self.record.layout.data, drill::Fault::Crash).await?;
         say!("{report}\n");
         report.outcome()
@@ -305,7 +338,8 @@ impl RunningStack {
             arguments.extend(["--prometheus-ui".into(), layout.prometheus_url()]);
         }
         if options.observability && options.recovery {
-            // The daemon then asks for this token, and the cluster has no users who could log in instead.
+            // With Alertmanager in the stack, the recovery daemon requires a token. The cluster has no users who could
+            // log in, so the monitor gets the same token as Alertmanager.
             let token_file = observability::token_file(layout);
             arguments.extend(["--recovery-token-file".into(), token_file.display().to_string()]);
         }
@@ -435,8 +469,9 @@ impl RunningStack {
     }
 
     /// Stops all processes of the stack.
-    async fn end(mut self) -> Result<(), Error> {
-        // A later `holdfast up` may have started missing parts. Use its record then, so that those parts stop too.
+    async fn stop_all(mut self) -> Result<(), Error> {
+        // Another `holdfast up` may have started missing programs since. Only the record on disk lists those, so use it
+        // if it has a running process that ours lacks.
         if let Ok(Some(on_disk)) = Record::read(&self.record.layout.data)
             && on_disk.running().iter().any(|process| !self.record.running().contains(process))
         {

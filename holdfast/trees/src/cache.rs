@@ -3,17 +3,21 @@
 //! A root's files arrive in *pieces*, each named by its hash. A file's *stamp* is the metadata that changes whenever the
 //! file does. A mount *namespace* shows a copy to the tests at the root's path.
 //!
+//! A run *claims* a copy for each of its roots, and no other run uses those copies until it drops them. A copy that no run
+//! uses is *spare*. A later run may claim a spare copy, or *evict* (delete) it to make room.
+//!
 //! Each copy has a folder under `copies`, which holds:
 //!
-//! - `lock`, which is locked while a run uses the copy. A copy that no run uses is *spare*.
+//! - `lock`, which is locked while a run uses the copy.
 //! - `facts.json`, with the root and the size of the copy.
 //! - `record`, which lists the pieces and files that were unpacked.
+//! - `covers`, with the mount points that a namespace needs and can't create at their real paths.
 //! - `files`, with the files themselves, unless the copy is *in place*.
 //!
 //! A copy in place lies at the root's real path, for a worker that can't use namespaces. The module `place` decides
 //! whether such a path may be used. Several workers of one user can share a cache.
 
-use crate::files::{Contents, RootSummary};
+use crate::files::RootSummary;
 use crate::place::{self, Place};
 use crate::unpack::{self, Fetch, Job, Record, UnpackError};
 use crate::{Files, Root, size};
@@ -107,9 +111,8 @@ impl Cache {
     ///
     /// The caller still has to bring each copy up to date, with [`Copy::update`].
     pub fn claim(&self, roots: &[&RootSummary], placement: Placement) -> Result<Vec<Copy>, CacheError> {
-        let bytes_of = |summary: &RootSummary| summary.contents.as_ref().map_or(0, disk_bytes);
-        let needed_bytes = roots.iter().fold(0, |sum: u64, root| sum.saturating_add(bytes_of(root)));
         let limit_bytes = self.limit_bytes;
+        let needed_bytes = roots.iter().fold(0, |sum: u64, root| sum.saturating_add(disk_bytes(root)));
         if needed_bytes > limit_bytes {
             return Err(CacheError::TooSmall { needed_bytes, limit_bytes });
         }
@@ -117,35 +120,27 @@ impl Cache {
         // The copies that other runs use can't be deleted, so the new ones have to fit beside them.
         let _claim_lock = self.lock().map_err(failed_at(&self.folder))?;
         let Survey { mut spare, in_use } = self.survey().map_err(failed_at(&self.folder))?;
-        let used_bytes = needed_bytes + in_use.iter().map(|facts| facts.bytes).sum::<u64>();
-        if used_bytes > limit_bytes {
+        let claimed_bytes = needed_bytes + in_use.iter().map(|facts| facts.bytes).sum::<u64>();
+        if claimed_bytes > limit_bytes {
             return Err(CacheError::InUse { limit_bytes });
         }
         if let Some(facts) = in_use.iter().find(|facts| facts.is_in_the_way_of(roots, placement)) {
             return Err(CacheError::PlaceInUse(facts.root.clone()));
         }
 
-        // Reuse a spare copy of the same root where there is one, because most of its files will still be right.
         let mut claimed = Vec::new();
         for summary in roots {
-            let is_reusable =
-                |copy: &Copy| copy.facts.root == summary.root.path && copy.facts.placement == placement;
-            let mut copy = match spare.iter().position(is_reusable) {
-                Some(position) => spare.remove(position),
-                None => self.create(&summary.root, placement).map_err(failed_at(&self.folder))?,
-            };
-            copy.facts.bytes = bytes_of(summary);
+            let mut copy = self
+                .reuse_or_create(&mut spare, &summary.root, placement)
+                .map_err(failed_at(&self.folder))?;
+            copy.facts.bytes = disk_bytes(summary);
             claimed.push(copy);
         }
-
-        self.evict(spare, used_bytes, roots, placement);
+        self.evict(spare, claimed_bytes, roots, placement);
 
         for copy in &mut claimed {
             // A copy inside another copy of this run is protected by the lock of the outer one.
-            let path = copy.root();
-            let is_inner =
-                roots.iter().any(|outer| path != outer.root.path && path.starts_with(&outer.root.path));
-            if copy.facts.placement == Placement::InPlace && !is_inner {
+            if copy.facts.placement == Placement::InPlace && !is_inside_another(copy.root(), roots) {
                 copy.take_place()?;
             }
             copy.save_facts().map_err(failed_at(&copy.folder))?;
@@ -153,9 +148,21 @@ impl Cache {
         Ok(claimed)
     }
 
-    /// Deletes the spare copies that don't fit beside `used_bytes`, or that are in the way of the roots being claimed.
-    fn evict(&self, spare: Vec<Copy>, mut used_bytes: u64, roots: &[&RootSummary], placement: Placement) {
+    /// Takes a copy of `root` out of `spare`, because most of its files will still be right. Creates one if there is none.
+    fn reuse_or_create(&self, spare: &mut Vec<Copy>, root: &Root, placement: Placement) -> io::Result<Copy> {
+        let is_reusable = |copy: &Copy| copy.facts.root == root.path && copy.facts.placement == placement;
+        match spare.iter().position(is_reusable) {
+            Some(position) => Ok(spare.remove(position)),
+            None => self.create(root, placement),
+        }
+    }
+
+    /// Deletes the spare copies that don't fit, or that are in the way of the roots being claimed.
+    ///
+    /// `claimed_bytes` is the size of the copies of all runs, including the run that is claiming.
+    fn evict(&self, spare: Vec<Copy>, claimed_bytes: u64, roots: &[&RootSummary], placement: Placement) {
         // The most recently used copies come first, and stay as long as they fit.
+        let mut used_bytes = claimed_bytes;
         let mut kept_roots: Vec<PathBuf> = Vec::new();
         for copy in spare {
             let kept_of_root = kept_roots.iter().filter(|root| **root == copy.facts.root).count();
@@ -261,15 +268,19 @@ impl Copy {
     }
 
     /// Whether the copy still exists. Somebody may have deleted it, or the entire cache.
+    ///
+    /// A copy in place lies outside the cache, so it still works if its `record` was deleted with the cache.
     pub fn is_there(&self) -> bool {
         let has_files = self.files().exists();
         has_files && (self.facts.placement == Placement::InPlace || self.folder.join("record").exists())
     }
 
     /// Makes the copy hold exactly these pieces of its root. A copy must be updated before the copies inside it.
+    ///
+    /// `description` is the client's description of all roots of the run, and `summary` is its entry for this root.
     pub fn update(
         &self,
-        files: &Files,
+        description: &Files,
         summary: &RootSummary,
         pieces: &[PieceId],
         fetch: Fetch<'_>,
@@ -277,14 +288,16 @@ impl Copy {
     ) -> Result<(), UnpackError> {
         let folder = self.files();
         let failed = |source| UnpackError::Write { path: folder.clone(), source };
+        // A root that the client has not listed declares no size, so even one file would be more than it declares.
         let contents = summary.contents.as_ref().ok_or(UnpackError::LargerThanDeclared)?;
+
         fs::create_dir_all(&folder).map_err(failed)?;
         restore_owner_access(&folder).map_err(failed)?;
         let opened_folder = Dir::open_ambient_dir(&folder, ambient_authority()).map_err(failed)?;
 
         // A lost or outdated record is safe, because a file is written again unless the record has its current stamp.
         let mut record = self.read_record();
-        let inner_roots = files.roots_inside(&summary.root);
+        let inner_roots = description.roots_inside(&summary.root);
         let job = Job { pieces, contents, inner_roots: &inner_roots, fetch, written_bytes };
         let outcome = unpack::update(&opened_folder, &mut record, &job);
 
@@ -305,9 +318,9 @@ impl Copy {
 
     /// Returns the files that were deleted since the last update, at the paths that the tests see.
     pub fn deleted_files(&self) -> Vec<PathBuf> {
-        let files = self.files();
+        let folder = self.files();
         let record = self.read_record();
-        let deleted = record.paths().filter(|path| files.join(path).symlink_metadata().is_err());
+        let deleted = record.paths().filter(|path| folder.join(path).symlink_metadata().is_err());
         deleted.map(|path| self.root().join(path)).collect()
     }
 
@@ -317,8 +330,10 @@ impl Copy {
         postcard::from_bytes(&stored).unwrap_or_default()
     }
 
-    /// Waits until the clock that stamps files has moved on. A test that wrote a file within the same tick as we did
-    /// would leave its stamp unchanged. A tick takes a few milliseconds, or two seconds on the oldest file systems.
+    /// Waits for the next tick of the clock that gives files their times.
+    ///
+    /// If a test rewrote a file in the tick in which we wrote it, the file could keep its stamp. The next update would then
+    /// miss the change. A tick takes a few milliseconds, or two seconds on the oldest file systems.
     fn await_next_tick(&self) -> io::Result<()> {
         let file_clock = || tempfile::tempfile_in(&self.folder)?.metadata()?.modified();
         let began = file_clock()?;
@@ -366,9 +381,15 @@ impl Drop for Lock {
     }
 }
 
-/// Estimates the disk space that a copy with these contents takes.
-fn disk_bytes(contents: &Contents) -> u64 {
+/// Estimates the disk space that a copy of this root takes.
+fn disk_bytes(summary: &RootSummary) -> u64 {
+    let Some(contents) = &summary.contents else { return 0 };
     contents.bytes.saturating_add(contents.entries.saturating_mul(BYTES_PER_ENTRY))
+}
+
+/// Whether the root at `path` lies inside another of the `roots`.
+fn is_inside_another(path: &Path, roots: &[&RootSummary]) -> bool {
+    roots.iter().any(|outer| path != outer.root.path && path.starts_with(&outer.root.path))
 }
 
 /// Deletes a folder of ours, even if a test has taken away our access to parts of it. Links are not followed.

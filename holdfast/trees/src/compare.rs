@@ -135,7 +135,7 @@ pub fn file_that_differs(files: &Files, root: &Root, copy: &Path) -> Option<Path
 /// Names one of the client's newest files that is missing or different in the worker's own folder.
 pub fn sample_that_differs<'a>(root: &Root, contents: &'a Contents) -> Option<&'a str> {
     for (path, hash) in &contents.newest {
-        // The client samples only small files, so a large file differs and need not be read.
+        // `newest` has only files that are small on the client. If the worker's file is large, it differs without being read.
         let file = root.path.join(path);
         let is_small_file = file
             .metadata()

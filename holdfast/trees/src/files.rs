@@ -1,7 +1,7 @@
 //! PURE. The description of a run's files, which each task carries in the environment variable `HOLDFAST_FILES`.
 //!
-//! The description travels in a variable because earlier releases refuse unknown fields in a task. Tasks are stored in
-//! the Raft log, so it holds only paths, counts and hashes.
+//! The description travels in a variable because earlier releases refuse unknown fields in a task. It holds only paths,
+//! counts and hashes, because tasks are stored in the Raft log, which no file of a project may enter.
 //!
 //! All files of a run together are its *tree*. A tree consists of one or more [`Root`]s.
 
@@ -76,7 +76,7 @@ pub struct Contents {
 /// The files of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Files {
-    /// The client's id of the run. Tasks with the same description share one copy.
+    /// The client's id of the run. On a worker, the tasks of one run share their copy of the files.
     pub run: String,
     /// The tree that a worker may fetch. None if nothing will be sent.
     pub tree: Option<PieceId>,
@@ -112,6 +112,7 @@ impl Files {
         for summary in &files.roots {
             let path = summary.root.path.as_path();
             let is_plain = path.is_absolute() && !path.components().any(|part| part == Component::ParentDir);
+            // A listed root may be replaced by a copy, which must never happen to `/`.
             let would_replace_everything = path.parent().is_none() && summary.contents.is_some();
             let is_out_of_order = previous.is_some_and(|previous| previous >= path);
             if !is_plain || would_replace_everything || is_out_of_order {

@@ -177,8 +177,9 @@ fn unshare() -> io::Result<()> {
 
 /// Makes all mounts of the plan.
 fn mount_all(plan: &Plan) -> Result<(), NamespaceError> {
-    // Covering `/` detaches every mount that was opened before, so it has to come first.
-    // That cover leaves out each name in `/` that is missing or closed on the way to a target.
+    // If a target needs a cover for `/`, that cover comes first. It detaches all of the old mounts, so a folder that was
+    // opened earlier could not be mounted afterwards.
+    // There is only one such cover. So collect each name in `/` that is missing or closed on the way to any target.
     let mut blocked_in_root: Vec<OsString> = Vec::new();
     for (_, target) in &plan.binds {
         if let Some(blocked) = blocked_entry(target)
@@ -191,7 +192,7 @@ fn mount_all(plan: &Plan) -> Result<(), NamespaceError> {
         cover_root(plan, &blocked_in_root).map_err(failed_at(&Path::new("/").join(first)))?;
     }
 
-    // A mount may hide the cache, so every copy and cover is opened before the first copy is mounted.
+    // Mounting one copy may hide the folder that holds the others. So every copy and cover is opened before the first mount.
     let mut binds = Vec::new();
     for (number, (copy, target)) in plan.binds.iter().enumerate() {
         let cover = plan.covers.join(number.to_string());

@@ -1,14 +1,17 @@
 //! Guards the folders of copies *in place*.
 //!
-//! A worker that can't use namespaces puts a copy at the root's real path, outside its cache. That folder is the
-//! copy's *place*. A marker file in the folder tells it apart from somebody's own files.
+//! A *root* is a folder of the client that a run needs. A worker that can't use namespaces puts its copy of a root at the
+//! root's real path, outside its cache. That folder is the copy's *place*. A run *takes* the place: it creates the folder,
+//! locks it, and writes a *marker* file into it. The marker tells a copy apart from somebody's own files.
 //!
-//! A *root* is a folder of the client that a run needs, and a *tree* is all files of a run.
+//! Invariant: a folder outside the cache is written or deleted only if all of this holds:
 //!
-//! Invariant: a folder outside the cache is written or deleted only if it was missing or empty when we took it, still
-//! has the marker that we put there, and holds no checkout that somebody has made since its last run.
+//! - It was missing or empty when a run first took it.
+//! - It still has its marker.
+//! - Nobody has made a git checkout in it since its last run ended.
 //!
-//! Invariant: a place serves one run at a time, also among workers with different caches. So the lock is on the folder.
+//! Invariant: a place serves one run at a time, even among workers with different caches. So the lock is on the folder
+//! itself, and not on a file in the cache.
 
 use crate::cache::{CacheError, Lock, delete_folder, failed_at, restore_owner_access};
 use cap_std::ambient_authority;
@@ -43,12 +46,7 @@ impl Place {
     pub fn take(root: &Path) -> Result<Place, CacheError> {
         let mut locks = lock_copies_above(root)?;
         if is_in_a_copy(root) {
-            // An earlier tree may have left a link on the way, which would lead us into somebody else's folder.
-            let below_marker = root.ancestors().take_while(|folder| !is_marked(folder));
-            let topmost_link = below_marker.filter(|folder| folder.is_symlink()).last();
-            if let Some(link) = topmost_link {
-                fs::remove_file(link).map_err(failed_at(root))?;
-            }
+            remove_link_on_path_to(root).map_err(failed_at(root))?;
         } else if !is_missing_or_empty(root) {
             return Err(CacheError::Occupied(root.to_owned()));
         }
@@ -75,11 +73,26 @@ impl Drop for Place {
     }
 }
 
+/// Removes the topmost symbolic link on the path to `root`, below the copy that contains `root`.
+///
+/// For example, an earlier run's copy at `/src` may have the link `/src/lib`, which leads to somebody else's folder. A copy
+/// at `/src/lib/app` would then be written into that folder.
+fn remove_link_on_path_to(root: &Path) -> io::Result<()> {
+    let inside_copy = root.ancestors().take_while(|folder| !is_marked(folder));
+    let topmost_link = inside_copy.filter(|folder| folder.is_symlink()).last();
+    match topmost_link {
+        Some(link) => fs::remove_file(link),
+        None => Ok(()),
+    }
+}
+
 /// Deletes a copy in place, if it is still ours. `created` is the topmost folder that had to be created for it.
 pub(crate) fn vacate(root: &Path, created: Option<&Path>) -> io::Result<()> {
     if !is_marked(root) {
         return Ok(());
     }
+
+    // Taking the place keeps other runs out, and checks that nobody has made a checkout there. A checkout is left alone.
     let _place = match Place::take(root) {
         Ok(place) => place,
         Err(CacheError::Occupied(_)) => return Ok(()),
@@ -146,8 +159,10 @@ fn is_missing_or_empty(path: &Path) -> bool {
 /// Whether a `.git` anywhere in the folder has changed since the last run ended. Without a last run, any `.git` counts.
 fn has_new_checkout(root: &Path) -> bool {
     let changed_at = |metadata: fs::Metadata| (metadata.ctime(), metadata.ctime_nsec());
+
+    // A run writes its marker again when it ends. `root` may lie inside another copy, so the markers above it count too.
+    // Without a marker, `last_run_ended` is `None`, which is less than every time.
     let markers = root.ancestors().filter_map(|folder| folder.join(MARKER).symlink_metadata().ok());
-    // Without a marker this is `None`, which is less than every time.
     let last_run_ended = markers.map(changed_at).max();
 
     let mut folders = vec![root.to_owned()];
@@ -177,7 +192,7 @@ fn lock(folder: &Path, try_lock: fn(&File) -> Result<(), TryLockError>) -> Resul
     let file = File::open(folder).map_err(failed_at(folder))?;
     match try_lock(&file) {
         Err(TryLockError::WouldBlock) => Err(CacheError::PlaceInUse(folder.to_owned())),
-        // NFS can't lock a folder. Runs that share a cache still take turns.
+        // NFS can't lock a folder, so go on without the lock. The cache's own locks still keep apart the runs that share it.
         Ok(()) | Err(TryLockError::Error(_)) => Ok(Lock(file)),
     }
 }

@@ -35,7 +35,8 @@ pub fn top_of(cwd: &Path) -> PathBuf {
         return top.to_owned();
     }
 
-    // The search stops below the home folder. It includes the home folder only if that is the repository.
+    // Search upwards for a file such as `pyproject.toml`, and stop before the home folder. The exception is a home folder
+    // that is a repository: with such a file, it is a project after all.
     for folder in cwd.ancestors() {
         if is_home_or_above(folder) && Some(folder) != repository {
             break;

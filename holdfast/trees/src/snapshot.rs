@@ -3,7 +3,10 @@
 //! A *tree* is all files of a run, and a *root* is one of its top folders. A *piece* holds some files of one root, and
 //! its id is the hash of its content. A file's *stamp* is the metadata that changes whenever the file does.
 //!
-//! A snapshot holds hardly any content. A piece is read again when it has to be sent, and checked against its id.
+//! A snapshot holds hardly any content. When a piece has to be sent, its files are read again and checked against its id.
+//!
+//! The ids of the pieces are *remembered* in a file, with a key that is made from the stamps of their files. So the next
+//! run reads only the pieces in which a stamp has changed.
 //!
 //! Invariant: a piece is sent as it was at the snapshot or not at all, so all workers test the same files.
 
@@ -197,7 +200,7 @@ impl Snapshot {
 
     /// Returns the content of one of [`Self::piece_ids`]. Fails if its files have changed since the snapshot.
     pub fn content(&self, id: PieceId) -> Result<Vec<u8>, Changed> {
-        // The index is the only piece that belongs to no root.
+        // An id without a location is the tree's own, because the index is the only piece that belongs to no root.
         let Some(location) = self.locations.get(&id) else { return Ok(self.index.clone()) };
         let root = &self.roots[location.root];
         let piece = &root.pieces[location.piece];

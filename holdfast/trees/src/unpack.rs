@@ -1,10 +1,11 @@
 //! Makes a folder hold exactly the files of one root, and writes only those that differ.
 //!
-//! A *root* is a folder of the client that a run needs. Its files arrive in *pieces*, and the folder is its *copy*.
+//! A *root* is a folder of the client that a run needs. Its files arrive in *pieces*, and the folder is its *copy*. A
+//! file's [`Stamp`] is the metadata that changes whenever the file does.
 //!
-//! The folder may hold an earlier tree, and whatever tests have done to it since. A [`Record`] says which pieces were
-//! unpacked, and with which stamps. A piece whose files all still have their stamps is kept. Everything else is
-//! deleted, and the missing pieces are fetched. (A [`Stamp`] is the metadata that changes whenever its file does.)
+//! The copy may hold the files of an earlier run, and whatever tests have done to them since. A [`Record`] says which
+//! pieces were unpacked, and which stamps their files had then. A piece whose files all still have those stamps is kept.
+//! Everything else is deleted, and the missing pieces are fetched.
 //!
 //! Invariant: every read, write and deletion goes through a [`Dir`], which refuses to leave the folder.
 
@@ -52,7 +53,7 @@ pub enum UnpackError {
 pub(crate) struct Record {
     /// The relative paths in each piece. They are bytes, since a path need not be UTF-8.
     pieces: HashMap<PieceId, Vec<OsString>>,
-    /// The stamp of each entry, by its relative path. A folder has the default stamp.
+    /// The stamp of each entry, by its relative path. Changes to a folder don't matter, so it gets the default stamp.
     stamps: HashMap<OsString, Stamp>,
 }
 
@@ -78,8 +79,9 @@ struct Found {
 struct FoundEntry {
     /// Relative to the copy.
     path: OsString,
-    /// None for a folder.
-    stamp: Option<Stamp>,
+    is_folder: bool,
+    /// A folder has the default stamp, as in the [`Record`].
+    stamp: Stamp,
 }
 
 /// What one piece has added to a copy.
@@ -114,15 +116,7 @@ pub(crate) fn update(copy: &Dir, record: &mut Record, job: &Job<'_>) -> Result<(
         copy.create_dir_all(inner).map_err(failed_at(inner))?;
     }
 
-    // A piece that the tree lists twice is fetched once.
-    let mut queued = HashSet::new();
-    let mut missing: Vec<PieceId> = Vec::new();
-    for id in job.pieces {
-        if !record.pieces.contains_key(id) && queued.insert(*id) {
-            missing.push(*id);
-        }
-    }
-
+    let missing = record.missing_pieces(job.pieces);
     let writer = Writer {
         copy,
         job,
@@ -157,7 +151,11 @@ impl Found {
             let path = relative.join(&name);
             let metadata = entry.metadata()?;
             if !metadata.is_dir() {
-                self.entries.push(FoundEntry { path: path.into(), stamp: Some(stamp_of(&metadata)) });
+                self.entries.push(FoundEntry {
+                    path: path.into(),
+                    is_folder: false,
+                    stamp: stamp_of(&metadata),
+                });
                 continue;
             }
 
@@ -165,9 +163,13 @@ impl Found {
             if metadata.mode() & 0o700 != 0o700 {
                 folder.set_permissions(&name, Permissions::from_mode(FOLDER_MODE))?;
             }
-            self.entries.push(FoundEntry { path: path.clone().into(), stamp: None });
+            self.entries.push(FoundEntry {
+                path: path.clone().into(),
+                is_folder: true,
+                stamp: Stamp::default(),
+            });
 
-            // A bytecode folder without recorded files is kept or deleted as one, so its entries don't matter.
+            // A `__pycache__` without recorded files is kept or deleted entirely, so its entries don't matter.
             let is_only_bytecode = name == BYTECODE && !recorded_folders.contains(path.as_os_str());
             if !is_only_bytecode && !inner_roots.contains(&path) {
                 self.scan(&entry.open_dir()?, &path, inner_roots, recorded_folders)?;
@@ -183,11 +185,23 @@ impl Record {
         self.stamps.keys().map(Path::new)
     }
 
+    /// Returns the `wanted` pieces that the record lacks. A piece that is wanted twice is returned once.
+    fn missing_pieces(&self, wanted: &[PieceId]) -> Vec<PieceId> {
+        let mut seen = HashSet::new();
+        let mut missing = Vec::new();
+        for id in wanted {
+            if !self.pieces.contains_key(id) && seen.insert(*id) {
+                missing.push(*id);
+            }
+        }
+        missing
+    }
+
     /// Keeps only the pieces that are wanted and whose files all still have their recorded stamps.
     fn keep_intact(&mut self, wanted: &[PieceId], found: &Found) {
         let wanted: HashSet<&PieceId> = wanted.iter().collect();
         let found_stamps: HashMap<&OsString, Stamp> =
-            found.entries.iter().map(|entry| (&entry.path, entry.stamp.unwrap_or_default())).collect();
+            found.entries.iter().map(|entry| (&entry.path, entry.stamp)).collect();
         let is_unchanged = |path: &OsString| {
             self.stamps.get(path).is_some_and(|recorded| found_stamps.get(path) == Some(recorded))
         };
@@ -228,9 +242,10 @@ impl Record {
     }
 }
 
-/// Deletes everything that the record does not have.
+/// Deletes everything that the record does not have, except for Holdfast's own files and most of Python's bytecode.
 ///
-/// Python's bytecode stays unless a file beside it is deleted, since compiling an environment again takes seconds.
+/// Bytecode is never sent, but compiling an environment again takes seconds. So a `__pycache__` stays, unless a file beside
+/// it is deleted. That file may be a source, and its bytecode would then be outdated.
 fn delete_unrecorded(
     copy: &Dir,
     record: &Record,
@@ -238,25 +253,28 @@ fn delete_unrecorded(
     inner_roots: &[PathBuf],
 ) -> Result<(), UnpackError> {
     let inner_roots: HashSet<&OsStr> = inner_roots.iter().map(|path| path.as_os_str()).collect();
-    let kept_paths = record.stamps.keys().map(OsString::as_os_str);
-    let needed_folders = folders_above(kept_paths.chain(inner_roots.iter().copied()));
+    let recorded_paths = record.stamps.keys().map(OsString::as_os_str);
+    let needed_folders = folders_above(recorded_paths.chain(inner_roots.iter().copied()));
 
+    let is_kept = |entry: &FoundEntry| {
+        let path = entry.path.as_os_str();
+        let is_needed_folder =
+            entry.is_folder && (needed_folders.contains(path) || inner_roots.contains(path));
+        let is_holdfast_file = path.as_bytes().starts_with(OWN_PREFIX.as_bytes());
+        record.stamps.contains_key(path) || is_needed_folder || is_holdfast_file
+    };
+
+    // In reverse order, a folder is empty by the time it is reached.
     let mut folders_with_deleted_files: HashSet<&Path> = HashSet::new();
     let mut bytecode_folders = Vec::new();
-    // In reverse order, a folder is empty by the time it is reached.
-    for FoundEntry { path: name, stamp } in found.entries.iter().rev() {
-        let path = Path::new(name);
-        let is_folder = stamp.is_none();
-        let is_needed_folder =
-            needed_folders.contains(name.as_os_str()) || inner_roots.contains(name.as_os_str());
-        let is_holdfast_file = name.as_bytes().starts_with(OWN_PREFIX.as_bytes());
-        let is_kept = record.stamps.contains_key(name) || (is_folder && is_needed_folder) || is_holdfast_file;
-        if is_kept {
+    for entry in found.entries.iter().rev() {
+        if is_kept(entry) {
             continue;
         }
 
+        let path = Path::new(&entry.path);
         let parent = path.parent().unwrap_or(path);
-        if !is_folder {
+        if !entry.is_folder {
             copy.remove_file(path).map_err(failed_at(path))?;
             folders_with_deleted_files.insert(parent);
         } else if path.ends_with(BYTECODE) && needed_folders.contains(parent.as_os_str()) {
@@ -266,6 +284,7 @@ fn delete_unrecorded(
         }
     }
 
+    // The bytecode comes last, because it depends on which of the other files were deleted.
     for path in bytecode_folders {
         if path.parent().is_some_and(|parent| folders_with_deleted_files.contains(parent)) {
             copy.remove_dir_all(path).map_err(failed_at(path))?;
@@ -296,6 +315,8 @@ impl Writer<'_> {
         for item in &items {
             let path = item.path();
             self.count_against_limits(item)?;
+
+            // A path inside another root belongs to that root's copy, which this root's pieces must not change.
             if self.job.inner_roots.iter().any(|inner| path.starts_with(inner)) {
                 return Err(FormatError::BadPath(path.display().to_string()).into());
             }
@@ -376,6 +397,7 @@ fn folders_above<'a>(paths: impl Iterator<Item = &'a OsStr>) -> HashSet<&'a OsSt
     let mut folders = HashSet::new();
     for path in paths {
         for folder in Path::new(path).ancestors().skip(1) {
+            // If a folder is known already, so are all folders above it.
             if !folders.insert(folder.as_os_str()) {
                 break;
             }

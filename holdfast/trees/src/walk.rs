@@ -4,9 +4,9 @@
 //!
 //! An entry is listed if `--exclude` does not match it, and one of three things holds:
 //!
-//! - The [`Scope`] of its folder selects it, for example because no `.gitignore` ignores it.
-//! - It is *named*: git tracks it, or the root's [`Selection`] lists it.
-//! - `--include` matches it.
+//! - It is *in scope*. Each folder has a [`Scope`], such as "every entry that no `.gitignore` ignores".
+//! - It is *named*: git tracks it, or the root's [`Selection`] has its path.
+//! - It is *included*: `--include` matches it.
 
 use crate::ignores::{Ignores, tracked_in};
 use crate::rules::Patterns;
@@ -98,15 +98,23 @@ impl Listing {
     }
 }
 
-/// Which entries of a folder are selected, in addition to those that are named or included.
+/// Which entries of a folder are listed, in addition to those that are named or included.
 #[derive(Clone)]
 enum Scope {
-    /// The entries that these patterns don't ignore.
+    /// The entries that these patterns don't ignore, with the exceptions in [`Walk::is_in_scope`].
     Unignored(Ignores),
     /// All entries except Python's bytecode.
     All,
-    /// No further entries.
+    /// No entries but the named and included ones.
     OnlyNamed,
+}
+
+/// Which of the three reasons for listing an entry hold. The module comment explains them.
+#[derive(Clone, Copy)]
+struct Reasons {
+    is_in_scope: bool,
+    is_named: bool,
+    is_included: bool,
 }
 
 /// Whether a walk examines regular files.
@@ -123,7 +131,7 @@ struct Walk<'a> {
     inner_roots: &'a [PathBuf],
     include: Patterns,
     exclude: Patterns,
-    /// The files that the run itself writes, which are not selected.
+    /// The files that the run itself writes, such as a report. [`Scope::Unignored`] leaves them out.
     outputs: Patterns,
     /// Whether the root's selection is [`Selection::Source`].
     is_source: bool,
@@ -173,6 +181,7 @@ fn walk(root: &Root, rules: &Rules, inner_roots: &[PathBuf], regular_files: Regu
         Selection::NamedIn(list) => {
             let text = std::fs::read(root.path.join(list)).unwrap_or_default();
             walk.add_named(serde_json::from_slice::<Vec<PathBuf>>(&text).unwrap_or_default());
+            // The file with the list belongs to the root too, because a worker needs it to list its own folder.
             walk.add_named([list.clone()]);
             Scope::OnlyNamed
         }
@@ -184,10 +193,11 @@ fn walk(root: &Root, rules: &Rules, inner_roots: &[PathBuf], regular_files: Regu
 }
 
 impl Walk<'_> {
-    /// Records relative paths that are listed even if their folder's scope does not select them.
+    /// Records relative paths that are listed even if they are not in scope.
     fn add_named(&mut self, paths: impl IntoIterator<Item = PathBuf>) {
         for path in paths {
             for folder in path.ancestors().skip(1) {
+                // If a folder is known already, so are all folders above it.
                 if self.above_named.contains(folder.as_os_str()) {
                     break;
                 }
@@ -197,7 +207,7 @@ impl Walk<'_> {
         }
     }
 
-    /// Lists a folder, given by its relative path. `inherited_scope` lacks the folder's own `.gitignore`.
+    /// Lists a folder, given by its relative path. The folder's own `.gitignore` is added to `inherited_scope` here.
     fn visit_folder(&mut self, relative: &Path, inherited_scope: Scope) {
         let absolute = self.root.join(relative);
         let is_root = relative.as_os_str().is_empty();
@@ -218,6 +228,7 @@ impl Walk<'_> {
             self.add_named(tracked_in(&absolute).into_iter().map(|path| relative.join(path)));
         }
 
+        // A folder that belongs to a tool, such as a virtual environment, is left out even if no `.gitignore` names it.
         let scope = match inherited_scope {
             Scope::Unignored(above) => {
                 let is_tool_folder = !is_root && TOOL_FOLDER_MARKERS.into_iter().any(has_child);
@@ -255,50 +266,69 @@ impl Walk<'_> {
             return;
         }
 
-        let is_folder = child.file_type().is_ok_and(|kind| kind.is_dir());
-        let is_included = self.include.matches(&absolute);
-        let is_named = self.named.contains(relative.as_os_str());
         if name == "node_modules" && matches!(scope, Scope::Unignored(_)) && absolute.is_dir() {
             self.listing.node_modules.push(absolute.clone());
         }
 
-        let is_selected = match scope {
-            Scope::All => name != BYTECODE,
-            Scope::OnlyNamed => false,
-            Scope::Unignored(_) if is_local_only(&name, is_folder) || self.outputs.matches(&absolute) => {
-                false
-            }
-            Scope::Unignored(ignores) => {
-                (!is_folder && is_module(&name)) || !ignores.covers(&absolute, is_folder)
-            }
+        let is_folder = child.file_type().is_ok_and(|kind| kind.is_dir());
+        let reasons = Reasons {
+            is_in_scope: self.is_in_scope(scope, &absolute, &name, is_folder),
+            is_named: self.named.contains(relative.as_os_str()),
+            is_included: self.include.matches(&absolute),
         };
 
-        if !is_folder {
-            if is_selected || is_included || is_named {
-                self.add_file(child, relative);
-            } else if let Scope::Unignored(ignores) = scope
-                && may_hold_secrets(&name)
-                && !ignores.covers(&absolute, false)
-            {
-                self.listing.possible_secrets.push(absolute);
+        if is_folder {
+            if let Some(inner_scope) = self.scope_of_subfolder(&relative, &absolute, scope, reasons) {
+                self.visit_folder(&relative, inner_scope);
             }
-            return;
+        } else if reasons.is_in_scope || reasons.is_named || reasons.is_included {
+            self.add_file(child, relative);
+        } else if is_left_out_as_secret(scope, &absolute, &name) {
+            self.listing.possible_secrets.push(absolute);
         }
+    }
 
-        // The entry is a folder. The reason for entering it decides its scope. A folder that the user or the selection
-        // asks for is listed completely.
-        if is_included || (is_named && !self.is_source) {
-            self.visit_folder(&relative, Scope::All);
-        } else if is_selected {
-            self.visit_folder(&relative, scope.clone());
-        } else if is_named {
-            // This is a submodule, which git tracks as one entry.
-            self.visit_folder(&relative, Scope::Unignored(Ignores::default()));
-        } else if self.above_named.contains(relative.as_os_str())
-            || self.include.could_match_inside(&absolute)
+    /// Whether an entry is in `scope`, which is the scope of its folder.
+    fn is_in_scope(&self, scope: &Scope, absolute: &Path, name: &str, is_folder: bool) -> bool {
+        match scope {
+            Scope::All => name != BYTECODE,
+            Scope::OnlyNamed => false,
+            Scope::Unignored(ignores) => {
+                // Some entries are left out although git does not ignore them. Modules are listed although it does.
+                if is_local_only(name, is_folder) || self.outputs.matches(absolute) {
+                    return false;
+                }
+                (!is_folder && is_module(name)) || !ignores.covers(absolute, is_folder)
+            }
+        }
+    }
+
+    /// Returns the scope with which the walk enters a subfolder, or `None` if the walk skips it.
+    fn scope_of_subfolder(
+        &self,
+        relative: &Path,
+        absolute: &Path,
+        parent_scope: &Scope,
+        reasons: Reasons,
+    ) -> Option<Scope> {
+        // In a root of sources, the named paths come from git. In any other root, they come from its `Selection`.
+        let is_named_by_git = reasons.is_named && self.is_source;
+        let is_named_by_selection = reasons.is_named && !self.is_source;
+
+        if reasons.is_included || is_named_by_selection {
+            // A folder that was asked for is listed completely.
+            Some(Scope::All)
+        } else if reasons.is_in_scope {
+            Some(parent_scope.clone())
+        } else if is_named_by_git {
+            // The only folder that git tracks is a submodule, which has its own ignore patterns.
+            Some(Scope::Unignored(Ignores::default()))
+        } else if self.above_named.contains(relative.as_os_str()) || self.include.could_match_inside(absolute)
         {
             // The folder itself is left out, but a named or included path may lie inside it.
-            self.visit_folder(&relative, Scope::OnlyNamed);
+            Some(Scope::OnlyNamed)
+        } else {
+            None
         }
     }
 
@@ -329,6 +359,13 @@ impl Walk<'_> {
 fn is_local_only(name: &str, is_folder: bool) -> bool {
     let is_coverage = name == ".coverage" || name.starts_with(".coverage.");
     may_hold_secrets(name) || TOOL_FOLDERS.contains(&name) || (is_coverage && !is_folder)
+}
+
+/// Whether a file that is not listed was left out because it may hold secrets, although git does not ignore it.
+fn is_left_out_as_secret(scope: &Scope, absolute: &Path, name: &str) -> bool {
+    let Scope::Unignored(ignores) = scope else { return false };
+    let is_folder = false;
+    may_hold_secrets(name) && !ignores.covers(absolute, is_folder)
 }
 
 fn may_hold_secrets(name: &str) -> bool {

@@ -1,4 +1,6 @@
 //! `holdfast up` for a stack that is partly running: it starts the rest, and stops nothing.
+//!
+//! The stack's *record*, a file in its data folder, says which processes were started.
 
 use super::{ANSWER_LIMIT, Options, Programs, READY_LIMIT, RunningStack, worker_name};
 use crate::binaries::Binaries;
@@ -6,21 +8,29 @@ use crate::process::{ChildProcess, ProcessRef};
 use crate::record::Record;
 use crate::{Error, data_dir, observability, wait};
 use std::net::TcpListener;
+use std::path::PathBuf;
+
+/// A program that was started, and whose HTTP API has yet to answer.
+struct Awaited {
+    name: String,
+    url: String,
+    log_file: PathBuf,
+}
 
 /// Starts what a running stack lacks. Returns false if no stack runs, if nothing is missing, or if the options ask
 /// for another stack.
 pub(super) async fn start(options: &Options, binaries: &Binaries) -> Result<bool, Error> {
     let layout = &options.layout;
-    let is_this_stack = |record: &Record| options.keep && !options.drill && record.layout == *layout;
-    let can_complete = Record::read(&layout.data)?
-        .is_some_and(|record| is_this_stack(&record) && !record.running().is_empty());
-    if !can_complete {
+    let Some(unlocked_record) = Record::read(&layout.data)? else { return Ok(false) };
+    if !asks_for_same_stack(options, &unlocked_record) || unlocked_record.running().is_empty() {
         return Ok(false);
     }
 
     // Read the record again under the lock, because another command may have changed it meanwhile.
     let _lock = data_dir::lock(&layout.data)?;
     let Some(record) = Record::read(&layout.data)? else { return Ok(false) };
+
+    // The stack gets back all workers and tools that it had, even if this command does not ask for them.
     let options = Options {
         workers: options.workers.max(record.workers.len()),
         observability: options.observability || !record.observability.is_empty(),
@@ -29,10 +39,19 @@ pub(super) async fn start(options: &Options, binaries: &Binaries) -> Result<bool
     let programs = Programs::find(binaries, &options)?;
 
     let mut stack = RunningStack { record, children: Vec::new() };
-    let started = stack.start_missing(&options, &programs).await;
+    let outcome = stack.start_missing(&options, &programs).await;
     let has_started_any = !stack.children.is_empty();
+
+    // This command returns at once, and the new processes keep running, even if one of them has failed to start.
     stack.children.drain(..).for_each(ChildProcess::detach);
-    started.map(|()| has_started_any)
+    outcome.map(|()| has_started_any)
+}
+
+/// Whether the options ask to continue the stack that `record` describes.
+///
+/// Without `keep`, they ask for a stack with new data. A drill is run only on a stack that the command starts entirely.
+fn asks_for_same_stack(options: &Options, record: &Record) -> bool {
+    options.keep && !options.drill && record.layout == options.layout
 }
 
 impl RunningStack {
@@ -47,12 +66,12 @@ impl RunningStack {
         let is_missing =
             |name: &str, port: u16| !is_running(name) && TcpListener::bind(("127.0.0.1", port)).is_ok();
 
-        // The name, the URL to poll and the log file of each program whose answer is awaited at the end.
         let mut awaited = Vec::new();
         for node in layout.node_places().iter().filter(|node| is_missing(&node.id, node.port)) {
             self.start_coordinator(node, programs)?;
-            // A node that is still opening its data passes the health checks, but does not answer here.
-            awaited.push((node.id.clone(), node.url("/api/health/operations"), node.log_file.clone()));
+            // A node that is still opening its data passes the other health checks, but does not answer on this route.
+            let url = node.url("/api/health/operations");
+            awaited.push(Awaited { name: node.id.clone(), url, log_file: node.log_file.clone() });
         }
 
         if let Some(tools) = &programs.observability {
@@ -72,11 +91,13 @@ impl RunningStack {
             && is_missing("recovery", layout.recovery_port())
         {
             self.start_recovery(options, program, &programs.coordinator)?;
-            awaited.push(("recovery".into(), layout.recovery_url("/api/plans"), layout.log_file("recovery")));
+            let url = layout.recovery_url("/api/plans");
+            awaited.push(Awaited { name: "recovery".into(), url, log_file: layout.log_file("recovery") });
         }
         if is_missing("monitor", layout.monitor_port()) {
             self.start_monitor(options, programs)?;
-            awaited.push(("monitor".into(), layout.monitor_url("/api/cluster"), layout.log_file("monitor")));
+            let url = layout.monitor_url("/api/cluster");
+            awaited.push(Awaited { name: "monitor".into(), url, log_file: layout.log_file("monitor") });
         }
         for index in (0..options.workers).filter(|index| !is_running(&worker_name(*index))) {
             self.start_worker(index, options, programs)?;
@@ -84,9 +105,9 @@ impl RunningStack {
 
         // Wait only for the answers, and don't fail if a child exits. The recovery daemon may have started the same
         // coordinator first, in which case our child exits although the node runs.
-        for (name, url, log) in awaited {
+        for Awaited { name, url, log_file } in awaited {
             let answered = wait::until(&name, READY_LIMIT, || wait::answers(&http, &url)).await;
-            answered.map_err(|error| error.with_tail(&log))?;
+            answered.map_err(|error| error.with_tail(&log_file))?;
         }
         Ok(())
     }
