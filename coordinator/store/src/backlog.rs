@@ -85,6 +85,12 @@ impl Backlog {
 
     /// Takes the next batch out of the queue. An entry is never split.
     pub(super) fn take_batch(&mut self) -> Vec<Entry> {
+        // During a hold, a stale store queues entries that follow the dropped ones, because a rebuild will fill the gap.
+        // If the store closes before that rebuild, writing those entries would hide the gap.
+        if self.closing && self.held && self.stale() {
+            self.drop_all();
+        }
+
         let mut batch = Vec::new();
         let mut effects = 0;
         let mut bytes = 0;
@@ -113,8 +119,6 @@ impl Backlog {
     pub(super) fn give_back(&mut self, batch: Vec<Entry>) {
         let Some(job) = &mut self.rebuild else {
             self.drop_all();
-            // During a hold, even a stale store would take new entries.
-            self.held = false;
             return;
         };
 
@@ -154,5 +158,16 @@ mod tests {
 
         assert!(backlog.take_batch().is_empty());
         assert!(backlog.stale(), "a stale store takes no later entries");
+    }
+
+    #[test]
+    fn closing_during_a_hold_writes_no_entry_behind_dropped_ones() {
+        for (dropped_through, written) in [(0, 1), (1, 0)] {
+            let mut backlog = Backlog { dropped_through, held: true, closing: true, ..Backlog::default() };
+            backlog.entries.push_back((2, Vec::new()));
+            backlog.appended_index = 2;
+
+            assert_eq!(backlog.take_batch().len(), written, "dropped through {dropped_through}");
+        }
     }
 }
