@@ -154,6 +154,7 @@ async fn run_until_unused(
             // The process has ended early. Its entry stays in the table for as long as batches ask for it. Otherwise
             // every batch would try to start the collection again.
             unused_or_unwanted.await;
+            collections.by_name.lock().remove(&name);
         }
         _ = &mut unused_or_unwanted => {
             // The process still runs. Remove its entry at once, so that no batch joins it while it ends.
@@ -167,9 +168,6 @@ async fn run_until_unused(
             }
         }
     }
-
-    // If the process ended early, its entry is still in the table.
-    collections.by_name.lock().remove(&name);
 }
 
 /// Returns after [`UNUSED_CHECKS`] checks in a row at which no batch held the collection.
