@@ -166,7 +166,7 @@ fn entries_of(batch: &TestBatch) -> Vec<&str> {
 }
 
 /// Removes `cwd` and `./` from the front of a name. Lists and reports differ in whether they put these before a file.
-fn plain<'a>(name: &'a str, cwd: &str) -> &'a str {
+fn relative_name<'a>(name: &'a str, cwd: &str) -> &'a str {
     let inner = name.strip_prefix(cwd).and_then(|rest| rest.strip_prefix('/')).unwrap_or(name);
     inner.strip_prefix("./").unwrap_or(inner)
 }
