@@ -215,6 +215,6 @@ mod tests {
         assert!(Turn::take("other:1", Duration::ZERO).is_some());
 
         drop(turns);
-        assert!(!running().contains_key("stuck:1"));
+        assert!(!lock_running().contains_key("stuck:1"));
     }
 }
