@@ -136,7 +136,7 @@ pub fn foreign_writer(path: &Path, trusted: &Writers) -> Option<Writer> {
 /// Any other launch gets the daemon's `PASSED_ON` variables and those from the config.
 fn variables(spec: &ProcessSpec, identity: Option<&Identity>) -> BTreeMap<String, String> {
     let mut env: BTreeMap<String, String> = BTreeMap::new();
-    if !spec.copies_launch_from_process() {
+    if !spec.learns_command() {
         // Only a daemon that is root assumes an identity, so any uid but 0 is another user's.
         let runs_as_other_user = identity.is_some_and(|identity| identity.uid != 0);
         for &name in PASSED_ON {

@@ -108,7 +108,8 @@ pub fn file_system(path: &Path) -> std::io::Result<FileSystem> {
 pub enum Place {
     /// No service manager: a shell, a script or this daemon has started the process.
     #[default]
-    Nobody,
+    #[serde(rename = "nobody")]
+    Unmanaged,
     /// The systemd unit with this name.
     Unit(String),
     /// A manager that this daemon can't control, such as a container engine. The text explains it.
@@ -130,7 +131,7 @@ pub fn inspect_lock_holder(
 
     let place = match place(&cgroup(&pid.to_string()), &cgroup("self"), &cgroup("1")) {
         // A process can be in a unit that does not manage it, such as one that was started in a shell under `ssh.service`.
-        Place::Unit(unit) if !can_start(&unit) => Place::Nobody,
+        Place::Unit(unit) if !can_start(&unit) => Place::Unmanaged,
         Place::Elsewhere(why) => return Err(why),
         place => place,
     };
@@ -250,7 +251,7 @@ fn place(cgroup: &str, daemon_cgroup: &str, init_cgroup: &str) -> Place {
     if path == daemon_path
         || (daemon_path.ends_with(".service") && path.starts_with(&format!("{daemon_path}/")))
     {
-        return Place::Nobody;
+        return Place::Unmanaged;
     }
 
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
@@ -263,12 +264,12 @@ fn place(cgroup: &str, daemon_cgroup: &str, init_cgroup: &str) -> Place {
     let is_under_user_manager = parts.iter().any(|part| part.starts_with("user@"));
     match parts.iter().rev().find(|part| part.ends_with(".service")) {
         // The process belongs to a login session, and is not one of that manager's services.
-        Some(unit) if unit.starts_with("user@") => Place::Nobody,
+        Some(unit) if unit.starts_with("user@") => Place::Unmanaged,
         Some(unit) if is_under_user_manager => Place::Elsewhere(format!(
             "a user's own service manager runs it as {unit}; let the system's run it, or name an `actuator`"
         )),
         Some(unit) => Place::Unit((*unit).to_owned()),
-        None => Place::Nobody,
+        None => Place::Unmanaged,
     }
 }
 
@@ -351,7 +352,7 @@ fn grants_nothing(
         (Place::Elsewhere(_), _) => true,
         (_, None) => false,
         (Place::Unit(unit), Some(user)) => user.is(writer) && user.is_ordinary() && runs_as(unit, user),
-        (Place::Nobody, Some(user)) => {
+        (Place::Unmanaged, Some(user)) => {
             // The process must not begin in a working directory that the user could not reach.
             let can_reach_cwd = can_reach(user, &record.cwd);
             user.is(writer) && user.is_ordinary() && can_reach_cwd
@@ -379,11 +380,11 @@ mod tests {
         assert_eq!(at("/system.slice/holdfast.service"), unit("holdfast.service"));
         let instance = "/system.slice/system-holdfast.slice/holdfast@n1.service";
         assert_eq!(at(instance), unit("holdfast@n1.service"));
-        assert_eq!(at("/system.slice/holdfast-recovery.service"), Place::Nobody);
-        assert_eq!(at("/system.slice/holdfast-recovery.service/nodes"), Place::Nobody);
-        assert_eq!(at("/user.slice/user-1000.slice/session-3.scope"), Place::Nobody);
-        assert_eq!(at("/user.slice/user-0.slice/user@0.service/app.slice/vte.scope"), Place::Nobody);
-        assert_eq!(at("/"), Place::Nobody);
+        assert_eq!(at("/system.slice/holdfast-recovery.service"), Place::Unmanaged);
+        assert_eq!(at("/system.slice/holdfast-recovery.service/nodes"), Place::Unmanaged);
+        assert_eq!(at("/user.slice/user-1000.slice/session-3.scope"), Place::Unmanaged);
+        assert_eq!(at("/user.slice/user-0.slice/user@0.service/app.slice/vte.scope"), Place::Unmanaged);
+        assert_eq!(at("/"), Place::Unmanaged);
         for elsewhere in [
             "/user.slice/user-1000.slice/user@1000.service/app.slice/node.service",
             "/system.slice/docker-0123.scope",

@@ -154,7 +154,7 @@ impl Actuators {
             .process_actuator(node)
             .filter(|actuator| !actuator.is_on_other_host())
             .ok_or(only_observed)?;
-        if actuator.spec().inspects_process {
+        if actuator.spec().learns_start_method {
             let actuators = self.clone();
             let name = node.to_owned();
             let _ =

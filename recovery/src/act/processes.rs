@@ -238,7 +238,7 @@ mod tests {
             unit: None,
             may_be_on_other_host: false,
             by_unit: false,
-            inspects_process: false,
+            learns_start_method: false,
             run_by_other: None,
             file_system: None,
             identity: None,

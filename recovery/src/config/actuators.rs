@@ -82,8 +82,9 @@ pub struct ProcessSpec {
     pub may_be_on_other_host: bool,
     /// True if the node must be started through `unit`, and never directly.
     pub by_unit: bool,
-    /// True if the daemon inspects the running process to learn the settings that the config does not give.
-    pub inspects_process: bool,
+    /// True if the config names neither a type of actuator nor a unit. The daemon then learns from the running process
+    /// whether to start the node through a unit, directly, or not at all.
+    pub learns_start_method: bool,
     /// Why this daemon can't start the node, if something else runs its process, such as a container.
     pub run_by_other: Option<String>,
     /// The file system that held the node's data, if the daemon has read that from a running process.
@@ -116,9 +117,10 @@ impl ProcessSpec {
         self.run_by_other.is_none() && (self.by_unit || !self.command.is_empty())
     }
 
-    /// Whether the command and the environment variables are learned from an earlier process of the node.
-    pub fn copies_launch_from_process(&self) -> bool {
-        self.inspects_process && self.config.is_none()
+    /// Whether the daemon learns the command, working directory and variables from the node's process, as well as the
+    /// start method. It does so only if it is not given the node's config file either.
+    pub fn learns_command(&self) -> bool {
+        self.learns_start_method && self.config.is_none()
     }
 
     /// How it is started, for people: without its arguments, unless they only name its config.
@@ -154,7 +156,7 @@ impl NodeConfig {
             unit: configured.unit.clone().or_else(|| self.unit.clone()),
             may_be_on_other_host: false,
             by_unit: false,
-            inspects_process: false,
+            learns_start_method: false,
             run_by_other: None,
             file_system: None,
             identity: None,
@@ -195,7 +197,7 @@ impl NodeConfig {
             None => {
                 // Without an `actuator`, the node is started through its unit if it has one, and directly if not.
                 spec.by_unit = spec.unit.is_some();
-                spec.inspects_process = spec.unit.is_none();
+                spec.learns_start_method = spec.unit.is_none();
 
                 let id = &self.id;
                 match self.is_here() {

@@ -152,7 +152,7 @@ impl Fakes {
             unit: None,
             may_be_on_other_host: false,
             by_unit: false,
-            inspects_process: false,
+            learns_start_method: false,
             run_by_other: None,
             file_system: None,
             identity: None,

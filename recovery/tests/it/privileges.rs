@@ -51,7 +51,7 @@ fn daemon(fakes: &Fakes, spec: &ProcessSpec) -> Actuators {
 }
 
 fn learning(spec: &ProcessSpec) -> ProcessSpec {
-    ProcessSpec { command: Vec::new(), env: Default::default(), inspects_process: true, ..spec.clone() }
+    ProcessSpec { command: Vec::new(), env: Default::default(), learns_start_method: true, ..spec.clone() }
 }
 
 /// What the kernel says of a process's rights.

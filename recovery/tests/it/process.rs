@@ -231,7 +231,7 @@ fn a_node_is_started_as_it_was_started_before() {
     let spec = ProcessSpec {
         command: Vec::new(),
         env: Default::default(),
-        inspects_process: true,
+        learns_start_method: true,
         ..fakes.spec("n1")
     };
     std::fs::create_dir_all(fakes.recovery_dir()).unwrap();
@@ -267,7 +267,7 @@ async fn a_node_that_moved_into_a_container_is_not_started_as_it_was_before() {
     let spec = ProcessSpec {
         command: Vec::new(),
         env: Default::default(),
-        inspects_process: true,
+        learns_start_method: true,
         ..fakes.spec("n1")
     };
     let specs = [("n1".to_owned(), Some(spec))].into();

@@ -169,8 +169,7 @@ impl ProcessActuator {
     fn broken_program(&self, inquiry: &mut Inquiry) -> Option<BrokenProgram> {
         // Test the program only if the daemon knows how the node is started. It does not know that for a node that
         // something else runs, nor for a unit whose program and variables it has not learned from a process.
-        if self.spec.run_by_other.is_some() || (self.spec.by_unit && !self.spec.copies_launch_from_process())
-        {
+        if self.spec.run_by_other.is_some() || (self.spec.by_unit && !self.spec.learns_command()) {
             return None;
         }
         inquiry.program.failure(Launch::of(&self.spec).ok()?, self.started_at())
