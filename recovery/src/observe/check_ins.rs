@@ -81,8 +81,8 @@ async fn check_in_at(node: String, relay: Relay, shared: Arc<Shared>, wakes_on_t
 
         let mut published = shared.published.write();
         let is_member = !published.non_members.contains(&node);
-        if brings_new_order(answer.as_ref(), previous.as_ref(), &published) {
-            // The daemon must learn of the order at once, because the nodes may be about to be stopped.
+        if brings_new_hold_or_maintenance(answer.as_ref(), previous.as_ref(), &published) {
+            // The daemon must learn of the change at once, because the nodes may be about to be stopped.
             shared.wake.notify_one();
         } else if wakes_on_trouble && is_suspicious(answer.as_ref(), previous.as_ref(), is_member) {
             shared.suspicion.notify_one();
@@ -94,8 +94,8 @@ async fn check_in_at(node: String, relay: Relay, shared: Arc<Shared>, wakes_on_t
 }
 
 /// Whether the answer has a hold or a change of maintenance that the daemon does not know yet. An answer that repeats the
-/// node's previous one does not count, so that the same order wakes the loop only once.
-fn brings_new_order(
+/// node's previous one does not count, so that the same change wakes the loop only once.
+fn brings_new_hold_or_maintenance(
     answer: Option<&CheckInAnswer>,
     previous: Option<&CheckInAnswer>,
     published: &PublishedStatus,

@@ -24,11 +24,13 @@ pub(super) fn probe(data_dir: &Path, shares_mounts: bool) -> Option<DiskFault> {
     folders.into_iter().find_map(|folder| {
         let error = write_block(&folder).err()?;
         let state = state_of(Errno::from_io_error(&error)?)?;
-        // Ignore a read-only error that may come from the daemon's own sandbox, in which the node would not run.
-        if state == DiskState::ReadOnly && !shares_mounts && !is_read_only_for_all(&folder) {
-            return None;
-        }
-        Some(DiskFault::new(&folder.to_string_lossy(), state, &error.to_string()))
+
+        // A read-only error may come from the daemon's own sandbox, in which the node would not run.
+        let affects_node = match state {
+            DiskState::ReadOnly => shares_mounts || is_read_only_for_all(&folder),
+            _ => true,
+        };
+        affects_node.then(|| DiskFault::new(&folder.to_string_lossy(), state, &error.to_string()))
     })
 }
 
