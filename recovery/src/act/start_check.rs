@@ -17,7 +17,8 @@ use super::service::output_or_error;
 use crate::config::{ProcessSpec, normal};
 use crate::decide::preconditions::StartProof;
 use serde_json::Value;
-use std::io::ErrorKind;
+use std::fs::File;
+use std::io::{ErrorKind, Read};
 use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
@@ -112,7 +113,28 @@ fn read_config(launch: &Launch) -> Result<Value, String> {
     // `--force-sync` applies to a single start, so the next start won't have it.
     let arguments = launch.words[1..].iter().filter(|word| *word != launch_record::FORCE_SYNC);
     let printed = run(command.args(arguments).arg("--check-config"), "coordinator --check-config")?;
-    Ok(serde_json::from_slice(&printed).unwrap_or_default())
+    parse_config(&printed, launch)
+}
+
+/// Parses what `--check-config` has printed. Every release of the coordinator prints its config as JSON.
+///
+/// A program that prints anything else is broken. For example, an empty file may run as a shell script that succeeds.
+/// But a wrapper script that is named `coordinator` may add to the output or redirect it. Only its exit code counts
+/// then, and the result is `Null`.
+fn parse_config(printed: &[u8], launch: &Launch) -> Result<Value, String> {
+    match serde_json::from_slice(printed) {
+        Ok(config) => Ok(config),
+        Err(_) if launch.program_paths().iter().any(|path| is_script(path)) => Ok(Value::Null),
+        Err(_) => Err("`coordinator --check-config` prints no config, so its program may be damaged".into()),
+    }
+}
+
+/// Whether `path` is a file that begins with `#!`.
+fn is_script(path: &Path) -> bool {
+    let mut start = [0_u8; 2];
+    path.is_file()
+        && File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok()
+        && start == *b"#!"
 }
 
 /// Fails if the config has another node id, data directory or port than the daemon expects. An edited config may be
@@ -203,4 +225,24 @@ fn run(command: &mut std::process::Command, name: &str) -> Result<Vec<u8>, Strin
         errors.join("; ")
     };
     Err(format!("`{name}` fails: {}", api::name::one_line(&reason, 400)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_wrapper_script_may_print_no_config() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("coordinator");
+        let words = vec![path.display().to_string()];
+        let launch = Launch { words, cwd: None, env: Default::default(), identity: None };
+
+        std::fs::write(&path, "").unwrap();
+        assert!(parse_config(b"", &launch).unwrap_err().contains("prints no config"));
+        assert_eq!(parse_config(br#"{"node_id": "n1"}"#, &launch).unwrap()["node_id"], "n1");
+
+        std::fs::write(&path, "#!/bin/sh\n").unwrap();
+        assert_eq!(parse_config(b"starting", &launch), Ok(Value::Null));
+    }
 }
