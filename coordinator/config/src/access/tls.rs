@@ -153,15 +153,18 @@ impl Tls {
         let material = self.material.read().clone();
         expiry::publish_certificate(&format!("the certificate of {node_id}"), material.not_after_s);
         material.first_ca_to_expire.iter().for_each(Authority::publish);
+        Reason::FileUnusable.about("chain").set(self.recheck_objection(), REPLACE);
+    }
 
-        // If there was an objection, check again: a certificate that was not yet valid when it was loaded may have
-        // become valid since.
-        let objection = if material.objection.is_some() {
-            self.files.load().ok().and_then(|fresh| fresh.objection)
-        } else {
-            None
-        };
-        Reason::FileUnusable.about("chain").set(objection, REPLACE);
+    /// Returns the objection, if it still holds. A certificate that was not yet valid when it was loaded may have become
+    /// valid since.
+    fn recheck_objection(&self) -> Option<String> {
+        let objection = self.objection()?;
+        match self.files.load() {
+            Ok(fresh) => fresh.objection,
+            // The previous certificate stays in use, so its objection stays too.
+            Err(_) => Some(objection),
+        }
     }
 
     /// Reads the files again, and uses them for new connections.
@@ -552,6 +555,22 @@ mod tests {
         write(folder.path(), &pair("two"));
         tls.reload().unwrap();
         assert!(!Arc::ptr_eq(&first, &tls.client()) && tls.generation() == 1);
+    }
+
+    #[test]
+    fn an_objection_outlasts_a_failed_reload() {
+        let folder = tempfile::tempdir().unwrap();
+        write(folder.path(), &pair("another-host"));
+        let tls = tls(folder.path(), false).unwrap().unwrap();
+        let objection = tls.objection().unwrap();
+
+        std::fs::write(folder.path().join("key.pem"), "no pem").unwrap();
+        assert!(tls.reload().is_err());
+        assert_eq!(tls.recheck_objection(), Some(objection));
+
+        write(folder.path(), &pair("h"));
+        tls.reload().unwrap();
+        assert_eq!(tls.recheck_objection(), None);
     }
 
     /// An authority, and the certificate that it signs for a node of this name, as PEM.
