@@ -48,6 +48,17 @@ pub fn unfinished_notice(folder: &Path, kind: Kind) -> String {
     )
 }
 
+/// Returns what the operator must do because a rotation has changed the site's folder.
+fn folder_advice(folder: &Path, kind: Kind) -> String {
+    let folder = shell_path(folder);
+    if kind == Kind::ClusterSecret {
+        // No client uses the cluster secret, so its rotation changes none of the files that the operator hands out.
+        format!("The keys in {folder} have changed, so back the folder up.")
+    } else {
+        format!("Update any copies that you made of the files in {folder}, and back the folder up.")
+    }
+}
+
 impl RotateCommand {
     pub async fn run(self) -> Result<u8, CliError> {
         let options = ApplyCommand {
@@ -77,13 +88,7 @@ impl RotateCommand {
         }
         self.take_steps(&mut run).await?;
 
-        // No client uses the cluster secret, so its rotation changes none of the files that the operator hands out.
-        if self.kind != Kind::ClusterSecret {
-            print::out(&format!(
-                "Update any copies that you made of the files in {}, and back the folder up.",
-                shell_path(&self.folder)
-            ));
-        }
+        print::out(&folder_advice(&self.folder, self.kind));
         let is_complete = run.site.state.rotation.is_none();
         if replaces_monitor_ca && is_complete && !has_team_certificate {
             print::out(
@@ -175,4 +180,17 @@ async fn await_keys_in_force(run: &SiteRun) -> Result<(), CliError> {
         reread.await;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_rotation_advises_a_backup_of_the_folder() {
+        for kind in Kind::value_variants() {
+            let advice = folder_advice(Path::new("prod"), *kind);
+            assert!(advice.contains("back the folder up"), "{kind:?}: {advice}");
+        }
+    }
 }
