@@ -220,7 +220,10 @@ fn error_from_serde(path: &str, message: &str) -> ConfigError {
     if message.starts_with("unknown field") {
         let key = names.first().cloned().unwrap_or_default();
         let nearest = nearest(&key, names.get(1..).unwrap_or_default());
-        return ConfigError::UnknownKey { key: key_with_path(path, &key), nearest };
+        // Serde's path usually ends with the unknown key already.
+        let path_has_key = path == key || path.ends_with(&format!(".{key}"));
+        let key = if path_has_key { path.to_owned() } else { key_with_path(path, &key) };
+        return ConfigError::UnknownKey { key, nearest };
     }
     if message.starts_with("missing field") {
         let key = key_with_path(path, names.first().map(String::as_str).unwrap_or_default());
@@ -229,16 +232,9 @@ fn error_from_serde(path: &str, message: &str) -> ConfigError {
     ConfigError::invalid(path, without_value(message).as_deref().unwrap_or(message))
 }
 
-/// The full name of `key`, such as `policy.retry_limit`. Serde's `path` may end with the key already, and is `.` at the
-/// top level.
+/// The full name of `key`, such as `policy.retry_limit`. `path` leads to the key's object, and is `.` at the top level.
 fn key_with_path(path: &str, key: &str) -> String {
-    if path.ends_with(key) {
-        path.to_owned()
-    } else if path == "." {
-        key.to_owned()
-    } else {
-        format!("{path}.{key}")
-    }
+    if path == "." { key.to_owned() } else { format!("{path}.{key}") }
 }
 
 /// Removes the value, which may be a secret, from serde's "invalid type" message. Returns `None` if the message can
@@ -320,6 +316,14 @@ mod tests {
         let error = parse(r#"{"node_id": "a", "peers": [{"id": "b", "hots": "x"}]}"#).unwrap_err();
         assert!(error.contains("peers[0].hots"), "{error}");
         assert_eq!(parse("{}").unwrap_err(), "config: `node_id` is required");
+    }
+
+    #[test]
+    fn a_key_is_not_taken_for_the_end_of_its_section_name() {
+        let missing = from_value::<Peer>("grid", json!({})).unwrap_err();
+        assert_eq!(missing.to_string(), "config: `grid.id` is required");
+        let unknown = error_from_serde("grid", "unknown field `id`, there are no fields");
+        assert_eq!(unknown.to_string(), "config: unknown key `grid.id`");
     }
 
     #[test]
