@@ -439,11 +439,9 @@ impl DaemonArgs {
         let summary = match node {
             None => describe_unpaused_repair(&health, None),
             Some(node) => {
+                let summary = node_resume_message(&health, &node);
                 health.paused_nodes.remove(&node);
-                match &health.brake {
-                    Some(why) => format!("the pause of {node} has ended, but all repair is paused: {why}"),
-                    None => describe_unpaused_repair(&health, Some(node.as_str())),
-                }
+                summary
             }
         };
         let mut lines = vec![summary];
@@ -676,6 +674,23 @@ fn pause_message(node: Option<&str>, lasts_seconds: Option<u32>) -> String {
     format!("automatic repair{of_node} is paused {end}; alerts continue")
 }
 
+/// Returns the message that confirms an order to resume the repair of `node`. `health` is from before the order.
+fn node_resume_message(health: &DaemonHealth, node: &str) -> String {
+    let was_paused = health.paused_nodes.contains_key(node);
+    let outcome = if was_paused {
+        format!("the pause of {node} has ended")
+    } else {
+        // Another daemon may have a pause that has not reached this one.
+        format!("this daemon knew of no pause of {node}")
+    };
+
+    match &health.brake {
+        Some(why) => format!("{outcome}, but all repair is paused: {why}"),
+        None if was_paused => describe_unpaused_repair(health, Some(node)),
+        None => format!("{outcome}; {}", describe_unpaused_repair(health, Some(node))),
+    }
+}
+
 /// Returns the daemon's protection checks that have failed, and those of nodes that it is not set up to restart.
 fn failed_checks(health: &DaemonHealth) -> impl Iterator<Item = &Check> {
     let checks = health.statements.iter().flat_map(|statement| &statement.checks);
@@ -840,6 +855,21 @@ mod tests {
         assert!(
             ["", "30", "0s", "-5m", "2 months", "soon"].into_iter().all(|text| parse_seconds(text).is_err())
         );
+    }
+
+    #[test]
+    fn a_resume_says_if_the_node_was_not_paused() {
+        let mut health = DaemonHealth::default();
+        health.paused_nodes.insert("a".into(), "ada".into());
+        assert_eq!(node_resume_message(&health, "a"), "automatic repair of a is on");
+        assert_eq!(
+            node_resume_message(&health, "b"),
+            "this daemon knew of no pause of b; automatic repair of b is on"
+        );
+
+        health.brake = Some("upgrade".into());
+        assert!(node_resume_message(&health, "a").starts_with("the pause of a has ended, but all"));
+        assert!(node_resume_message(&health, "b").starts_with("this daemon knew of no pause of b, but all"));
     }
 
     #[test]
