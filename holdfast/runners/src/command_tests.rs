@@ -1,5 +1,7 @@
+use super::names::relative_name;
 use super::*;
-use TestOutcome::{Error, Failed, Passed, Skipped};
+use api::run::TestOutcome::{self, Error, Failed, Passed, Skipped};
+use std::process::Command;
 
 fn batch(tests: &[&str], cwd: &Path) -> TestBatch {
     let (folder, names) = (cwd.display().to_string(), tests.iter().copied());
@@ -219,11 +221,12 @@ fn a_list_that_is_empty_because_of_an_error_says_so() {
 
 #[test]
 fn what_is_missing_in_the_options_is_said() {
-    let refused = |line: &str| options(&line.split(' ').map(str::to_owned).collect::<Vec<_>>()).unwrap_err();
+    let refused =
+        |line: &str| Options::parse(&line.split(' ').map(str::to_owned).collect::<Vec<_>>()).unwrap_err();
     assert!(refused("--run x{tests}").contains("--list is missing"));
     assert!(refused("--list ls --run x").contains("must have {tests}"));
     assert!(refused("--list ls -v").contains("\"-v\": `command` takes"));
-    assert!(options(&["--list=ls".into(), "--run=x {tests}".into()]).is_ok());
+    assert!(Options::parse(&["--list=ls".into(), "--run=x {tests}".into()]).is_ok());
 }
 
 #[test]

@@ -34,6 +34,11 @@ pub struct ReportedCase {
 }
 
 impl ReportedCase {
+    /// Whether the case passed. A report marks only the other outcomes.
+    pub fn has_passed(&self) -> bool {
+        self.outcome.is_none()
+    }
+
     /// Whether the case failed or had an error.
     pub fn is_bad(&self) -> bool {
         self.outcome.is_some_and(TestOutcome::is_bad)
