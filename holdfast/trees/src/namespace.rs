@@ -11,8 +11,9 @@
 //! Invariant: the tests gain no right. The worker's user is mapped to itself, so it loses every capability when a
 //! program begins, and a folder that was closed to it stays closed.
 //!
-//! Invariant: no mount is visible outside the namespace. So the worker can delete its mount points without reaching
-//! what was mounted on them.
+//! Invariant: no mount is visible outside the namespace. The worker stays outside, so it can delete the folders that
+//! hold the mount points. If it saw the mounts, that recursive delete would also remove the mounted files, such as the
+//! worker's own files that a cover shows.
 
 use rustix::fs::{Mode, OFlags};
 use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount_bind_recursive};

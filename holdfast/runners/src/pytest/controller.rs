@@ -1,6 +1,8 @@
 //! The controller: the pytest process on the client. It lists the tests. Then it replays the reports that the batches
-//! have recorded, so that pytest and its plugins report on the whole run. It answers through its *journal*, a file with
-//! one JSON event per line.
+//! have recorded, so that pytest and its plugins report on the whole run.
+//!
+//! Holdfast's plugin in that process appends what it finds, such as the listed tests, to a *journal*: a file with one
+//! JSON event per line. This module reads the journal.
 //!
 //! Its output goes to files and is shown when the run ends, so that it doesn't mix with the run's progress.
 
