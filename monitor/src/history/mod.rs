@@ -246,7 +246,7 @@ impl Shared {
     }
 
     fn tier_ranges(&self) -> [tier::TierRange; tier::COUNT] {
-        self.committed.lock().tier_ranges.unwrap_or([tier::TierRange { from_ms: 0, to_ms: 0 }; tier::COUNT])
+        self.committed.lock().tier_ranges.unwrap_or([tier::TierRange::NO_TIME; tier::COUNT])
     }
 
     /// How far back the samples reach, in any tier. None if that is unknown, as in an empty history.
@@ -254,8 +254,8 @@ impl Shared {
         let ranges = self.tier_ranges();
         let nonempty_ranges = ranges.iter().filter(|range| range.from_ms < range.to_ms);
         let oldest_ms = nonempty_ranges.map(|range| range.from_ms).min()?;
-        // A tier that had no rows when it was opened begins at `i64::MIN`.
-        if oldest_ms == i64::MIN {
+        // In an empty history, the range of the raw samples has no beginning.
+        if oldest_ms == tier::TierRange::ALL_TIME.from_ms {
             return None;
         }
         Timestamp::from_millisecond(oldest_ms).ok()

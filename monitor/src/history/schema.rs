@@ -1,8 +1,12 @@
 //! The history's DuckDB file: its tables, and how it is opened.
 //!
 //! Each [`tier`] has a table of samples. A sample refers by id to its row in `series`, which has its metric, node and
-//! peer. If the sample's value is a name, such as the leader's, it may be an id in `names`. The table `tiers` has the time
-//! range that each aggregated tier covers. [`super::incidents`] adds the tables of the incidents.
+//! peer. The table `tiers` has the time range that each aggregated tier covers. [`super::incidents`] adds the tables of
+//! the incidents.
+//!
+//! A sample stores only a number, but the values of some metrics are names. If a metric has a fixed list of such names
+//! (its `states`), the sample stores a position in that list. Any other name, such as the leader's, gets an id in the
+//! table `names`, and the sample stores that id.
 //!
 //! A damaged file is replaced by what can be read of it ([`salvage`]). A file that another monitor has open, or that
 //! is another program's, is refused. After any other failure, the file stays as it is and is tried again.
@@ -32,14 +36,14 @@ pub(super) type SeriesIds = BTreeMap<SeriesKey, u32>;
 pub(super) struct OpenDatabase {
     pub(super) connection: Connection,
     pub(super) series: SeriesIds,
-    /// The number that samples store for each name that a metric does not list, such as a leader's name.
+    /// The table `names`: the id that samples store in place of each name.
     pub(super) names: BTreeMap<String, u64>,
     /// The time range that each [`tier`] covers.
     pub(super) tier_ranges: [TierRange; tier::COUNT],
     /// Rows of each tier.
     pub(super) rows: [u64; tier::COUNT],
-    /// The time of the last round; after opening, that of the newest sample. `i64::MIN` if history is empty.
-    pub(super) newest_ms: i64,
+    /// The time of the last round; after opening, that of the newest sample. `None` if history is empty.
+    pub(super) newest_ms: Option<i64>,
     /// The file's inode; none in memory.
     pub(super) inode: Option<u64>,
 }
@@ -211,81 +215,117 @@ pub(super) fn prepare(connection: Connection) -> Result<OpenDatabase, HistoryErr
         connection.execute_batch(&tables_sql()).tried("make the tables")?;
     }
 
-    let mut open = OpenDatabase {
-        series: BTreeMap::new(),
-        names: BTreeMap::new(),
-        tier_ranges: [TierRange { from_ms: 0, to_ms: 0 }; tier::COUNT],
-        rows: [0; tier::COUNT],
-        newest_ms: i64::MIN,
-        inode: None,
-        connection,
-    };
-    read_series(&mut open).tried("read the series")?;
-    read_tiers_from_samples(&mut open)?;
-    place_empty_tiers(&mut open);
-    apply_saved_tier_ranges(&mut open).tried("read the tiers")?;
+    let series = read_series(&connection).tried("read the series")?;
+    let names = read_names(&connection).tried("read the series")?;
 
-    end_open_findings(&open)?;
-    super::incidents::prepare(&open.connection)?;
-    Ok(open)
+    let contents = read_tier_contents(&connection).tried("read the tiers")?;
+    let rows = contents.map(|content| content.map_or(0, |content| content.rows));
+    let newest_ms = newest_sample_ms(&contents);
+    let mut tier_ranges = derive_tier_ranges(&contents);
+    apply_saved_tier_ranges(&connection, &mut tier_ranges).tried("read the tiers")?;
+
+    end_open_findings(&connection, newest_ms)?;
+    super::incidents::prepare(&connection)?;
+    Ok(OpenDatabase { connection, series, names, tier_ranges, rows, newest_ms, inode: None })
 }
 
-/// Counts each tier's rows, and derives the tier's range from its first and last row. Also sets `newest_ms`.
-fn read_tiers_from_samples(open: &mut OpenDatabase) -> Result<(), HistoryError> {
-    for tier in 0..tier::COUNT {
+/// A summary of the table of a tier that has at least one row.
+#[derive(Clone, Copy)]
+struct TierContent {
+    rows: u64,
+    /// The time of the oldest row. The time of an aggregated row is the start of its bucket.
+    first_ms: i64,
+    /// The time of the newest row.
+    last_ms: i64,
+}
+
+impl TierContent {
+    /// The end of the newest bucket, if this is the content of the aggregated tier `tier`.
+    fn end_ms(self, tier: usize) -> i64 {
+        self.last_ms + tier::SECONDS[tier] as i64 * 1_000
+    }
+}
+
+/// The content of each tier, beginning with the raw samples. An empty tier has `None`.
+type TierContents = [Option<TierContent>; tier::COUNT];
+
+fn read_tier_contents(connection: &Connection) -> duckdb::Result<TierContents> {
+    let mut contents: TierContents = [None; tier::COUNT];
+    for (tier, content) in contents.iter_mut().enumerate() {
         let sql = format!("SELECT count(*), min(at_ms), max(at_ms) FROM {}", tier::table(tier));
         let row = |row: &Row| Ok((row.get(0)?, row.get(1)?, row.get(2)?));
-        let (rows, first, last): (u64, Option<i64>, Option<i64>) =
-            open.connection.query_row(&sql, [], row).tried("read the tiers")?;
-        open.rows[tier] = rows;
-
-        if tier == 0 {
-            open.newest_ms = last.unwrap_or(i64::MIN);
-            // The tier of raw samples has no end.
-            open.tier_ranges[tier] = TierRange { from_ms: first.unwrap_or(i64::MIN), to_ms: i64::MAX };
-        } else if let (Some(first), Some(last)) = (first, last) {
-            let width_ms = tier::SECONDS[tier] as i64 * 1_000;
-            open.tier_ranges[tier] = TierRange { from_ms: first, to_ms: last + width_ms };
-        } else {
-            // An empty tier gets its range from `place_empty_tiers`.
-            open.tier_ranges[tier] = TierRange { from_ms: i64::MIN, to_ms: i64::MIN };
+        let (rows, first, last): (u64, Option<i64>, Option<i64>) = connection.query_row(&sql, [], row)?;
+        if let (Some(first_ms), Some(last_ms)) = (first, last) {
+            *content = Some(TierContent { rows, first_ms, last_ms });
         }
     }
-    Ok(())
+    Ok(contents)
 }
 
-/// Gives each empty tier a range that fits the other tiers. With a wrong range, queries would read the empty tier for
+/// The latest time at which a bucket of an aggregated tier ends. `None` if all aggregated tiers are empty.
+fn end_of_aggregates_ms(contents: &TierContents) -> Option<i64> {
+    (1..tier::COUNT).filter_map(|tier| contents[tier].map(|content| content.end_ms(tier))).max()
+}
+
+/// The time of the newest sample. `None` if all tiers are empty.
+fn newest_sample_ms(contents: &TierContents) -> Option<i64> {
+    match contents[0] {
+        Some(raw) => Some(raw.last_ms),
+        // Without raw samples the exact time is unknown, so assume the last millisecond of the newest bucket.
+        None => end_of_aggregates_ms(contents).map(|end_ms| end_ms - 1),
+    }
+}
+
+/// Derives each tier's range from its oldest and newest row.
+///
+/// An empty tier gets a range that fits the other tiers. With a wrong range, queries would read the empty tier for
 /// times that another tier has, and aggregation would not resume at the right time.
-fn place_empty_tiers(open: &mut OpenDatabase) {
-    // If all tiers are empty, the writer sets their ranges at the first round.
-    if open.rows == [0; tier::COUNT] {
-        return;
-    }
+fn derive_tier_ranges(contents: &TierContents) -> [TierRange; tier::COUNT] {
+    let raw_from_ms = match contents[0] {
+        Some(raw) => Some(raw.first_ms),
+        // An empty tier of raw samples begins where the aggregated tiers end.
+        None => end_of_aggregates_ms(contents),
+    };
+    let Some(raw_from_ms) = raw_from_ms else { return ranges_of_empty_history() };
 
-    // An empty tier of raw samples begins where the aggregated tiers end. The last round counts as just before that.
-    if open.rows[0] == 0 {
-        let aggregated_to_ms =
-            open.tier_ranges[1..].iter().map(|range| range.to_ms).max().unwrap_or_default();
-        open.newest_ms = aggregated_to_ms - 1;
-        open.tier_ranges[0].from_ms = aggregated_to_ms;
+    // The tier of raw samples has no end. Each further tier's range may depend on the range before it.
+    let raw = TierRange { from_ms: raw_from_ms, to_ms: i64::MAX };
+    let mut ranges = [raw; tier::COUNT];
+    for (tier, content) in contents.iter().enumerate().skip(1) {
+        ranges[tier] = range_of_aggregated_tier(tier, *content, ranges[tier - 1]);
     }
+    ranges
+}
 
-    // Any other empty tier begins and ends where the next finer tier begins, so aggregation resumes from there.
-    for tier in (1..tier::COUNT).filter(|tier| open.rows[*tier] == 0) {
-        let from_ms = tier::complete_to(tier, open.tier_ranges[tier - 1].from_ms);
-        open.tier_ranges[tier] = TierRange { from_ms, to_ms: from_ms };
+/// The range of the aggregated tier `tier`. `finer` is the range of the next finer tier.
+fn range_of_aggregated_tier(tier: usize, content: Option<TierContent>, finer: TierRange) -> TierRange {
+    match content {
+        Some(content) => TierRange { from_ms: content.first_ms, to_ms: content.end_ms(tier) },
+        None => {
+            // An empty tier begins and ends where the finer tier begins, so that aggregation resumes from there.
+            let from_ms = tier::complete_to(tier, finer.from_ms);
+            TierRange { from_ms, to_ms: from_ms }
+        }
     }
+}
+
+/// The ranges that send every query to the raw samples. The writer replaces them at the first round.
+fn ranges_of_empty_history() -> [TierRange; tier::COUNT] {
+    std::array::from_fn(|tier| if tier == 0 { TierRange::ALL_TIME } else { TierRange::NO_TIME })
 }
 
 /// Replaces the derived ranges with those in the table `tiers`, where it has any. The saved ranges are more exact: a
 /// bucket without a sample leaves no row, so a tier may cover more time than its rows show.
-fn apply_saved_tier_ranges(open: &mut OpenDatabase) -> duckdb::Result<()> {
-    let mut statement = open.connection.prepare("SELECT tier, from_ms, to_ms FROM tiers")?;
+fn apply_saved_tier_ranges(
+    connection: &Connection,
+    ranges: &mut [TierRange; tier::COUNT],
+) -> duckdb::Result<()> {
+    let mut statement = connection.prepare("SELECT tier, from_ms, to_ms FROM tiers")?;
     let row = |row: &Row| Ok((row.get(0)?, row.get(1)?, row.get(2)?));
     let rows: Vec<(u32, i64, i64)> = statement.query_map([], row)?.collect::<duckdb::Result<_>>()?;
 
     for (tier, from_ms, to_ms) in rows {
-        if let Some(range) = open.tier_ranges.get_mut(tier as usize) {
+        if let Some(range) = ranges.get_mut(tier as usize) {
             *range = TierRange { from_ms, to_ms };
         }
     }
@@ -293,20 +333,22 @@ fn apply_saved_tier_ranges(open: &mut OpenDatabase) -> duckdb::Result<()> {
 }
 
 /// Ends the findings that were still open when the monitor stopped. They end at the time of its last round.
-fn end_open_findings(open: &OpenDatabase) -> Result<(), HistoryError> {
-    let last_round_ms = open.newest_ms.max(0);
+fn end_open_findings(connection: &Connection, newest_ms: Option<i64>) -> Result<(), HistoryError> {
+    let last_round_ms = newest_ms.unwrap_or(0).max(0);
     let sql = "UPDATE findings SET ended_at = greatest(found_at, ?) WHERE ended_at IS NULL";
-    open.connection.execute(sql, [last_round_ms]).tried("end what was found before")?;
+    connection.execute(sql, [last_round_ms]).tried("end what was found before")?;
     Ok(())
 }
 
-/// Loads the tables `series` and `names`.
-fn read_series(open: &mut OpenDatabase) -> duckdb::Result<()> {
-    let mut statement = open.connection.prepare("SELECT id, metric, node, peer FROM series")?;
+/// Loads the table `series`.
+fn read_series(connection: &Connection) -> duckdb::Result<SeriesIds> {
+    let mut statement = connection.prepare("SELECT id, metric, node, peer FROM series")?;
     let row = |row: &Row| Ok(((row.get(1)?, row.get(2)?, row.get(3)?), row.get(0)?));
-    open.series = statement.query_map([], row)?.collect::<duckdb::Result<_>>()?;
-    let mut statement = open.connection.prepare("SELECT name, id FROM names")?;
-    open.names =
-        statement.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?.collect::<duckdb::Result<_>>()?;
-    Ok(())
+    statement.query_map([], row)?.collect()
+}
+
+/// Loads the table `names`.
+fn read_names(connection: &Connection) -> duckdb::Result<BTreeMap<String, u64>> {
+    let mut statement = connection.prepare("SELECT name, id FROM names")?;
+    statement.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?.collect()
 }

@@ -24,6 +24,13 @@ pub struct TierRange {
     pub to_ms: i64,
 }
 
+impl TierRange {
+    /// The range that contains every time.
+    pub const ALL_TIME: TierRange = TierRange { from_ms: i64::MIN, to_ms: i64::MAX };
+    /// An empty range that lies before every time.
+    pub const NO_TIME: TierRange = TierRange { from_ms: i64::MIN, to_ms: i64::MIN };
+}
+
 /// A part of an answer: which tier gives which time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Part {

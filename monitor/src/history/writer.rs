@@ -219,7 +219,8 @@ impl Writer {
     /// A commit can store its rounds, and still report an error because its checkpoint failed. The rounds then stay in
     /// the queue, and the writer reopens the file. The last of those rounds has the time of the file's newest sample.
     fn count_already_stored(&self, rounds: &[Record]) -> usize {
-        let last_stored = rounds.iter().position(|round| round.at.as_millisecond() == self.open.newest_ms);
+        let last_stored =
+            rounds.iter().position(|round| Some(round.at.as_millisecond()) == self.open.newest_ms);
         last_stored.map_or(0, |index| index + 1)
     }
 
@@ -278,13 +279,13 @@ impl Writer {
     fn add_samples(&mut self, record: &Record) -> Result<(), HistoryError> {
         let at_ms = record.at.as_millisecond();
         // The first round of an empty history sets where every tier begins.
-        if self.open.newest_ms == i64::MIN {
+        if self.open.newest_ms.is_none() {
             self.open.tier_ranges = std::array::from_fn(|tier| {
                 let begin = tier::complete_to(tier, at_ms);
                 TierRange { from_ms: begin, to_ms: if tier == 0 { i64::MAX } else { begin } }
             });
         }
-        if at_ms < self.open.newest_ms {
+        if self.open.newest_ms.is_some_and(|newest_ms| at_ms < newest_ms) {
             self.rewind_tiers(at_ms)?;
         }
         self.retention_now_ms = record.cluster_at.map(|cluster_at| cluster_at.as_millisecond().min(at_ms));
@@ -306,7 +307,7 @@ impl Writer {
         drop(out);
 
         self.open.rows[0] += rows.len() as u64;
-        self.open.newest_ms = at_ms;
+        self.open.newest_ms = Some(at_ms);
         self.open.tier_ranges[0].from_ms = self.open.tier_ranges[0].from_ms.min(at_ms);
         Ok(())
     }
@@ -386,13 +387,11 @@ impl Writer {
 
     /// Aggregates the complete buckets of each tier from the next finer tier.
     fn aggregate_tiers(&mut self) -> Result<(), HistoryError> {
-        if self.open.newest_ms == i64::MIN {
-            return Ok(());
-        }
+        let Some(newest_ms) = self.open.newest_ms else { return Ok(()) };
 
         let mut has_aggregated = false;
         // The time up to which the next finer tier has all its rows.
-        let mut available_ms = self.open.newest_ms;
+        let mut available_ms = newest_ms;
         for tier in 1..tier::COUNT {
             let from_ms = self.open.tier_ranges[tier].to_ms;
             let to_ms = tier::complete_to(tier, available_ms);
@@ -441,7 +440,7 @@ impl Writer {
     /// Deletes old samples, events, findings and incidents in one transaction. After an error, the caller must roll it
     /// back.
     pub(super) fn try_retention(&mut self) -> Result<(), HistoryError> {
-        if self.open.newest_ms == i64::MIN {
+        if self.open.newest_ms.is_none() {
             return Ok(());
         }
         let settings = if self.is_in_fallback() { self.settings.in_memory() } else { self.settings.clone() };
