@@ -131,9 +131,9 @@ pub struct Task {
     pub source: Source,
     pub facts: Vec<Fact>,
     /// The bars in the drawing of the timeline; empty before anything has happened.
-    pub spans: Vec<LifeSpan>,
+    pub bar_segments: Vec<LifeSpan>,
     /// The events of the timeline, the earliest first.
-    pub life: Vec<LifeRow>,
+    pub timeline: Vec<LifeRow>,
     pub error: String,
     /// The task's config, which says what it does.
     pub config: Output,
@@ -141,7 +141,7 @@ pub struct Task {
     /// The text that is shown if there are no outputs.
     pub outputs_empty: String,
     /// The label and the address of each link to more information.
-    pub elsewhere: Vec<(String, String)>,
+    pub related_links: Vec<(String, String)>,
 }
 
 /// A worker in a list.

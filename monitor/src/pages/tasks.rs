@@ -177,13 +177,13 @@ pub fn task_page(
         summary: summary(model, record),
         source: asked.source_notice(model),
         facts: facts(record),
-        spans: bar_segments(record, model.view.known_at),
-        life: timeline(record, model.view.at),
+        bar_segments: bar_segments(record, model.view.known_at),
+        timeline: timeline(record, model.view.at),
         error: record.error.clone().unwrap_or_default().chars().take(4_000).collect(),
         config: config(record, full_href),
         outputs,
         outputs_empty,
-        elsewhere: related_links,
+        related_links,
     };
 
     let mut frame = super::polling_frame(model, &format!("Task {}", task.id), NavSection::Tasks);
