@@ -8,6 +8,9 @@ use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::ClusterView;
 use api::past::LostCapacity;
 
+/// The queue's growth must last for a number of rounds, however little time those rounds take.
+const MIN_STREAK_SECONDS: f64 = 0.0;
+
 /// One finding, which names the lost workers.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let Some(lost) = now.lost_capacity() else { return Vec::new() };
@@ -16,10 +19,14 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     let has_grown =
         |view: &ClusterView| view.lost_capacity().is_some_and(|lost| lost.waiting > lost.waiting_before);
     let is_still_lost = |view: &ClusterView| view.lost_capacity().is_some();
-    let Some(held) = window.streak_with_hysteresis(now, limits.confirmations, 0.0, has_grown, is_still_lost)
-    else {
-        return Vec::new();
-    };
+    let streak = window.streak_with_hysteresis(
+        now,
+        limits.confirmations,
+        MIN_STREAK_SECONDS,
+        has_grown,
+        is_still_lost,
+    );
+    let Some(streak) = streak else { return Vec::new() };
 
     let evidence = vec![
         format!(
@@ -35,7 +42,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
             duration(lost.waited_ms)
         ),
     ];
-    vec![Finding::new(Cause::CapacityLost, Severity::Warning, held, Vec::new(), evidence)]
+    vec![Finding::new(Cause::CapacityLost, Severity::Warning, streak, Vec::new(), evidence)]
 }
 
 /// "worker a", "workers a and b", or "30 workers, among them a, b and c,".

@@ -11,7 +11,7 @@
 //! Only the nearest source that has any facts is used, because a more distant source may be out of date. For example,
 //! another daemon may still report an earlier orderly stop of a node that has since restarted and crashed.
 
-use super::cause::Cause::{self, *};
+use super::cause::Cause;
 use crate::detectors::finding::Finding;
 use crate::evidence::cluster_view::ClusterView;
 use api::service::CheckIn;
@@ -40,13 +40,14 @@ impl Process {
         all.into_iter().find(|process| process.cause().as_str() == name)
     }
 
+    /// The cause of an incident in which the node's process has this state.
     const fn cause(self) -> Cause {
         match self {
-            Process::Gone => Crashed,
-            Process::FailsToStart => CrashLoop,
-            Process::ShutDown => Stopped,
-            Process::Frozen => Hung,
-            Process::Starved => Cpu,
+            Process::Gone => Cause::Crashed,
+            Process::FailsToStart => Cause::CrashLoop,
+            Process::ShutDown => Cause::Stopped,
+            Process::Frozen => Cause::Hung,
+            Process::Starved => Cause::Cpu,
         }
     }
 }
@@ -69,20 +70,23 @@ pub(crate) fn refine(finding: &mut Finding, view: &ClusterView, inspected: &[Hos
     let [node] = &finding.nodes[..] else { return };
     let is_silent = view.report_of(node).is_none();
     for fact in nearest_facts(node, view, inspected) {
-        let is_more_exact = match (finding.cause, fact.process) {
+        let cause_on_host = fact.process.cause();
+        let may_blame_process = fact.is_confirmed && is_silent;
+        let is_more_exact = match (finding.cause, cause_on_host) {
             // A process problem can look like a network problem: a hung process stops accepting connections once its
             // listen queue is full, and a container that has ended loses its DNS name. The process is blamed only if
             // the host has confirmed the fact and the node gives no report.
-            (Unreachable | Names | ClientPath, Process::Gone | Process::FailsToStart | Process::Frozen) => {
-                fact.is_confirmed && is_silent
-            }
-            (Names, Process::ShutDown) => fact.is_confirmed && is_silent,
+            (
+                Cause::Unreachable | Cause::Names | Cause::ClientPath,
+                Cause::Crashed | Cause::CrashLoop | Cause::Hung,
+            ) => may_blame_process,
+            (Cause::Names, Cause::Stopped) => may_blame_process,
             // The process is already blamed, and the fact only adds detail, so it needs no confirmation.
-            (Crashed, Process::FailsToStart | Process::ShutDown) | (Hung, Process::Starved) => true,
+            (Cause::Crashed, Cause::CrashLoop | Cause::Stopped) | (Cause::Hung, Cause::Cpu) => true,
             _ => false,
         };
         if is_more_exact && let Some(evidence) = fact.evidence {
-            finding.cause = fact.process.cause();
+            finding.cause = cause_on_host;
             finding.kind = finding.cause.kind();
             finding.evidence.insert(0, evidence);
         }
@@ -96,7 +100,7 @@ fn nearest_facts(node: &String, view: &ClusterView, inspected: &[HostFact]) -> V
     let mut from_other_daemons = Vec::new();
     for daemon in view.live_daemons() {
         let source = if view.guards(daemon, node) { &mut from_guards } else { &mut from_other_daemons };
-        source.extend(of_check_in(daemon, node, view));
+        source.extend(facts_from_daemon(daemon, node, view));
     }
 
     let nearest_first = [inspected_here, from_guards, from_other_daemons];
@@ -105,23 +109,29 @@ fn nearest_facts(node: &String, view: &ClusterView, inspected: &[HostFact]) -> V
 
 /// The facts about `node` in a daemon's check-in. Open incidents give confirmed facts, but only if the daemon guards the
 /// node. The daemon's repairs give unconfirmed facts.
-fn of_check_in(daemon: &CheckIn, node: &String, view: &ClusterView) -> Vec<HostFact> {
-    let unconfirmed_fact = |cause: &str, nodes: &[String], evidence: Option<&String>| {
-        if !nodes.contains(node) {
-            return None;
+fn facts_from_daemon(daemon: &CheckIn, node: &String, view: &ClusterView) -> Vec<HostFact> {
+    let mut facts = Vec::new();
+
+    if let Some(state) = view.state_of(daemon)
+        && state.guards.contains(node)
+    {
+        for incident in &state.incidents {
+            if incident.nodes.contains(node)
+                && let Some(process) = Process::parse(&incident.cause)
+            {
+                let evidence = Some(incident.evidence.clone());
+                facts.push(HostFact { node: node.clone(), process, evidence, is_confirmed: true });
+            }
         }
-        let process = Process::parse(cause)?;
-        Some(HostFact { node: node.clone(), process, evidence: evidence.cloned(), is_confirmed: false })
-    };
+    }
 
-    let guarding_state = view.state_of(daemon).filter(|state| state.guards.contains(node));
-    let incidents = guarding_state.into_iter().flat_map(|state| &state.incidents);
-    let confirmed = incidents
-        .filter_map(|incident| unconfirmed_fact(&incident.cause, &incident.nodes, Some(&incident.evidence)))
-        .map(|fact| HostFact { is_confirmed: true, ..fact });
-
-    let repairs = view.repairs_of(daemon).iter();
-    let unconfirmed = repairs
-        .filter_map(|repair| unconfirmed_fact(&repair.cause, &repair.nodes, repair.host_evidence.as_ref()));
-    confirmed.chain(unconfirmed).collect()
+    for repair in view.repairs_of(daemon) {
+        if repair.nodes.contains(node)
+            && let Some(process) = Process::parse(&repair.cause)
+        {
+            let evidence = repair.host_evidence.clone();
+            facts.push(HostFact { node: node.clone(), process, evidence, is_confirmed: false });
+        }
+    }
+    facts
 }

@@ -86,7 +86,8 @@ fn silence(answers: &mut Answers, n: usize, failure: ScrapeFailure) {
 
 /// The daemon of node `guarded` checked in at every node `age_ms` ago.
 fn check_in(answers: &mut Answers, guarded: usize, age_ms: u64, state: DaemonState) {
-    let (id, host) = (format!("daemon-{guarded}"), format!("host-{guarded}"));
+    let id = format!("daemon-{guarded}");
+    let host = format!("host-{guarded}");
     for n in 1..=answers.0.len() {
         let check_in = CheckIn { id: id.clone(), host: host.clone(), ..CheckIn::default() };
         answers.service(n).daemons.push(DaemonContact { check_in, age_ms });
