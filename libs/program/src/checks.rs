@@ -7,7 +7,8 @@
 //! it has lasted for [`Reason::patience`].
 //!
 //! An *expiry* is a check that says when a credential, such as a token or a certificate, runs out. It is published only
-//! while the credential is in use, and raises no condition.
+//! while the credential is in use, and raises no condition. An expiry can't fail, so its answer has another meaning:
+//! it tells observers whether the expiry is planned.
 //!
 //! Invariant: all checks are in one global list, which is locked only to copy a check in or out. So neither a request
 //! nor a repair waits for a check to run.
@@ -45,7 +46,7 @@ struct CheckResult {
 }
 
 struct Expiry {
-    /// Its `subject` is the credential's name, and its `at` is when the credential expires.
+    /// The check to publish. Its `subject` is the credential's name.
     check: Check,
     in_use_until: Instant,
 }
@@ -53,6 +54,30 @@ struct Expiry {
 impl Expiry {
     fn is_in_use(&self, now: Instant) -> bool {
         now < self.in_use_until
+    }
+}
+
+/// When the credential of an expiry's check runs out.
+fn expires_at(check: &Check) -> Option<Timestamp> {
+    check.at
+}
+
+/// Whether a credential is meant to run out soon.
+#[derive(Clone, Copy)]
+enum ExpiryKind {
+    /// The credential is meant to last, so observers open an incident when its end is near.
+    Unplanned,
+    /// The credential was issued for a short time, so its end needs no incident.
+    Planned,
+}
+
+impl ExpiryKind {
+    /// How a check encodes this kind for observers. A check has no field for the kind, so its answer carries it.
+    fn as_answer(self) -> Answer {
+        match self {
+            ExpiryKind::Unplanned => Answer::Yes,
+            ExpiryKind::Planned => Answer::No,
+        }
     }
 }
 
@@ -67,17 +92,17 @@ impl List {
         self.expiries.retain(|old| old.is_in_use(now));
 
         let has_same_name = |old: &Expiry| old.check.subject == check.subject;
-        if self.expiries.iter().any(|old| has_same_name(old) && old.check.at < check.at) {
+        if self.expiries.iter().any(|old| has_same_name(old) && expires_at(&old.check) < expires_at(&check)) {
             return;
         }
         self.expiries.retain(|old| !has_same_name(old));
 
         self.expiries.push(Expiry { check, in_use_until: now + in_use_for });
-        self.expiries.sort_by(|a, b| (a.check.at, &a.check.subject).cmp(&(b.check.at, &b.check.subject)));
+        self.expiries.sort_by_key(|expiry| (expires_at(&expiry.check), expiry.check.subject.clone()));
         self.expiries.truncate(MAX_EXPIRIES);
     }
 
-    /// The checks and the expiries of the credentials in use, the failed ones first.
+    /// The checks and the expiries of the credentials in use. Failed checks and planned expiries come first.
     fn published(&self, now: Instant) -> Vec<Check> {
         let expiries =
             self.expiries.iter().filter(|expiry| expiry.is_in_use(now)).map(|expiry| &expiry.check);
@@ -93,23 +118,24 @@ fn lock_list() -> MutexGuard<'static, List> {
     LIST.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The checks of this process, the failed ones first.
+/// The checks of this process. Failed checks and planned expiries come first.
 pub fn current() -> Vec<Check> {
     let mut all = lock_list().published(Instant::now());
+    // Cut each check's texts to one line of limited length.
     all.iter_mut().for_each(Check::bound);
     all
 }
 
-/// Publishes `check`, replacing any earlier check of the same safeguard and subject. While the check's answer is no, a
-/// condition with the reason `if_no` is raised.
-pub fn publish(mut check: Check, if_no: impl Into<Option<Reason>>) {
+/// Publishes `check`, replacing any earlier check of the same safeguard and subject. While the check fails (its answer
+/// is no), a condition with the reason `if_failed` is raised.
+pub fn publish(mut check: Check, if_failed: impl Into<Option<Reason>>) {
     check.evidence = without_credentials(&check.evidence);
-    let if_no: Option<Reason> = if_no.into();
-    let reason = if check.answer == Answer::No { if_no } else { None };
+    let if_failed: Option<Reason> = if_failed.into();
+    let reason = if check.answer == Answer::No { if_failed } else { None };
     let safeguard = check.safeguard;
     let subject = check.subject.clone();
     if let Some(reason) = reason {
-        reason.about(condition_subject(safeguard, &subject)).wait(&check.evidence, &check.remedy);
+        reason.about(condition_subject(safeguard, &subject)).raise_quietly(&check.evidence, &check.remedy);
     }
     replace(safeguard, &subject, Some(CheckResult { check, raised: reason }));
 }
@@ -154,18 +180,18 @@ pub fn safeguard_of(condition_subject: &str) -> Option<(Safeguard, &str)> {
 /// Publishes when a credential expires (`end_s`, in Unix seconds). The entry is dropped after `in_use_for`, unless
 /// another call renews it.
 pub fn publish_expiry(credential: &str, end_s: i64, remedy: &str, in_use_for: Duration) {
-    add_expiry_check(credential, Answer::Yes, end_s, remedy, in_use_for);
+    add_expiry_check(credential, ExpiryKind::Unplanned, end_s, remedy, in_use_for);
 }
 
-/// Like [`publish_expiry`], for a credential that was issued for two weeks or less. Its check answers no from the
-/// start, which tells observers that the expiry is planned and needs no incident.
+/// Like [`publish_expiry`], for a credential that was issued for two weeks or less. Observers learn that the expiry
+/// is planned, and open no incident for it.
 pub fn publish_planned_expiry(credential: &str, end_s: i64, remedy: &str, in_use_for: Duration) {
-    add_expiry_check(credential, Answer::No, end_s, remedy, in_use_for);
+    add_expiry_check(credential, ExpiryKind::Planned, end_s, remedy, in_use_for);
 }
 
-fn add_expiry_check(credential: &str, answer: Answer, end_s: i64, remedy: &str, in_use_for: Duration) {
-    let end = Timestamp::from_second(end_s).unwrap_or(Timestamp::MAX);
-    let check = Safeguard::Expiry.check(credential, answer, "").remedy(remedy).at(end);
+fn add_expiry_check(credential: &str, kind: ExpiryKind, end_s: i64, remedy: &str, in_use_for: Duration) {
+    let expiry_time = Timestamp::from_second(end_s).unwrap_or(Timestamp::MAX);
+    let check = Safeguard::Expiry.check(credential, kind.as_answer(), "").remedy(remedy).at(expiry_time);
     lock_list().add_expiry(check, Instant::now(), in_use_for);
 }
 

@@ -91,7 +91,7 @@ impl Trouble {
 
     /// Like [`Trouble::raise`], for a wait that is normal at first. It is logged as a warning only after the reason's
     /// patience has passed.
-    pub fn wait(&self, message: impl Display, remedy: impl Display) {
+    pub fn raise_quietly(&self, message: impl Display, remedy: impl Display) {
         self.publish(Course::Expected, &message, &remedy);
     }
 

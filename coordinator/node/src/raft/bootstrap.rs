@@ -283,7 +283,7 @@ impl Bootstrap {
                     return Ok(founding);
                 }
                 Err(waiting) => {
-                    not_joined.wait(
+                    not_joined.raise_quietly(
                         format!("not a member of a cluster yet: {}", waiting.why),
                         "Start the other nodes. If they run, check this node's config with --check-peers.",
                     );
