@@ -57,7 +57,10 @@ fn state_in(data_dir: &Path, database: &Path) -> Vec<PathBuf> {
     STATE.iter().map(|name| data_dir.join(name)).chain(coordinator_store::paths_of(database)).collect()
 }
 
-/// What has to be moved for the node's state to be gone.
+/// The paths that a restore or a start-over must move away to leave the node without state.
+///
+/// Unlike [`state`], this returns only the paths that exist and hold state. For each of [`VOLUMES`], it returns the
+/// node's files in that folder instead of the folder itself, which may be a mount point.
 pub fn state_files(config: &Config) -> std::io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for path in state(config) {

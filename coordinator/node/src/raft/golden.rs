@@ -1,4 +1,11 @@
-//! What nodes of release 7f9347b send to each other, and their identity file. A change here breaks a rolling upgrade.
+//! Golden tests that pin what nodes send to each other, and the format of their identity file.
+//!
+//! The expected values are those of a released build of version 0.1.0, which `docs/upgrade.md` calls `7f9347b` after its
+//! commit. If one of these tests fails, old and new nodes would not understand each other during a rolling upgrade.
+//!
+//! Expected bytes are written in hex, with a comment for each field. Postcard writes an integer in groups of seven bits
+//! (300 is `ac02`), and first maps a signed integer to an unsigned one (-2 is `03`). It writes a length before a list
+//! or a string, and `01` before the value of a `Some`. Protobuf writes a tag byte before each field.
 //!
 //! Commands and snapshots are pinned in `coordinator/core/tests/machine`, the log's files in `log.rs`.
 
@@ -16,7 +23,12 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
 const IDENTITY: &str = include_str!("../../tests/formats/identity-1.json");
+/// A frame's payload follows its length (four bytes) and its kind (one byte).
+const FRAME_HEADER_BYTES: usize = 5;
+/// The time at which a pulse was sent, which its echo repeats.
+const PULSE_SENT_NS: u64 = 300;
 
+/// Decodes hex digits, and ignores spaces.
 fn bytes(hex: &str) -> Vec<u8> {
     let hex = hex.replace(' ', "");
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
@@ -33,30 +45,60 @@ fn assert_keeps<T: Serialize + DeserializeOwned>(released: &Value) {
 
 #[test]
 fn frames_are_unchanged() {
-    let message = Message { msg_type: MessageType::MsgAppend, to: 2, from: 7, term: 4, ..Message::default() };
-    let golden = bytes("00000019 01 00000008 0803100218072004 00000008 0803100218072004");
+    let sender_id = 7;
+    let message =
+        Message { msg_type: MessageType::MsgAppend, to: 2, from: sender_id, term: 4, ..Message::default() };
+    let golden = bytes(concat!(
+        "00000019 01",         // the frame's length and kind
+        "00000008",            // the first message's length
+        "0803 1002 1807 2004", // msg_type, to, from, term (protobuf)
+        "00000008",            // the second message's length
+        "0803 1002 1807 2004", // the same fields again
+    ));
     let (sender, mut queue) = super::queue::queue();
     assert!(sender.put(message.clone()));
     let mut packed = bytes::BytesMut::new();
     pack(&mut packed, message.clone(), &mut queue).unwrap();
     assert_eq!(packed, golden);
-    assert_eq!(unpack(golden[5..].to_vec().into(), 7).unwrap(), [message.clone(), message]);
-    let echo = postcard::to_stdvec(&(300_u64, -2_i64)).unwrap();
-    assert_eq!(frame(KIND_ECHO, &echo), bytes("00000004 03 ac02 03"));
+    let payload = golden[FRAME_HEADER_BYTES..].to_vec();
+    assert_eq!(unpack(payload.into(), sender_id).unwrap(), [message.clone(), message]);
+
+    let peer_clock_us: i64 = -2;
+    let echo = postcard::to_stdvec(&(PULSE_SENT_NS, peer_clock_us)).unwrap();
+    let golden_echo = bytes(concat!(
+        "00000004 03", // the frame's length and kind
+        "ac02",        // PULSE_SENT_NS
+        "03",          // peer_clock_us
+    ));
+    assert_eq!(frame(KIND_ECHO, &echo), golden_echo);
+
+    // A goodbye has only a length and a kind.
     assert_eq!(frame(KIND_GOODBYE, &[]), bytes("00000001 04"));
 }
 
 #[test]
 fn a_pulse_is_unchanged() {
-    let golden = bytes("0000001e 02 ac02 010001 020304050607 00 0100 0802090a010b 010c0d0e 010f1011 01");
+    let golden = bytes(concat!(
+        "0000001e 02",    // the frame's length and kind
+        "ac02",           // PULSE_SENT_NS
+        "01 00 01",       // leads, knows_leader, suspect
+        "02 03 04",       // term, last_index, last_term
+        "05 06 07",       // verified_index, commit_index, commit_term
+        "00",             // fetching
+        "01 00",          // trouble: stalled, full
+        "08 02090a 010b", // sets: index, voters, outgoing
+        "01 0c 0d 0e",    // release.request: Some, member, boot, tick
+        "01 0f 10 11",    // release.examined: Some, member, boot, tick
+        "01",             // release.granted
+    ));
     let pulse = json!({"leads": true, "knows_leader": false, "suspect": true, "term": 2, "last_index": 3,
         "last_term": 4, "verified_index": 5, "commit_index": 6, "commit_term": 7, "fetching": false,
         "trouble": {"stalled": true, "full": false}, "sets": {"index": 8, "voters": [9, 10], "outgoing": [11]},
         "release": {"request": {"member": 12, "boot": 13, "tick": 14},
             "examined": {"member": 15, "boot": 16, "tick": 17}, "granted": true}});
-    let sent: (u64, Pulse) = (300, serde_json::from_value(pulse).unwrap());
+    let sent: (u64, Pulse) = (PULSE_SENT_NS, serde_json::from_value(pulse).unwrap());
     assert_eq!(frame(KIND_PULSE, &postcard::to_stdvec(&sent).unwrap()), golden);
-    assert_eq!(postcard::from_bytes(&golden[5..]), Ok(sent));
+    assert_eq!(postcard::from_bytes(&golden[FRAME_HEADER_BYTES..]), Ok(sent));
 }
 
 #[test]
@@ -91,7 +133,16 @@ fn founding_joining_and_snapshot_messages_are_unchanged() {
 
 #[test]
 fn a_membership_entry_is_unchanged() {
-    let golden = bytes("12021001 120408021002 120408011003 1a0d 01 03 0102 016e 0169 0161 0103 01");
+    let golden = bytes(concat!(
+        "1202 1001",      // a step (protobuf): Raft id 1, with the default type, which adds a voter
+        "1204 0802 1002", // a step: add a learner, Raft id 2
+        "1204 0801 1003", // a step: remove, Raft id 3
+        "1a0d 01",        // the context's tag, length and version; the rest is postcard
+        "03",             // wall_ms
+        "01 02",          // one record, for Raft id 2
+        "016e 0169 0161", // node_id, incarnation, address
+        "0103 01",        // replaces, wants_vote
+    ));
     let record = MemberRecord {
         node_id: "n".into(),
         incarnation: "i".into(),
