@@ -175,7 +175,7 @@ impl Folder {
     }
 
     /// Notes a use of each piece, and returns the positions of those that are not here.
-    pub(super) fn renew(&self, pieces: &[PieceId]) -> Vec<usize> {
+    pub(super) fn renew_and_list_absent(&self, pieces: &[PieceId]) -> Vec<usize> {
         (0..pieces.len()).filter(|position| self.find_and_renew(pieces[*position]).is_none()).collect()
     }
 

@@ -4,6 +4,9 @@
 //! the client keeps asking which pieces are missing and sends them again. A node copies each new piece to one peer,
 //! and asks its peers when a worker wants one that it lacks. Nodes never repair each other's caches.
 //!
+//! A tree counts as *wanted* for a few seconds after a worker has asked in vain for one of its pieces. The client polls
+//! for this mark. When it sees the mark, it sends the missing pieces at once instead of at its next regular check.
+//!
 //! Invariant: nothing is stored before its hash was checked. A file may still go bad, so whoever unpacks a piece checks
 //! it again. A wrong piece is dropped and fetched again, and says nothing about the log or the database.
 //!
@@ -70,7 +73,7 @@ pub struct PieceCache {
     permissions: Permissions,
     counters: Counters,
     slots: Slots,
-    /// When a worker last missed a piece of each tree.
+    /// When a worker last missed a piece of each tree. A recent miss makes the tree count as wanted.
     wanted: Mutex<Memo<PieceId, Instant>>,
     /// One lock per value of a hash's first byte, so that workers which miss the same piece cause only one fetch.
     fetching: Vec<tokio::sync::Mutex<LastMiss>>,
@@ -195,7 +198,7 @@ impl PieceCache {
             return Ok(SurveyAnswer { absent: Vec::new(), is_wanted });
         }
 
-        let absent = self.in_folder(move |folder| folder.renew(&survey.pieces)).await?;
+        let absent = self.in_folder(move |folder| folder.renew_and_list_absent(&survey.pieces)).await?;
         Ok(SurveyAnswer { absent, is_wanted })
     }
 

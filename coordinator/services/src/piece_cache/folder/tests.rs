@@ -57,7 +57,7 @@ fn id(name: &str) -> PieceId {
 #[test]
 fn the_least_recently_used_piece_makes_room() {
     let cache = Fixture::with(&["a", "b", "c"]);
-    assert_eq!(cache.folder.renew(&[id("a"), id("e")]), [1]);
+    assert_eq!(cache.folder.renew_and_list_absent(&[id("a"), id("e")]), [1]);
 
     cache.store("c", ROOM_FOR_THREE, Eviction::Any).unwrap();
     assert_eq!(cache.files(), "abc", "a piece that is sent again needs no room");
@@ -89,7 +89,7 @@ fn ages_survive_a_restart_and_a_time_in_the_future_counts_as_now() {
     cache.folder.trim(ROOM_FOR_THREE);
     assert_eq!(cache.files(), "abc", "file times don't count while the node runs");
 
-    cache.folder.renew(&[id("b")]);
+    cache.folder.renew_and_list_absent(&[id("b")]);
     cache.restart();
     cache.folder.trim(ROOM_FOR_THREE);
     assert_eq!(cache.files(), "bc");
@@ -144,7 +144,7 @@ fn a_deleted_folder_is_noticed_and_made_again_but_not_the_data_directory() {
     fs::remove_dir_all(cache.folder.path()).unwrap();
     cache.store("c", ROOM_FOR_THREE, Eviction::Any).unwrap();
 
-    assert_eq!(cache.folder.renew(&[id("a"), id("c")]), [0]);
+    assert_eq!(cache.folder.renew_and_list_absent(&[id("a"), id("c")]), [0]);
     assert_eq!(cache.folder.bytes(), BLOCK_BYTES);
 
     fs::remove_dir_all(cache.data_dir.path()).unwrap();
