@@ -86,7 +86,7 @@ impl Writer {
             discard_copy(file);
         };
 
-        if let Err(error) = self.reopen_checked(while_closed) {
+        if let Err(error) = self.checkpoint_and_reopen(while_closed) {
             // The callback may not have run, so the copy may still be there.
             discard_copy(file);
             return Err(error);

@@ -106,7 +106,7 @@ fn receive(outcome: &Receiver<Result<u64, StoreError>>, limit: Duration) -> Resu
 impl Writer {
     pub(super) fn do_chore(&mut self, request: ChoreRequest) {
         let outcome = match request.chore {
-            Chore::Reopen => self.reopen_checked(|| ()),
+            Chore::Reopen => self.checkpoint_and_reopen(|| ()),
             Chore::Compact { reserve_bytes } => self.compact(reserve_bytes),
             Chore::Add { table, rows } => {
                 self.in_transaction(|transaction| transaction.add_missing(table, rows))
@@ -134,7 +134,7 @@ impl Writer {
             Err(error) if error.is_damage() => self.record_failure(error),
             // Reopen the file, because the error may have made DuckDB's instance unusable.
             Err(StoreError::DuckDb { .. }) => {
-                let reopened = self.reopen(|| ());
+                let reopened = self.close_and_open(|| ());
                 if reopened.is_err() {
                     self.mark_stale();
                 }
@@ -146,7 +146,7 @@ impl Writer {
 
     /// Writes a checkpoint, closes the file and opens it again. Calls `while_closed` in between, but only if the
     /// checkpoint succeeded. Returns the number of rows in the file.
-    pub(super) fn reopen_checked(&mut self, while_closed: impl FnOnce()) -> Result<u64, StoreError> {
+    pub(super) fn checkpoint_and_reopen(&mut self, while_closed: impl FnOnce()) -> Result<u64, StoreError> {
         let Some(open) = &self.open else {
             return Err(StoreError::Absent { why: "the file is not open".into() });
         };
@@ -158,7 +158,7 @@ impl Writer {
             open.checkpoint()
         };
 
-        self.reopen(|| {
+        self.close_and_open(|| {
             if checkpoint.is_ok() {
                 while_closed();
             }

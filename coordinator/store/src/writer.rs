@@ -314,16 +314,16 @@ impl Writer {
         }
     }
 
-    /// Reopens the file before another attempt to write. An error can be ignored, because [`Self::reopen`] has recorded
-    /// it as the fault.
+    /// Reopens the file before another attempt to write. An error can be ignored, because [`Self::close_and_open`] has
+    /// recorded it as the fault.
     fn reopen_for_retry(&mut self) {
         let nothing_while_closed = || ();
-        let _ = self.reopen(nothing_while_closed);
+        let _ = self.close_and_open(nothing_while_closed);
     }
 
     /// Closes every connection, calls `while_closed`, and opens the file again. DuckDB needs this after a fatal error.
     /// Queries wait meanwhile. A failure is also recorded as the store's fault.
-    pub(super) fn reopen(&mut self, while_closed: impl FnOnce()) -> Result<(), StoreError> {
+    pub(super) fn close_and_open(&mut self, while_closed: impl FnOnce()) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
         self.save_before_close();
         let _no_extra_connections = shared.exports.write();
@@ -336,7 +336,7 @@ impl Writer {
         opened.inspect_err(|error| self.record_failure(error))
     }
 
-    /// Opens the file for [`Self::reopen`], and puts a connection for queries into `reader`. Fails if the file lacks
+    /// Opens the file for [`Self::close_and_open`], and puts a connection for queries into `reader`. Fails if the file lacks
     /// entries that were already durable.
     fn open_closed_file(&mut self, reader: &mut Option<Connection>) -> Result<(), StoreError> {
         let shared = &self.shared;
