@@ -32,10 +32,21 @@ run_part() { # NAME
     esac
 }
 
+is_thorough_browser_file() { # FILE
+    local thorough_file
+    for thorough_file in "${thorough_browser_files[@]}"; do
+        if [ "$thorough_file" = "$1" ]; then return 0; fi
+    done
+    return 1
+}
+
 # A short case of everything. Plain `./dev test` runs this part.
 quick_part() {
-    local browser_files test skips=(--skip slow::)
-    mapfile -t browser_files < <(cd web/tests && printf '%s\n' *.test.js | grep -vxF -f <(printf '%s\n' "${thorough_browser_files[@]}"))
+    local path file test browser_files=() skips=(--skip slow::)
+    for path in web/tests/*.test.js; do
+        file=${path##*/}
+        is_thorough_browser_file "$file" || browser_files+=("$file")
+    done
     for test in "${thorough_rust_tests[@]}"; do skips+=(--skip "$test"); done
 
     step format cargo fmt --all --check
