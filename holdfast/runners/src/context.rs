@@ -31,8 +31,10 @@ pub struct BatchContext {
     pub whole_group: Vec<ListedTest>,
     /// The tests in `whole_group` that are known to fail.
     pub failed: Vec<String>,
-    /// For each test that runs, its entries in [`crate::Listing::identities`] and [`crate::Listing::groups`].
-    pub traits: Vec<(String, Option<usize>)>,
+    /// The identity and the group of each test that runs. The order is that of `whole_group` or, if that is empty, of the
+    /// batch's tests. Only batches for pytest have these.
+    #[serde(rename = "traits")]
+    pub identities_and_groups: Vec<IdentityAndGroup>,
     /// Whether no other batch of the run executes at the same time, so that the runner may schedule the tests as its
     /// configuration says.
     pub is_alone: bool,
@@ -47,6 +49,27 @@ pub struct BatchContext {
     pub environment: Environment,
     /// The part of the task's time limit that is meant for fetching files, and that the tests don't get.
     pub preparing_seconds: f64,
+}
+
+/// A test's entries in [`crate::Listing::identities`] and [`crate::Listing::groups`]. In JSON, they are a pair.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "(String, Option<usize>)", into = "(String, Option<usize>)")]
+pub struct IdentityAndGroup {
+    /// Empty if the test has no identity.
+    pub identity: String,
+    pub group: Option<usize>,
+}
+
+impl From<(String, Option<usize>)> for IdentityAndGroup {
+    fn from((identity, group): (String, Option<usize>)) -> IdentityAndGroup {
+        IdentityAndGroup { identity, group }
+    }
+}
+
+impl From<IdentityAndGroup> for (String, Option<usize>) {
+    fn from(test: IdentityAndGroup) -> (String, Option<usize>) {
+        (test.identity, test.group)
+    }
 }
 
 /// What a batch without tests asks of its worker.

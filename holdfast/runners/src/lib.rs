@@ -34,7 +34,7 @@ mod result;
 pub mod secrets;
 pub mod text;
 
-pub use context::{BatchContext, Errand};
+pub use context::{BatchContext, Errand, IdentityAndGroup};
 pub use needs::{Needs, View};
 pub use outcomes::cause;
 pub use pytest::controller::{Conclusion, Controller};

@@ -15,8 +15,8 @@ pub mod controller;
 use super::outcomes::conclude;
 use super::result::MAX_RESULT_BYTES;
 use super::{
-    BatchContext, ListRequest, ListedTest, RunnerExit, Start, Supplement, environment, failed_command,
-    last_lines, program,
+    BatchContext, IdentityAndGroup, ListRequest, ListedTest, RunnerExit, Start, Supplement, environment,
+    failed_command, last_lines, program,
 };
 use api::run::{BatchResult, TestBatch, TestResult};
 use rustix::fs::{FileType, Mode, OFlags};
@@ -127,7 +127,7 @@ fn command(program: &Path, arguments: &[String]) -> Vec<String> {
 
 /// What the plugin needs to run a batch.
 fn job(batch: &TestBatch, folder: &Path, slot: u64) -> io::Result<Value> {
-    let BatchContext { from_controller, whole_group: mut tests, traits, stays, .. } =
+    let BatchContext { from_controller, whole_group: mut tests, identities_and_groups, stays, .. } =
         BatchContext::of(batch).map_err(io::Error::other)?;
     let is_repeat = !tests.is_empty();
     if tests.is_empty() {
@@ -142,8 +142,10 @@ fn job(batch: &TestBatch, folder: &Path, slot: u64) -> io::Result<Value> {
     }
 
     let asked: HashSet<&String> = batch.tests.iter().collect();
-    let traits = traits.into_iter().chain(std::iter::repeat_with(Default::default));
-    let tests = tests.iter().zip(traits).map(|(ListedTest { test, place }, (identity, group))| {
+    let identities_and_groups =
+        identities_and_groups.into_iter().chain(std::iter::repeat_with(IdentityAndGroup::default));
+    let tests = tests.iter().zip(identities_and_groups).map(|(listed, IdentityAndGroup { identity, group })| {
+        let ListedTest { test, place } = listed;
         json!({ "name": test, "place": place, "identity": identity, "group": group, "is_asked": asked.contains(test) })
     });
 

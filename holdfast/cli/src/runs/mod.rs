@@ -8,23 +8,21 @@
 //! verdicts before the run's record, so the commands compare what they find with the record's counts.
 
 mod compare;
+mod retry;
 mod verdicts;
 
 use super::run_record::{PagesArgs, end, project_of};
-use super::test_run::origin::{Choice, Origin, RerunSelection};
 use super::{CliError, ClusterArgs, EXIT_NOT_SO, history_read, print};
 use crate::style::{Palette, Tone};
 use api::run::{
     BRANCH_LABEL, PREPARING_LABEL, RunPage, RunRecord, RunResult, RunState, RunTest, RunTestPage,
-    RunningBatches, TestBatch, TestHistory, TestHistoryPage, UNCOMMITTED_LABEL,
+    RunningBatches, TestHistory, TestHistoryPage, UNCOMMITTED_LABEL,
 };
-use api::task::{PAGE_MAX, TaskPage, TaskRecord, TaskStanding, TaskState};
-use client::{Client, Repeat};
+use api::task::{PAGE_MAX, TaskPage, TaskRecord, TaskState};
+use client::Client;
 use program::percent_encode;
-use runners::{BatchContext, blames_runner};
-use serde_json::json;
-use std::collections::{BTreeSet, HashSet};
-use std::path::Path;
+use runners::blames_runner;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The most failed tests, and the most flaky ones, that `show` lists.
@@ -81,7 +79,7 @@ pub struct ListCommand {
 #[derive(Debug, clap::Args)]
 pub struct RetryCommand {
     #[command(flatten)]
-    target: RunArgs,
+    run_args: RunArgs,
     #[command(flatten)]
     pages: PagesArgs,
     /// Only those that failed or did not run.
@@ -92,7 +90,7 @@ pub struct RetryCommand {
 #[derive(Debug, clap::Args)]
 pub struct CancelCommand {
     #[command(flatten)]
-    target: RunArgs,
+    run_args: RunArgs,
     /// Why; the run's page and its client show it.
     #[arg(long, default_value = "cancelled by hand", value_name = "TEXT")]
     reason: String,
@@ -101,7 +99,7 @@ pub struct CancelCommand {
 #[derive(Debug, clap::Args)]
 pub struct SlowCommand {
     #[command(flatten)]
-    target: RunArgs,
+    run_args: RunArgs,
     /// Maximum number of tests.
     #[arg(long, default_value_t = 20, value_name = "N", value_parser = limit)]
     limit: usize,
@@ -122,7 +120,7 @@ pub struct FlakyCommand {
 #[derive(Debug, clap::Args)]
 pub struct CompareCommand {
     #[command(flatten)]
-    target: RunArgs,
+    run_args: RunArgs,
     /// The later run.
     with: String,
 }
@@ -150,6 +148,11 @@ impl RunsCommand {
 /// Fetches the record of the run with this number or id.
 async fn fetch_record(client: &Client, run: &str) -> Result<RunRecord, CliError> {
     history_read::get(client, &format!("/api/runs/{}", percent_encode(run))).await
+}
+
+/// Returns the run's number, which the API calls `run`.
+fn number_of(record: &RunRecord) -> u64 {
+    record.run
 }
 
 /// Whether the run consists of single tasks instead of tests.
@@ -243,7 +246,7 @@ impl ListCommand {
 
         let rows = page.runs.iter().map(|run| {
             let cells = [
-                run.run.to_string(),
+                number_of(run).to_string(),
                 run.spec.name.clone(),
                 print::or_dash(run.spec.project.as_ref()),
                 run.state.as_str().to_owned(),
@@ -290,7 +293,7 @@ impl RunArgs {
 
 /// Prints the fields of the run's record that have a value.
 fn show_fields(run: &RunRecord) {
-    print::field("run", Tone::Plain, &format!("{} {}", run.run, run.spec.name));
+    print::field("run", Tone::Plain, &format!("{} {}", number_of(run), run.spec.name));
     // Scripts wait for the state `finished`, so the result has a line of its own.
     if let Some(result) = run.result() {
         print::field("state", Tone::Plain, run.state.as_str());
@@ -376,7 +379,7 @@ async fn show_runner_failures(client: &Client, run: &RunRecord) -> Result<(), Cl
 
 /// Prints each running batch with its worker, and with its current test if that is known.
 async fn show_running_batches(client: &Client, run: &RunRecord) -> Result<(), CliError> {
-    let running: RunningBatches = client.get(&format!("/api/runs/{}/running", run.run)).await?;
+    let running: RunningBatches = client.get(&format!("/api/runs/{}/running", number_of(run))).await?;
     for batch in running.batches {
         let what = batch.test.unwrap_or(batch.task_id);
         print::out(&format!("runs on {}: {}", print::visible(&batch.worker_id), print::name(&what)));
@@ -386,7 +389,7 @@ async fn show_running_batches(client: &Client, run: &RunRecord) -> Result<(), Cl
 
 /// Lists the first tests of a run that have this outcome, and returns how many such tests the history has in all.
 async fn show_tests(client: &Client, run: &RunRecord, outcome: &str) -> Result<u64, CliError> {
-    let path = format!("/api/runs/{}/tests?outcome={outcome}&limit={SHOWN_FAILURES}", run.run);
+    let path = format!("/api/runs/{}/tests?outcome={outcome}&limit={SHOWN_FAILURES}", number_of(run));
     let page: RunTestPage = history_read::get(client, &path).await?;
 
     for test in &page.tests {
@@ -440,7 +443,7 @@ async fn failed_tasks_in_history(client: &Client, run: &RunRecord) -> Result<Vec
     let mut tasks = history_read::get::<TaskPage>(client, &path).await?.tasks;
 
     // The ids of other tasks may begin in the same way.
-    tasks.retain(|task| task.run == Some(run.run));
+    tasks.retain(|task| task.run == Some(number_of(run)));
     Ok(tasks)
 }
 
@@ -453,7 +456,7 @@ async fn tasks_in_memory(
     let mut tasks = Vec::new();
     let mut after = String::new();
     loop {
-        let path = format!("/api/tasks?run={}&status={state}&limit={PAGE_MAX}{after}", run.run);
+        let path = format!("/api/tasks?run={}&status={state}&limit={PAGE_MAX}{after}", number_of(run));
         let page: TaskPage = client.get(&path).await?;
         tasks.extend(page.tasks);
         match page.next {
@@ -476,214 +479,15 @@ fn test_line(test: &RunTest) -> String {
     format!("{label} {name}   {}   {worker}, {:.2} s", print::visible(message), result.seconds)
 }
 
-impl RetryCommand {
-    async fn run(self) -> Result<u8, CliError> {
-        let client = self.target.cluster.client()?;
-        let run = fetch_record(&client, &self.target.run).await?;
-        let number = run.run;
-        if run.state == RunState::Running {
-            let cancel = crate::run_record::cancel_command(number, &self.target.cluster);
-            return Err(CliError::NotSo(format!(
-                "run {number} has not ended. Without its client it ends by itself within a minute; to end it now: \
-                 {cancel}"
-            )));
-        }
-        if has_only_single_tasks(&run) {
-            return requeue_tasks(&client, &run, self.failed, self.target.cluster.json).await;
-        }
-
-        let origin = origin_of(&run)?;
-        let mut choice = tests_to_retry(&client, &run, &origin, self.failed).await?;
-        if self.failed {
-            choice.identities = identities_of_failures(&client, &run).await?;
-        }
-
-        if choice.is_empty() {
-            let message = format!("no test of run {number} failed");
-            if self.target.cluster.json {
-                print::say(&message);
-                print::json(&run);
-            } else {
-                print::out(&message);
-            }
-            return Ok(0);
-        }
-
-        let cwd = origin.cwd.clone();
-        if !Path::new(&cwd).is_dir() {
-            return Err(CliError::NotSo(format!(
-                "run {number} was started in {cwd}, which is not on this machine"
-            )));
-        }
-
-        let command = origin.command(self.target.cluster, self.pages, &run.spec.name)?;
-
-        // The new run's origin records which run it repeats, for the case that the new run is retried too.
-        let repeats = RerunSelection { run: number, failed: self.failed };
-        command.run_in(Path::new(&cwd), choice, Some(repeats)).await
-    }
-}
-
-/// Reads the run's *origin* from its record. That is the folder and the arguments with which the run was started.
-fn origin_of(run: &RunRecord) -> Result<Origin, CliError> {
-    let origin = run.spec.origin.as_ref().and_then(|text| serde_json::from_str::<Origin>(text.get()).ok());
-    origin.ok_or_else(|| {
-        CliError::NotSo(format!(
-            "run {} was not started by `holdfast test`, or its arguments were too long to keep",
-            run.run
-        ))
-    })
-}
-
-/// Chooses the tests that a retry runs: all tests of the run or, with `failed_only`, those that failed or did not run.
-///
-/// A retry starts the runner with the same arguments, so the runner lists the tests again. The [`Choice`] is a filter
-/// for that list.
-async fn tests_to_retry(
-    client: &Client,
-    run: &RunRecord,
-    origin: &Origin,
-    failed_only: bool,
-) -> Result<Choice, CliError> {
-    // Any of the tests may have caused a failure of the runner itself, so all of them run again after one.
-    let repeats_all = !failed_only || runner_may_have_failed(client, run).await?;
-    if repeats_all {
-        return choice_of_run(client, run, origin).await;
-    }
-    if has_all_verdicts(run) {
-        return Ok(Choice::only(names_of(verdicts::failures(client, run).await?)));
-    }
-
-    // The cluster has no list of the tests that never ran, but the runner lists them again. So the retry starts from the
-    // run's own choice, and skips the tests that ended without a failure.
-    let choice = choice_of_run(client, run, origin).await?;
-    let failed = names_of(verdicts::failures(client, run).await?);
-    let with_verdict = names_of(verdicts::all(client, run).await?);
-    let done = with_verdict.difference(&failed).cloned().collect();
-    Ok(choice.skipping_done(done, failed))
-}
-
-/// Returns the tests that the run itself was meant to run.
-///
-/// The cluster does not store that choice. Suppose that run 8 was `retry --failed` of run 7, and was cancelled halfway.
-/// Its tests are then found by asking [`tests_to_retry`] about run 7 again. Run 7 may be a retry too, so the two
-/// functions call each other.
-async fn choice_of_run(client: &Client, run: &RunRecord, origin: &Origin) -> Result<Choice, CliError> {
-    // A run that is no retry was meant to run every listed test, which is the default choice.
-    let Some(repeated) = &origin.repeats else { return Ok(Choice::default()) };
-    if has_all_verdicts(run) {
-        return Ok(Choice::only(names_of(verdicts::all(client, run).await?)));
-    }
-
-    // The run was itself a retry, and its verdicts do not name all its tests. Work out again what that retry chose.
-    let earlier_run = fetch_record(client, &repeated.run.to_string()).await?;
-    let earlier_origin = origin_of(&earlier_run)?;
-    Box::pin(tests_to_retry(client, &earlier_run, &earlier_origin, repeated.failed)).await
-}
-
-/// Whether all tests of the run were collected, and each has a verdict.
-fn has_all_verdicts(run: &RunRecord) -> bool {
-    listed_tests_with_verdict(run) >= run.spec.tests && run.spec.not_collected.is_empty()
-}
-
-/// Whether a runner of the run has failed, or the cluster no longer has the tasks that would rule that out.
-async fn runner_may_have_failed(client: &Client, run: &RunRecord) -> Result<bool, CliError> {
-    if run.reason.as_deref().is_some_and(blames_runner) {
-        return Ok(true);
-    }
-    let failures = runner_failures(client, run).await?;
-    Ok(!failures.errors.is_empty() || failures.missing_tasks > 0)
-}
-
-fn names_of(tests: Vec<RunTest>) -> HashSet<String> {
-    tests.into_iter().map(|test| test.result.test).collect()
-}
-
-/// Returns the identities of a run's failed tests, as far as the cluster still has the batches that ran them.
-///
-/// An identity finds a test again after its name has changed, as when a parameter gets another number.
-async fn identities_of_failures(client: &Client, run: &RunRecord) -> Result<Vec<String>, CliError> {
-    let failures = verdicts::failures(client, run).await?;
-    let failed_names: HashSet<&String> = failures.iter().map(|test| &test.result.test).collect();
-    let task_ids: HashSet<&String> = failures.iter().map(|test| &test.task_id).collect();
-
-    let mut identities = Vec::new();
-    for task_id in task_ids {
-        let task: TaskRecord = match client.get(&format!("/api/tasks/{}", percent_encode(task_id))).await {
-            Err(error) if error.code() == Some(api::ErrorCode::UnknownTask) => continue,
-            answer => answer?,
-        };
-        let Ok(batch) = serde_json::from_str::<TestBatch>(task.config.get()) else { continue };
-
-        // `traits` has an identity and a group for each test that ran, in order, but not the test's name. The tests that
-        // ran are `batch.tests`, except in a rerun that repeats a `whole_group` of tests.
-        let BatchContext { whole_group, traits, .. } = BatchContext::of(&batch).unwrap_or_default();
-
-        // `whole_group` is either empty or as long as `traits`. So the zip takes all names from one of the two lists.
-        let names = whole_group.iter().map(|listed| &listed.test).chain(&batch.tests);
-        for (name, (identity, _group)) in names.zip(traits) {
-            if failed_names.contains(&name) {
-                identities.push(identity);
-            }
-        }
-    }
-    Ok(identities)
-}
-
-/// Retries a run of single tasks: queues its failed tasks again, and its cancelled ones unless `failed_only` is set.
-async fn requeue_tasks(
-    client: &Client,
-    run: &RunRecord,
-    failed_only: bool,
-    prints_json: bool,
-) -> Result<u8, CliError> {
-    let mut tasks = tasks_in_memory(client, run, TaskState::Failed).await?;
-    let mut count_in_record = run.tasks.failed as usize;
-    if !failed_only {
-        tasks.extend(tasks_in_memory(client, run, TaskState::Cancelled).await?);
-        count_in_record += run.tasks.cancelled as usize;
-    }
-
-    let mut code = 0;
-    if tasks.len() < count_in_record {
-        print::say(&format!(
-            "{} of run {} can't be retried, because the cluster retries a task only while it is in memory \
-             (`finished_retention_ms`); submit the work again",
-            print::counted(count_in_record - tasks.len(), "task"),
-            run.run
-        ));
-        code = EXIT_NOT_SO;
-    }
-
-    let mut retried = 0;
-    for task in tasks {
-        let path = format!("/api/tasks/{}/retry", percent_encode(&task.task_id));
-        match client.post::<_, TaskStanding>(&path, &json!({}), Repeat::Never).await {
-            Ok(_) => retried += 1,
-            Err(error) => {
-                print::say(&format!("{}: {error}", print::visible(&task.task_id)));
-                code = EXIT_NOT_SO;
-            }
-        }
-    }
-
-    if prints_json {
-        print::json(&json!({ "run": run.run, "retried": retried }));
-    } else {
-        print::out(&format!("{} of run {} wait again", print::counted(retried, "task"), run.run));
-    }
-    Ok(code)
-}
-
 impl CancelCommand {
     async fn run(self) -> Result<u8, CliError> {
-        let client = self.target.cluster.client()?.without_waiting_for_quorum();
-        let standing = end(&client, &self.target.run, Some(&self.reason)).await?;
+        let client = self.run_args.cluster.client()?.without_waiting_for_quorum();
+        let standing = end(&client, &self.run_args.run, Some(&self.reason)).await?;
 
-        if self.target.cluster.json {
+        if self.run_args.cluster.json {
             print::json(&standing);
         } else {
-            print::out(&format!("run {} is {}", print::visible(&self.target.run), standing.state.as_str()));
+            print::out(&format!("run {} is {}", print::visible(&self.run_args.run), standing.state.as_str()));
         }
         Ok(if standing.state == RunState::Cancelled { 0 } else { EXIT_NOT_SO })
     }
@@ -693,11 +497,11 @@ impl SlowCommand {
     async fn run(self) -> Result<u8, CliError> {
         let path = format!(
             "/api/runs/{}/tests?order=slowest&limit={}",
-            percent_encode(&self.target.run),
+            percent_encode(&self.run_args.run),
             self.limit
         );
-        let page: RunTestPage = history_read::get(&self.target.cluster.client()?, &path).await?;
-        if self.target.cluster.json {
+        let page: RunTestPage = history_read::get(&self.run_args.cluster.client()?, &path).await?;
+        if self.run_args.cluster.json {
             print::json(&page);
             return Ok(0);
         }
@@ -787,9 +591,9 @@ impl FlakyCommand {
 
 impl CompareCommand {
     async fn run(self) -> Result<u8, CliError> {
-        let client = self.target.cluster.client()?;
+        let client = self.run_args.cluster.client()?;
         let (earlier, later) =
-            tokio::try_join!(fetch_record(&client, &self.target.run), fetch_record(&client, &self.with))?;
+            tokio::try_join!(fetch_record(&client, &self.run_args.run), fetch_record(&client, &self.with))?;
         let (earlier_tests, later_tests) =
             tokio::try_join!(verdicts::all(&client, &earlier), verdicts::all(&client, &later))?;
         let mut difference = compare::Difference::between(&earlier_tests, &later_tests);
@@ -802,7 +606,7 @@ impl CompareCommand {
             }
         }
 
-        if self.target.cluster.json {
+        if self.run_args.cluster.json {
             print::json(&difference);
         } else {
             for line in difference.describe(Palette::of_stdout()) {
@@ -833,6 +637,6 @@ fn require_all_verdicts(run: &RunRecord) -> Result<(), CliError> {
 
     Err(CliError::CouldNotTell(format!(
         "run {0} {why}, so this comparison may miss a failure; see: holdfast runs show {0}",
-        run.run
+        number_of(run)
     )))
 }

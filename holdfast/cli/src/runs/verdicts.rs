@@ -5,6 +5,7 @@
 //!
 //! Invariant: a list that this module returns is complete.
 
+use super::number_of;
 use crate::{CliError, history_read, print};
 use api::run::{RunRecord, RunTest, RunTestPage};
 use api::task::PAGE_MAX;
@@ -42,7 +43,7 @@ fn require_complete(run: &RunRecord, found: u64, counted: u32, noun: &str) -> Re
     Err(CliError::CouldNotTell(format!(
         "run {} counted {}, but the history has {found} of them; retention has deleted the rest, or they were lost. \
          Run the tests again with `holdfast test` in the project's folder",
-        run.run,
+        number_of(run),
         print::counted(counted as usize, noun)
     )))
 }
@@ -52,7 +53,7 @@ async fn read_all_pages(client: &Client, run: &RunRecord, query: &str) -> Result
     let mut tests = Vec::new();
     let mut after = 0;
     loop {
-        let path = format!("/api/runs/{}/tests?limit={PAGE_MAX}&after={after}{query}", run.run);
+        let path = format!("/api/runs/{}/tests?limit={PAGE_MAX}&after={after}{query}", number_of(run));
         let page: RunTestPage = history_read::get(client, &path).await?;
         tests.extend(page.tests);
         match page.next {

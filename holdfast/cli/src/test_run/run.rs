@@ -38,7 +38,7 @@ use api::task::{MAX_PRIORITY, NewTask, Requirements, TaskStanding, TaskState};
 use api::worker::{ID_LABEL, WorkerList, WorkerRecord, WorkerState};
 use batch_queue::BatchQueue;
 use client::{Client, Repeat};
-use runners::{ALONE, BatchContext, Controller, Errand, ListedTest, Listing, Runner};
+use runners::{ALONE, BatchContext, Controller, Errand, IdentityAndGroup, ListedTest, Listing, Runner};
 use serde_json::json;
 use serde_json::value::to_raw_value;
 use std::cell::RefCell;
@@ -648,9 +648,9 @@ impl<'a> Run<'a> {
         } else if self.command.runner == Runner::Pytest {
             let identity_and_group = |listed: &ListedTest| {
                 let identity = listing.identities.get(&listed.test).cloned().unwrap_or_default();
-                (identity, listing.groups.get(&listed.test).copied())
+                IdentityAndGroup { identity, group: listing.groups.get(&listed.test).copied() }
             };
-            context.traits = tests.iter().map(identity_and_group).collect();
+            context.identities_and_groups = tests.iter().map(identity_and_group).collect();
         }
         context
     }
