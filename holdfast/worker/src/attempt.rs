@@ -241,8 +241,14 @@ async fn prepare_folder(
     // The description is meant for the worker, so the command does not get its variable.
     spec.env.remove(api::tree::VARIABLE);
 
-    let request =
-        Request { worker, task, taken_back, files: Arc::new(files), suite: None, linger: COMMAND_LINGER };
+    let request = Request {
+        worker,
+        task,
+        taken_back,
+        files: Arc::new(files),
+        parsed_batch: None,
+        linger: COMMAND_LINGER,
+    };
     let entered = worker.workspaces.enter(&request).await.ok_or(NoFolder::Stopped)?;
     let in_use = entered.map_err(|error| NoFolder::Unusable(error.to_string()))?;
     spec.namespace = in_use.workspace.namespace.clone();

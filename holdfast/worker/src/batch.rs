@@ -28,7 +28,7 @@ use super::run_remains::RunRemains;
 use super::runner_process::{RunnerProcess, Turn};
 use super::slot_numbers::SlotNumber;
 use super::state::{RunningBatch, WorkerState};
-use super::workspace::{InUse, PrepareError, Request, Suite, Workspace};
+use super::workspace::{InUse, ParsedBatch, PrepareError, Request, Workspace};
 use api::run::{BatchResult, TestBatch};
 use api::task::ReportedStatus;
 use api::worker::LeasedTask;
@@ -94,15 +94,15 @@ async fn try_run(
     trace: Option<Context>,
     taken_back: &CancellationToken,
 ) -> Result<Option<AttemptReport>, String> {
-    let suite = suite_of(task)?;
-    if let Some(errand) = &suite.context.errand {
+    let parsed = parse_batch(task)?;
+    if let Some(errand) = &parsed.context.errand {
         return Ok(run_errand(worker, errand).await);
     }
-    let is_probe = !has_tests(&suite);
+    let is_probe = !has_tests(&parsed);
 
     let mut workspace_use = None;
-    if let Some(files) = Files::from_env(&suite.batch.env).map_err(|error| error.to_string())? {
-        let request = workspace_request(worker, task, &suite, files, taken_back);
+    if let Some(files) = Files::from_env(&parsed.batch.env).map_err(|error| error.to_string())? {
+        let request = workspace_request(worker, task, &parsed, files, taken_back);
         let Some(entered) = worker.workspaces.enter(&request).await else { return Ok(None) };
         match entered {
             Ok(in_use) => workspace_use = Some(in_use),
@@ -113,11 +113,11 @@ async fn try_run(
 
     let program = match &workspace_use {
         Some(in_use) => Some(in_use.workspace.program.clone()),
-        None => find_program_in_own_folder(worker, task, &suite, taken_back).await?,
+        None => find_program_in_own_folder(worker, task, &parsed, taken_back).await?,
     };
     let Some(program) = program else { return Ok(None) };
 
-    let batch = Batch::new(worker, task, trace, suite, program, workspace_use);
+    let batch = Batch::new(worker, task, trace, parsed, program, workspace_use);
     if batch.workspace_use.is_none() {
         // Tests may edit tracked files, so an edit on the worker usually proves nothing. But a probe comes before the
         // run's first test, so the edits that it finds are somebody else's.
@@ -137,30 +137,30 @@ async fn try_run(
 }
 
 /// Whether the batch runs any test. In a rerun, `whole_group` has the tests of the first try's process, which all run again.
-fn has_tests(suite: &Suite) -> bool {
-    !suite.batch.tests.is_empty() || !suite.context.whole_group.is_empty()
+fn has_tests(parsed: &ParsedBatch) -> bool {
+    !parsed.batch.tests.is_empty() || !parsed.context.whole_group.is_empty()
 }
 
 /// Builds the request for a workspace with the `files` that the client has described.
 fn workspace_request<'a>(
     worker: &'a WorkerState,
     task: &'a LeasedTask,
-    suite: &Suite,
+    parsed: &ParsedBatch,
     files: Files,
     taken_back: &'a CancellationToken,
 ) -> Request<'a> {
-    let linger = Duration::from_secs(suite.context.linger_seconds.min(MAX_LINGER_SECONDS));
-    Request { worker, task, taken_back, files: Arc::new(files), suite: Some(suite.clone()), linger }
+    let linger = Duration::from_secs(parsed.context.linger_seconds.min(MAX_LINGER_SECONDS));
+    Request { worker, task, taken_back, files: Arc::new(files), parsed_batch: Some(parsed.clone()), linger }
 }
 
 /// Finds the runner's program for a batch without a workspace. Returns `Ok(None)` if the task was stopped meanwhile.
 async fn find_program_in_own_folder(
     worker: &WorkerState,
     task: &LeasedTask,
-    suite: &Suite,
+    parsed: &ParsedBatch,
     taken_back: &CancellationToken,
 ) -> Result<Option<PathBuf>, String> {
-    let Suite { runner, batch, .. } = suite.clone();
+    let ParsedBatch { runner, batch, .. } = parsed.clone();
     let find = move || {
         if let Some(why) = process::why_folder_is_unusable(Path::new(&batch.cwd)) {
             return Err(why);
@@ -168,7 +168,7 @@ async fn find_program_in_own_folder(
         program::on_worker(runner, &batch, &View::default())
     };
 
-    let cwd = Path::new(&suite.batch.cwd);
+    let cwd = Path::new(&parsed.batch.cwd);
     let timeout = attempt::timeout_of(task);
     match blocked_start::read_folder_within_limit(worker, cwd, timeout, taken_back, find).await {
         None => Ok(None),
@@ -178,12 +178,12 @@ async fn find_program_in_own_folder(
 }
 
 /// Reads the batch, its runner and its context from the task's config.
-fn suite_of(task: &LeasedTask) -> Result<Suite, String> {
+fn parse_batch(task: &LeasedTask) -> Result<ParsedBatch, String> {
     let batch: TestBatch = serde_json::from_str(task.config.get())
         .map_err(|e| format!("the config of this batch of tests can't be read: {e}"))?;
     let runner = Runner::parse(&batch.runner)
         .ok_or_else(|| format!("this worker does not know the test runner {:?}", batch.runner))?;
-    Ok(Suite { runner, context: Arc::new(BatchContext::of(&batch)?), batch: Arc::new(batch) })
+    Ok(ParsedBatch { runner, context: Arc::new(BatchContext::of(&batch)?), batch: Arc::new(batch) })
 }
 
 /// Answers a probe for which the worker can't prepare the files. The task succeeds, because it has given an answer.
@@ -216,11 +216,11 @@ impl<'a> Batch<'a> {
         worker: &'a WorkerState,
         task: &'a LeasedTask,
         trace: Option<Context>,
-        suite: Suite,
+        parsed: ParsedBatch,
         program: PathBuf,
         workspace_use: Option<InUse>,
     ) -> Batch<'a> {
-        let Suite { runner, batch: mut test_batch, context } = suite;
+        let ParsedBatch { runner, batch: mut test_batch, context } = parsed;
         if let Some(InUse { workspace, .. }) = &workspace_use {
             Arc::make_mut(&mut test_batch).env.extend(workspace.variables.clone());
         }

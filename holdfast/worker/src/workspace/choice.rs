@@ -3,7 +3,7 @@
 //! A *root* is one of the client's folders, such as the project or its virtual environment. The worker's *own folder*
 //! is whatever it has at the root's path. A *copy* is a private folder with the files that the client sends.
 
-use super::Suite;
+use super::ParsedBatch;
 use crate::process;
 use runners::{Runner, checkout};
 use std::path::Path;
@@ -27,10 +27,10 @@ pub enum Source {
 pub fn sources(
     files: &Files,
     own_folders: &[OwnFolder],
-    suite: Option<&Suite>,
+    parsed: Option<&ParsedBatch>,
     cannot_copy_environment: bool,
 ) -> Vec<Source> {
-    let wants_workers_environment = suite.is_some_and(|suite| suite.context.environment.is_workers_own);
+    let wants_workers_environment = parsed.is_some_and(|parsed| parsed.context.environment.is_workers_own);
     // A folder can't be compared if the client has not listed its files. Such a folder is used only if the client allows
     // that, or if the worker shares another folder with the client.
     let trusts_unlisted = files.trusts_unlisted || own_folders.contains(&OwnFolder::Shared);
@@ -50,7 +50,7 @@ pub fn sources(
             .any(|(outer, source)| *source == Source::Copy && root.path.starts_with(&outer.root.path));
         // A root that has a substitute uses it if a copy would not work, or if the client sends no files.
         let must_substitute =
-            has_substitute(root, suite) && (cannot_copy_environment || files.tree.is_none());
+            has_substitute(root, parsed) && (cannot_copy_environment || files.tree.is_none());
 
         sources.push(if wants_workers_environment && root.role == Role::Environment {
             Source::Substitute
@@ -66,16 +66,16 @@ pub fn sources(
 }
 
 /// Whether the worker may use its own environment for this root even without `--workers-environment`.
-pub fn has_substitute(root: &Root, suite: Option<&Suite>) -> bool {
-    let Some(suite) = suite else { return false };
-    match (suite.runner, root.role) {
+pub fn has_substitute(root: &Root, parsed: Option<&ParsedBatch>) -> bool {
+    let Some(parsed) = parsed else { return false };
+    match (parsed.runner, root.role) {
         // For pytest, the worker's packages are compared with the client's later. Nextest can build the programs again
         // from the client's sources.
         (Runner::Pytest, Role::Environment) | (Runner::Nextest, Role::Programs) => true,
         // Node.js packages can't be compared, so substitute them only if the client's packages are for another
         // processor, and could not run here.
         (Runner::Command, Role::Environment) => {
-            suite.context.environment.architecture != std::env::consts::ARCH
+            parsed.context.environment.architecture != std::env::consts::ARCH
         }
         _ => false,
     }
@@ -86,7 +86,7 @@ pub fn difference(
     files: &Files,
     summary: &RootSummary,
     own_folder: &OwnFolder,
-    suite: Option<&Suite>,
+    parsed: Option<&ParsedBatch>,
 ) -> String {
     let root = &summary.root;
     let path = root.path.display();
@@ -107,9 +107,9 @@ pub fn difference(
 
     // Give the most precise explanation that is available: git's, a file that differs, or the newest file.
     if root.role == Role::Project
-        && let Some(suite) = suite
+        && let Some(parsed) = parsed
         && checkout::of(&root.path).is_some()
-        && let Some(seen_by_git) = difference_in_git(suite)
+        && let Some(seen_by_git) = difference_in_git(parsed)
     {
         return seen_by_git;
     }
@@ -122,13 +122,13 @@ pub fn difference(
 }
 
 /// The difference in commit, submodules or edits, if the client's project is a checkout.
-pub fn difference_in_git(suite: &Suite) -> Option<String> {
-    let fingerprints = suite.context.fingerprints.as_ref();
+pub fn difference_in_git(parsed: &ParsedBatch) -> Option<String> {
+    let fingerprints = parsed.context.fingerprints.as_ref();
     // Count an edit that only the worker has as a difference. A later check would put it down to the run's tests.
     let is_first_check_of_run = true;
     checkout::difference(
-        Path::new(&suite.batch.cwd),
-        suite.batch.checkout.as_ref()?,
+        Path::new(&parsed.batch.cwd),
+        parsed.batch.checkout.as_ref()?,
         fingerprints,
         is_first_check_of_run,
     )

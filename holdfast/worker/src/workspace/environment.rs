@@ -7,7 +7,7 @@
 //! The messages here are shown to the user. In them, "yours" is the client's environment, and "it" is this worker.
 
 use super::choice::Source;
-use super::{Request, Suite, Workspace};
+use super::{ParsedBatch, Request, Workspace};
 use crate::attempt;
 use crate::process::{self, Spec, Stop};
 use runners::needs::glibc_version;
@@ -22,8 +22,8 @@ use trees::Role;
 const DESCRIBE_LIMIT: Duration = Duration::from_secs(120);
 
 /// Returns why the client's environment can't run on this machine, if that can be known without trying it.
-pub fn why_incompatible(suite: &Suite) -> Option<String> {
-    let client_environment = &suite.context.environment;
+pub fn why_incompatible(parsed: &ParsedBatch) -> Option<String> {
+    let client_environment = &parsed.context.environment;
     if client_environment.architecture != std::env::consts::ARCH {
         return Some(format!(
             "yours is for {}, and its processor is {}",
@@ -57,11 +57,11 @@ pub fn why_incompatible(suite: &Suite) -> Option<String> {
 pub async fn check(
     workspace: &mut Workspace,
     request: &Request<'_>,
-    suite: &Suite,
+    parsed: &ParsedBatch,
     sources: &[Source],
 ) -> Result<(), String> {
-    let client_environment = &suite.context.environment;
-    if suite.runner == Runner::Cargo && client_environment.architecture != std::env::consts::ARCH {
+    let client_environment = &parsed.context.environment;
+    if parsed.runner == Runner::Cargo && client_environment.architecture != std::env::consts::ARCH {
         return Err(format!("the test programs were built for {}", client_environment.architecture));
     }
 
@@ -72,8 +72,8 @@ pub async fn check(
     if !is_shared && !uses_substitute {
         workspace.view.prebuilt.clone_from(&client_environment.prebuilt);
     }
-    set_cargo_target_dir(workspace, suite);
-    workspace.program = find_runner(workspace, request, suite)?;
+    set_cargo_target_dir(workspace, parsed);
+    workspace.program = find_runner(workspace, request, parsed)?;
     set_virtual_env(workspace);
 
     // The packages need no comparison if the tests run in the very folder that holds the client's environment. They
@@ -87,7 +87,7 @@ pub async fn check(
 
     // Only Python's packages can be compared.
     let Some(python) = &client_environment.python else { return Ok(()) };
-    let worker_python = describe_python(workspace, request, suite, python).await?;
+    let worker_python = describe_python(workspace, request, parsed, python).await?;
     let warnings = python.compare(&worker_python).map_err(|conflict| {
         format!("{conflict}: install the same there, or pass --workers-environment to accept what the workers have")
     })?;
@@ -97,10 +97,10 @@ pub async fn check(
 
 /// If nextest builds in a copy, keeps the build output inside that copy. Copies of different branches appear at the same
 /// path. So if they had one target folder, cargo could mistake one branch's build for another's.
-fn set_cargo_target_dir(workspace: &mut Workspace, suite: &Suite) {
-    if suite.runner == Runner::Nextest
+fn set_cargo_target_dir(workspace: &mut Workspace, parsed: &ParsedBatch) {
+    if parsed.runner == Runner::Nextest
         && workspace.view.prebuilt.is_none()
-        && let Some((project, _)) = workspace.view.copy_with(Path::new(&suite.batch.cwd))
+        && let Some((project, _)) = workspace.view.copy_with(Path::new(&parsed.batch.cwd))
     {
         workspace.variables.insert("CARGO_TARGET_DIR".into(), project.join("target").display().to_string());
     }
@@ -116,8 +116,12 @@ fn set_virtual_env(workspace: &mut Workspace) {
 }
 
 /// Returns the path of the runner's program, as the tests see it.
-fn find_runner(workspace: &Workspace, request: &Request<'_>, suite: &Suite) -> Result<PathBuf, String> {
-    let client_program = Path::new(&suite.batch.program);
+fn find_runner(
+    workspace: &Workspace,
+    request: &Request<'_>,
+    parsed: &ParsedBatch,
+) -> Result<PathBuf, String> {
+    let client_program = Path::new(&parsed.batch.program);
     if workspace.view.prebuilt.is_some() {
         return Ok(client_program.to_owned());
     }
@@ -126,7 +130,7 @@ fn find_runner(workspace: &Workspace, request: &Request<'_>, suite: &Suite) -> R
     // behind the shim was sent, use that script.
     let is_sent =
         |program: &Path| request.files.roots.iter().any(|summary| program.starts_with(&summary.root.path));
-    if let Some(python) = &suite.context.environment.python
+    if let Some(python) = &parsed.context.environment.python
         && workspace.files != PreparedFiles::Shared
         && !is_sent(client_program)
         && is_sent(&python.program)
@@ -134,25 +138,25 @@ fn find_runner(workspace: &Workspace, request: &Request<'_>, suite: &Suite) -> R
     {
         return Ok(python.program.clone());
     }
-    program::on_worker(suite.runner, &suite.batch, &workspace.view)
+    program::on_worker(parsed.runner, &parsed.batch, &workspace.view)
 }
 
 /// Starts pytest in the workspace, only to learn which packages and modules it sees.
 async fn describe_python(
     workspace: &Workspace,
     request: &Request<'_>,
-    suite: &Suite,
+    parsed: &ParsedBatch,
     client_python: &Python,
 ) -> Result<Python, String> {
     let folder = tempfile::TempDir::with_prefix_in("holdfast-describe-", workspace.temporary_folder());
     let folder = folder.map_err(|error| format!("can't make a temporary folder: {error}"))?;
-    let start = python::describe(&suite.batch, &workspace.program, client_python, folder.path());
+    let start = python::describe(&parsed.batch, &workspace.program, client_python, folder.path());
     let start = start.map_err(|error| format!("can't prepare pytest: {error}"))?;
 
     let mut variables: BTreeMap<String, String> = workspace.variables.clone();
     variables.extend(start.env);
     let spec =
-        attempt::process_of(request.task, start.command, Some(suite.batch.cwd.clone()), variables, None)?;
+        attempt::process_of(request.task, start.command, Some(parsed.batch.cwd.clone()), variables, None)?;
     let spec = Spec { timeout: DESCRIBE_LIMIT, namespace: workspace.namespace.clone(), ..spec };
     let outcome = process::run(&spec, &request.worker.guard, &Stop::default()).await;
 

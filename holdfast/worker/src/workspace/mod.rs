@@ -24,7 +24,7 @@ mod fetch;
 mod own_files;
 mod prepare;
 
-pub use prepare::{Request, Suite};
+pub use prepare::{ParsedBatch, Request};
 
 use crate::collections::Collections;
 use crate::run_remains::Remains;

@@ -39,15 +39,15 @@ pub struct Request<'a> {
     pub taken_back: &'a CancellationToken,
     /// The client's description of the run's files.
     pub files: Arc<Files>,
-    /// None for a shell command.
-    pub suite: Option<Suite>,
+    /// The task's batch of tests, or `None` if the task is a shell command.
+    pub parsed_batch: Option<ParsedBatch>,
     /// How long the files are kept for the run's next task.
     pub linger: Duration,
 }
 
-/// What a batch of tests says about its runner.
+/// A batch of tests as it was read from a task's config, with the runner that it names and the context that it carries.
 #[derive(Clone)]
-pub struct Suite {
+pub struct ParsedBatch {
     pub runner: Runner,
     pub batch: Arc<TestBatch>,
     pub context: Arc<BatchContext>,
@@ -98,14 +98,14 @@ async fn compare_and_copy(
     request: &Request<'_>,
 ) -> Result<Prepared, PrepareError> {
     let files = Arc::clone(&request.files);
-    let suite = request.suite.clone();
+    let parsed = request.parsed_batch.clone();
     let progress = Arc::clone(&run.progress);
     let cache_folder = workspaces.cache.as_ref().map(|cache| cache.folder.clone());
     let compare_folders = move || {
         let own_folder =
             |summary| compare::own_folder(&files, summary, cache_folder.as_deref(), &progress.read_bytes);
         let own_folders: Vec<OwnFolder> = files.roots.iter().map(own_folder).collect();
-        (own_folders, suite.as_ref().and_then(environment::why_incompatible))
+        (own_folders, parsed.as_ref().and_then(environment::why_incompatible))
     };
     let (own_folders, incompatibility) = blocking(compare_folders).await?;
 
@@ -142,7 +142,7 @@ async fn try_to_prepare(
     why_substitute: Option<&str>,
 ) -> Result<Prepared, ChoiceError> {
     let sources =
-        choice::sources(&request.files, own_folders, request.suite.as_ref(), why_substitute.is_some());
+        choice::sources(&request.files, own_folders, request.parsed_batch.as_ref(), why_substitute.is_some());
     let (mut workspace, files_lock) = make_workspace(workspaces, run, request, own_folders, &sources).await?;
     check_and_watch_own_folders(&mut workspace, request, own_folders, &sources).await?;
     check_environment(&mut workspace, request, &sources, why_substitute).await?;
@@ -185,7 +185,7 @@ async fn make_workspace(
 /// Whether `sources` copies a root for which the worker could use a substitute instead.
 fn has_untried_substitute(request: &Request<'_>, sources: &[Source]) -> bool {
     request.files.roots.iter().zip(sources).any(|(summary, source)| {
-        *source == Source::Copy && choice::has_substitute(&summary.root, request.suite.as_ref())
+        *source == Source::Copy && choice::has_substitute(&summary.root, request.parsed_batch.as_ref())
     })
 }
 
@@ -198,11 +198,11 @@ async fn check_environment(
     why_substitute: Option<&str>,
 ) -> Result<(), ChoiceError> {
     // A shell command has no runner, and so no environment to check.
-    let Some(suite) = &request.suite else { return Ok(()) };
+    let Some(parsed) = &request.parsed_batch else { return Ok(()) };
     // The reason matters only if the worker has found a substitute.
     let why_substitute = if sources.contains(&Source::Substitute) { why_substitute } else { None };
 
-    let Err(why) = environment::check(workspace, request, suite, sources).await else {
+    let Err(why) = environment::check(workspace, request, parsed, sources).await else {
         if let Some(why) = why_substitute {
             workspace.notes.insert(0, format!("uses its own environment, because {why}"));
         }
@@ -237,8 +237,9 @@ async fn check_and_watch_own_folders(
                 equal_roots.push((root, stamps.clone()));
             }
             (OwnFolder::NotCompared, Source::Own) if workspace.files != PreparedFiles::Shared => {
-                let suite = request.suite.clone();
-                if let Some(difference) = blocking(move || choice::difference_in_git(suite.as_ref()?)).await?
+                let parsed = request.parsed_batch.clone();
+                if let Some(difference) =
+                    blocking(move || choice::difference_in_git(parsed.as_ref()?)).await?
                 {
                     return Err(PrepareError::Refused(difference));
                 }
@@ -278,9 +279,9 @@ async fn explain_refusal(
     why_no_copy: Option<String>,
 ) -> PrepareError {
     let files = Arc::clone(&request.files);
-    let suite = request.suite.clone();
+    let parsed = request.parsed_batch.clone();
     let own_folder = own_folders[position].clone();
-    let explain = move || choice::difference(&files, &files.roots[position], &own_folder, suite.as_ref());
+    let explain = move || choice::difference(&files, &files.roots[position], &own_folder, parsed.as_ref());
     match (blocking(explain).await, why_no_copy) {
         (Ok(difference), Some(why)) => PrepareError::Refused(format!("{difference}; {why}")),
         (Ok(difference), None) => PrepareError::Refused(difference),
