@@ -625,7 +625,10 @@ impl Report {
         if self.runner_entry.as_ref() == Some(&first.test) {
             return Some(why.to_owned());
         }
-        Some(format!("{} could not run: {why}", print::counted(1 + errors.count(), "test")))
+
+        // The runner's entry is no test, so it is not counted.
+        let other_tests = errors.filter(|error| self.runner_entry.as_ref() != Some(&error.result.test));
+        Some(format!("{} could not run: {why}", print::counted(1 + other_tests.count(), "test")))
     }
 }
 
@@ -849,6 +852,16 @@ mod tests {
         let listed = |test: &str| ListedTest { test: test.into(), place: String::new() };
         report.give_up(&[listed("1"), listed("2")], "pytest: exit code 3");
         assert_eq!(report.why_not_run().as_deref(), Some("2 tests could not run: pytest: exit code 3"));
+    }
+
+    #[test]
+    fn a_failure_of_the_runner_is_not_a_test_that_could_not_run() {
+        let mut report = report(2);
+        report.blame_runner(Runner::Pytest, "a leak", "");
+        assert_eq!(report.why_not_run().as_deref(), Some("a leak"));
+        let listed = |test: &str| ListedTest { test: test.into(), place: String::new() };
+        report.give_up(&[listed("0"), listed("1")], "exit code 3");
+        assert_eq!(report.why_not_run().as_deref(), Some("2 tests could not run: exit code 3"));
     }
 
     #[test]
