@@ -108,6 +108,8 @@ pub struct Report {
     /// - The runner says that a pass would prove nothing.
     /// - The worker merged the verdicts of the test's file into one, so the cluster has no verdict for the test itself.
     exempt_from_rerun: HashSet<String>,
+    /// The tests that the runner itself has rerun.
+    rerun_by_runner: HashSet<String>,
     /// What the runner reported about each test in addition to its verdict.
     pub details: HashMap<String, TestDetails>,
     /// The JUnit properties of each suite.
@@ -211,6 +213,7 @@ impl Report {
             running_tally: Tally { skipped: listing.skipped.len(), ..Tally::default() },
             unanswered: listing.tests.iter().map(|listed| listed.test.clone()).collect(),
             exempt_from_rerun: HashSet::new(),
+            rerun_by_runner: HashSet::new(),
             details: HashMap::new(),
             suites: BTreeMap::new(),
             unset_variables: BTreeSet::new(),
@@ -280,7 +283,8 @@ impl Report {
     /// If the test passed in the end, it is flaky, and this returns the line that says so.
     fn record_rerun_by_runner(&mut self, test: &str, has_passed: bool, worker: &str) -> Option<String> {
         // A test may be reported twice, but must count as flaky only once.
-        if self.exempt_from_rerun.contains(test) {
+        let is_first_report = self.rerun_by_runner.insert(test.to_owned());
+        if !is_first_report {
             return None;
         }
 
@@ -821,6 +825,30 @@ mod tests {
         assert_eq!((report.failed(), report.reported["0"].rerun_passed_on.as_deref()), (0, Some("ben")));
         let code = report.conclude(Duration::ZERO, &RunOutcome::Complete, |_| {});
         assert_eq!(code, 0);
+    }
+
+    #[test]
+    fn a_test_that_its_runner_reran_is_flaky_even_if_it_is_exempt_from_reruns() {
+        let passed = |test: &str| TestResult {
+            case: Some(Case { of: "0".into(), class: String::new() }),
+            ..result(test, TestOutcome::Passed, "")
+        };
+        let verdicts = vec![passed("0::a"), passed("0::b")];
+        let details = TestDetails { was_rerun: true, ..TestDetails::default() };
+        let plain =
+            Supplement { details: BTreeMap::from([("0::a".to_owned(), details)]), ..Supplement::default() };
+
+        // The worker merged the file's verdicts into one, or the runner ruled out a rerun.
+        let merged = Supplement { verdicts: verdicts.clone(), ..plain.clone() };
+        let no_rerun = Supplement { no_rerun: vec!["0::a".to_owned()], ..plain };
+        for (verdicts, supplement) in [(vec![passed("0")], merged), (verdicts, no_rerun)] {
+            let mut report = report(1);
+            report.record_batch(verdicts.clone(), supplement.clone(), "anna", false);
+            assert_eq!(report.flaky().collect::<Vec<_>>(), ["0::a"]);
+
+            report.record_batch(verdicts, supplement, "anna", false);
+            assert_eq!(report.tally().describe(), "1 passed, 1 flaky", "a second report changes nothing");
+        }
     }
 
     #[test]
