@@ -67,7 +67,7 @@ struct Material {
     /// Of the CAs that the node's certificate depends on, the CA that expires first.
     first_ca_to_expire: Option<Authority>,
     /// Why a peer that trusts the same CAs would reject this node's certificate; `None` if it would accept it.
-    objection: Option<String>,
+    objection: RwLock<Option<String>>,
     /// The ids of the node's certificate and of the CAs in `ca_path`.
     ids: KeyIds,
 }
@@ -144,7 +144,7 @@ impl Tls {
 
     /// Why other nodes will reject this node's certificate, and what to do.
     pub fn objection(&self) -> Option<String> {
-        self.material.read().objection.clone()
+        self.material.read().objection.read().clone()
     }
 
     /// Reports when the certificate and its CAs expire, and whether peers would reject the certificate. Connections
@@ -156,15 +156,17 @@ impl Tls {
         Reason::FileUnusable.about("chain").set(self.recheck_objection(), REPLACE);
     }
 
-    /// Returns the objection, if it still holds. A certificate that was not yet valid when it was loaded may have become
-    /// valid since.
+    /// Returns the objection if it still holds, and forgets it otherwise. A certificate that was not yet valid when it was
+    /// loaded may have become valid since.
     fn recheck_objection(&self) -> Option<String> {
-        let objection = self.objection()?;
-        match self.files.load() {
-            Ok(fresh) => fresh.objection,
-            // The previous certificate stays in use, so its objection stays too.
-            Err(_) => Some(objection),
-        }
+        let material = self.material.read().clone();
+        let earlier_objection = material.objection.read().clone()?;
+
+        // If the files can't be loaded, the previous certificate stays in use, so its objection stays too.
+        let Ok(fresh) = self.files.load() else { return Some(earlier_objection) };
+        let objection = fresh.objection.into_inner();
+        material.objection.write().clone_from(&objection);
+        objection
     }
 
     /// Reads the files again, and uses them for new connections.
@@ -213,7 +215,7 @@ fn log_if_unusable(material: &Material) {
             error,
             "the certificate has expired: clients and peers will reject it"
         );
-    } else if let Some(why) = &material.objection {
+    } else if let Some(why) = material.objection.read().as_deref() {
         program::diagnosed!("certificate", error, "{why}");
     }
 }
@@ -250,7 +252,7 @@ impl Files {
             Some(path) => Trust::with_ca_file(path, ca_certificates)?,
             None => Trust::without_ca_file(&chain),
         };
-        let objection = self.objection_to(&chain, &trust);
+        let objection = RwLock::new(self.objection_to(&chain, &trust));
 
         let server = server_config(chain.clone(), private_key.clone_key(), trust.caller_verifier)
             .map_err(|error| self.key_pair_error(error))?;
@@ -570,6 +572,21 @@ mod tests {
 
         write(folder.path(), &pair("h"));
         tls.reload().unwrap();
+        assert_eq!(tls.recheck_objection(), None);
+    }
+
+    #[test]
+    fn an_objection_that_has_ended_does_not_return_when_the_files_break() {
+        let folder = tempfile::tempdir().unwrap();
+        write(folder.path(), &pair("another-host"));
+        let tls = tls(folder.path(), false).unwrap().unwrap();
+        assert!(tls.objection().is_some());
+
+        // The check passes without a reload, as it does when a certificate's first valid moment has come.
+        write(folder.path(), &pair("h"));
+        assert_eq!(tls.recheck_objection(), None);
+
+        std::fs::write(folder.path().join("key.pem"), "no pem").unwrap();
         assert_eq!(tls.recheck_objection(), None);
     }
 
