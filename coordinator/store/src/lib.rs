@@ -207,8 +207,9 @@ struct Status {
     blocked: bool,
     /// Whether a query has failed with an error that indicates damage, so that the file should be checked.
     doubted: bool,
-    /// The fault is that the file's content is unusable.
-    unusable: bool,
+    /// The error that showed damage in the content of the open file. A later write that succeeds does not clear it,
+    /// because a write reads only a few blocks. A rebuild does.
+    content_damage: Option<String>,
     last_error: Option<String>,
     quarantined: Option<PathBuf>,
 }
@@ -498,7 +499,8 @@ impl Store {
         let ended = shared.ended.load(Ordering::Acquire);
         let rebuilding = backlog.is_rebuilding();
 
-        let detail = match &status.fault {
+        let problem = status.fault.as_ref().or(status.content_damage.as_ref());
+        let detail = match problem {
             Some(why) => why.clone(),
             None if backlog.stale() => format!(
                 "stale: {} effects were dropped up to index {}; it needs a rebuild",
@@ -510,7 +512,7 @@ impl Store {
         };
 
         StoreHealth {
-            healthy: status.fault.is_none() && !backlog.stale() && !ended,
+            healthy: problem.is_none() && !backlog.stale() && !ended,
             detail,
             applied_index: shared.applied.load(Ordering::Acquire),
             durable_index: shared.durable.load(Ordering::Acquire),
@@ -519,9 +521,9 @@ impl Store {
             backlog_bound: shared.options.backlog_bound,
             rebuilding,
             needs_rebuild: backlog.stale(),
-            damaged: status.damaged,
+            damaged: status.damaged || status.content_damage.is_some(),
             not_ours: status.not_ours,
-            unusable: status.unusable,
+            unusable: status.content_damage.is_some(),
             blocked: status.blocked,
             dropped_effects: backlog.dropped_effects,
             rows: status.rows.clone(),

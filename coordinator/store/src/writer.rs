@@ -238,7 +238,6 @@ impl Writer {
         status.blocked = false;
         status.damaged = false;
         status.not_ours = false;
-        status.unusable = false;
         drop(status);
 
         if let Some(on_batch) = &self.shared.options.on_batch {
@@ -295,7 +294,9 @@ impl Writer {
             // `Corrupt` comes from opening the file. Any other damage is in the content of a file that can be opened.
             // Such a file is called unusable, and its repair starts a new file instead of merging into this one.
             let is_found_by_opening = matches!(error, StoreError::Corrupt { .. });
-            status.unusable = status.damaged && !is_found_by_opening;
+            if status.damaged && !is_found_by_opening {
+                status.content_damage = Some(error.to_string());
+            }
         }
         status.last_error = Some(error.to_string());
     }
@@ -371,7 +372,12 @@ impl Writer {
     /// Runs a rebuild, and records its success or failure.
     fn rebuild(&mut self, job: RebuildJob) {
         let begun = Instant::now();
-        match self.try_rebuild(&job) {
+        let outcome = self.try_rebuild(&job);
+
+        // The damaged file may be in quarantine even if the rebuild has failed. If the rebuild met damage itself,
+        // `record_failure` records it again.
+        self.shared.status.lock().content_damage = None;
+        match outcome {
             Ok(()) => {
                 self.record_commit(job.index, job.effects.len(), begun.elapsed());
                 tracing::info!(index = job.index, effects = job.effects.len(), "database rebuilt");

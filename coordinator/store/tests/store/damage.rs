@@ -1,7 +1,7 @@
 //! Files that are damaged, another program's, too new or in use.
 
 use crate::history::{LIMIT, mixed, open, options};
-use coordinator_store::{Rebuild, ResultFilter, Store, StoreError, StoreOptions};
+use coordinator_store::{Rebuild, ResultFilter, Retention, Store, StoreError, StoreOptions};
 use std::path::{Path, PathBuf};
 
 fn results(store: &Store) -> usize {
@@ -72,6 +72,40 @@ fn a_truncated_file_is_quarantined() {
     assert_eq!(index, 0);
     assert!(store.health().quarantined.is_some());
     manifest_of(&folder.path().join("quarantine"));
+}
+
+#[test]
+fn damaged_content_is_reported_until_a_rebuild_even_if_writes_succeed() {
+    const HEADER_BYTES: usize = 12_288;
+    let folder = tempfile::tempdir().unwrap();
+    let path = filled(folder.path());
+    let (store, _) = open(&path);
+    let bytes = std::fs::read(&path).unwrap();
+
+    std::fs::write(&path, &bytes[..HEADER_BYTES]).unwrap();
+    let error = store.prune(Retention { keep_tasks: 1, ..Retention::UNLIMITED }, LIMIT).unwrap_err();
+    assert!(error.is_damage(), "{error}");
+
+    // In a large file, a write seldom touches the damaged block. Here, the write succeeds because the bytes are back.
+    std::fs::write(&path, &bytes).unwrap();
+    let mut history = mixed();
+    history.submit("later", "noop");
+    history.feed(&store, store.applied_index());
+    store.flush(LIMIT).unwrap();
+    store.reopen(LIMIT).unwrap();
+    let health = store.health();
+    assert!(!health.healthy && health.damaged && health.unusable, "{health:?}");
+    assert_eq!(health.detail, error.to_string());
+
+    history.submit("last", "noop");
+    store.rebuild(
+        history.index(),
+        history.machine.effects_for_rebuild(),
+        Rebuild::Fresh { why: health.detail },
+    );
+    store.wait_for(history.index(), LIMIT).unwrap();
+    let health = store.health();
+    assert!(health.healthy && !health.damaged && !health.unusable, "{health:?}");
 }
 
 #[test]
