@@ -129,7 +129,7 @@ impl Default for StoreOptions {
 /// The store's health and progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoreHealth {
-    /// True while the store accepts effects and writes them.
+    /// True while the store accepts effects and writes them, and knows of no damage in its file.
     pub healthy: bool,
     /// The store's state in words and, if the store is unhealthy, what to do.
     pub detail: String,
@@ -207,8 +207,8 @@ struct Status {
     blocked: bool,
     /// Whether a query has failed with an error that indicates damage, so that the file should be checked.
     doubted: bool,
-    /// The error that showed damage in the content of the open file. A later write that succeeds does not clear it,
-    /// because a write reads only a few blocks. A rebuild does.
+    /// The error that showed damage in the content of the open file. Other writes may succeed, because a write reads
+    /// only a few blocks. So the error stays until the file is replaced.
     content_damage: Option<String>,
     last_error: Option<String>,
     quarantined: Option<PathBuf>,
@@ -499,7 +499,7 @@ impl Store {
         let ended = shared.ended.load(Ordering::Acquire);
         let rebuilding = backlog.is_rebuilding();
 
-        let problem = status.fault.as_ref().or(status.content_damage.as_ref());
+        let problem = status.content_damage.as_ref().or(status.fault.as_ref());
         let detail = match problem {
             Some(why) => why.clone(),
             None if backlog.stale() => format!(
@@ -524,7 +524,7 @@ impl Store {
             damaged: status.damaged || status.content_damage.is_some(),
             not_ours: status.not_ours,
             unusable: status.content_damage.is_some(),
-            blocked: status.blocked,
+            blocked: status.blocked && status.content_damage.is_none(),
             dropped_effects: backlog.dropped_effects,
             rows: status.rows.clone(),
             file_bytes: 0,

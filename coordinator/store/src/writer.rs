@@ -176,11 +176,14 @@ impl Writer {
             return;
         }
 
+        let earlier_damage = self.shared.status.lock().content_damage.clone();
         let mut pause = FIRST_PAUSE;
         loop {
             let begun = Instant::now();
             match self.try_write(&entries, last_index) {
                 Ok(()) => {
+                    // If an attempt met a read error, the success of the same write shows that this error has passed.
+                    self.shared.status.lock().content_damage = earlier_damage;
                     self.record_commit(last_index, effect_count, begun.elapsed());
                     return;
                 }
@@ -372,12 +375,7 @@ impl Writer {
     /// Runs a rebuild, and records its success or failure.
     fn rebuild(&mut self, job: RebuildJob) {
         let begun = Instant::now();
-        let outcome = self.try_rebuild(&job);
-
-        // The damaged file may be in quarantine even if the rebuild has failed. If the rebuild met damage itself,
-        // `record_failure` records it again.
-        self.shared.status.lock().content_damage = None;
-        match outcome {
+        match self.try_rebuild(&job) {
             Ok(()) => {
                 self.record_commit(job.index, job.effects.len(), begun.elapsed());
                 tracing::info!(index = job.index, effects = job.effects.len(), "database rebuilt");
@@ -411,6 +409,9 @@ impl Writer {
             files::owned_and_free(path)?;
             let moved = files::set_aside(path, options, coverage, why)?;
             shared.status.lock().quarantined = Some(moved);
+        }
+        if !path.exists() {
+            shared.status.lock().content_damage = None;
         }
 
         let database = match self.open.take() {
@@ -466,7 +467,9 @@ fn open_for_rebuild(shared: &Shared) -> Result<OpenDatabase, StoreError> {
     let (database, quarantined) =
         schema::open_or_quarantine(&shared.path, &shared.options, &shared.coverage)?;
     if quarantined.is_some() {
-        shared.status.lock().quarantined = quarantined;
+        let mut status = shared.status.lock();
+        status.quarantined = quarantined;
+        status.content_damage = None;
     }
     *shared.reader.lock() = Some(database.reader()?);
     *shared.file.lock() = Arc::downgrade(&database.file);

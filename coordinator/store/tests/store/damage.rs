@@ -75,7 +75,7 @@ fn a_truncated_file_is_quarantined() {
 }
 
 #[test]
-fn damaged_content_is_reported_until_a_rebuild_even_if_writes_succeed() {
+fn damaged_content_is_reported_until_the_file_is_replaced() {
     const HEADER_BYTES: usize = 12_288;
     let folder = tempfile::tempdir().unwrap();
     let path = filled(folder.path());
@@ -96,6 +96,11 @@ fn damaged_content_is_reported_until_a_rebuild_even_if_writes_succeed() {
     let health = store.health();
     assert!(!health.healthy && health.damaged && health.unusable, "{health:?}");
     assert_eq!(health.detail, error.to_string());
+
+    history.submit("merged", "noop");
+    store.rebuild(history.index(), history.machine.effects_for_rebuild(), Rebuild::Merge);
+    store.wait_for(history.index(), LIMIT).unwrap();
+    assert!(store.health().unusable, "a merge keeps the file");
 
     history.submit("last", "noop");
     store.rebuild(
