@@ -158,10 +158,14 @@ async fn what_can_not_be_started_says_why() {
     spec.cwd = Some(project.display().to_string());
     let why = ran(spec).await.not_started.unwrap_or_default();
     std::fs::set_permissions(home.path(), PermissionsExt::from_mode(0o700)).unwrap();
-    // Nothing is closed to root.
-    let is_named =
-        why.contains("can't open the folder") && why.contains("(mode 600), and this process runs as");
-    assert_eq!(is_named, !rustix::process::geteuid().is_root(), "{why}");
+    if rustix::process::geteuid().is_root() {
+        assert_eq!(why, "", "nothing is closed to root");
+    } else {
+        let folder = project.display();
+        let expected =
+            format!("the worker's user can't open the folder {folder}: Permission denied (os error 13)");
+        assert_eq!(why, expected);
+    }
 }
 
 #[tokio::test]
