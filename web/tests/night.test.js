@@ -116,7 +116,9 @@ test("every incident is there once, with the seconds that a client lost", { skip
   for (const { id, title, shown } of await site.incidents()) {
     await page.goto(`${site.url}/incidents/${id}`);
     const [times, figures] = [await textOf(page, "#incident .standing"), await textOf(page, "#impact .figures")];
-    assert.ok(figures.startsWith(`${shown.without_writes} without`) && figures.endsWith(`${shown.lasted} in all`), figures);
+    const hasNumber = /\d/.test(shown.without_writes);
+    const firstFigure = hasNumber ? `${shown.without_writes} without writes` : `time without writes: ${shown.without_writes}`;
+    assert.ok(figures.startsWith(firstFigure) && figures.endsWith(`${shown.lasted} in all`), figures);
     assert.ok(told.some((story) => [title, times, figures].every((part) => story.includes(part))), `${title} in the file`);
     assert.match(list, new RegExp(`${shown.lasted} +${shown.without_writes} .*${id.replaceAll("+", "\\+")}`));
     assert.ok(holdfast("incidents", "show", id).includes(`| Lasted | ${shown.lasted} |`), title);
