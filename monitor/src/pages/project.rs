@@ -1,5 +1,5 @@
 //! PURE. The page of one project: its key figures (tiles with one number each), its branches and its failed runs.
-//! [`test_lists`] builds the page's lists of tests.
+//! The module `test_lists` builds the page's lists of tests.
 //!
 //! The *covered* runs are the newest ended runs of the chosen branch, from which the statistics are computed.
 //!

@@ -1,7 +1,7 @@
 //! IO. Collects the last words of a node on this host: how it ended, and whether its disk and its program work.
 //!
 //! The exit has three possible sources: the node's systemd unit, this daemon as the parent of the process, and the
-//! [`ExitWatch`] that the daemon opens on every running node. "The lock" is the lock on the node's data directory.
+//! `ExitWatch` that the daemon opens on every running node. "The lock" is the lock on the node's data directory.
 
 use super::background::Background;
 use super::exit_watch::ExitWatch;
