@@ -2,7 +2,7 @@
 //!
 //! Files are deleted first, because a snapshot and a compaction need space before they free any. On a disk that is
 //! too full for new tasks, the snapshot gets a few seconds at most. On a disk that takes no writes at all, both the
-//! snapshot and the compaction are skipped.
+//! snapshot and the compaction are skipped. A database with damaged content is left alone.
 
 use crate::health::{Sampler, disk_is_short};
 use crate::integrity::{Integrity, Present};
@@ -17,8 +17,8 @@ use coordinator_node::operations::Operation;
 use coordinator_node::raft::data_dir::quarantines;
 use coordinator_node::raft::log::FILE_BYTES;
 use coordinator_node::raft::snapshots::SnapshotName;
-use coordinator_store::Store;
 use coordinator_store::quarantine::{bytes_in, prune};
+use coordinator_store::{Store, StoreHealth};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -178,11 +178,8 @@ impl CleanUp {
     /// Deletes old history and compacts the database. Returns a sentence for each step.
     fn shrink_database(&self, operation: &Operation, by_hand: bool) -> Vec<String> {
         let disk_takes_no_writes = self.node.disk_obstacle().is_some() && !self.is_full_but_writable();
-        if disk_takes_no_writes || self.store.health().blocked {
-            return vec![
-                "skipped the database: it can't be written now; free some space by hand, and clean up again"
-                    .into(),
-            ];
+        if let Some(why) = reason_to_skip_database(disk_takes_no_writes, &self.store.health()) {
+            return vec![format!("skipped the database: {why}")];
         }
 
         let mut steps = Vec::new();
@@ -252,9 +249,33 @@ fn delete_rotated(log_file: &Path, backup_count: u32, folder: &Path) -> usize {
         .count()
 }
 
+/// Says why no history can be deleted from the database now, and what to do. Returns `None` if some can.
+fn reason_to_skip_database(disk_takes_no_writes: bool, store: &StoreHealth) -> Option<&'static str> {
+    if disk_takes_no_writes || store.blocked {
+        Some("it can't be written now; free some space by hand, and clean up again")
+    } else if store.unusable {
+        Some("it is damaged, and must be rebuilt first; if the disk is nearly full, free some space by hand")
+    } else {
+        None
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_database_that_is_blocked_or_damaged_is_skipped_with_the_reason() {
+        let healthy = StoreHealth { healthy: true, ..StoreHealth::default() };
+        assert_eq!(reason_to_skip_database(false, &healthy), None);
+        assert!(reason_to_skip_database(true, &healthy).unwrap().contains("can't be written"));
+
+        let blocked = StoreHealth { blocked: true, ..StoreHealth::default() };
+        assert!(reason_to_skip_database(false, &blocked).unwrap().contains("can't be written"));
+
+        let damaged = StoreHealth { damaged: true, unusable: true, ..StoreHealth::default() };
+        assert!(reason_to_skip_database(false, &damaged).unwrap().contains("must be rebuilt"));
+    }
 
     #[test]
     fn only_its_own_rotated_logs_are_deleted() {
