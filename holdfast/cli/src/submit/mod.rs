@@ -39,7 +39,7 @@ use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
-use std::io::{IsTerminal, Read};
+use std::io::{ErrorKind, IsTerminal, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -510,6 +510,17 @@ fn describe_submission(run_number: u64, run_id: &str, sent: SendOutcome) -> Stri
     format!("run {run_number}: {taken} submitted as {run_id}{before}")
 }
 
+/// Adds advice if a file of tasks does not exist. Often, the user meant the argument as the task's command.
+fn advise_if_missing(error: std::io::Error) -> std::io::Error {
+    if error.kind() != ErrorKind::NotFound {
+        return error;
+    }
+
+    let advice = "An argument names a file with one task per line. \
+        To submit a command itself, write it to standard input: echo 'make test' | holdfast submit";
+    std::io::Error::new(ErrorKind::NotFound, format!("{error}. {advice}"))
+}
+
 /// Reads the files one after the other, and joins them with a line feed after each. `-` is standard input.
 fn read_all(files: &[PathBuf]) -> Result<Vec<u8>, CliError> {
     let mut input = Vec::new();
@@ -522,7 +533,7 @@ fn read_all(files: &[PathBuf]) -> Result<Vec<u8>, CliError> {
         if path == Path::new("-") {
             std::io::stdin().lock().take(bytes_left).read_to_end(&mut input).map_err(cannot_read)?;
         } else {
-            let file = std::fs::File::open(path).map_err(cannot_read)?;
+            let file = std::fs::File::open(path).map_err(advise_if_missing).map_err(cannot_read)?;
             file.take(bytes_left).read_to_end(&mut input).map_err(cannot_read)?;
         }
         if input.len() as u64 > MAX_INPUT_BYTES {
@@ -609,6 +620,15 @@ mod tests {
     fn the_advice_names_a_task_that_exists() {
         assert!(how_to_continue("r", 99_999).ends_with("tasks show r-00001"));
         assert!(how_to_continue("r", 100_000).ends_with("tasks show r-000001"));
+    }
+
+    #[test]
+    fn a_command_in_place_of_a_file_gets_advice() {
+        let error = read_all(&[PathBuf::from("echo hi")]).unwrap_err();
+        let message = error.to_string();
+        assert!(message.starts_with("reading echo hi: No such file"), "{message}");
+        assert!(message.ends_with("| holdfast submit"), "{message}");
+        assert_eq!(error.exit_code(), 2);
     }
 
     #[test]
