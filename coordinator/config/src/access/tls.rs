@@ -288,29 +288,38 @@ impl Files {
         certificate: &CertificateDer<'_>,
         host: &str,
     ) -> String {
-        let issuer = x509_parser::parse_x509_certificate(certificate)
-            .map_or_else(|e| e.to_string(), |(_, parsed)| parsed.issuer().to_string());
-        let why = match (error, &self.ca) {
-            (rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer), None) => format!(
-                "they don't know its authority. Append the certificate of `{issuer}` to this file on every node, or name it in `ca_path`"
-            ),
-            (rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer), Some(ca)) => {
-                format!("`{issuer}` signed it, whose certificate is not in `ca_path` {}", ca.display())
-            }
-            (
-                rustls::Error::InvalidCertificate(
-                    CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-                ),
-                _,
+        use rustls::Error::InvalidCertificate;
+
+        let error_text = error.to_string();
+        let why = match error {
+            InvalidCertificate(CertificateError::UnknownIssuer) => self.explain_unknown_issuer(certificate),
+            InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             ) => format!("they call this node {host}, and the certificate has no such name (subjectAltName)"),
-            (error, _) if error.to_string().contains("CaUsedAsEndEntity") => {
+            // rustls has no variant for this error of its certificate library, so only the text identifies it.
+            _ if error_text.contains("CaUsedAsEndEntity") => {
                 "it is an authority's own (CA:TRUE). Let that authority sign a certificate for each node"
                     .into()
             }
-            (error, _) => program::certificate_fault(&error.to_string())
-                .map_or_else(|| error.to_string(), |fault| format!("it {fault}")),
+            _ => program::certificate_fault(&error_text).map_or(error_text, |fault| format!("it {fault}")),
         };
+
         format!("`cert_path` {}: other nodes will reject this certificate: {why}", self.cert.display())
+    }
+
+    /// Names the authority that signed `certificate`, and where peers would need that authority's own certificate.
+    fn explain_unknown_issuer(&self, certificate: &CertificateDer<'_>) -> String {
+        let issuer = x509_parser::parse_x509_certificate(certificate)
+            .map_or_else(|e| e.to_string(), |(_, parsed)| parsed.issuer().to_string());
+
+        match &self.ca {
+            Some(ca) => {
+                format!("`{issuer}` signed it, whose certificate is not in `ca_path` {}", ca.display())
+            }
+            None => format!(
+                "they don't know its authority. Append the certificate of `{issuer}` to this file on every node, or name it in `ca_path`"
+            ),
+        }
     }
 }
 
