@@ -2,7 +2,7 @@
 //!
 //! A *root* is a folder of the client that a run needs. A worker that can't use namespaces puts its copy of a root at the
 //! root's real path, outside its cache. That folder is the copy's *place*. A run *takes* the place: it creates the folder,
-//! locks it, and writes a *marker* file into it. The marker tells a copy apart from somebody's own files.
+//! writes a *marker* file into it, and locks that. The marker tells a copy apart from somebody's own files.
 //!
 //! Invariant: a folder outside the cache is written or deleted only if all of this holds:
 //!
@@ -10,8 +10,10 @@
 //! - It still has its marker.
 //! - Nobody has made a git checkout in it since its last run ended.
 //!
-//! Invariant: a place serves one run at a time, even among workers with different caches. So the lock is on the folder
-//! itself, and not on a file in the cache.
+//! Invariant: a place serves one run at a time, even among workers with different caches. So the lock is on the marker,
+//! and not on a file in the cache.
+//!
+//! Invariant: the folder itself is not locked while tasks run. They may lock it themselves, as the pytest plugin does.
 
 use crate::cache::{CacheError, Lock, delete_folder, failed_at, restore_owner_access};
 use cap_std::ambient_authority;
@@ -53,12 +55,23 @@ impl Place {
 
         fs::create_dir_all(root).map_err(failed_at(root))?;
         restore_owner_access(root).map_err(failed_at(root))?;
-        locks.push(lock(root, File::try_lock)?);
+
+        // The folder's lock keeps other workers out until there is a marker to lock. It also finds a worker of an
+        // earlier release, which holds that lock throughout its run.
+        let _folder_lock = lock(root, root, File::try_lock)?;
+        let marker = root.join(MARKER);
+        let had_marker = marker.is_file();
+        if had_marker {
+            locks.push(lock(root, &marker, File::try_lock)?);
+        }
 
         if has_new_checkout(root) {
             return Err(CacheError::Occupied(root.to_owned()));
         }
         mark(root).map_err(failed_at(root))?;
+        if !had_marker {
+            locks.push(lock(root, &marker, File::try_lock)?);
+        }
         Ok(Place { root: root.to_owned(), _locks: locks })
     }
 }
@@ -116,7 +129,7 @@ pub(crate) fn vacate(root: &Path, created: Option<&Path>) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes the marker into `root`.
+/// Writes the marker into `root`. An existing marker keeps its inode, and so its lock.
 pub(crate) fn mark(root: &Path) -> io::Result<()> {
     let marker = Marker { folder: root.to_owned(), has_git: root.join(".git").exists() };
     Dir::open_ambient_dir(root, ambient_authority())?.write(MARKER, serde_json::to_vec(&marker)?)
@@ -183,16 +196,24 @@ fn has_new_checkout(root: &Path) -> bool {
 
 /// Keeps other workers from taking a copy that contains `root`.
 fn lock_copies_above(root: &Path) -> Result<Vec<Lock>, CacheError> {
-    let copies = root.ancestors().skip(1).filter(|folder| is_marked(folder));
-    copies.map(|folder| lock(folder, File::try_lock_shared)).collect()
+    let mut locks = Vec::new();
+    for folder in root.ancestors().skip(1).filter(|folder| is_marked(folder)) {
+        let _folder_lock = lock(folder, folder, File::try_lock_shared)?;
+        locks.push(lock(folder, &folder.join(MARKER), File::try_lock_shared)?);
+    }
+    Ok(locks)
 }
 
-/// Locks a folder without waiting. `try_lock` chooses between an exclusive and a shared lock.
-fn lock(folder: &Path, try_lock: fn(&File) -> Result<(), TryLockError>) -> Result<Lock, CacheError> {
-    let file = File::open(folder).map_err(failed_at(folder))?;
+/// Locks `path`, which is `folder` or its marker, without waiting. `try_lock` chooses an exclusive or a shared lock.
+fn lock(
+    folder: &Path,
+    path: &Path,
+    try_lock: fn(&File) -> Result<(), TryLockError>,
+) -> Result<Lock, CacheError> {
+    let file = File::open(path).map_err(failed_at(folder))?;
     match try_lock(&file) {
         Err(TryLockError::WouldBlock) => Err(CacheError::PlaceInUse(folder.to_owned())),
-        // NFS can't lock a folder, so go on without the lock. The cache's own locks still keep apart the runs that share it.
+        // NFS refuses these locks, so go on without the lock. The cache's own locks still keep apart the runs that share it.
         Ok(()) | Err(TryLockError::Error(_)) => Ok(Lock(file)),
     }
 }

@@ -1,5 +1,7 @@
 //! The way of a tree from a project to a copy, without a cluster.
 
+mod copies;
+
 use crate::cache::{Cache, CacheError, Copy, Placement};
 use crate::compare::{self, OwnFolder};
 use crate::files::{Contents, RootSummary};

@@ -21,6 +21,8 @@ SESSION_HOOKS = ("pytest_sessionstart", "pytest_sessionfinish", "pytest_unconfig
 INDIFFERENT = ("_pytest.", "holdfast_plugin.", "_hypothesis_pytestplugin")
 PLAYWRIGHT = "pytest_playwright"
 MAX_START_WAIT_SECONDS = 10
+# Our own processes hold the exclusive lock only for a moment.
+MAX_SHARED_LOCK_WAIT_SECONDS = 1
 POLL_SECONDS = 0.01
 
 
@@ -68,6 +70,14 @@ def output_cleaners(session: Any) -> List[Any]:
     return [each for each in fixtures if each.argname == "delete_output_dir" and module_of(each).startswith(PLAYWRIGHT)]
 
 
+def lock_within(seconds: float, folder: int, kind: int) -> None:
+    """Locks an open folder, or gives up. Any program may hold its lock for good, as `flock . make test` does."""
+    for _ in range(int(seconds / POLL_SECONDS)):
+        with contextlib.suppress(BlockingIOError):
+            return fcntl.flock(folder, kind | fcntl.LOCK_NB)
+        time.sleep(POLL_SECONDS)
+
+
 class Start:
     """Shows the other processes on this machine, by a shared lock on the working directory, that this one starts."""
 
@@ -75,7 +85,7 @@ class Start:
         self.lock: Optional[int] = None
         with contextlib.suppress(OSError):
             self.lock = os.open(".", os.O_RDONLY)
-            fcntl.flock(self.lock, fcntl.LOCK_SH)
+            lock_within(MAX_SHARED_LOCK_WAIT_SECONDS, self.lock, fcntl.LOCK_SH)
 
     def finish(self) -> None:
         if self.lock is not None:
@@ -90,10 +100,7 @@ def wait_for_other_starts() -> None:
     with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
         lock = os.open(".", os.O_RDONLY)
         stack.callback(os.close, lock)
-        for _ in range(int(MAX_START_WAIT_SECONDS / POLL_SECONDS)):
-            with contextlib.suppress(BlockingIOError):
-                return fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            time.sleep(POLL_SECONDS)
+        lock_within(MAX_START_WAIT_SECONDS, lock, fcntl.LOCK_EX)
 
 
 def later_test(item: Any) -> Any:

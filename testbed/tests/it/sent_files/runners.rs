@@ -1,6 +1,6 @@
-//! What each runner needs beside the project travels too.
+//! Each runner works on each kind of worker, and what it needs beside the project travels too.
 
-use super::{Machine, Team};
+use super::{Machine, SCRIPTS, Team};
 use crate::verdicts::{has_nextest, python_tools};
 
 const CRATE: [(&str, &str); 5] = [
@@ -18,6 +18,46 @@ const CRATE: [(&str, &str); 5] = [
         }"#,
     ),
 ];
+
+/// Adds a worker of each kind. Its name says where it runs the tests, and is also its label `kind`.
+fn add_each_kind_of_worker(team: &mut Team) {
+    team.add_worker("namespace", Machine::Host, &["--labels", "kind=namespace"]);
+    team.add_worker("in-place", Machine::Container, &["--labels", "kind=in-place"]);
+    team.add_worker("own-folder", Machine::Container, &["--labels", "kind=own-folder"]);
+}
+
+/// Runs `holdfast test` from the project's root on each kind of worker. One test must pass, and one must fail.
+fn expect_verdicts_on_each_kind(team: &Team, runner: &str) {
+    let run_on = |kind: &str, options: &str| {
+        let test = format!("holdfast test --reruns 0 --label kind={kind} {options} {runner}");
+        team.expect(&format!("PATH=$PWD/.venv/bin:$PATH timeout 100 {test}"), 1, &["1 passed", "1 failed"]);
+    };
+
+    run_on("namespace", "");
+    assert!(!team.path("namespace/disk/shop").exists());
+
+    run_on("in-place", "");
+    assert!(team.path("in-place/disk/shop/.holdfast-copy").exists());
+
+    // This worker comes last, because it also needs what the runs above have built.
+    team.expect("cp -a . ../../own-folder/disk/shop", 0, &[]);
+    run_on("own-folder", "--no-send");
+}
+
+#[test]
+fn pytest_runs_on_each_kind_of_worker() {
+    let Some(tools) = python_tools("pytest") else { return };
+    let tests = "def test_opens(): pass\ndef test_price(): assert 2 == 1\n";
+    let Some(mut team) = Team::with(1, &[("test_shop.py", tests)]) else { return };
+    let install = format!(
+        r#"cp -a '{}/..' .venv && sed -i "1s|.*|#!$PWD/.venv/bin/python3|" .venv/bin/pytest"#,
+        tools.display()
+    );
+    team.expect(&install, 0, &[]);
+    add_each_kind_of_worker(&mut team);
+
+    expect_verdicts_on_each_kind(&team, "pytest");
+}
 
 #[test]
 fn a_virtual_environment_travels_with_its_editable_folders() {
@@ -41,30 +81,31 @@ fn a_virtual_environment_travels_with_its_editable_folders() {
 }
 
 #[test]
-fn a_worker_runs_rust_tests_without_a_toolchain() {
+fn each_kind_of_worker_runs_rust_tests_without_a_toolchain() {
     let Some(mut team) = Team::with(1, &CRATE) else { return };
-    team.add_worker("w1", Machine::Host, &[]);
+    add_each_kind_of_worker(&mut team);
     let runners = if has_nextest() { &["cargo", "nextest"][..] } else { &["cargo"] };
 
     for runner in runners {
-        let run = format!("holdfast test {runner} --offline");
+        let run = format!("holdfast test --label kind=namespace {runner} --offline");
         team.write("home/shop", &[("price", "1")]);
         team.expect(&run, 0, &["2 passed"]);
         team.write("home/shop", &[("price", "2")]);
-        team.expect(&run, 1, &["1 passed, 1 failed"]);
+        expect_verdicts_on_each_kind(&team, &format!("{runner} --offline"));
     }
 }
 
 #[test]
-fn a_command_gets_its_node_modules() {
+fn a_command_gets_its_node_modules_on_each_kind_of_worker() {
     let files = [
         ("package.json", "{}"),
         (".gitignore", "node_modules\n"),
         ("node_modules/tool/index.js", ""),
-        ("uses_tool.sh", "cat node_modules/tool/index.js"),
+        ("uses_tool.sh", "flock --nonblock . cat node_modules/tool/index.js"),
+        ("fails.sh", "false"),
     ];
     let Some(mut team) = Team::with(1, &files) else { return };
-    team.add_worker("w1", Machine::Container, &[]);
+    add_each_kind_of_worker(&mut team);
 
-    team.test("", 0, &["1 passed"]);
+    expect_verdicts_on_each_kind(&team, SCRIPTS);
 }
