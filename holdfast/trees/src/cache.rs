@@ -16,6 +16,8 @@
 //!
 //! A copy in place lies at the root's real path, for a worker that can't use namespaces. The module `place` decides
 //! whether such a path may be used. Several workers of one user can share a cache.
+//!
+//! Invariant: no other user of the host can read the files that were sent.
 
 use crate::files::RootSummary;
 use crate::place::{self, Place};
@@ -298,7 +300,8 @@ impl Copy {
         // A lost or outdated record is safe, because a file is written again unless the record has its current stamp.
         let mut record = self.read_record();
         let inner_roots = description.roots_inside(&summary.root);
-        let job = Job { pieces, contents, inner_roots: &inner_roots, fetch, written_bytes };
+        let denied_mode = if others_can_enter(&folder) { 0o077 } else { 0 };
+        let job = Job { pieces, contents, inner_roots: &inner_roots, denied_mode, fetch, written_bytes };
         let outcome = unpack::update(&opened_folder, &mut record, &job);
 
         // The record is saved after an error too, so that the next update can resume.
@@ -356,6 +359,11 @@ impl Copy {
         if topmost_missing.is_some() {
             self.facts.created = topmost_missing;
         }
+
+        // A folder that was there before, such as a mounted volume, is not ours to close. Its files are closed instead.
+        if self.facts.created.is_some() {
+            fs::set_permissions(root, fs::Permissions::from_mode(0o700)).map_err(failed_at(root))?;
+        }
         Ok(())
     }
 
@@ -385,6 +393,13 @@ impl Drop for Lock {
 fn disk_bytes(summary: &RootSummary) -> u64 {
     let Some(contents) = &summary.contents else { return 0 };
     contents.bytes.saturating_add(contents.entries.saturating_mul(BYTES_PER_ENTRY))
+}
+
+/// Whether neither this folder nor one above it is closed to all users but its owner.
+fn others_can_enter(folder: &Path) -> bool {
+    let is_closed =
+        |above: &Path| above.metadata().is_ok_and(|found| found.permissions().mode() & 0o011 == 0);
+    !folder.ancestors().any(is_closed)
 }
 
 /// Whether the root at `path` lies inside another of the `roots`.

@@ -64,6 +64,8 @@ pub(crate) struct Job<'a> {
     pub contents: &'a Contents,
     /// Other roots inside this one. Each gets a folder, whose content is left alone.
     pub inner_roots: &'a [PathBuf],
+    /// The permission bits that no file may have, as in a umask.
+    pub denied_mode: u32,
     pub fetch: Fetch<'a>,
     /// Counts the bytes of files that were written.
     pub written_bytes: &'a AtomicU64,
@@ -108,7 +110,7 @@ struct Link {
 pub(crate) fn update(copy: &Dir, record: &mut Record, job: &Job<'_>) -> Result<(), UnpackError> {
     let mut found = Found::default();
     let recorded_folders = folders_above(record.stamps.keys().map(OsString::as_os_str));
-    found.scan(copy, Path::new(""), job.inner_roots, &recorded_folders).map_err(failed_at(Path::new(".")))?;
+    found.scan(copy, Path::new(""), job, &recorded_folders).map_err(failed_at(Path::new(".")))?;
 
     record.keep_intact(job.pieces, &found);
     delete_unrecorded(copy, record, &found, job.inner_roots)?;
@@ -142,7 +144,7 @@ impl Found {
         &mut self,
         folder: &Dir,
         relative: &Path,
-        inner_roots: &[PathBuf],
+        job: &Job<'_>,
         recorded_folders: &HashSet<&OsStr>,
     ) -> io::Result<()> {
         for entry in folder.entries()? {
@@ -150,6 +152,13 @@ impl Found {
             let name = entry.file_name();
             let path = relative.join(&name);
             let metadata = entry.metadata()?;
+            // An earlier release may have left the file open to others. Once it is missing, it is written again.
+            let is_too_open = metadata.is_file() && metadata.mode() & job.denied_mode != 0;
+            if is_too_open && !name.as_bytes().starts_with(OWN_PREFIX.as_bytes()) {
+                folder.remove_file(&name)?;
+                continue;
+            }
+
             if !metadata.is_dir() {
                 self.entries.push(FoundEntry {
                     path: path.into(),
@@ -171,8 +180,8 @@ impl Found {
 
             // A `__pycache__` without recorded files is kept or deleted entirely, so its entries don't matter.
             let is_only_bytecode = name == BYTECODE && !recorded_folders.contains(path.as_os_str());
-            if !is_only_bytecode && !inner_roots.contains(&path) {
-                self.scan(&entry.open_dir()?, &path, inner_roots, recorded_folders)?;
+            if !is_only_bytecode && !job.inner_roots.contains(&path) {
+                self.scan(&entry.open_dir()?, &path, job, recorded_folders)?;
             }
         }
         Ok(())
@@ -374,7 +383,8 @@ impl Writer<'_> {
         // Other threads may be writing other parts of a large file, so it is not truncated. `delete_unrecorded` has
         // deleted the earlier version.
         let mut options = OpenOptions::new();
-        options.write(true).create(true).mode(if is_executable { 0o755 } else { 0o644 });
+        let mode = if is_executable { 0o755 } else { 0o644 };
+        options.write(true).create(true).mode(mode & !self.job.denied_mode);
         options.custom_flags(libc::O_NOFOLLOW);
         let file = self.copy.open_with(path, &options)?.into_std();
 
