@@ -29,7 +29,7 @@ use pieces::PieceId;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, SystemTime};
@@ -81,6 +81,9 @@ struct Facts {
     placement: Placement,
     /// The estimated disk space of the copy.
     bytes: u64,
+    /// Whether `bytes` includes what the tasks of the last run wrote. Otherwise it counts only the files that were sent.
+    #[serde(default)]
+    is_measured: bool,
     /// For a copy in place, the topmost folder that had to be created for it.
     created: Option<PathBuf>,
 }
@@ -136,6 +139,7 @@ impl Cache {
                 .reuse_or_create(&mut spare, &summary.root, placement)
                 .map_err(failed_at(&self.folder))?;
             copy.facts.bytes = disk_bytes(summary);
+            copy.facts.is_measured = false;
             claimed.push(copy);
         }
         self.evict(spare, claimed_bytes, roots, placement);
@@ -148,6 +152,19 @@ impl Cache {
             copy.save_facts().map_err(failed_at(&copy.folder))?;
         }
         Ok(claimed)
+    }
+
+    /// Deletes the spare copies that no longer fit, now that tasks have written into them.
+    pub fn trim(&self) -> io::Result<()> {
+        if !self.copies_folder().exists() {
+            return Ok(());
+        }
+
+        let _claim_lock = self.lock()?;
+        let Survey { spare, in_use } = self.survey()?;
+        let claimed_bytes = in_use.iter().map(|facts| facts.bytes).sum();
+        self.evict(spare, claimed_bytes, &[], Placement::InCache);
+        Ok(())
     }
 
     /// Takes a copy of `root` out of `spare`, because most of its files will still be right. Creates one if there is none.
@@ -166,7 +183,12 @@ impl Cache {
         // The most recently used copies come first, and stay as long as they fit.
         let mut used_bytes = claimed_bytes;
         let mut kept_roots: Vec<PathBuf> = Vec::new();
-        for copy in spare {
+        for mut copy in spare {
+            if !copy.facts.is_measured {
+                // If the size can't be saved, it is measured again next time.
+                let _ = copy.measure();
+            }
+
             let kept_of_root = kept_roots.iter().filter(|root| **root == copy.facts.root).count();
             let has_room = used_bytes + copy.facts.bytes <= self.limit_bytes;
             let is_within_counts = kept_of_root < MAX_SPARE_OF_ROOT && kept_roots.len() < MAX_SPARE;
@@ -233,7 +255,7 @@ impl Cache {
         let folder = tempfile::Builder::new().prefix(COPY_PREFIX).tempdir_in(self.copies_folder())?.keep();
         let lock = File::create(folder.join("lock"))?;
         lock.lock()?;
-        let facts = Facts { root: root.path.clone(), placement, bytes: 0, created: None };
+        let facts = Facts { root: root.path.clone(), placement, bytes: 0, is_measured: false, created: None };
         Ok(Copy { folder, facts, last_used: SystemTime::now(), place: None, _lock: Lock(lock) })
     }
 }
@@ -367,6 +389,19 @@ impl Copy {
         Ok(())
     }
 
+    /// Finds and saves the size of a spare copy, with all that tasks have written. This does not count as a use.
+    fn measure(&mut self) -> io::Result<()> {
+        let files = self.files();
+        let is_ours = self.facts.placement == Placement::InCache || place::is_marked(&files);
+        let file_bytes = if is_ours { measure_folder(&files) } else { 0 };
+
+        // What a task writes beside its project can end up in a cover.
+        self.facts.bytes = file_bytes + measure_folder(&self.folder.join("covers"));
+        self.facts.is_measured = true;
+        self.save_facts()?;
+        File::open(self.folder.join("facts.json"))?.set_modified(self.last_used)
+    }
+
     /// Writes `facts.json`. The file's modification time says when the copy was last used.
     fn save_facts(&self) -> io::Result<()> {
         fs::write(self.folder.join("facts.json"), serde_json::to_vec(&self.facts)?)
@@ -393,6 +428,28 @@ impl Drop for Lock {
 fn disk_bytes(summary: &RootSummary) -> u64 {
     let Some(contents) = &summary.contents else { return 0 };
     contents.bytes.saturating_add(contents.entries.saturating_mul(BYTES_PER_ENTRY))
+}
+
+/// Adds up the files below `top` as [`disk_bytes`] does. Leaves out the copies in place inside it, which count separately.
+fn measure_folder(top: &Path) -> u64 {
+    let mut bytes = 0;
+    let mut to_visit = vec![top.to_owned()];
+    while let Some(folder) = to_visit.pop() {
+        let Ok(entries) = restore_owner_access(&folder).and_then(|()| fs::read_dir(&folder)) else {
+            continue;
+        };
+        for entry in entries.flatten() {
+            let Ok(metadata) = entry.metadata() else { continue };
+            if !metadata.is_dir() {
+                // A sparse file takes less than its length, and hard links share their content.
+                let content_bytes = metadata.len().min(metadata.blocks() * 512);
+                bytes += content_bytes / metadata.nlink().max(1) + BYTES_PER_ENTRY;
+            } else if !place::is_marked(&entry.path()) {
+                to_visit.push(entry.path());
+            }
+        }
+    }
+    bytes
 }
 
 /// Whether neither this folder nor one above it is closed to all users but its owner.

@@ -150,7 +150,7 @@ pub fn is_in_a_copy(path: &Path) -> bool {
 }
 
 /// Whether the folder has a marker that was written for it, and has not gained a `.git` since.
-fn is_marked(folder: &Path) -> bool {
+pub(crate) fn is_marked(folder: &Path) -> bool {
     let file = folder.join(MARKER);
     if !file.is_file() {
         return false;

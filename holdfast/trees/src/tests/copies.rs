@@ -34,3 +34,26 @@ fn other_users_cannot_read_a_copy_in_place() {
     assert_eq!(mode_of(volume.path()), 0o777);
     assert_eq!(mode_of(&volume.path().join("keys/secret")), 0o600);
 }
+
+#[test]
+fn what_tasks_write_counts_towards_the_limit() {
+    for placement in [Placement::InCache, Placement::InPlace] {
+        let mut scene = Scene::with("a.c");
+        scene.cache.limit_bytes = 100_000;
+        let noise: Vec<u8> = (0..2000_u32).flat_map(|number| PieceId::of(&number.to_le_bytes()).0).collect();
+        let build_in = |name: &str| {
+            let (copy, _) =
+                scene.unpack(&scene.snapshot(), &scene.folder.path().join(name), placement).unwrap();
+            let product = copy.files().join("built");
+            fs::write(&product, &noise).unwrap();
+            product
+        };
+
+        // The third claim finds that only one of the earlier copies fits.
+        let products = ["first", "second", "third"].map(build_in);
+        assert_eq!(products.each_ref().map(|file| file.exists()), [false, true, true]);
+
+        scene.cache.trim().unwrap();
+        assert_eq!(products.each_ref().map(|file| file.exists()), [false, false, true]);
+    }
+}

@@ -15,12 +15,16 @@ use runners::PreparedFiles;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use tempfile::TempDir;
 use tokio::sync::OwnedRwLockReadGuard;
 use tokio::task::spawn_blocking;
 use trees::cache::{Cache, CacheError, Copy, Placement};
 use trees::namespace::{Namespace, NamespaceError, Plan};
 use trees::{Files, Index, Role};
+
+/// The time from a run's end until its copies are measured. A run that reuses them sooner saves that work.
+const TRIM_DELAY: Duration = Duration::from_secs(5);
 
 /// Why the worker could not make the copies.
 pub enum CopyError {
@@ -71,6 +75,14 @@ pub async fn make(
         Ok((workspace, files_lock))
     };
     spawn_blocking(work).await.map_err(other_error)?
+}
+
+/// Brings the cache back within its limit, after a run has given up copies into which its tasks may have written.
+pub async fn trim_soon(cache: Cache) {
+    tokio::time::sleep(TRIM_DELAY).await;
+    if let Ok(Err(error)) = spawn_blocking(move || cache.trim()).await {
+        program::passing!(warn, %error, "can't check the size of the copies; the next run checks it again");
+    }
 }
 
 /// Returns why this worker can't create a namespace, or `None` if it can. Only success is cached, because an operator

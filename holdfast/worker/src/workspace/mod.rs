@@ -274,7 +274,11 @@ impl Workspaces {
         let generation = run.generation.fetch_add(1, Ordering::AcqRel);
         self.collections.end(&collection_name(&run.name, generation)).await;
         self.remains.end_processes(&run.name).await;
-        run.copies.lock().clear();
+
+        let had_copies = !std::mem::take(&mut *run.copies.lock()).is_empty();
+        if had_copies && let Some(cache) = &self.cache {
+            tokio::spawn(copies::trim_soon(cache.clone()));
+        }
     }
 }
 
