@@ -55,6 +55,8 @@ pub struct Snapshot {
     /// The compiled [`Rules::exclude`].
     excluded: Patterns,
     locations: HashMap<PieceId, PieceLocation>,
+    /// Whether the files were only listed, because they exceed the limits. Such a snapshot can't be sent or compared.
+    pub is_unread: bool,
 }
 
 /// Where a piece is in a snapshot.
@@ -92,6 +94,14 @@ struct Piece {
 pub struct Limits {
     pub bytes: u64,
     pub files: u64,
+}
+
+impl Limits {
+    pub const NONE: Limits = Limits { bytes: u64::MAX, files: u64::MAX };
+
+    fn are_exceeded_by(self, files: u64, bytes: u64) -> bool {
+        files > self.files || bytes > self.bytes
+    }
 }
 
 /// Why a tree can't be sent.
@@ -156,6 +166,17 @@ impl Snapshot {
     ///
     /// `read_bytes` counts the bytes that were read so far.
     pub fn take(
+        roots: Vec<Root>,
+        rules: &Rules,
+        cache_folder: Option<&Path>,
+        read_bytes: &AtomicU64,
+    ) -> Snapshot {
+        Snapshot::take_within(Limits::NONE, roots, rules, cache_folder, read_bytes)
+    }
+
+    /// Like [`Self::take`], but reads no file if the listings exceed `limits`. [`Self::refusal`] then says why.
+    pub fn take_within(
+        limits: Limits,
         mut roots: Vec<Root>,
         rules: &Rules,
         cache_folder: Option<&Path>,
@@ -164,14 +185,21 @@ impl Snapshot {
         roots.sort_by(|a, b| a.path.cmp(&b.path));
         roots.dedup_by(|later, first| later.path == first.path);
 
-        let take_root = |root: &Root| {
-            if project::is_home_or_above(&root.path) && !root.names_its_files() {
-                return RootSnapshot::unlisted(root);
-            }
-            let listing = walk::list(root, rules, &root.roots_inside(&roots));
-            RootSnapshot::hash(root, listing, cache_folder, read_bytes)
+        let list_root = |root: &Root| {
+            let is_private = project::is_home_or_above(&root.path) && !root.names_its_files();
+            (!is_private).then(|| walk::list(root, rules, &root.roots_inside(&roots)))
         };
-        let roots: Vec<RootSnapshot> = roots.iter().map(take_root).collect();
+        let listings: Vec<Option<Listing>> = roots.iter().map(list_root).collect();
+        let files = listings.iter().flatten().map(|listing| listing.entries.len() as u64).sum();
+        let bytes = listings.iter().flatten().map(Listing::bytes).sum();
+        let is_unread = limits.are_exceeded_by(files, bytes);
+
+        let take_root = |(root, listing)| match listing {
+            None => RootSnapshot::unlisted(root),
+            Some(listing) if is_unread => RootSnapshot::unread(root, listing),
+            Some(listing) => RootSnapshot::hash(root, listing, cache_folder, read_bytes),
+        };
+        let roots: Vec<RootSnapshot> = roots.iter().zip(listings).map(take_root).collect();
 
         let mut index = Index::default();
         let mut locations = HashMap::new();
@@ -190,6 +218,7 @@ impl Snapshot {
             index,
             excluded: Patterns::new(&rules.exclude),
             locations,
+            is_unread,
         }
     }
 
@@ -232,13 +261,13 @@ impl Snapshot {
         piece.parts.iter().map(|part| part.bytes.end - part.bytes.start).sum()
     }
 
-    /// Returns the roots as a task describes them.
+    /// Returns the roots as a task describes them. Unread roots are described as if they were not listed.
     ///
     /// `with_samples` fills in [`Contents::newest`], which helps only a worker that can't fetch the tree.
     pub fn summaries(&self, with_samples: bool) -> Vec<RootSummary> {
         let mut summaries = Vec::new();
         for snapshot in &self.roots {
-            let mut contents = snapshot.contents.clone();
+            let mut contents = snapshot.contents.clone().filter(|_| !self.is_unread);
             if let Some(contents) = &mut contents
                 && with_samples
                 && snapshot.holds_sources()
@@ -304,7 +333,7 @@ impl Snapshot {
         }
 
         let (files, bytes) = self.totals();
-        if files > limits.files || bytes > limits.bytes {
+        if limits.are_exceeded_by(files, bytes) {
             let exceeded = if bytes > limits.bytes { Measure::Bytes } else { Measure::Files };
             let largest = self.largest_folders(exceeded);
             return Some(Refusal::TooLarge { files, bytes, limits, largest });
@@ -353,6 +382,17 @@ impl RootSnapshot {
             pieces: Vec::new(),
             hash_memory: None,
         }
+    }
+
+    /// Creates the snapshot of a root that is listed but not read. It has no pieces, and its digest means nothing.
+    fn unread(root: &Root, listing: Listing) -> RootSnapshot {
+        let contents = Contents {
+            entries: listing.entries.len() as u64,
+            bytes: listing.bytes(),
+            digest: PieceId::of(&[]),
+            newest: BTreeMap::new(),
+        };
+        RootSnapshot { contents: Some(contents), listing, ..RootSnapshot::unlisted(root) }
     }
 
     /// Cuts a listing into pieces, and reads those whose ids are not remembered.

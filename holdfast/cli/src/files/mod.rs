@@ -35,6 +35,8 @@ pub struct Sources {
     pub roots: Vec<Root>,
     /// The patterns that include or exclude files.
     pub rules: Rules,
+    /// Files that exceed these limits are listed, but not read.
+    pub read_limits: Limits,
 }
 
 /// Why the files of a run are not sent. Workers can then use only their own folders.
@@ -58,6 +60,7 @@ impl Sources {
             roots: vec![Root::new(&project, Role::Project, Selection::Source)],
             project,
             rules: Rules::default(),
+            read_limits: options.limits(),
         };
         options.apply(cwd, &mut sources)?;
 
@@ -76,11 +79,18 @@ impl Sources {
 
     /// Lists and hashes the files, and shows the progress if that takes long.
     pub async fn snapshot(&self, screen: &Screen) -> Result<Arc<Snapshot>, CliError> {
-        let Sources { roots, rules, .. } = self.clone();
+        let Sources { roots, rules, read_limits, .. } = self.clone();
         let read_bytes = Arc::new(AtomicU64::new(0));
         let progress = Arc::clone(&read_bytes);
-        let take_snapshot =
-            move || Snapshot::take(roots, &rules, trees::default_cache_folder().as_deref(), &progress);
+        let take_snapshot = move || {
+            Snapshot::take_within(
+                read_limits,
+                roots,
+                &rules,
+                trees::default_cache_folder().as_deref(),
+                &progress,
+            )
+        };
 
         let mut taking = tokio::task::spawn_blocking(take_snapshot);
         loop {

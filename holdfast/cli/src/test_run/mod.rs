@@ -514,7 +514,7 @@ impl TestCommand {
     /// Lists the tests, fetches their history, and has the workers prepare the files.
     ///
     /// Getting the files to the workers takes three calls. `files.add_environment` adds what the runner needs besides
-    /// the project, and `files.read` hashes the files. `run.ask_workers` then sends each worker a task that prepares them.
+    /// the project, and `run.read_files` hashes them. `run.ask_workers` then sends each worker a task that prepares them.
     async fn prepare(
         &self,
         run: &mut Run<'_>,
@@ -522,7 +522,7 @@ impl TestCommand {
         supply: &Supply<'_>,
         choice: &Choice,
     ) -> Result<RunSetup, CliError> {
-        let Run { client, screen, .. } = *run;
+        let client = run.client;
         let cwd = &PathBuf::from(&run.cwd);
         let project = self.project.clone().unwrap_or_else(|| project_of(cwd));
         run.find_workers().await?;
@@ -537,7 +537,7 @@ impl TestCommand {
         let prepare_workers_early = async {
             if prepares_while_listing {
                 files.add_environment(&request).await?;
-                files.read(client, &run.run_id, screen).await?;
+                run.read_files(files, supply).await?;
                 run.note_checkout(&git.clone().await);
                 run.ask_workers(files, supply).await;
             }
@@ -557,7 +557,7 @@ impl TestCommand {
             files.add_environment(&request).await?;
         }
         files.add_built(&mut listing);
-        let has_new_files = files.read(client, &run.run_id, screen).await?;
+        let has_new_files = run.read_files(files, supply).await?;
         let git = git.await;
         run.note_checkout(&git);
         if has_new_files {

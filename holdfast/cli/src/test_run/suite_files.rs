@@ -140,12 +140,19 @@ impl<'a> SuiteFiles<'a> {
             proof: self.proof.as_ref().map(|proof| proof.file().to_owned()),
             // If the project is a home folder, its files are never listed, so a worker can't compare them with its own.
             // The worker may still use its own folder in two cases: the user has chosen to send nothing, or the project
-            // is a checkout, which git can compare.
-            trusts_unlisted: self.command.no_send || self.sources.project.join(".git").exists(),
+            // is a checkout, which git can compare. Unread files are described only to ask who has their folders.
+            trusts_unlisted: self.command.no_send
+                || snapshot.is_unread
+                || self.sources.project.join(".git").exists(),
             ..self.sources.describe(run_id, &snapshot, withheld.is_none())
         };
         self.current = Some(CurrentFiles { snapshot, files, withheld });
         Ok(true)
+    }
+
+    /// Makes [`Self::read`] read the files even if they are too large to send, so that workers can compare their own.
+    pub fn lift_read_limits(&mut self) {
+        self.sources.read_limits = trees::snapshot::Limits::NONE;
     }
 
     /// Returns the snapshot that the workers may fetch, or `None` if the files are unread or are not to be sent.

@@ -1,6 +1,6 @@
 //! A run that can't test the developer's files exits with 2 and says why. It never gives a verdict.
 
-use super::{Machine, Team};
+use super::{Machine, SCRIPTS, Team};
 
 const PASSES: (&str, &str) = ("passes.sh", "true");
 
@@ -27,4 +27,29 @@ fn a_container_never_replaces_files_that_are_not_its_copy() {
 
     team.add_worker("w2", Machine::Container, &[]);
     team.test("", 0, &["w1 gets no tests", "1 passed"]);
+}
+
+#[test]
+fn a_tree_over_a_limit_is_refused_unread() {
+    let Some(mut team) = Team::with(1, &[PASSES]) else { return };
+    team.add_worker("w1", Machine::Host, &[]);
+    // Reading this sparse file would take many minutes.
+    team.expect("truncate -s 1T disk.img", 0, &[]);
+
+    for command in [&format!("test {SCRIPTS}"), "submit --send --wait", "submit --send --list-files"] {
+        let line = format!("echo true | timeout -s KILL 60 holdfast {command}");
+        team.expect(&line, 2, &["--max-send-mb", "disk.img"]);
+    }
+}
+
+#[test]
+fn a_tree_over_a_limit_is_still_compared_with_a_workers_own_folder() {
+    let files = [PASSES, ("price", "1")];
+    let Some(mut team) = Team::with(1, &files) else { return };
+    team.write("w1/disk/shop", &files);
+    team.add_worker("w1", Machine::Host, &[]);
+
+    team.test("--max-send-files 1", 0, &["1 passed"]);
+    team.write("home/shop", &[("price", "2")]);
+    team.test("--max-send-files 1", 2, &["--max-send-files", "other files than yours"]);
 }

@@ -125,6 +125,39 @@ impl Run<'_> {
         self.known_workers.insert(worker.worker_id.clone(), worker);
     }
 
+    /// Reads the files, and returns whether they differ from the last time.
+    ///
+    /// Files that are too large to send are worth reading only for a worker that may have the same. So this first asks
+    /// the workers whether they have the folders at all, and fails if none has.
+    pub async fn read_files(
+        &mut self,
+        files: &mut SuiteFiles<'_>,
+        supply: &Supply<'_>,
+    ) -> Result<bool, CliError> {
+        let has_new_files = files.read(self.client, &self.run_id, self.screen).await?;
+        let is_unread = files.current.as_ref().is_some_and(|current| current.snapshot.is_unread);
+        if !is_unread {
+            return Ok(has_new_files);
+        }
+
+        self.ask_workers(files, supply).await;
+        self.wait_for_answers(supply).await;
+        let mut refusals = Vec::new();
+        for question in &self.questions {
+            if let Some(PreparedFiles::Refused(why)) = question.answer() {
+                refusals.push((&question.worker, why));
+            }
+        }
+        if refusals.len() == self.workers.len()
+            && let Some((worker, why)) = refusals.first()
+        {
+            return Err(no_worker_error(worker, why, files.why_not_sent()));
+        }
+
+        files.lift_read_limits();
+        files.read(self.client, &self.run_id, self.screen).await
+    }
+
     /// Offers these files, and sends each worker a question in place of any earlier one.
     ///
     /// With pytest, the workers can then prepare the files and collect the suite while the client still lists it.
