@@ -146,6 +146,8 @@ pub fn block_on(work: impl Future<Output = ExitCode>) -> ExitCode {
 impl Command {
     /// Runs the command as the only job of this process, and returns the exit code.
     pub fn run_as_process(self) -> ExitCode {
+        worker::signals::reset_inherited();
+
         // If a worker is the first process of a container, it runs as a child of this one.
         if matches!(self, Command::Worker(_))
             && let Some(code) = worker::first_process::supervise_if_first_process()

@@ -11,7 +11,7 @@
 //!
 //! - Linux's parent-death signal reaches only the direct child, and fires when the *thread* that started the child ends.
 //! - A *reaper* is a process between the worker and one task. It kills the task's processes when the worker is gone, even
-//!   those that have left the group. But it has the worker's command line, so `pkill -f` kills it together with the worker.
+//!   those that have left the group. But `pkill holdfast` kills it together with the worker.
 //!
 //! Invariant: a group is on the list before its task begins ([`super::process`]). Otherwise a worker that is killed
 //! between those two steps would leave the task running.

@@ -31,7 +31,7 @@ use super::descendants::{Descendants, Roots};
 use super::guard::{Guard, GuardedGroup};
 use super::leftovers::Leftovers;
 use super::output::HeadTail;
-use super::reaper::{Reaper, Verdict};
+use super::reaper::{Image, Reaper, Verdict};
 use super::{blocked_start, secrets};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -512,13 +512,27 @@ impl Process {
         spec: &Spec,
         guard: &'a Guard,
     ) -> io::Result<(Process, [Capture; 2], GuardedGroup<'a>)> {
+        if let Ok(spawned) = Process::spawn_with(Image::Fresh, spec, guard).await {
+            return Ok(spawned);
+        }
+
+        // The worker's program may no longer load, as when an upgrade has removed one of its libraries. Nothing of the
+        // task has run yet, and an error with another cause comes again.
+        Process::spawn_with(Image::Inherited, spec, guard).await
+    }
+
+    async fn spawn_with<'a>(
+        reaper_image: Image,
+        spec: &Spec,
+        guard: &'a Guard,
+    ) -> io::Result<(Process, [Capture; 2], GuardedGroup<'a>)> {
         let (stdout, stdout_writer) = io::pipe()?;
         let (stderr, stderr_writer) = io::pipe()?;
         let output = [Capture::start(stdout, spec)?, Capture::start(stderr, spec)?];
 
         // The child takes these steps in this order.
         let mut command = build_command(spec)?;
-        let mut reaper = Reaper::insert(&mut command, spec.owns_descendants)?;
+        let mut reaper = Reaper::insert(&mut command, spec.owns_descendants, reaper_image)?;
         let mut paused_child = tokio::net::UnixStream::from_std(pause_before_program(&mut command)?)?;
         redirect(&mut command, &stdout_writer, &stderr_writer);
         enter_folder(&mut command, spec)?;

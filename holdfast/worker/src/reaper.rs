@@ -5,7 +5,7 @@
 //! The task's own program can't be the subreaper, because it would not reap children that it never started. The worker
 //! can't be the subreaper either, because it could not tell which task an orphan came from.
 //!
-//! The reaper is a fork of the worker that starts no program. It talks to the worker over a socket:
+//! The module `start` creates the reaper. It talks to the worker over a socket:
 //!
 //! 1. The reaper sends its own pid.
 //! 2. When the task's first process has exited, the reaper sends one byte.
@@ -17,13 +17,15 @@
 //! to its group can't reach an unrelated process. Likewise, the reaper kills only its own children, whose pids can't be
 //! reused before it reaps them.
 //!
-//! Invariant: code that runs in the reaper makes system calls only. It allocates nothing and takes no lock, since another
-//! thread of the worker may have held that lock at the fork. It reads nothing that the worker has allocated either,
-//! because it discards its copy of the heap.
+//! Invariant: code that runs in the reaper makes system calls only. It allocates nothing and takes no lock, because it
+//! runs before `main`, or in a fork at which another thread of the worker may have held that lock.
 
-#![allow(unsafe_code)] // The standard library can't fork without starting a program.
+#![allow(unsafe_code)] // The standard library can't fork, or wait for a child without reaping it.
 
-use super::inherited_heap;
+mod start;
+
+pub use start::Image;
+
 use libc::{c_int, pid_t};
 use rustix::fs::{Mode, OFlags, RawDir};
 use std::io;
@@ -38,8 +40,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// The reaper's end of the connection, after it has closed all other descriptors.
 const CONNECTION: c_int = 0;
-/// Without `close_range` (Linux 5.9), descriptors are closed one by one up to this number.
-const MAX_DESCRIPTOR: c_int = 65_535;
 /// Without a descriptor for signals, the reaper checks its children this often.
 const POLL_MS: c_int = 50;
 /// The timeout with which `poll` waits for ever.
@@ -67,13 +67,14 @@ impl Reaper {
     /// are added to the command afterwards run in the grandchild.
     ///
     /// Without `adopts_orphans`, the reaper is an ordinary parent and no subreaper, so the task's orphans escape it.
-    pub fn insert(command: &mut Command, adopts_orphans: bool) -> io::Result<Reaper> {
+    pub fn insert(command: &mut Command, adopts_orphans: bool, image: Image) -> io::Result<Reaper> {
+        let start = start::Start::prepare(adopts_orphans, image)?;
         let (ours, reapers) = UnixStream::pair()?;
         let inherited = ours.as_raw_fd();
         let split = move || {
             // SAFETY: nothing else in the child uses its copy of our end, which would keep the connection open.
             unsafe { libc::close(inherited) };
-            fork_task(reapers.as_raw_fd(), adopts_orphans)
+            start.fork_task(reapers.as_raw_fd())
         };
 
         // SAFETY: see the module's second invariant.
@@ -98,51 +99,6 @@ impl Reaper {
         let status = c_int::try_from(self.0.read_i64().await?).map_err(io::Error::other)?;
         let cpu_micros = u64::try_from(self.0.read_i64().await?).unwrap_or_default();
         Ok((ExitStatus::from_raw(status), Duration::from_micros(cpu_micros)))
-    }
-}
-
-/// Returns only in the new process. The calling one becomes the reaper.
-fn fork_task(connection: c_int, adopts_orphans: bool) -> io::Result<()> {
-    // SAFETY: the pointers are to live locals, and this process has only one thread.
-    unsafe {
-        // The reaper must outlast any signal that is meant for the worker or for the task.
-        let mut all_signals = zeroed();
-        let mut previous_mask = zeroed();
-        libc::sigfillset(&mut all_signals);
-        libc::sigprocmask(libc::SIG_SETMASK, &all_signals, &mut previous_mask);
-        libc::prctl(libc::PR_SET_CHILD_SUBREAPER, libc::c_ulong::from(adopts_orphans));
-
-        match libc::fork() {
-            -1 => Err(io::Error::last_os_error()),
-            0 => {
-                // Restore the default action of SIGTERM. Until its program begins, the child has the worker's signal
-                // handler, so SIGTERM would not end a start that blocks.
-                libc::signal(libc::SIGTERM, libc::SIG_DFL);
-                libc::sigprocmask(libc::SIG_SETMASK, &previous_mask, null_mut());
-                Ok(rustix::process::setpgid(None, None)?)
-            }
-            first_process => {
-                libc::prctl(libc::PR_SET_NAME, c"holdfast-reaper".as_ptr());
-                close_all_but(connection);
-                inherited_heap::discard();
-                serve(first_process);
-                libc::_exit(0)
-            }
-        }
-    }
-}
-
-/// Moves `connection` to [`CONNECTION`] and closes all other descriptors. Otherwise the pipes, sockets and locks
-/// inherited from the worker would stay open for as long as the task runs.
-fn close_all_but(connection: c_int) {
-    // SAFETY: the reaper never returns to the code that owns these descriptors.
-    unsafe {
-        libc::dup2(connection, CONNECTION);
-        if libc::syscall(libc::SYS_close_range, CONNECTION + 1, c_int::MAX, 0) != 0 {
-            for descriptor in CONNECTION + 1..=MAX_DESCRIPTOR {
-                libc::close(descriptor);
-            }
-        }
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod ci_jobs;
 mod copies;
+mod launchers;
 mod losses;
 mod refusals;
 mod runners;
@@ -110,7 +111,10 @@ impl Team {
             Lifetime::WithParent,
         );
         self.workers.push(started.unwrap());
+        self.await_registration(name);
+    }
 
+    fn await_registration(&self, name: &str) {
         let client = self.cluster.client().unwrap();
         self.until("the worker to register", async || {
             let list: Result<WorkerList, _> = client.get("/api/workers").await;
