@@ -108,6 +108,9 @@ pub struct Preparation {
     /// Whether the client should tell the worker when the run is over, so that the worker can free what it keeps for
     /// the run.
     pub wants_release: bool,
+    /// Whether the worker gives the files of a copy their times. A worker of an earlier release does not.
+    #[serde(default)]
+    pub keeps_file_times: bool,
 }
 
 /// Which files a worker tests, or why it has none to test.

@@ -21,11 +21,11 @@
 
 use crate::files::RootSummary;
 use crate::place::{self, Place};
+use crate::times::DatedPiece;
 use crate::unpack::{self, Fetch, Job, Record, UnpackError};
 use crate::{Files, Root, size};
 use cap_std::ambient_authority;
 use cap_std::fs::Dir;
-use pieces::PieceId;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io;
@@ -306,7 +306,7 @@ impl Copy {
         &self,
         description: &Files,
         summary: &RootSummary,
-        pieces: &[PieceId],
+        pieces: &[DatedPiece],
         fetch: Fetch<'_>,
         written_bytes: &AtomicU64,
     ) -> Result<(), UnpackError> {
@@ -323,7 +323,15 @@ impl Copy {
         let mut record = self.read_record();
         let inner_roots = description.roots_inside(&summary.root);
         let denied_mode = if others_can_enter(&folder) { 0o077 } else { 0 };
-        let job = Job { pieces, contents, inner_roots: &inner_roots, denied_mode, fetch, written_bytes };
+        let job = Job {
+            pieces,
+            role: summary.root.role,
+            contents,
+            inner_roots: &inner_roots,
+            denied_mode,
+            fetch,
+            written_bytes,
+        };
         let outcome = unpack::update(&opened_folder, &mut record, &job);
 
         // The record is saved after an error too, so that the next update can resume.

@@ -53,10 +53,13 @@ pub(crate) enum Body {
 /// The list of a tree's pieces. It is stored as a piece too, and the id of that piece is the id of the tree.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Index {
-    /// The pieces of all roots, root after root. Nodes read this field.
+    /// The pieces of all roots, root after root, and then those with the files' times. Nodes read this field.
     pub pieces: Vec<PieceId>,
     /// The number of pieces that belong to each root.
     pub counts: Vec<usize>,
+    /// The number of pieces with the files' times. A client of an earlier release sends none.
+    #[serde(default)]
+    pub time_count: usize,
 }
 
 /// Why a piece can't be used although it has the right hash.
@@ -83,8 +86,13 @@ impl Item<'_> {
 }
 
 impl Index {
-    /// Decodes an index, and returns the pieces of each root. Fails unless the index has exactly `root_count` roots.
-    pub fn pieces_by_root(content: &[u8], root_count: usize) -> Result<Vec<Vec<PieceId>>, FormatError> {
+    /// Decodes an index, and returns the pieces of each root and those with the times.
+    ///
+    /// Fails unless the index has exactly `root_count` roots.
+    pub(crate) fn split(
+        content: &[u8],
+        root_count: usize,
+    ) -> Result<(Vec<Vec<PieceId>>, Vec<PieceId>), FormatError> {
         let index: Index = serde_json::from_slice(content).map_err(|_| FormatError::Malformed)?;
         if index.counts.len() != root_count {
             return Err(FormatError::Malformed);
@@ -98,7 +106,9 @@ impl Index {
             by_root.push(of_this_root.to_vec());
             rest = of_later_roots;
         }
-        Ok(by_root)
+
+        let with_times = rest.get(..index.time_count).ok_or(FormatError::Malformed)?;
+        Ok((by_root, with_times.to_vec()))
     }
 }
 

@@ -11,6 +11,7 @@
 //! | the client | find the project and list the files of each root | [`project`], `walk` |
 //! | the client | cut the list into pieces and hash them | [`snapshot`], `format` |
 //! | the wire | describe the result in a variable of each task | [`files`] |
+//! | the wire | carry the files' times apart from their contents | [`times`] |
 //! | a worker | compare its own folders with that description | [`compare`] |
 //! | a worker | claim a private copy, and bring it up to date | [`cache`], `unpack` |
 //! | a worker | show the copies at the client's paths | [`namespace`] |
@@ -32,6 +33,7 @@ mod place;
 pub mod project;
 mod rules;
 pub mod snapshot;
+pub mod times;
 mod unpack;
 mod walk;
 

@@ -15,7 +15,7 @@ use crate::format::{self, Body, Index, Item, PIECE_BYTES, Part};
 use crate::hash_memory::{HashMemory, Ids};
 use crate::rules::Patterns;
 use crate::walk::{self, Entry, Kind, Listing};
-use crate::{Role, Root, Rules, parallel, project, size};
+use crate::{Role, Root, Rules, parallel, project, size, times};
 use pieces::PieceId;
 use rustix::fs::{Mode, OFlags};
 use std::collections::{BTreeMap, HashMap};
@@ -52,6 +52,8 @@ pub struct Snapshot {
     pub tree: PieceId,
     /// The encoded [`Index`], whose hash is `tree`.
     index: Vec<u8>,
+    /// The contents of the pieces with the files' times.
+    time_pieces: HashMap<PieceId, Vec<u8>>,
     /// The compiled [`Rules::exclude`].
     excluded: Patterns,
     locations: HashMap<PieceId, PieceLocation>,
@@ -161,6 +163,14 @@ struct Hashed {
     unreadable: Vec<(PathBuf, io::Error)>,
 }
 
+/// A piece as it was read from the disk.
+struct ReadPiece {
+    content: Vec<u8>,
+    /// The parts that `content` holds: all but those of deleted and unreadable files.
+    found_parts: Vec<Part>,
+    unreadable: Vec<(PathBuf, io::Error)>,
+}
+
 impl Snapshot {
     /// Lists and hashes the roots. If several roots have the same path, only the first is used.
     ///
@@ -211,11 +221,20 @@ impl Snapshot {
             }
         }
 
+        let mut time_pieces = HashMap::new();
+        for content in times::encode(roots.iter().flat_map(RootSnapshot::times).collect()) {
+            let id = PieceId::of(&content);
+            index.pieces.push(id);
+            index.time_count += 1;
+            time_pieces.insert(id, content);
+        }
+
         let index = serde_json::json!(index).to_string().into_bytes();
         Snapshot {
             roots,
             tree: PieceId::of(&index),
             index,
+            time_pieces,
             excluded: Patterns::new(&rules.exclude),
             locations,
             is_unread,
@@ -224,20 +243,23 @@ impl Snapshot {
 
     /// Returns the id of the tree, followed by the ids of the other pieces in the order in which a worker needs them.
     pub fn piece_ids(&self) -> Vec<PieceId> {
-        std::iter::once(self.tree).chain(self.roots.iter().flat_map(RootSnapshot::piece_ids)).collect()
+        let of_roots = self.roots.iter().flat_map(RootSnapshot::piece_ids);
+        std::iter::once(self.tree).chain(self.time_pieces.keys().copied()).chain(of_roots).collect()
     }
 
     /// Returns the content of one of [`Self::piece_ids`]. Fails if its files have changed since the snapshot.
     pub fn content(&self, id: PieceId) -> Result<Vec<u8>, Changed> {
-        // An id without a location is the tree's own, because the index is the only piece that belongs to no root.
-        let Some(location) = self.locations.get(&id) else { return Ok(self.index.clone()) };
+        // Only the times and the index belong to no root.
+        let Some(location) = self.locations.get(&id) else {
+            return Ok(self.time_pieces.get(&id).unwrap_or(&self.index).clone());
+        };
         let root = &self.roots[location.root];
         let piece = &root.pieces[location.piece];
         if let Some(kept) = &piece.kept {
             return Ok(kept.clone());
         }
 
-        let (content, _) = read_piece(&root.root.path, &root.listing.entries, &piece.parts);
+        let ReadPiece { content, .. } = read_piece(&root.root.path, &root.listing.entries, &piece.parts);
         if PieceId::of(&content) == id {
             return Ok(content);
         }
@@ -339,8 +361,7 @@ impl Snapshot {
             return Some(Refusal::TooLarge { files, bytes, limits, largest });
         }
 
-        let pieces: usize = self.roots.iter().map(|root| root.pieces.len()).sum();
-        (pieces >= api::tree::MAX_PIECES).then_some(Refusal::TooManyPieces)
+        (self.piece_ids().len() > api::tree::MAX_PIECES).then_some(Refusal::TooManyPieces)
     }
 
     /// Names the largest entries at the top of the roots.
@@ -449,6 +470,15 @@ impl RootSnapshot {
         self.pieces.iter().map(|piece| piece.id)
     }
 
+    /// Returns the modification times of each piece's items.
+    fn times(&self) -> impl Iterator<Item = times::Row> {
+        let time_of = |part: &Part| {
+            let entry = &self.listing.entries[part.entry];
+            matches!(entry.kind, Kind::File { .. }).then(|| times::modified_ns(&entry.stamp))
+        };
+        self.pieces.iter().map(move |piece| piece.parts.iter().map(time_of).collect())
+    }
+
     /// Whether the root holds code under test, as opposed to an environment or built programs.
     fn holds_sources(&self) -> bool {
         matches!(self.root.role, Role::Project | Role::Source)
@@ -524,7 +554,7 @@ impl Hashing<'_> {
             return Hashed { piece, key: Some(key), unreadable: Vec::new() };
         }
 
-        let (content, unreadable) = read_piece(root, entries, parts);
+        let ReadPiece { content, found_parts, unreadable } = read_piece(root, entries, parts);
         let bytes = content.len() as u64;
         self.read_bytes.fetch_add(bytes, Ordering::Relaxed);
 
@@ -532,17 +562,15 @@ impl Hashing<'_> {
         let is_busy = age_seconds < BUSY_FOR_SECONDS;
         let is_kept =
             is_busy && self.kept_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= MAX_KEPT_BYTES;
-        let may_remember = age_seconds > SETTLED_AFTER_SECONDS && unreadable.is_empty();
-        let piece =
-            Piece { id: PieceId::of(&content), parts: parts.to_vec(), kept: is_kept.then_some(content) };
+        let may_remember = age_seconds > SETTLED_AFTER_SECONDS && found_parts.len() == parts.len();
+        let piece = Piece { id: PieceId::of(&content), parts: found_parts, kept: is_kept.then_some(content) };
         Hashed { piece, key: may_remember.then_some(key), unreadable }
     }
 }
 
-/// Builds the content of a piece from the files on disk, and returns it with the files that could not be read.
-///
-/// Deleted files are left out of both.
-fn read_piece(root: &Path, entries: &[Entry], parts: &[Part]) -> (Vec<u8>, Vec<(PathBuf, io::Error)>) {
+/// Builds the content of a piece from the files on disk.
+fn read_piece(root: &Path, entries: &[Entry], parts: &[Part]) -> ReadPiece {
+    let mut found_parts = Vec::new();
     let mut piece = Vec::new();
     let mut unreadable = Vec::new();
     for part in parts {
@@ -559,12 +587,15 @@ fn read_piece(root: &Path, entries: &[Entry], parts: &[Part]) -> (Vec<u8>, Vec<(
 
         let path = entry.path.as_os_str().as_bytes();
         match content {
-            Ok(content) => format::append(&mut piece, &Item { path, body, content: &content }),
+            Ok(content) => {
+                format::append(&mut piece, &Item { path, body, content: &content });
+                found_parts.push(part.clone());
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => unreadable.push((absolute, error)),
         }
     }
-    (piece, unreadable)
+    ReadPiece { content: piece, found_parts, unreadable }
 }
 
 fn read_part(file: &Path, part: &Part) -> io::Result<Vec<u8>> {

@@ -7,6 +7,7 @@ use crate::compare::{self, OwnFolder};
 use crate::files::{Contents, RootSummary};
 use crate::format::{self, Body, Item};
 use crate::snapshot::{Limits, Refusal};
+use crate::times::{self, DatedPiece};
 use crate::{Files, Index, Role, Root, Rules, Selection, Snapshot, project};
 use pieces::PieceId;
 use proptest::prelude::*;
@@ -16,6 +17,7 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::SystemTime;
 
 /// A project and a worker's cache in one temporary folder.
 struct Scene {
@@ -81,7 +83,8 @@ impl Scene {
     ) -> Result<(Copy, usize), CacheError> {
         let mut files = self.describe(snapshot);
         files.roots[0].root.path = path.to_owned();
-        let pieces = Index::pieces_by_root(&snapshot.content(snapshot.tree).unwrap(), 1).unwrap();
+        let content = |id| Ok(snapshot.content(id).unwrap());
+        let pieces = times::dated_pieces(snapshot.tree, &files, &content, SystemTime::now()).unwrap();
         let copy = self.cache.claim(&[&files.roots[0]], placement)?.remove(0);
 
         let fetched = AtomicUsize::new(0);
@@ -425,9 +428,10 @@ proptest! {
             }
             // Earlier pieces stay in the tree, so that later ones meet their links.
             let copy = scene.cache.claim(&[&summary], Placement::InCache).unwrap().remove(0);
-            let ids = Vec::from_iter(pieces.keys().copied());
+            let ids = Vec::from_iter(pieces.keys().map(|&id| DatedPiece { id, times: vec![Some(0); 3] }));
             let _ = copy.update(&files, &summary, &ids, &|id| Ok(pieces[&id].clone()), &AtomicU64::new(0));
             prop_assert_eq!(&picture(&scene.project), &before);
+            prop_assert_ne!(scene.project.join("b").metadata().unwrap().modified().unwrap(), SystemTime::UNIX_EPOCH);
             prop_assert!(["a", "b", "c"].iter().all(|name| !copy.files().with_file_name(name).exists()));
         }
     }
@@ -442,7 +446,7 @@ proptest! {
 
         piece.extend(&noise);
         let _ = format::decode(&piece);
-        let _ = Index::pieces_by_root(&noise, 1);
+        let _ = Index::split(&noise, 1);
     }
 }
 

@@ -5,13 +5,17 @@
 //!
 //! The copy may hold the files of an earlier run, and whatever tests have done to them since. A [`Record`] says which
 //! pieces were unpacked, and which stamps their files had then. A piece whose files all still have those stamps is kept.
-//! Everything else is deleted, and the missing pieces are fetched.
+//! Everything else is deleted, and the missing pieces are fetched. Each file gets the time that it has on the client.
+//!
+//! Invariant: a file that is written finds nothing in the copy that was built from its earlier version. Its time does not
+//! protect it, since another version can have the same time, or a later one.
 //!
 //! Invariant: every read, write and deletion goes through a [`Dir`], which refuses to leave the folder.
 
-use crate::files::Contents;
+use crate::files::{Contents, Role};
 use crate::format::{self, Body, FormatError, Item};
 use crate::parallel;
+use crate::times::{self, DatedPiece};
 use crate::walk::{BYTECODE, OWN_PREFIX, Stamp};
 use cap_std::fs::{Dir, Metadata, MetadataExt, OpenOptions, OpenOptionsExt, Permissions, PermissionsExt};
 use pieces::PieceId;
@@ -59,7 +63,8 @@ pub(crate) struct Record {
 
 /// One root to unpack.
 pub(crate) struct Job<'a> {
-    pub pieces: &'a [PieceId],
+    pub pieces: &'a [DatedPiece],
+    pub role: Role,
     /// The number and size of the files that the task declares. The pieces must not hold more.
     pub contents: &'a Contents,
     /// Other roots inside this one. Each gets a folder, whose content is left alone.
@@ -76,6 +81,8 @@ pub(crate) struct Job<'a> {
 struct Found {
     /// A folder comes before its entries.
     entries: Vec<FoundEntry>,
+    /// The folders in which a Python module is a link. Such a module changes with a file in another folder.
+    folders_with_linked_modules: Vec<PathBuf>,
 }
 
 struct FoundEntry {
@@ -113,7 +120,7 @@ pub(crate) fn update(copy: &Dir, record: &mut Record, job: &Job<'_>) -> Result<(
     found.scan(copy, Path::new(""), job, &recorded_folders).map_err(failed_at(Path::new(".")))?;
 
     record.keep_intact(job.pieces, &found);
-    delete_unrecorded(copy, record, &found, job.inner_roots)?;
+    let kept_bytecode = delete_unrecorded(copy, record, &found, job.inner_roots)?;
     for inner in job.inner_roots {
         copy.create_dir_all(inner).map_err(failed_at(inner))?;
     }
@@ -126,7 +133,7 @@ pub(crate) fn update(copy: &Dir, record: &mut Record, job: &Job<'_>) -> Result<(
         bytes: AtomicU64::new(0),
         large_write: Mutex::new(()),
     };
-    let results = parallel::try_map(&missing, THREADS, |id| writer.write_piece(*id));
+    let results = parallel::try_map(&missing, THREADS, |piece| writer.write_piece(piece));
 
     // Links come last, so that no file is written through one. Every written piece is recorded, even after an error,
     // and the first error is returned.
@@ -135,7 +142,14 @@ pub(crate) fn update(copy: &Dir, record: &mut Record, job: &Job<'_>) -> Result<(
         let recorded = result.and_then(|written| record.make_links_and_add(copy, written));
         outcome = outcome.and(recorded);
     }
-    outcome
+
+    // If bytecode stays that may be outdated, the next update must not trust the files beside it.
+    if let Err(error) = delete_bytecode_beside(&missing, copy, record, &kept_bytecode) {
+        *record = Record::default();
+        return Err(error);
+    }
+    outcome?;
+    record.correct_times(copy, job, &missing)
 }
 
 impl Found {
@@ -159,6 +173,9 @@ impl Found {
                 continue;
             }
 
+            if metadata.is_symlink() && is_python_module(&name) {
+                self.folders_with_linked_modules.push(relative.to_owned());
+            }
             if !metadata.is_dir() {
                 self.entries.push(FoundEntry {
                     path: path.into(),
@@ -195,20 +212,20 @@ impl Record {
     }
 
     /// Returns the `wanted` pieces that the record lacks. A piece that is wanted twice is returned once.
-    fn missing_pieces(&self, wanted: &[PieceId]) -> Vec<PieceId> {
+    fn missing_pieces<'a>(&self, wanted: &'a [DatedPiece]) -> Vec<&'a DatedPiece> {
         let mut seen = HashSet::new();
         let mut missing = Vec::new();
-        for id in wanted {
-            if !self.pieces.contains_key(id) && seen.insert(*id) {
-                missing.push(*id);
+        for piece in wanted {
+            if !self.pieces.contains_key(&piece.id) && seen.insert(piece.id) {
+                missing.push(piece);
             }
         }
         missing
     }
 
     /// Keeps only the pieces that are wanted and whose files all still have their recorded stamps.
-    fn keep_intact(&mut self, wanted: &[PieceId], found: &Found) {
-        let wanted: HashSet<&PieceId> = wanted.iter().collect();
+    fn keep_intact(&mut self, wanted: &[DatedPiece], found: &Found) {
+        let wanted: HashSet<&PieceId> = wanted.iter().map(|piece| &piece.id).collect();
         let found_stamps: HashMap<&OsString, Stamp> =
             found.entries.iter().map(|entry| (&entry.path, entry.stamp)).collect();
         let is_unchanged = |path: &OsString| {
@@ -225,6 +242,32 @@ impl Record {
         // A large file has several pieces. If one of them is stale, the file is deleted, and the others are lost too.
         self.pieces.retain(|id, paths| wanted.contains(id) && !paths.iter().any(|path| stale.contains(path)));
         self.stamps.retain(|path, _| !stale.contains(path));
+    }
+
+    /// Dates the files that don't have their time yet: those that were kept, and those that were written in parts.
+    fn correct_times(
+        &mut self,
+        copy: &Dir,
+        job: &Job<'_>,
+        written: &[&DatedPiece],
+    ) -> Result<(), UnpackError> {
+        let written: HashSet<PieceId> = written.iter().map(|piece| piece.id).collect();
+        for piece in job.pieces {
+            // A CI job installs the same packages anew for each run. New times would outdate all their bytecode.
+            let spares_modules = job.role == Role::Environment && !written.contains(&piece.id);
+
+            let paths = self.pieces.get(&piece.id).into_iter().flatten();
+            for (path, time) in paths.zip(&piece.times) {
+                let Some(time_ns) = *time else { continue };
+                let Some(stamp) = self.stamps.get_mut(path) else { continue };
+                let is_spared = spares_modules && is_python_module(path);
+                if !is_spared && times::modified_ns(stamp) != time_ns {
+                    let dated = copy.open(path).and_then(|file| date(&file.into_std(), *time));
+                    *stamp = dated.map_err(failed_at(Path::new(path)))?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Makes the links of a piece, and records the stamps of all its entries.
@@ -254,13 +297,13 @@ impl Record {
 /// Deletes everything that the record does not have, except for Holdfast's own files and most of Python's bytecode.
 ///
 /// Bytecode is never sent, but compiling an environment again takes seconds. So a `__pycache__` stays, unless a file beside
-/// it is deleted. That file may be a source, and its bytecode would then be outdated.
-fn delete_unrecorded(
+/// it is deleted. That file may be a source, and its bytecode would then be outdated. Returns those that stay.
+fn delete_unrecorded<'a>(
     copy: &Dir,
     record: &Record,
-    found: &Found,
+    found: &'a Found,
     inner_roots: &[PathBuf],
-) -> Result<(), UnpackError> {
+) -> Result<Vec<&'a Path>, UnpackError> {
     let inner_roots: HashSet<&OsStr> = inner_roots.iter().map(|path| path.as_os_str()).collect();
     let recorded_paths = record.stamps.keys().map(OsString::as_os_str);
     let needed_folders = folders_above(recorded_paths.chain(inner_roots.iter().copied()));
@@ -274,7 +317,8 @@ fn delete_unrecorded(
     };
 
     // In reverse order, a folder is empty by the time it is reached.
-    let mut folders_with_deleted_files: HashSet<&Path> = HashSet::new();
+    let mut changed_folders: HashSet<&Path> =
+        found.folders_with_linked_modules.iter().map(PathBuf::as_path).collect();
     let mut bytecode_folders = Vec::new();
     for entry in found.entries.iter().rev() {
         if is_kept(entry) {
@@ -285,7 +329,7 @@ fn delete_unrecorded(
         let parent = path.parent().unwrap_or(path);
         if !entry.is_folder {
             copy.remove_file(path).map_err(failed_at(path))?;
-            folders_with_deleted_files.insert(parent);
+            changed_folders.insert(parent);
         } else if path.ends_with(BYTECODE) && needed_folders.contains(parent.as_os_str()) {
             bytecode_folders.push(path);
         } else {
@@ -294,9 +338,37 @@ fn delete_unrecorded(
     }
 
     // The bytecode comes last, because it depends on which of the other files were deleted.
-    for path in bytecode_folders {
-        if path.parent().is_some_and(|parent| folders_with_deleted_files.contains(parent)) {
-            copy.remove_dir_all(path).map_err(failed_at(path))?;
+    let is_outdated = |path: &mut &Path| path.parent().is_some_and(|parent| changed_folders.contains(parent));
+    for path in bytecode_folders.extract_if(.., is_outdated) {
+        copy.remove_dir_all(path).map_err(failed_at(path))?;
+    }
+    Ok(bytecode_folders)
+}
+
+/// Empties those of the `bytecode_folders` that lie beside a file of the `written` pieces.
+///
+/// A task may have imported another version of that file and then deleted it, which [`delete_unrecorded`] can't see.
+fn delete_bytecode_beside(
+    written: &[&DatedPiece],
+    copy: &Dir,
+    record: &Record,
+    bytecode_folders: &[&Path],
+) -> Result<(), UnpackError> {
+    if bytecode_folders.is_empty() {
+        return Ok(());
+    }
+    let written_paths = written.iter().filter_map(|piece| record.pieces.get(&piece.id)).flatten();
+    let changed_folders: HashSet<Option<&Path>> =
+        written_paths.map(|path| Path::new(path).parent()).collect();
+
+    for folder in bytecode_folders.iter().filter(|folder| changed_folders.contains(&folder.parent())) {
+        for entry in copy.read_dir(folder).map_err(failed_at(folder))? {
+            let entry = entry.map_err(failed_at(folder))?;
+            let path = folder.join(entry.file_name());
+            let was_sent = record.stamps.contains_key(path.as_os_str());
+            if !was_sent && !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                entry.remove_file().map_err(failed_at(&path))?;
+            }
         }
     }
     Ok(())
@@ -315,13 +387,14 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     /// Fetches a piece, and writes its files and folders.
-    fn write_piece(&self, id: PieceId) -> Result<Written, UnpackError> {
+    fn write_piece(&self, piece: &DatedPiece) -> Result<Written, UnpackError> {
+        let id = piece.id;
         let content = (self.job.fetch)(id).map_err(UnpackError::Fetch)?;
         let items = format::decode(&content)?;
 
         let mut written = Written { id, entries: Vec::new(), links: Vec::new() };
         let mut last_parent = Path::new("");
-        for item in &items {
+        for (position, item) in items.iter().enumerate() {
             let path = item.path();
             self.count_against_limits(item)?;
 
@@ -350,7 +423,8 @@ impl Writer<'_> {
                         .map_err(failed_at(path))?;
                     let is_complete = item.content.len() as u64 == size;
                     if is_complete {
-                        stamp = Some(Stamp::of(&file.metadata().map_err(failed_at(path))?));
+                        let time_ns = piece.times.get(position).copied().flatten();
+                        stamp = Some(date(&file, time_ns).map_err(failed_at(path))?);
                     }
                 }
             }
@@ -400,6 +474,18 @@ impl Writer<'_> {
         file.sync_data()?;
         Ok(file)
     }
+}
+
+/// Gives a file its modification time, if the client has sent one, and returns the file's stamp.
+fn date(file: &File, time_ns: Option<i64>) -> io::Result<Stamp> {
+    if let Some(time_ns) = time_ns {
+        file.set_modified(times::system_time(time_ns))?;
+    }
+    Ok(Stamp::of(&file.metadata()?))
+}
+
+fn is_python_module(path: &OsStr) -> bool {
+    path.as_bytes().ends_with(b".py")
 }
 
 /// Returns every folder that contains one of these paths. The copy itself is the empty path.

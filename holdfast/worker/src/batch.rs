@@ -194,7 +194,8 @@ fn negative_probe_report(error: PrepareError) -> AttemptReport {
         PrepareError::Failed(_) => PreparedFiles::Failed(why),
     };
     let mut report = BatchReport::default();
-    report.supplement.preparation = Some(Preparation { files, notes: Vec::new(), wants_release: false });
+    report.supplement.preparation =
+        Some(Preparation { files, notes: Vec::new(), wants_release: false, keeps_file_times: true });
     attempt_report(report, None)
 }
 
@@ -243,7 +244,12 @@ impl<'a> Batch<'a> {
         // The worker asks the client to release the run at its end, if it has files to free or waits to exit.
         let uses_clients_folder = workspace.files == PreparedFiles::Shared;
         let wants_release = !uses_clients_folder || self.worker.config.exit_when_done.is_some();
-        Some(Preparation { files: workspace.files.clone(), notes: workspace.notes.clone(), wants_release })
+        Some(Preparation {
+            files: workspace.files.clone(),
+            notes: workspace.notes.clone(),
+            wants_release,
+            keeps_file_times: true,
+        })
     }
 
     /// Answers a probe for which the worker is ready.

@@ -15,13 +15,13 @@ use runners::PreparedFiles;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 use tokio::sync::OwnedRwLockReadGuard;
 use tokio::task::spawn_blocking;
 use trees::cache::{Cache, CacheError, Copy, Placement};
 use trees::namespace::{Namespace, NamespaceError, Plan};
-use trees::{Files, Index, Role};
+use trees::{Files, Role, times};
 
 /// The time from a run's end until its copies are measured. A run that reuses them sooner saves that work.
 const TRIM_DELAY: Duration = Duration::from_secs(5);
@@ -182,10 +182,9 @@ fn update_copies(
     run: &RunFiles,
 ) -> Result<(), CopyError> {
     let tree = files.tree.ok_or_else(|| other_error("the files were not sent"))?;
-    let index = fetcher.content(tree).map_err(other_error)?;
-    let pieces = Index::pieces_by_root(&index, files.roots.len()).map_err(other_error)?;
-
     let fetch = |id| fetcher.content(id);
+    let pieces = times::dated_pieces(tree, files, &fetch, SystemTime::now()).map_err(other_error)?;
+
     for (copy, &position) in copies.iter().zip(positions) {
         let summary = &files.roots[position];
         copy.update(files, summary, &pieces[position], &fetch, &run.progress.written_bytes)

@@ -24,6 +24,20 @@ fn each_run_has_the_files_as_they_are_and_none_of_an_earlier_run() {
 }
 
 #[test]
+fn a_copy_keeps_the_order_of_file_times_even_if_the_clients_clock_is_ahead() {
+    let is_built = ("is_built.sh", "test built -nt source && touch new.log && test new.log -nt built");
+    let Some(mut team) = Team::with(1, &[is_built, ("built", ""), ("source", "")]) else { return };
+    team.add_worker("w1", Machine::Host, &[]);
+
+    team.expect("touch -d '1 hour' source && touch -d '2 hours' built", 0, &[]);
+    let output = team.test("--reruns 0", 0, &["1 passed"]);
+    assert!(!output.contains("earlier release"), "{output}");
+
+    team.expect("touch -d yesterday built", 0, &[]);
+    team.test("--reruns 0", 1, &["1 failed"]);
+}
+
+#[test]
 fn a_workers_own_folder_is_used_only_if_it_is_equal_and_is_never_changed() {
     let files = [CHECKS_PRICE, ("price", "1\n"), (".gitignore", "own\n"), ("own.sh", "test -e own")];
     let Some(mut team) = Team::with(1, &files) else { return };

@@ -12,6 +12,9 @@ const NAMED_WITH_ONE_NOTE: usize = 3;
 /// The note for a worker that reports nothing about its files.
 const EARLIER_RELEASE_NOTE: &str = "is of an earlier release, so it tests its own folder. Only its commit and its edits \
     to tracked files were compared with yours, and nothing if there is no git: upgrade it";
+/// The note for a worker whose copies lack the files' times. The same release locks a copy in place against pytest.
+const NO_FILE_TIMES_NOTE: &str = "is of an earlier release, so its copy lacks your files' modification times, and make may \
+    skip a build. If it has no namespaces, pytest can also hang there: upgrade it";
 
 /// What the workers have reported about their files. The run and its queue of batches share one of these.
 pub struct WorkerNotes<'a> {
@@ -55,6 +58,9 @@ impl<'a> WorkerNotes<'a> {
             PreparedFiles::Shared => self.may_share_folder.set(true),
             PreparedFiles::Copy => self.has_copy.set(true),
             PreparedFiles::Own | PreparedFiles::Refused(_) | PreparedFiles::Failed(_) => {}
+        }
+        if preparation.files == PreparedFiles::Copy && !preparation.keeps_file_times {
+            self.show(worker, NO_FILE_TIMES_NOTE);
         }
         for note in &preparation.notes {
             self.show(worker, note);
