@@ -58,6 +58,9 @@ pub(crate) fn print_completions(shell: clap_complete::Shell) -> u8 {
 /// Parses the command line. If it is invalid, the error replaces any old `--junit` report, and the process exits.
 pub fn parse<Arguments: clap::Parser>() -> Arguments {
     trees::namespace::serve_if_asked();
+    // Only `coordinator` begins here. It loads DuckDB, which would add about 20 ms to every task of a worker.
+    worker::use_forks_as_reapers();
+
     let mut declared = help::completed(Arguments::command());
     if delegate::runs_as_holdfast() {
         declared = declared.mut_subcommands(delegate::with_help_of_holdfast);

@@ -50,6 +50,8 @@ mod slot_numbers;
 pub mod state;
 mod workspace;
 
+pub use reaper::use_forks_as_reapers;
+
 use client::ClientError;
 use futures_util::stream::{self, Stream, StreamExt};
 use std::collections::BTreeMap;

@@ -512,7 +512,7 @@ impl Process {
         spec: &Spec,
         guard: &'a Guard,
     ) -> io::Result<(Process, [Capture; 2], GuardedGroup<'a>)> {
-        if let Ok(spawned) = Process::spawn_with(Image::Fresh, spec, guard).await {
+        if let Ok(spawned) = Process::spawn_with(Image::preferred(), spec, guard).await {
             return Ok(spawned);
         }
 

@@ -24,7 +24,7 @@
 
 mod start;
 
-pub use start::Image;
+pub use start::{Image, use_forks_as_reapers};
 
 use libc::{c_int, pid_t};
 use rustix::fs::{Mode, OFlags, RawDir};

@@ -15,6 +15,7 @@ use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::ptr::null;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 const NAME: &CStr = c"holdfast-reaper";
 /// The variable that makes the program a reaper. Its value is the pid of the task's first process.
@@ -29,12 +30,26 @@ const MAX_DESCRIPTOR: c_int = 65_535;
 #[unsafe(link_section = ".init_array")]
 static BEFORE_MAIN: extern "C" fn() = become_reaper_if_asked;
 
+static IS_SLOW_TO_LOAD: AtomicBool = AtomicBool::new(false);
+
 /// The process image in which a reaper runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Image {
     Fresh,
     /// The fork of the worker. It takes more memory, but needs no file.
     Inherited,
+}
+
+impl Image {
+    /// The image to try first in this program.
+    pub fn preferred() -> Image {
+        if IS_SLOW_TO_LOAD.load(Ordering::Relaxed) { Image::Inherited } else { Image::Fresh }
+    }
+}
+
+/// Makes each task's reaper a mere fork of the worker, in a program that takes too long to load for every task.
+pub fn use_forks_as_reapers() {
+    IS_SLOW_TO_LOAD.store(true, Ordering::Relaxed);
 }
 
 /// What the start needs. It is prepared in the worker, because a fork must not allocate.
