@@ -240,7 +240,7 @@ fn open(
     // Creating the services counts as work on the data directory. They read their own small files, and the sampler
     // walks through the whole directory.
     meter.during(StartStage::DataDirectory, || {
-        let node = Node::new(identity, config);
+        let node = Node::new(identity, config)?;
         let sampler = Sampler::start(node.clone(), config.data_dir.clone())
             .map_err(|e| ServeError::Part { what: "resource sampling", why: e.to_string() })?;
         let dispatch = Dispatch::new(node.clone(), config.election_timeout_max);

@@ -139,15 +139,19 @@ impl FromRef<App> for Node {
 /// Completes the access rules with the saved changes to logins and with the revoked tokens. The *entrance* holds the
 /// parts of a node that exist once it binds its port. Call this when the data directory is locked and the state machine
 /// exists.
-fn open_access(entrance: &Entrance, config: &Config, node: &Node) -> (Access, Arc<RevokedTokens>) {
+fn open_access(
+    entrance: &Entrance,
+    config: &Config,
+    node: &Node,
+) -> std::io::Result<(Access, Arc<RevokedTokens>)> {
     let access = entrance.access.clone();
     if let Some(logins) = access.logins() {
-        logins.detect_and_save_changes(&config.data_dir);
+        logins.detect_and_save_changes(&config.data_dir)?;
     }
 
-    let revoked = Arc::new(RevokedTokens::open(node, &config.data_dir));
+    let revoked = Arc::new(RevokedTokens::open(node, &config.data_dir)?);
     let revoked_for_check = Arc::clone(&revoked);
-    (access.with_revocations(move |id| revoked_for_check.contains(id)), revoked)
+    Ok((access.with_revocations(move |id| revoked_for_check.contains(id)), revoked))
 }
 
 impl App {
@@ -172,7 +176,10 @@ impl App {
         let live = entrance.live.clone();
         let config = live.config();
         let data_dir = &config.data_dir;
-        let (access, revoked_tokens) = open_access(entrance, &config, &node);
+        let unread = |error: std::io::Error| {
+            format!("{error}; check the disk and the file's owner, and start the node again")
+        };
+        let (access, revoked_tokens) = open_access(entrance, &config, &node).map_err(unread)?;
         let forwarding = NodeClient::new(access.tls().cloned(), forward::configure_client)
             .map_err(|e| format!("can't create the forwarding client: {e}"))?;
         let own_address = HeaderValue::from_str(&config.address())
@@ -224,7 +231,7 @@ impl App {
         let app = App(Arc::new(Parts {
             clean_up: Arc::new(clean_up),
             comparisons: Arc::new(Comparisons::new(node.clone(), access.clone(), data_dir)),
-            daemons: Daemons::open(data_dir),
+            daemons: Daemons::open(data_dir).map_err(unread)?,
             changes: Default::default(),
             statements: Statements::default(),
             drill: AnnouncedDrill::default(),

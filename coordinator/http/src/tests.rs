@@ -77,7 +77,7 @@ impl Live {
         let config: Config = serde_json::from_value(config).unwrap();
         let config = Arc::new(config);
         let identity = Identity::open(folder.path(), "n1").unwrap();
-        let node = Node::new(identity, &config);
+        let node = Node::new(identity, &config).unwrap();
         let (store, _) = Store::open(config.db_path(), StoreOptions::default()).unwrap();
         let dispatch = Dispatch::new(node.clone(), config.election_timeout_max);
         let telemetry = Telemetry::new("n1").unwrap();

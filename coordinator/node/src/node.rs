@@ -132,12 +132,18 @@ struct NodeShared {
 
 impl Node {
     /// Creates the node without starting Raft. [`Node::start`] does that.
-    pub fn new(identity: Identity, config: &Config) -> Node {
+    ///
+    /// Fails if a mark in the data directory can't be read, because each of them protects data from a repair.
+    pub fn new(identity: Identity, config: &Config) -> Result<Node, crate::raft::DataError> {
+        let unread = |source| crate::raft::DataError::Directory { path: config.data_dir.clone(), source };
+        let stray = stray::StrayGuard::open(config, &identity).map_err(unread)?;
+        let fork = ForkMark::read(&config.data_dir, identity.incarnation()).map_err(unread)?;
+
         let node_id = identity.node_id().to_owned();
         let boot_nonce = format!("{:016x}", identity.boot_nonce);
         let events = Events::new(&node_id, &boot_nonce);
 
-        Node {
+        Ok(Node {
             shared: Arc::new(NodeShared {
                 events,
                 node_id,
@@ -146,8 +152,8 @@ impl Node {
                 data_dir: config.data_dir.clone(),
                 redundant: config.enable_redundancy,
                 check: Arc::default(),
-                stray: stray::StrayGuard::open(config, &identity),
-                fork: Mutex::new(ForkMark::read(&config.data_dir, identity.incarnation())),
+                stray,
+                fork: Mutex::new(fork),
                 outbound: OnceLock::new(),
                 database_health: OnceLock::new(),
                 bootstrap: Bootstrap::new(identity, config),
@@ -170,7 +176,7 @@ impl Node {
                 end: CancellationToken::new(),
                 start_again: tokio::sync::Notify::new(),
             }),
-        }
+        })
     }
 
     /// Founds or finds the cluster, then starts Raft. Returns once Raft runs. If Raft can't start, returns the
@@ -224,7 +230,10 @@ impl Node {
         let log_state = checked.await.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
 
         match log_state {
-            LogEnd::Whole => Ok(folder.join(log_end::SUSPECT_MARK).exists()),
+            LogEnd::Whole => {
+                let mark = folder.join(log_end::SUSPECT_MARK);
+                mark.try_exists().map_err(|error| format!("can't look for {}: {error}", mark.display()))
+            }
             LogEnd::Torn { file, offset, cut_bytes } => {
                 program::diagnosed!("log_damaged", warn, file = %file.display(), offset, cut_bytes, "the log's last record was torn and has been truncated; the node does not vote until it has caught up");
                 Ok(true)

@@ -38,18 +38,18 @@ pub struct Daemons {
 }
 
 impl Daemons {
-    pub fn open(data_dir: &Path) -> Daemons {
+    pub fn open(data_dir: &Path) -> std::io::Result<Daemons> {
         let path = data_dir.join(api::holds::FILE);
-        let saved = KeptHolds::read(&std::fs::read(&path).unwrap_or_default());
+        let saved = KeptHolds::read(&program::durable::read_or_empty(&path)?);
 
         // Earlier releases accepted any version, so the file may have holds that must be made liftable or dropped.
         let liftable = KeptHolds { holds: saved.holds.clone().liftable(now_ms()), ..saved.clone() };
-        Daemons {
+        Ok(Daemons {
             check_ins: Mutex::default(),
             holds: Mutex::new(liftable),
             saved: Arc::new(saved.into()),
             path,
-        }
+        })
     }
 
     /// Lists the daemons that have checked in recently, and forgets the others.
@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn the_facts_of_a_daemon_are_relayed_within_bounds_until_it_sends_none() {
         let folder = tempfile::tempdir().unwrap();
-        let daemons = Daemons::open(folder.path());
+        let daemons = Daemons::open(folder.path()).unwrap();
         let check_in = |fields| daemons.check_in(serde_json::from_value(fields).unwrap()).unwrap();
 
         let long = "x".repeat(10_000);

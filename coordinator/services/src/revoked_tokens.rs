@@ -30,14 +30,14 @@ struct Saved {
 }
 
 impl Saved {
-    fn read(file: &Path) -> Saved {
-        std::fs::read(file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+    fn read(file: &Path) -> std::io::Result<Saved> {
+        Ok(serde_json::from_slice(&program::durable::read_or_empty(file)?).unwrap_or_default())
     }
 }
 
 /// The ids in the copy, for a node that has no machine yet.
 pub fn read_copy(data_dir: &Path) -> BTreeSet<String> {
-    Saved::read(&data_dir.join(REVOKED_TOKENS)).ids
+    Saved::read(&data_dir.join(REVOKED_TOKENS)).unwrap_or_default().ids
 }
 
 /// Gives a restored node its copy, so that it refuses these tokens before it has read its snapshot.
@@ -60,9 +60,9 @@ pub struct RevokedTokens {
 
 impl RevokedTokens {
     /// Reads the copy. One that is damaged is ignored, and later replaced from the machine.
-    pub fn open(node: &Node, data_dir: &Path) -> RevokedTokens {
+    pub fn open(node: &Node, data_dir: &Path) -> std::io::Result<RevokedTokens> {
         let file = data_dir.join(REVOKED_TOKENS);
-        RevokedTokens { applied: node.revocations(), saved: RwLock::new(Saved::read(&file)), file }
+        Ok(RevokedTokens { applied: node.revocations(), saved: RwLock::new(Saved::read(&file)?), file })
     }
 
     pub fn contains(&self, id: &str) -> bool {

@@ -113,15 +113,30 @@ pub(super) struct CoverageFile {
     status: Mutex<HistoryStatus>,
     /// See [`Store::generation`].
     generation: AtomicU64,
+    /// Whether the file has yet to be read, because reading it has failed. It must not be overwritten until then.
+    is_unread: AtomicBool,
+}
+
+/// Reads the coverage of a database. Without the file, tasks that retention deleted count as missing, which errs on the
+/// safe side.
+fn read(database: &Path) -> Result<Coverage, StoreError> {
+    let stored = super::files::read_or_empty(&coverage_path(database))?;
+    Ok(serde_json::from_slice(&stored).unwrap_or_default())
 }
 
 impl CoverageFile {
-    pub(super) fn load(database: &Path) -> CoverageFile {
-        let stored = std::fs::read(coverage_path(database)).ok();
-        // Without the file, tasks that retention deleted count as missing, which errs on the safe side.
-        let coverage: Coverage =
-            stored.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+    pub(super) fn load(database: &Path) -> Result<CoverageFile, StoreError> {
+        Ok(CoverageFile::with(database, read(database)?))
+    }
 
+    /// Like [`Self::load`], but a file that can't be read now is read before the first change.
+    pub(super) fn load_or_defer(database: &Path) -> CoverageFile {
+        let unread =
+            |_| CoverageFile { is_unread: true.into(), ..CoverageFile::with(database, Coverage::default()) };
+        CoverageFile::load(database).unwrap_or_else(unread)
+    }
+
+    fn with(database: &Path, coverage: Coverage) -> CoverageFile {
         let may_be_incomplete = wanted_path(database).exists() || coverage.migration.is_some();
         let status =
             Mutex::new(if may_be_incomplete { uncounted(&coverage) } else { HistoryStatus::default() });
@@ -131,6 +146,7 @@ impl CoverageFile {
             coverage: Mutex::new(coverage),
             status,
             generation: 0.into(),
+            is_unread: false.into(),
         }
     }
 
@@ -147,6 +163,12 @@ impl CoverageFile {
     ///
     /// The change is made on a copy, so that it takes effect only once the file has been written.
     fn write(&self, coverage: &mut Coverage, change: impl FnOnce(&mut Coverage)) -> Result<(), StoreError> {
+        if self.is_unread.load(Ordering::Acquire) {
+            *coverage = read(&self.database)?;
+            self.is_migrating.store(coverage.migration.is_some(), Ordering::Release);
+            self.is_unread.store(false, Ordering::Release);
+        }
+
         let path = coverage_path(&self.database);
         let mut changed = coverage.clone();
         change(&mut changed);

@@ -70,10 +70,11 @@ pub(super) fn set_files_aside(
 /// Returns the paths that a caller must move in order to set the database aside while no store is open.
 ///
 /// Returns no paths if the database is another program's or is in use, because it must then stay where it is.
-pub fn files_of(path: &Path) -> Vec<PathBuf> {
+pub fn files_of(path: &Path) -> Result<Vec<PathBuf>, StoreError> {
     match owned_and_free(path) {
-        Ok(()) => [contents_of(path), vec![wanted_path(path), original_folder(path)]].concat(),
-        Err(_) => Vec::new(),
+        Ok(()) => Ok([contents_of(path), vec![wanted_path(path), original_folder(path)]].concat()),
+        Err(StoreError::Foreign { .. } | StoreError::Locked { .. }) => Ok(Vec::new()),
+        Err(error) => Err(error),
     }
 }
 
@@ -155,10 +156,24 @@ pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     PathBuf::from(name)
 }
 
+/// Whether the marker file names this program as the owner. Fails if it can't be read, which proves nothing.
+pub(super) fn names_this_program(mark_path: &Path) -> Result<bool, StoreError> {
+    Ok(read_or_empty(mark_path)?.starts_with(APPLICATION.as_bytes()))
+}
+
+/// Reads a small file beside the database. A missing one counts as empty.
+pub(super) fn read_or_empty(file: &Path) -> Result<Vec<u8>, StoreError> {
+    use std::io::ErrorKind::{NotADirectory, NotFound};
+    match std::fs::read(file) {
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(Vec::new()),
+        read => read.map_err(|error| StoreError::io("read", file, error)),
+    }
+}
+
 /// Fails if the file is open elsewhere or is another program's.
 pub(super) fn owned_and_free(path: &Path) -> Result<(), StoreError> {
     let mark_path = mark_path(path);
-    if !std::fs::read_to_string(&mark_path).is_ok_and(|text| text.starts_with(APPLICATION)) {
+    if !names_this_program(&mark_path)? {
         let why = format!("{} does not name this program as its owner", mark_path.display());
         return Err(StoreError::Foreign { path: path.to_owned(), why });
     }

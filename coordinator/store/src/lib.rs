@@ -271,7 +271,7 @@ impl Store {
     /// the log has dropped the entries after the returned index, the caller must call [`Store::rebuild`].
     pub fn open(path: impl AsRef<Path>, options: StoreOptions) -> Result<(Store, u64), StoreError> {
         let path = path.as_ref();
-        let coverage = CoverageFile::load(path);
+        let coverage = CoverageFile::load(path)?;
         let (open, quarantined) = schema::open_or_quarantine(path, &options, &coverage)?;
         let index = open.applied_index;
         let reader = open.reader()?;
@@ -297,8 +297,14 @@ impl Store {
             last_error: Some(why),
             ..Status::default()
         };
-        let shared =
-            Arc::new(Shared::new(path.as_ref(), options, CoverageFile::load(path.as_ref()), 0, status, None));
+        let shared = Arc::new(Shared::new(
+            path.as_ref(),
+            options,
+            CoverageFile::load_or_defer(path.as_ref()),
+            0,
+            status,
+            None,
+        ));
         // Any value above 0 makes the store stale.
         shared.backlog.lock().dropped_through = 1;
         let thread = writer::spawn(writer::Writer::new(Arc::clone(&shared), None)).ok();

@@ -4,8 +4,8 @@
 use super::coverage::CoverageFile;
 use super::error::StoreContext;
 use super::files::{
-    APPLICATION, WALS, contents_of, link_target, lock_marker_file, mark_path, owned_and_free, set_aside,
-    with_suffix,
+    APPLICATION, WALS, contents_of, files_of, link_target, lock_marker_file, mark_path, names_this_program,
+    set_aside, with_suffix,
 };
 use super::select::number;
 use super::table::TABLES;
@@ -97,9 +97,10 @@ pub(super) fn open_or_quarantine(
     migration::finish_move(path)?;
     super::unlinked::set_copy_aside(path, options, coverage)?;
 
-    // `owned_and_free` succeeds if the mark names this program, and no other store has locked it.
-    let has_only_leftovers = !path.exists() && contents_of(path).iter().any(|file| file.exists());
-    if has_only_leftovers && owned_and_free(path).is_ok() {
+    // `files_of` lists files only if the mark names this program, and no other store has locked it.
+    let is_deleted = matches!(path.try_exists(), Ok(false));
+    let has_only_leftovers = is_deleted && contents_of(path).iter().any(|file| file.exists());
+    if has_only_leftovers && !files_of(path)?.is_empty() {
         // The database is gone, but files that belong to it remain, such as its write-ahead log. Move them into
         // quarantine, because DuckDB would delete them or replay them into the new file.
         set_aside(path, options, coverage, "the database that these files belong to was deleted")?;
@@ -129,7 +130,7 @@ pub(super) fn open(
 
     // Only a file that is ours can count as damaged and go into quarantine. Any other is left alone.
     let mark_path = mark_path(path);
-    let was_marked = std::fs::read_to_string(&mark_path).is_ok_and(|text| text.starts_with(APPLICATION));
+    let was_marked = names_this_program(&mark_path)?;
     let is_ours = was_marked || bytes == 0;
     let mark = lock_marker_file(path, &mark_path)?;
 

@@ -1,7 +1,7 @@
 //! Files that are replaced atomically: a reader finds the old content or the new, even after a crash.
 
 use std::fs::File;
-use std::io::{Result, Write};
+use std::io::{Error, ErrorKind, Result, Write};
 use std::path::{Path, PathBuf};
 
 /// The new content of a file, synced to a temporary file in the same folder.
@@ -9,6 +9,16 @@ use std::path::{Path, PathBuf};
 pub struct Draft {
     draft: PathBuf,
     file: PathBuf,
+}
+
+/// Reads a file that need not exist. A missing file counts as empty, but one that can't be read is an error, which names
+/// the file: whoever took it for empty would act without its content, and then overwrite it.
+pub fn read_or_empty(file: &Path) -> Result<Vec<u8>> {
+    match std::fs::read(file) {
+        Ok(content) => Ok(content),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(Error::new(error.kind(), format!("can't read {}: {error}", file.display()))),
+    }
 }
 
 /// Replaces the content of `file`, or creates it.

@@ -27,9 +27,9 @@ pub struct Logins {
 }
 
 /// Reads [`FILE`]. A missing or damaged file counts as an empty record.
-fn read_saved_changes(data_dir: &Path) -> PasswordChanges {
-    let saved = std::fs::read(data_dir.join(FILE)).ok();
-    saved.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+fn read_saved_changes(data_dir: &Path) -> std::io::Result<PasswordChanges> {
+    let saved = program::durable::read_or_empty(&data_dir.join(FILE))?;
+    Ok(serde_json::from_slice(&saved).unwrap_or_default())
 }
 
 impl Logins {
@@ -46,10 +46,10 @@ impl Logins {
     }
 
     /// Detects which passwords have changed since the node's last start, and saves the result in `data_dir` for the
-    /// next start.
-    pub fn detect_and_save_changes(&self, data_dir: &Path) {
+    /// next start. Fails if the earlier result can't be read, because logins that it has ended would be valid again.
+    pub fn detect_and_save_changes(&self, data_dir: &Path) -> std::io::Result<()> {
         let file = data_dir.join(FILE);
-        let earlier = read_saved_changes(data_dir);
+        let earlier = read_saved_changes(data_dir)?;
 
         let changes = self.changes.read().after(&earlier, token::now_s());
         if changes != earlier {
@@ -64,11 +64,13 @@ impl Logins {
             }
         }
         *self.changes.write() = changes;
+        Ok(())
     }
 
     /// Like [`Logins::detect_and_save_changes`], but saves nothing.
     pub fn read_changes(&self, data_dir: &Path) {
-        let changes = self.changes.read().after(&read_saved_changes(data_dir), token::now_s());
+        let changes =
+            self.changes.read().after(&read_saved_changes(data_dir).unwrap_or_default(), token::now_s());
         *self.changes.write() = changes;
     }
 

@@ -27,9 +27,10 @@ pub struct ForkMark {
 }
 
 impl ForkMark {
-    pub(super) fn read(data_dir: &Path, incarnation: &str) -> Option<ForkMark> {
-        let mark: ForkMark = serde_json::from_slice(&std::fs::read(data_dir.join(FILE)).ok()?).ok()?;
-        (mark.incarnation == incarnation).then_some(mark)
+    pub(super) fn read(data_dir: &Path, incarnation: &str) -> std::io::Result<Option<ForkMark>> {
+        let bytes = program::durable::read_or_empty(&data_dir.join(FILE))?;
+        let mark = serde_json::from_slice::<ForkMark>(&bytes).ok();
+        Ok(mark.filter(|mark| mark.incarnation == incarnation))
     }
 
     /// Marks the data directory. If that fails, the mark holds only for this process.

@@ -71,28 +71,28 @@ pub(super) struct StrayGuard {
 }
 
 impl StrayGuard {
-    pub(super) fn open(config: &Config, identity: &Identity) -> StrayGuard {
+    pub(super) fn open(config: &Config, identity: &Identity) -> std::io::Result<StrayGuard> {
         // Each of the two files names the cluster that it is about. A file about an earlier cluster is ignored.
         let is_own_cluster =
             |cluster_id: &str| identity.founding().is_some_and(|own| own.cluster_id == cluster_id);
 
-        // If the file is unreadable, the next handshake from the home cluster fences the node again.
-        let bytes = std::fs::read(config.data_dir.join(WRITE_FENCE)).unwrap_or_default();
+        // If the file is damaged, the next handshake from the home cluster fences the node again.
+        let bytes = program::durable::read_or_empty(&config.data_dir.join(WRITE_FENCE))?;
         let fence = match serde_json::from_slice::<(String, WriteFence)>(&bytes) {
             Ok((cluster_id, fence)) if is_own_cluster(&cluster_id) => fence,
             _ => WriteFence::Open,
         };
-        let noted_client_data = std::fs::read_to_string(config.data_dir.join(CLIENT_DATA))
-            .is_ok_and(|cluster_id| is_own_cluster(&cluster_id));
+        let used_cluster = program::durable::read_or_empty(&config.data_dir.join(CLIENT_DATA))?;
+        let noted_client_data = is_own_cluster(&String::from_utf8_lossy(&used_cluster));
 
-        StrayGuard {
+        Ok(StrayGuard {
             noted_client_data: AtomicBool::new(noted_client_data),
             fence: RwLock::new(fence),
             deciding: Mutex::default(),
             inquiries: Semaphore::new(MAX_INQUIRIES as usize),
             founds_alone: !config.enable_redundancy
                 || config.peers.iter().all(|peer| peer.address() == config.address()),
-        }
+        })
     }
 
     pub(super) fn has_noted_client_data(&self) -> bool {

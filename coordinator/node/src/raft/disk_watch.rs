@@ -9,7 +9,7 @@
 
 use super::bootstrap::Bootstrap;
 use super::log::WriterProgress;
-use super::log_end;
+use super::{is_gone, log_end};
 use api::service::{Obstacle, Reason};
 use parking_lot::Mutex;
 use rustix::io::Errno;
@@ -296,10 +296,6 @@ fn describe_removal(path: &Path) -> String {
 /// The device and inode of a file.
 fn file_id(path: &Path) -> std::io::Result<(u64, u64)> {
     path.metadata().map(|found| (found.dev(), found.ino()))
-}
-
-fn is_gone(error: &std::io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::StaleNetworkFileHandle)
 }
 
 #[cfg(test)]

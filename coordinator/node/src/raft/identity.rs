@@ -131,7 +131,7 @@ impl Identity {
         if let Some(why) = program::owner::refusal_on_the_way(&path) {
             return Err(DataError::Closed { why });
         }
-        if !path.exists() {
+        if matches!(path.try_exists(), Ok(false)) {
             return Err(DataError::Damaged {
                 path,
                 why: "is missing: this is not a node's data directory".into(),
@@ -389,5 +389,39 @@ mod tests {
             .unwrap();
         let error = Identity::open(folder.path(), "node-1").unwrap_err().to_string();
         assert!(error.contains("has version 9") && error.contains("update the program"), "{error}");
+    }
+
+    #[test]
+    fn a_read_error_puts_no_identity_into_quarantine() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("identity.json");
+        let mut identity = Identity::open(folder.path(), "node-1").unwrap();
+
+        // Reading the start of a process's memory fails with EIO.
+        std::fs::remove_file(&file).unwrap();
+        std::os::unix::fs::symlink("/proc/self/mem", &file).unwrap();
+        identity.rewrite().unwrap();
+        assert!(file.is_symlink());
+        assert!(!folder.path().join("quarantine").exists());
+
+        std::fs::remove_file(&file).unwrap();
+        identity.rewrite().unwrap();
+        assert_eq!(std::fs::read(&file).unwrap(), identity.written());
+    }
+
+    #[test]
+    fn a_read_error_on_a_mark_keeps_the_node_from_starting_without_it() {
+        use crate::raft::data_dir::{CLIENT_DATA, WRITE_FENCE};
+
+        for mark in ["fork.json", WRITE_FENCE, CLIENT_DATA] {
+            let folder = tempfile::tempdir().unwrap();
+            let config = serde_json::json!({"node_id": "n1", "host": "127.0.0.1", "port": 8080, "data_dir": folder.path()});
+            let identity = Identity::open(folder.path(), "n1").unwrap();
+            std::os::unix::fs::symlink("/proc/self/mem", folder.path().join(mark)).unwrap();
+
+            let error = crate::Node::new(identity, &serde_json::from_value(config).unwrap()).err().unwrap();
+
+            assert!(error.to_string().contains(mark), "{error}");
+        }
     }
 }

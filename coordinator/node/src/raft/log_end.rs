@@ -203,7 +203,7 @@ pub fn count_records(file: &Path, bypass_cache: bool) -> std::io::Result<Result<
 
 /// The log files with this ending, oldest first.
 fn log_files(folder: &Path, ending: &str) -> std::io::Result<Vec<PathBuf>> {
-    if !folder.exists() {
+    if !folder.try_exists()? {
         return Ok(Vec::new());
     }
     let mut files = Vec::new();

@@ -102,10 +102,10 @@ pub enum DataError {
     Engine { path: std::path::PathBuf, why: String },
 }
 
-/// Whether the process lacked descriptors or memory, which says nothing about the file that it tried to open.
-fn is_shortage(error: &std::io::Error) -> bool {
-    use rustix::io::Errno;
-    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM))
+/// Whether this error proves that a file is no longer at its path. Any other error says nothing about the file.
+fn is_gone(error: &std::io::Error) -> bool {
+    use ErrorKind::{IsADirectory, NotADirectory, NotFound, StaleNetworkFileHandle};
+    matches!(error.kind(), NotFound | NotADirectory | IsADirectory | StaleNetworkFileHandle)
 }
 
 fn remedy(error: &std::io::Error) -> &'static str {

@@ -189,8 +189,7 @@ impl Snapshots {
         }
         match checked {
             Ok(()) => state.stamp = stamp,
-            // A lack of descriptors or memory says nothing about the file.
-            Err(SnapshotError::Io { source, .. }) if super::is_shortage(&source) => {}
+            Err(SnapshotError::Io { source, .. }) if !super::is_gone(&source) && !is_disk_error(&source) => {}
             Err(error) => {
                 program::passing!(error, %error, "the newest snapshot is damaged or gone; taking a new one from memory");
                 state.damaged = Some(name);
@@ -358,7 +357,21 @@ impl Snapshots {
     }
 
     /// Reads a snapshot's bytes again and compares them with its name.
+    ///
+    /// An error of the disk is returned only if a second read meets it too. It then counts as a bad block, as in the log.
     pub fn check(&self, name: &SnapshotName) -> Result<(), SnapshotError> {
+        const REREAD_PAUSE: std::time::Duration = std::time::Duration::from_millis(100);
+
+        match self.check_once(name) {
+            Err(SnapshotError::Io { source, .. }) if is_disk_error(&source) => {
+                std::thread::sleep(REREAD_PAUSE);
+                self.check_once(name)
+            }
+            checked => checked,
+        }
+    }
+
+    fn check_once(&self, name: &SnapshotName) -> Result<(), SnapshotError> {
         let path = self.folder.join(&name.file);
         let error = |source| SnapshotError::Io { path: path.clone(), source };
         let mut from = Hashing::new(File::open(&path).map_err(error)?);
@@ -606,6 +619,12 @@ impl<T: Write> Write for Hashing<T> {
     }
 }
 
+/// Whether the disk or the file system could not deliver a block.
+fn is_disk_error(error: &std::io::Error) -> bool {
+    use rustix::io::Errno;
+    matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN))
+}
+
 /// Reads a snapshot file, and checks its length, hash and index against `name`.
 fn read_verified(path: &Path, name: &SnapshotName) -> Result<Machine, SnapshotError> {
     let damaged = |why: String| SnapshotError::Damaged { path: path.to_owned(), why };
@@ -707,5 +726,24 @@ mod tests {
         snapshots.check_if_touched();
         assert_eq!(snapshots.damaged().as_ref(), Some(&named));
         assert!(!named.is_at_least(&written(&snapshots, &mut at_index(7))));
+    }
+
+    #[test]
+    fn a_read_error_that_is_not_the_disks_is_no_damage() {
+        let folder = tempfile::tempdir().unwrap();
+        let snapshots = Snapshots::new(folder.path());
+        let name = written(&snapshots, &mut at_index(1));
+        snapshots.set_newest(&name);
+        let file = snapshots.folder.join(&name.file);
+
+        // Not even root can open a link to itself.
+        std::fs::remove_file(&file).unwrap();
+        std::os::unix::fs::symlink(&file, &file).unwrap();
+        snapshots.check_newest();
+        assert_eq!(snapshots.damaged(), None);
+
+        std::fs::remove_file(&file).unwrap();
+        snapshots.check_newest();
+        assert_eq!(snapshots.damaged(), Some(name));
     }
 }

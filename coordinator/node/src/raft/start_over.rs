@@ -36,11 +36,12 @@ pub fn finish(config: &Config) -> Result<(), DataError> {
     let folder = &config.data_dir;
     let path = folder.join(PLAN);
     let quarantine_root = folder.join("quarantine");
-    if !path.exists() {
-        return Ok(());
-    }
-
     let failed = |source| DataError::Directory { path: folder.clone(), source };
+    match path.metadata() {
+        Err(error) if super::is_gone(&error) => return Ok(()),
+        found => found.map_err(failed)?,
+    };
+
     let lock = lock(folder)?;
     let plan: StartOver = serde_json::from_slice(&std::fs::read(&path).map_err(failed)?)
         .map_err(|e| DataError::Damaged { path: path.clone(), why: format!("can't be read: {e}") })?;
@@ -55,7 +56,8 @@ pub fn finish(config: &Config) -> Result<(), DataError> {
     // The state goes into quarantine, except for the plan itself and a *foreign* database, which is not this node's.
     put_back(&quarantine_root).map_err(failed)?;
     let database = config.db_path();
-    let database_is_foreign = database.exists() && coordinator_store::files_of(&database).is_empty();
+    let own_files = coordinator_store::files_of(&database).map_err(|e| failed(std::io::Error::other(e)))?;
+    let database_is_foreign = database.try_exists().map_err(failed)? && own_files.is_empty();
     let mut state = data_dir::state_files(config).map_err(failed)?;
     state.retain(|file| {
         let is_foreign = database_is_foreign && coordinator_store::paths_of(&database).contains(file);

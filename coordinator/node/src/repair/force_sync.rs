@@ -128,7 +128,7 @@ fn remove(data_dir: &Path, file: &str) -> Result<(), String> {
 
 /// Deletes the fetched snapshots, unless a plan still needs them.
 fn discard_fetched(data_dir: &Path) {
-    if !folder(data_dir).join("plan.json").exists() {
+    if matches!(folder(data_dir).join("plan.json").try_exists(), Ok(false)) {
         let _ = std::fs::remove_dir_all(folder(data_dir).join("snapshots"));
     }
 }

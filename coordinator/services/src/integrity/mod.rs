@@ -519,7 +519,7 @@ mod tests {
             "node_id": "n1", "host": "127.0.0.1", "port": 8080, "data_dir": folder.path(), "enable_redundancy": false,
         });
         let config: Config = serde_json::from_value(config).unwrap();
-        let node = Node::new(Identity::open(folder.path(), "n1").unwrap(), &config);
+        let node = Node::new(Identity::open(folder.path(), "n1").unwrap(), &config).unwrap();
         let store = Arc::new(Store::open(config.db_path(), StoreOptions::default()).unwrap().0);
         let (telemetry, log_folder) = (Telemetry::new("n1").unwrap(), folder.path().join("raft"));
         let integrity = Integrity::new(node.clone(), store, telemetry, log_folder, Live::fixed(config));

@@ -358,3 +358,27 @@ fn a_deleted_file_stays_open_until_it_can_be_saved() {
     let (kept, _) = manifest_of(&folder.path().join("quarantine"));
     assert_eq!(results(&open(&kept.join("db.duckdb.unlinked")).0), 4);
 }
+
+#[test]
+fn a_read_error_beside_the_database_changes_nothing() {
+    for suffix in ["duckdb.owner", "duckdb.coverage"] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = filled(folder.path());
+        let results_before = results(&open(&path).0);
+        let file = path.with_extension(suffix);
+        let content = std::fs::read(&file).unwrap_or_default();
+
+        // Reading the start of a process's memory fails with EIO.
+        let _ = std::fs::remove_file(&file);
+        std::os::unix::fs::symlink("/proc/self/mem", &file).unwrap();
+        let error = error_of(&path);
+        assert!(matches!(error, StoreError::Io { tried: "read", .. }), "{error}");
+        assert!(!Store::broken(&path, options(), &error).health().not_ours);
+        assert!(!coordinator_store::files_of(&path).is_ok_and(|files| files.is_empty()));
+        assert!(file.is_symlink());
+
+        std::fs::remove_file(&file).unwrap();
+        std::fs::write(&file, content).unwrap();
+        assert_eq!(results(&open(&path).0), results_before);
+    }
+}

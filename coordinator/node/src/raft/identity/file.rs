@@ -2,7 +2,7 @@
 
 use super::renewal::Renewing;
 use super::{Claim, Founding, KnownMembers, Member};
-use crate::raft::{DataError, is_shortage};
+use crate::raft::{DataError, is_gone};
 use coordinator_store::quarantine::unfinished;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -89,10 +89,9 @@ pub fn read_member(folder: &Path) -> Result<(Founding, Claim), DataError> {
     }
 }
 
-/// Whether the file is unreadable or holds other bytes than `written`. Returns false if the read failed for lack of
-/// descriptors or memory, which says nothing about the file.
+/// Whether the file is gone or holds other bytes than `written`. A file that can't be read is not known to differ.
 pub fn differs(file: &Path, written: &[u8]) -> bool {
-    std::fs::read(file).map_or_else(|error| !is_shortage(&error), |found| found != written)
+    std::fs::read(file).map_or_else(|error| is_gone(&error), |found| found != written)
 }
 
 /// Reads the identity without the directory's lock. Returns `None` if it can't be read.

@@ -156,7 +156,11 @@ fn quarantine_old_state(
     // A new incarnation gives up the database even if the plan says to keep it, because the database was written from the
     // discarded log. The node fetches the history from its peers again.
     let keeps_database = plan.keep_database && was_swapped;
-    let mut files = if keeps_database { Vec::new() } else { coordinator_store::files_of(&config.db_path()) };
+    let mut files = if keeps_database {
+        Vec::new()
+    } else {
+        coordinator_store::files_of(&config.db_path()).map_err(|e| e.to_string())?
+    };
     if was_swapped {
         files.extend(Snapshots::new(&config.data_dir).files_where(|file| file != plan.snapshot.file));
     }
