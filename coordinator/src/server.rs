@@ -461,7 +461,7 @@ fn spawn_background_tasks(
     store: &Arc<Store>,
     config: &Arc<Config>,
     shutdown: &CancellationToken,
-) -> [JoinHandle<()>; 12] {
+) -> [JoinHandle<()>; 13] {
     let scrub_interval = Duration::from_secs(config.scrub_interval_seconds);
     let scrub_cpu_share = config.scrub_cpu_percent as f64 / 100.0;
     app.integrity.spawn_scrub(scrub_interval, scrub_cpu_share, shutdown.clone());
@@ -483,6 +483,7 @@ fn spawn_background_tasks(
         tokio::spawn(backup::last::send_to_members(node.clone(), app.config.data_dir.clone())),
         tokio::spawn(keyring_watch::run(node.clone(), app.access.clone())),
         tokio::spawn(Arc::clone(&app.revoked_tokens).run(node.clone())),
+        tokio::spawn(Arc::clone(&app.run_variables).run()),
         tokio::spawn(name_watch),
     ]
 }

@@ -31,6 +31,7 @@ use coordinator_services::integrity::Integrity;
 use coordinator_services::piece_cache::PieceCache;
 use coordinator_services::probe::Probes;
 use coordinator_services::revoked_tokens::RevokedTokens;
+use coordinator_services::run_variables::RunVariables;
 use coordinator_services::safeguards::Safeguards;
 use coordinator_services::self_repair::SelfRepair;
 use coordinator_services::start_watch::StartWatch;
@@ -100,6 +101,8 @@ pub struct Parts {
     /// Tests whether a submission would succeed.
     pub(crate) probes: Arc<Probes>,
     pub revoked_tokens: Arc<RevokedTokens>,
+    /// The values of the variables that runs pass by name.
+    pub run_variables: Arc<RunVariables>,
     /// The newest measurements of this node.
     pub(crate) sampler: Sampler,
     pub self_repair: SelfRepair,
@@ -241,6 +244,7 @@ impl App {
             history: HistorySource::new(node.clone(), store.clone(), integrity.clone(), data_dir.join("tmp")),
             keeper: HistoryKeeper::new(node.clone(), store.clone(), integrity.clone(), live.clone()).into(),
             probes: Arc::new(Probes::new(node.clone(), admission.clone())),
+            run_variables: Arc::new(RunVariables::new(node.clone())),
             start_watch: Arc::new(StartWatch::new(node.node_id().to_owned(), live.clone())),
             own_names: Arc::clone(&entrance.own_names),
             orders: OrderBook::default(),

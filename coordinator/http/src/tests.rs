@@ -34,6 +34,7 @@ mod refusals;
 mod runs;
 mod service;
 mod tasks;
+mod variables;
 mod workers;
 
 /// What any single condition may take on a slow machine.

@@ -25,6 +25,7 @@ pub mod keyring_watch;
 pub mod piece_cache;
 pub mod probe;
 pub mod revoked_tokens;
+pub mod run_variables;
 pub mod safeguards;
 pub mod self_repair;
 pub mod start_watch;

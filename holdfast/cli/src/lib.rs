@@ -45,6 +45,7 @@ pub mod style;
 pub mod submit;
 mod tasks;
 mod test_run;
+mod variables;
 mod verdict;
 mod worker;
 mod workers;

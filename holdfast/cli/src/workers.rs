@@ -182,7 +182,7 @@ fn row(worker: &WorkerRecord) -> [String; 5] {
     let labels = worker
         .labels
         .iter()
-        .filter(|(key, _)| ![ID_LABEL, api::tree::LABEL].contains(&key.as_str()))
+        .filter(|(key, _)| ![ID_LABEL, api::tree::LABEL, api::variables::LABEL].contains(&key.as_str()))
         .map(|(key, value)| format!("{key}={value}"));
     let resources = worker.resources.iter().map(|(name, amount)| format!("{name}={amount}"));
     [

@@ -21,6 +21,7 @@ mod command;
 mod command_list;
 mod context;
 mod junit;
+mod mask;
 pub mod needs;
 mod nextest;
 mod nextest_config;
@@ -35,6 +36,7 @@ pub mod secrets;
 pub mod text;
 
 pub use context::{BatchContext, Errand, IdentityAndGroup};
+pub use mask::Mask;
 pub use needs::{Needs, View};
 pub use outcomes::cause;
 pub use pytest::controller::{Conclusion, Controller};

@@ -45,6 +45,7 @@ const PLUGIN: &[(&str, &str)] = sources![
     "holdfast_plugin/junit.py",
     "holdfast_plugin/lifetime.py",
     "holdfast_plugin/nodes.py",
+    "holdfast_plugin/passed.py",
     "holdfast_plugin/reports.py",
     "holdfast_plugin/sharing.py",
     "holdfast_plugin/wire.py"

@@ -160,7 +160,7 @@ impl AttemptReport {
     }
 
     /// Reports that the task itself is at fault.
-    fn failed(error: String) -> AttemptReport {
+    pub(super) fn failed(error: String) -> AttemptReport {
         AttemptReport { error: Some(error), ..AttemptReport::with_status(ReportedStatus::Failed) }
     }
 
@@ -194,6 +194,9 @@ async fn run_command(
         Ok(spec) => spec,
         Err(error) => return Some(AttemptReport::failed(error)),
     };
+    if let Err(why) = super::variables::add_values(worker, task, &mut spec.env, taken_back).await? {
+        return Some(AttemptReport::failed(why));
+    }
     let workspace_use = match prepare_folder(worker, task, &mut spec, taken_back).await {
         Ok(workspace_use) => workspace_use,
         Err(NoFolder::Stopped) => return None,

@@ -28,6 +28,7 @@ use super::run_remains::RunRemains;
 use super::runner_process::{RunnerProcess, Turn};
 use super::slot_numbers::SlotNumber;
 use super::state::{RunningBatch, WorkerState};
+use super::variables;
 use super::workspace::{InUse, ParsedBatch, PrepareError, Request, Workspace};
 use api::run::{BatchResult, TestBatch};
 use api::task::ReportedStatus;
@@ -38,6 +39,7 @@ use runners::{
     project_files,
 };
 use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,11 +96,17 @@ async fn try_run(
     trace: Option<Context>,
     taken_back: &CancellationToken,
 ) -> Result<Option<AttemptReport>, String> {
-    let parsed = parse_batch(task)?;
+    let mut parsed = parse_batch(task)?;
     if let Some(errand) = &parsed.context.errand {
         return Ok(run_errand(worker, errand).await);
     }
     let is_probe = !has_tests(&parsed);
+
+    match variables::add_values(worker, task, &mut Arc::make_mut(&mut parsed.batch).env, taken_back).await {
+        None => return Ok(None),
+        Some(Err(why)) => return Ok(Some(AttemptReport::failed(why))),
+        Some(Ok(())) => {}
+    }
 
     let mut workspace_use = None;
     if let Some(files) = Files::from_env(&parsed.batch.env).map_err(|error| error.to_string())? {
@@ -286,13 +294,23 @@ impl<'a> Batch<'a> {
         }
     }
 
-    fn temporary_folder(&self) -> PathBuf {
-        self.workspace().map_or_else(std::env::temp_dir, |workspace| workspace.temporary_folder())
+    /// Returns the folder for the runners' folders. It is in memory if their output may contain a passed value.
+    fn temporary_folder(&self) -> Result<PathBuf, String> {
+        let usual =
+            self.workspace().map_or_else(std::env::temp_dir, |workspace| workspace.temporary_folder());
+        if runners::Mask::of(&self.test_batch.env).is_empty() {
+            return Ok(usual);
+        }
+        variables::folder_in_memory(usual)
     }
 
     /// Creates an empty folder, through which the worker and a runner exchange batches and results.
     fn create_runner_folder(&self) -> Result<TempDir, String> {
-        let folder = TempDir::with_prefix_in("holdfast-tests-", self.temporary_folder());
+        let mut builder = tempfile::Builder::new();
+        if self.test_batch.env.contains_key(api::variables::VARIABLE) {
+            builder.permissions(std::fs::Permissions::from_mode(0o700));
+        }
+        let folder = builder.prefix("holdfast-tests-").tempdir_in(self.temporary_folder()?);
         folder.map_err(|e| format!("can't make a temporary folder: {e}"))
     }
 
@@ -323,7 +341,7 @@ impl<'a> Batch<'a> {
             Some(in_use) => in_use.collection_name(),
             None => self.run_name()?.to_owned(),
         };
-        self.worker.collections.join(&name, self.runner, &self.temporary_folder(), |folder| {
+        self.worker.collections.join(&name, self.runner, &self.temporary_folder().ok()?, |folder| {
             let spec = self.spec(self.runner.start_session(&self.test_batch, &self.program, folder))?;
             // A collection has no time limit, because it ends when it is unused. Stopping it must not stop its forks,
             // which belong to their batches.

@@ -137,7 +137,8 @@ async fn run_until_unused(
     let run_process = async {
         let outcome = process::run(&spec, &collections.guard, &stop).await;
         collection.ended.cancel();
-        let why = runner.why_unshareable(collection.folder());
+        let why =
+            runner.why_unshareable(collection.folder()).map(|why| runners::Mask::of(&spec.env).text(&why));
         tracing::debug!(
             session = name,
             exit_code = outcome.exit_code,

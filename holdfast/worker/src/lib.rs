@@ -48,6 +48,7 @@ pub mod session;
 pub mod signals;
 mod slot_numbers;
 pub mod state;
+mod variables;
 mod workspace;
 
 pub use reaper::use_forks_as_reapers;

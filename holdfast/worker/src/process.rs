@@ -208,6 +208,7 @@ pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
         pipes_close_within(PIPE_GRACE_AFTER_KILL, &stdout, &stderr).await;
     }
     record_output(&mut ran, &stdout, &stderr);
+    runners::Mask::of(&spec.env).apply([&mut ran.stdout, &mut ran.stderr]);
     drop(guarded_group);
 
     // If detached descendants were spared, return without reaping the child. The zombie and its reaper are needed to

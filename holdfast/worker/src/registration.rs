@@ -67,6 +67,7 @@ impl Registration {
         let mut labels = self.config.labels.clone();
         labels.entry(ID_LABEL.to_owned()).or_insert_with(|| self.config.worker_id.clone());
         labels.insert(api::tree::LABEL.to_owned(), api::tree::LABEL_VALUE.to_owned());
+        labels.insert(api::variables::LABEL.to_owned(), api::variables::LABEL_VALUE.to_owned());
         let body = Register {
             worker_id: self.config.worker_id.clone(),
             instance: Some(self.instance.clone()),

@@ -264,6 +264,7 @@ impl RunnerProcess {
             if has_failure(&report) || exited_after_failure || view.copy_with(cwd).is_some() {
                 report.supplement.changed = project_files::changed_in_view(cwd, &view, started_at);
             }
+            runners::Mask::of(&batch.env).report(&mut report);
             report
         };
         tokio::task::spawn_blocking(read).await.ok()

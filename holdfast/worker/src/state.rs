@@ -25,6 +25,7 @@ use tokio::sync::Notify;
 #[derive(Debug)]
 pub struct WorkerState {
     pub config: WorkerConfig,
+    pub client: client::Client,
     pub shutdown: Shutdown,
     /// Ends the tasks' processes should the worker be killed.
     pub guard: Arc<Guard>,
@@ -80,7 +81,8 @@ impl WorkerState {
         let guard = Arc::new(Guard::default());
         let collections = Arc::new(Collections::new(guard.clone(), shutdown.kill.clone()));
         let remains = Arc::<Remains>::default();
-        let workspaces = Workspaces::new(client, config.cache.clone(), collections.clone(), remains.clone());
+        let workspaces =
+            Workspaces::new(client.clone(), config.cache.clone(), collections.clone(), remains.clone());
 
         WorkerState {
             collections,
@@ -96,6 +98,7 @@ impl WorkerState {
             unfinished: Mutex::default(),
             batches: Mutex::default(),
             config,
+            client,
             shutdown,
             guard,
         }

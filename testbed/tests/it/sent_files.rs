@@ -8,6 +8,7 @@ mod launchers;
 mod losses;
 mod refusals;
 mod runners;
+mod variables;
 
 use crate::verdicts::assert_has;
 use api::worker::WorkerList;

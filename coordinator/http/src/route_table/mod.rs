@@ -8,6 +8,7 @@ mod peer_rows;
 mod piece_rows;
 mod reference;
 mod rows;
+mod variable_rows;
 
 use crate::App;
 use api::ErrorCode;

@@ -30,6 +30,7 @@ pub(super) fn all() -> Vec<Endpoint> {
         run_rows(),
         test_rows(),
         worker_rows(),
+        super::variable_rows::all(),
         work_rows(),
         maintenance_rows(),
         cluster_rows(),

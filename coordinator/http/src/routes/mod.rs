@@ -27,5 +27,6 @@ pub mod spare;
 pub mod status;
 pub mod tasks;
 pub mod trends;
+pub mod variables;
 pub mod work;
 pub mod workers;

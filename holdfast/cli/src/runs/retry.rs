@@ -190,6 +190,12 @@ async fn requeue_tasks(
         count_in_record += run.tasks.cancelled as usize;
     }
 
+    if tasks.iter().any(|task| task.requirements.labels.contains_key(api::variables::LABEL)) {
+        return Err(CliError::NotSo(format!(
+            "run {number} passed variables by name, whose values the cluster does not keep: submit the work again"
+        )));
+    }
+
     let mut code = 0;
     if tasks.len() < count_in_record {
         print::say(&format!(

@@ -22,6 +22,7 @@ pub(crate) mod watch;
 use super::files::supply::Supply;
 use super::files::{self, FileOptions, Sources};
 use super::run_record::{END_LIMIT, StartedRun, end, started_by};
+use super::variables::{EnvOption, Passed, stored};
 use super::{CliError, ClusterArgs, amount, pair, print};
 use api::name::one_line;
 use api::run::NewRun;
@@ -113,9 +114,10 @@ pub struct SubmitCommand {
     pub send: bool,
     #[command(flatten)]
     sent_files: FileOptions,
-    /// An environment variable for the tasks.
-    #[arg(long = "env", value_parser = pair, value_name = "KEY=VALUE")]
-    pub env: Vec<(String, String)>,
+    /// An environment variable for the tasks. NAME alone passes this shell's value, which the cluster does not store;
+    /// that needs --wait.
+    #[arg(long = "env", value_parser = EnvOption::parse, value_name = "NAME[=VALUE]")]
+    env: Vec<EnvOption>,
     /// Prefix of the task ids, instead of a new run id. The same input with the same prefix is the same run:
     /// tasks that the cluster still has in memory are not submitted again.
     #[arg(long, value_parser = prefix)]
@@ -202,11 +204,28 @@ impl SubmitCommand {
         // The supply sends the files of `--send`, and has to keep running for as long as the tasks may need them.
         let client = self.cluster.client()?;
         let supply = Supply::new(&client, run.screen);
+        let run_id = self.id_prefix.clone().unwrap_or_else(new_run_id);
+        let passed = self.read_passed()?;
         tokio::select! {
             never = supply.run() => match never {},
             error = supply.failure() => Err(CliError::CouldNotTell(error.to_string())),
-            outcome = self.submit_input(run, &client, &supply) => outcome,
+            never = passed.keep_offering(&client, &run_id) => match never {},
+            outcome = self.submit_input(run, &client, &supply, run_id.clone(), &passed) => outcome,
         }
+    }
+
+    /// Reads the values of the variables that are passed by name, and checks that the other options allow for them.
+    fn read_passed(&self) -> Result<Passed, CliError> {
+        let passed = Passed::read(&self.env)?;
+        if !self.wait {
+            passed.refuse_without_client("add --wait")?;
+        }
+        if !passed.is_empty() && self.kind != "command" {
+            return Err(CliError::Usage("--env NAME is for tasks of type command".into()));
+        }
+        passed.refuse_in("the template", self.template.as_slice())?;
+        passed.refuse_in("the run's name", self.name.as_slice())?;
+        Ok(passed)
     }
 
     /// Reads the input, submits its tasks, and with `--wait` follows them to their end.
@@ -215,6 +234,8 @@ impl SubmitCommand {
         run: &mut Run<'_>,
         client: &Client,
         supply: &Supply<'_>,
+        run_id: String,
+        passed: &Passed,
     ) -> Result<(), CliError> {
         let template = self.template()?;
         let runs_pytest = template.as_ref().is_some_and(Template::runs_pytest);
@@ -225,9 +246,18 @@ impl SubmitCommand {
         }
         let chosen = self.choose_lines(&input, runs_pytest)?;
 
-        let run_id = self.id_prefix.clone().unwrap_or_else(new_run_id);
-        let files_variable = self.send_files(client, supply, &run_id, run).await?;
-        let tasks = self.tasks(&run_id, template.as_ref(), &chosen.lines, files_variable.as_ref())?;
+        passed.refuse_in("a task's command", &chosen.lines)?;
+        passed.offer(client, &run_id, Duration::from_secs(self.give_up_seconds), run.screen).await?;
+        if let Some(outdated) = passed.describe_outdated_workers(client, &self.requirements()).await {
+            run.screen.remark(&outdated);
+        }
+
+        let mut env = stored(&self.env);
+        env.extend(self.send_files(client, supply, &run_id, run).await?);
+        env.extend(passed.task_variable(&run_id));
+        // The worker fills in these values. With their names here, they are checked like the others.
+        env.extend(passed.names().into_iter().map(|name| (name, String::new())));
+        let tasks = self.tasks(&run_id, template.as_ref(), &chosen.lines, &env)?;
 
         let worker_needs = WorkerNeeds {
             kind: self.kind.clone(),
@@ -404,13 +434,13 @@ impl SubmitCommand {
             .map_err(|path| CliError::Usage(format!("the working directory {path:?} is not UTF-8")))
     }
 
-    /// Makes a task of each line. `files_variable` describes the files that were sent for the tasks.
+    /// Makes a task of each line. `env` has the variables of a command.
     fn tasks(
         &self,
         run_id: &str,
         template: Option<&Template>,
         lines: &[&str],
-        files_variable: Option<&(String, String)>,
+        env: &[(String, String)],
     ) -> Result<Vec<OutgoingTask>, CliError> {
         let cwd = self.cwd()?;
 
@@ -418,7 +448,7 @@ impl SubmitCommand {
         for (position, &line) in lines.iter().enumerate() {
             let number = position + 1;
             let config = match self.kind.as_str() {
-                "command" => self.command_config(&cwd, template, line, files_variable)?,
+                "command" => self.command_config(&cwd, template, line, env)?,
                 "noop" => RawValue::from_string("{}".into()).map_err(cannot_encode)?,
                 kind => serde_json::from_str(line).map_err(|error| {
                     CliError::Usage(format!("task {number}: the config of a {kind} task is JSON: {error}"))
@@ -438,7 +468,7 @@ impl SubmitCommand {
         cwd: &str,
         template: Option<&Template>,
         line: &str,
-        files_variable: Option<&(String, String)>,
+        env: &[(String, String)],
     ) -> Result<Box<RawValue>, CliError> {
         let command = match template {
             Some(template) => template.render(line),
@@ -447,7 +477,7 @@ impl SubmitCommand {
         let config = CommandConfig {
             command: CommandLine::Shell(command),
             cwd: Some(cwd.to_owned()),
-            env: self.env.iter().chain(files_variable).cloned().collect(),
+            env: env.iter().cloned().collect(),
             output_limit_bytes: None,
         };
 
@@ -464,8 +494,11 @@ impl SubmitCommand {
         // With `--send`, the worker needs the label that says it takes files. A worker of an earlier release would
         // ignore what was sent, and use its own folder.
         let takes_files = self.send.then(|| (api::tree::LABEL.to_owned(), api::tree::LABEL_VALUE.to_owned()));
+        let passes_by_name = self.env.iter().any(|option| matches!(option, EnvOption::ByName(_)));
+        let takes_variables = passes_by_name
+            .then(|| (api::variables::LABEL.to_owned(), api::variables::LABEL_VALUE.to_owned()));
         Requirements {
-            labels: self.labels.iter().cloned().chain(takes_files).collect(),
+            labels: self.labels.iter().cloned().chain(takes_files).chain(takes_variables).collect(),
             resources: self.resources.iter().cloned().collect(),
             any_of: self.any_labels.iter().map(|label| std::iter::once(label.clone()).collect()).collect(),
         }

@@ -23,6 +23,7 @@ mod run_span;
 mod suite_files;
 mod summary;
 mod unfinished_batches;
+mod variables;
 
 use super::files::supply::Supply;
 use super::files::{FileOptions, hints};
@@ -33,6 +34,7 @@ use super::submit::stop::Stop;
 use super::submit::writing;
 use super::{CliError, ClusterArgs, pair, print};
 use crate::print::Stream;
+use crate::variables::{EnvOption, Passed, stored};
 use api::name::one_line;
 use api::run::{
     DEFAULT_GRACE_SECONDS, DEFAULT_STUCK_AFTER_SECONDS, NewRun, NotCollected, PREPARING_LABEL, RunRecord,
@@ -100,9 +102,12 @@ pub struct TestCommand {
     /// Priority of its batches, 0 to 9; higher runs first, and runs of equal priority take turns.
     #[arg(long, value_parser = clap::value_parser!(u8).range(0..=i64::from(MAX_PRIORITY)))]
     priority: Option<u8>,
-    /// An environment variable for the tests. PATH, PYTHONPATH and the like are those of this shell; the rest is the workers' own.
-    #[arg(long = "env", value_parser = pair, value_name = "KEY=VALUE")]
-    env: Vec<(String, String)>,
+    /// An environment variable for the tests. NAME alone passes this shell's value, which the cluster does not store. PATH, PYTHONPATH and the like are those of this shell; the rest is the workers' own.
+    #[arg(long = "env", value_parser = EnvOption::parse, value_name = "NAME[=VALUE]")]
+    env: Vec<EnvOption>,
+    /// The variables of `env` that are passed by name, once their values have been read.
+    #[arg(skip)]
+    passed: Passed,
     /// Return once the batches are submitted. The run continues without this command; failed tests are not run again.
     #[arg(long, conflicts_with_all = ["junit", "summary"])]
     detach: bool,
@@ -307,7 +312,10 @@ impl TestCommand {
             junit_files.push(JunitFile::open(path).await?);
         }
 
-        let result = self.run_with_supply(cwd, choice, repeats, &mut junit_files).await;
+        let result = match self.read_passed() {
+            Ok(()) => self.run_with_supply(cwd, choice, repeats, &mut junit_files).await,
+            Err(error) => Err(error),
+        };
         if let Err(error) = &result {
             for file in &junit_files {
                 // If the error can't be written to the file, the exit code still shows it.
@@ -319,7 +327,7 @@ impl TestCommand {
 
     /// Returns the `PYTHONHASHSEED` that the user has set with `--env` or else in the shell, if it is a number.
     fn users_hash_seed(&self) -> Option<u32> {
-        match self.env.iter().rfind(|(name, _)| name == HASH_SEED_VARIABLE) {
+        match stored(&self.env).iter().rfind(|(name, _)| name == HASH_SEED_VARIABLE) {
             Some((_, seed)) => seed.parse().ok(),
             None => std::env::var(HASH_SEED_VARIABLE).ok()?.parse().ok(),
         }
@@ -338,10 +346,11 @@ impl TestCommand {
         let supply = Supply::new(&client, &screen);
         let run_id = format!("run-{}", ulid::Ulid::generate().to_string().to_lowercase());
         let program = self.program(cwd)?.display().to_string();
-        let mut run = Run::new(self, &client, &screen, program, cwd.display().to_string(), run_id);
+        let mut run = Run::new(self, &client, &screen, program, cwd.display().to_string(), run_id.clone());
 
         let result = tokio::select! {
             never = supply.run() => match never {},
+            never = self.passed.keep_offering(&client, &run_id) => match never {},
             result = self.run_to_its_end(&mut run, &supply, choice, repeats, junit_files) => result,
         };
 
@@ -428,7 +437,7 @@ impl TestCommand {
         // End the run in the cluster and on the workers.
         note_unsent_files(run, &files, &mut report);
         let ended = add_why_not_sent(ended, &files);
-        let ended = end_in_cluster(&record, ended, &report).await;
+        let ended = end_in_cluster(&record, ended, &report, &self.passed).await;
         run.release().await;
         screen.end();
 
@@ -472,7 +481,7 @@ impl TestCommand {
     /// Returns the variables that this command sets for the tests.
     fn variables(&self) -> Vec<(String, String)> {
         let seed = self.hash_seed.map(|seed| (HASH_SEED_VARIABLE.to_owned(), seed.to_string()));
-        self.env.iter().cloned().chain(seed).collect()
+        stored(&self.env).into_iter().chain(seed).collect()
     }
 
     /// Finds the runner's program, as the user's shell would.
@@ -526,9 +535,11 @@ impl TestCommand {
         let cwd = &PathBuf::from(&run.cwd);
         let project = self.project.clone().unwrap_or_else(|| project_of(cwd));
         run.find_workers().await?;
+        self.offer_passed(run).await?;
         // A worker that sees this file knows that it shares the project's folder, and needs no copy.
         files.write_proof(&run.run_id);
-        let request = self.list_request(PathBuf::from(&run.program), cwd, run.context.slot_count, choice);
+        let mut request = self.list_request(PathBuf::from(&run.program), cwd, run.context.slot_count, choice);
+        request.variables.extend(self.passed.task_variable(&run.run_id));
 
         // pytest's workers collect the suite too, so they get the files while the client still lists the tests. The other
         // runners build while they list, so their files are not complete until afterwards.
@@ -578,6 +589,7 @@ impl TestCommand {
         if let Some(controller) = &controller {
             run.context.from_controller.clone_from(&controller.for_batches);
         }
+        self.hide_passed(run, &mut listing)?;
 
         let may_list_files = self.runner.finds_tests();
         let history =
@@ -708,7 +720,12 @@ fn add_why_not_sent(ended: RunOutcome, files: &SuiteFiles<'_>) -> RunOutcome {
 ///
 /// This process may be killed soon, so the request has a short time limit. If the request does not arrive, the cluster
 /// ends the run when it notices that the client is silent.
-async fn end_in_cluster(record: &StartedRun, ended: RunOutcome, report: &Report) -> RunOutcome {
+async fn end_in_cluster(
+    record: &StartedRun,
+    ended: RunOutcome,
+    report: &Report,
+    passed: &Passed,
+) -> RunOutcome {
     // A gate is a check that fails the run although no test has failed, such as a coverage minimum.
     let gate_message = report.gate.as_ref().map(|gate| gate.message.clone());
     let reason = match &ended {
@@ -724,6 +741,7 @@ async fn end_in_cluster(record: &StartedRun, ended: RunOutcome, report: &Report)
         // The cluster may be unreachable, so no request is sent. It ends the run once this client is silent.
         RunOutcome::Unknown(_) => return ended,
     };
+    let reason = reason.map(|reason| passed.mask().text(&reason));
     let _ = tokio::time::timeout(END_LIMIT, record.end(reason.as_deref())).await;
 
     // Somebody may have cancelled the entire run before, and the cluster then keeps that first reason.

@@ -16,6 +16,7 @@ use super::TestCommand;
 use super::history::listed_name;
 use crate::files::FileOptions;
 use crate::run_record::PagesArgs;
+use crate::variables::{EnvOption, Passed, stored};
 use crate::{CliError, ClusterArgs};
 use api::run::MAX_ORIGIN_BYTES;
 use runners::{ListedTest, Listing, Runner};
@@ -206,6 +207,9 @@ pub struct Origin {
     pub cwd: String,
     labels: Vec<(String, String)>,
     env: Vec<(String, String)>,
+    /// The variables that were passed by name. A retry takes their values from its own shell.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    passed: Vec<String>,
     stuck_after_seconds: f64,
     project: Option<String>,
     priority: Option<u8>,
@@ -235,7 +239,8 @@ impl Origin {
             arguments: command.arguments.clone(),
             cwd: cwd.to_owned(),
             labels: command.labels.clone(),
-            env: command.env.clone(),
+            env: stored(&command.env),
+            passed: command.passed.names(),
             stuck_after_seconds: command.stuck_after_seconds,
             project: command.project.clone(),
             priority: command.priority,
@@ -265,6 +270,7 @@ impl Origin {
             CliError::Usage(format!("this version does not know the runner {:?}", self.runner))
         })?;
 
+        let with_values = self.env.into_iter().map(|(name, value)| EnvOption::Stored(name, value));
         Ok(TestCommand {
             cluster,
             pages,
@@ -272,7 +278,8 @@ impl Origin {
             project: self.project,
             labels: self.labels,
             priority: self.priority,
-            env: self.env,
+            env: with_values.chain(self.passed.into_iter().map(EnvOption::ByName)).collect(),
+            passed: Passed::default(),
             detach: false,
             fail_on_flaky: self.fail_on_flaky,
             reruns: self.reruns.unwrap_or(1),

@@ -730,7 +730,7 @@ impl Report {
         if self.failed() > 0 {
             for name in &self.unset_variables {
                 print::say(&format!(
-                    "{name} is set in this shell, but not on the workers: if the tests need it, pass --env {name}=\"${name}\""
+                    "{name} is set in this shell, but not on the workers: if the tests need it, pass --env {name}"
                 ));
             }
         }

@@ -117,7 +117,7 @@ pub struct Run<'a> {
     /// The time that a batch takes in addition to its tests.
     start_seconds: f64,
     /// What every task of the run requires of its worker.
-    requirements: Requirements,
+    pub requirements: Requirements,
     /// The id that the client gave the run. The ids of its tasks begin with this.
     pub run_id: String,
     /// The number that the cluster gave the run, or 0 before the run has started there.
@@ -173,7 +173,7 @@ impl<'a> Run<'a> {
         cwd: String,
         run_id: String,
     ) -> Run<'a> {
-        let labels = command.labels.iter().cloned().collect();
+        let labels = command.labels.iter().cloned().chain(command.passed.worker_label()).collect();
         let linger_seconds = if command.detach { DETACHED_LINGER_SECONDS } else { LINGER_SECONDS };
         let workers_to_release = Rc::default();
 
@@ -216,7 +216,7 @@ impl<'a> Run<'a> {
         if slots == 0 { EXPECTED_SLOTS } else { slots }
     }
 
-    fn worker_ids(&self) -> Vec<String> {
+    pub fn worker_ids(&self) -> Vec<String> {
         self.workers.iter().map(|worker| worker.id.clone()).collect()
     }
 
@@ -600,6 +600,10 @@ impl<'a> Run<'a> {
                 env.insert(name.to_owned(), value);
             }
         }
+        for name in self.command.passed.names() {
+            env.remove(&name);
+        }
+        env.extend(self.command.passed.task_variable(&self.run_id));
         env.extend(self.command.variables());
         env.extend([context.variable()]);
         env.extend(self.files_variable.clone());

@@ -12,7 +12,7 @@ from typing import Any, Dict, List, Optional
 
 import pytest
 
-from . import artifacts, junit, lifetime, reports
+from . import artifacts, junit, lifetime, passed, reports
 from .artifacts import override
 from .identity import Identities
 from .interruption import Interruption
@@ -53,6 +53,7 @@ class Batch:
         self.group_ends: List[int] = []
         self.files: Optional[artifacts.BatchFiles] = None
         self.has_wide_fixtures = False
+        passed.capture_output_in(job["folder"])
         self.open(job)
 
     def open(self, job: Dict[str, Any]) -> None:

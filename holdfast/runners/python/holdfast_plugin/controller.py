@@ -15,7 +15,7 @@ from typing import Any, Dict, List, Optional, Set, Tuple
 
 import pytest
 
-from . import artifacts, groups, junit, lifetime, reports
+from . import artifacts, groups, junit, lifetime, passed, reports
 from .artifacts import override
 from .identity import Identities, is_named_by_value, place_of, relative
 from .nodes import Node, Nodes, sets_up_for_workers
@@ -163,7 +163,7 @@ class Controller:
     def list_tests(self, session: Any, nodes: Nodes) -> None:
         config, items = self.config, session.items
         tests: List[Dict[str, Any]] = []
-        names = [item.nodeid.encode("utf-8", "replace").decode() for item in items]
+        names = [passed.masked_name(item.nodeid).encode("utf-8", "replace").decode() for item in items]
         uses, numbers = collections.Counter(names), dict.fromkeys(names, 1)
         for item, plain, group in zip(items, names, groups.assign(config, items, self.job["worker_count"])):
             name = plain
@@ -171,7 +171,8 @@ class Controller:
                 numbers[plain] += 1
                 name = f"{plain} #{numbers[plain]}"
             self.pending[name] = len(tests), item
-            is_clear = uses[plain] == 1 and is_named_by_value(item)
+            is_masked = passed.masked_name(item.nodeid) != item.nodeid
+            is_clear = uses[plain] == 1 and is_named_by_value(item) and not is_masked
             identity = "" if is_clear else " ".join(self.identities.keys(item))
             tests.append({"name": name, "place": place_of(item), "identity": identity, "group": group})
         if not self.job["is_detached"]:

@@ -182,7 +182,7 @@ class SharedCollection(Batch):
         # What the collecting process registered, it cleans up itself.
         atexit._clear()
         artifacts.override(weakref.finalize, _registry={}, _registered_with_atexit=False)
-        take_own_files(leader)
+        take_own_files(leader, folder)
         os.environ.pop("TRACEPARENT", None)
         with open(f"/proc/{leader}/environ", "rb") as file:
             for name, _, value in (pair.partition(b"=") for pair in file.read().split(b"\0")):
@@ -244,7 +244,7 @@ def adopt_orphans() -> None:
         ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1))
 
 
-def take_own_files(leader: int) -> None:
+def take_own_files(leader: int, folder: str) -> None:
     """Output goes to the batch's own pipes, and unnamed files are copied, because a fork shares their position."""
     pipes = {
         os.readlink(f"/proc/self/fd/{own}"): os.open(f"/proc/{leader}/fd/{lent}", os.O_WRONLY)
@@ -252,7 +252,7 @@ def take_own_files(leader: int) -> None:
     }
     for fd, target in list(open_files()):
         if is_unnamed_file(target):
-            with tempfile.TemporaryFile(buffering=0) as own:
+            with tempfile.TemporaryFile(buffering=0, dir=folder) as own:
                 own.write(os.pread(fd, os.fstat(fd).st_size, 0))
                 own.seek(os.lseek(fd, 0, os.SEEK_CUR))
                 os.dup2(own.fileno(), fd, os.get_inheritable(fd))

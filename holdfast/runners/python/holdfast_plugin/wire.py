@@ -11,6 +11,8 @@ import zlib
 from json import JSONEncoder, loads
 from typing import Any, Dict, Iterator, List, Tuple, Union
 
+from . import passed
+
 MAX_MESSAGE = 1000
 MAX_OUTPUT = 64 * 1024
 MAX_RECORD_BYTES = 256 * 1024 * 1024
@@ -93,7 +95,9 @@ class Recording:
         """A record that is too large goes to the controller's folder if that is here. Otherwise it is cut."""
         text = encode([kind, content])
         room = (self.budget - self.used) * (1 if kind in ("test", "log", "allure") else 3) // 4
-        if self.append(text, room) or self.spill(text):
+        # A spilled record would be on a disk, and would bypass the worker's mask.
+        may_spill = kind == "coverage" or not passed.VALUES
+        if self.append(text, room) or (may_spill and self.spill(text)):
             return
         for limit in (MAX_OUTPUT, 4096, 256) if kind in ("test", "log") else ():
             if self.append(encode([kind, content], limit), room):

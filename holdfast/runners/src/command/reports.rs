@@ -53,6 +53,8 @@ struct Reader<'a> {
     asked: HashSet<&'a str>,
     /// Adds a number to a test's name if an earlier test has the same name.
     numbering: Numbering,
+    /// Hides passed values in the names of the tests inside an entry.
+    mask: crate::Mask,
     namesakes: Namesakes,
     verdicts: MergedVerdicts,
     /// Entries that appear in a report which could not be read to its end. Some of their tests may be missing.
@@ -77,6 +79,7 @@ impl<'a> Reader<'a> {
             entries: entries_of(widened).into_iter().map(|entry| relative_name(entry, &batch.cwd)).collect(),
             asked: batch.tests.iter().map(String::as_str).collect(),
             numbering: Numbering::default(),
+            mask: crate::Mask::of(&batch.env),
             namesakes: Namesakes::default(),
             verdicts: MergedVerdicts::default(),
             incomplete_entries: HashSet::new(),
@@ -161,7 +164,8 @@ impl<'a> Reader<'a> {
 
         // Otherwise the entry is the file, the class or the suite that contains the test.
         let entry = [&details.file, class, &details.suite].into_iter().find_map(entry_named)?;
-        Some(TestInEntry { name: full_name(entry, class, name), entry })
+        let class = if class == entry { class.clone() } else { self.mask.text(class) };
+        Some(TestInEntry { name: full_name(entry, &class, &self.mask.text(name)), entry })
     }
 
     /// Notes a case in one of the batch's own reports that matches no entry.
