@@ -414,13 +414,31 @@ impl Runner {
         pytest::resume(batch, folder, slot, variables)
     }
 
-    /// Returns the test that is running, if the runner reveals that. `folder` is the one given to [`Runner::start`].
-    pub fn running(self, batch: &TestBatch, folder: &Path) -> Option<String> {
+    /// Returns the test that is running, or else says what the batch is doing. `folder` is the one given to
+    /// [`Runner::start`].
+    pub fn activity(self, batch: &TestBatch, folder: &Path) -> String {
+        if let Some(test) = self.running(batch, folder) {
+            return test;
+        }
         match (self, &batch.tests[..]) {
+            (Runner::Pytest, _) if pytest::has_begun(folder) => {
+                "between two tests, or ending pytest".to_owned()
+            }
+            (Runner::Pytest, _) => "starting pytest and collecting the tests".to_owned(),
+            (Runner::Command, [first, others @ ..]) => {
+                format!("{first} and {} more, in one command", others.len())
+            }
+            _ => format!("starting {}, or between two tests", self.name()),
+        }
+    }
+
+    /// Returns the test that is running, if the runner reveals that.
+    fn running(self, batch: &TestBatch, folder: &Path) -> Option<String> {
+        match (self, &batch.tests[..]) {
+            (Runner::Pytest, _) => pytest::running(folder),
             // If the batch has one test, that test is running. A rerun (`again`) is an exception, because it may also
             // repeat the other tests of the first try's process.
             (_, [only]) if batch.again.is_none() => Some(only.clone()),
-            (Runner::Pytest, _) => pytest::running(folder),
             (Runner::Nextest, _) => nextest::running(&BatchContext::widen(batch), folder),
             (Runner::Cargo, _) => cargo::running(&BatchContext::widen(batch), folder),
             (Runner::Command, [only]) => Some(only.clone()),

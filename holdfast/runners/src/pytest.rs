@@ -249,6 +249,11 @@ pub fn running(folder: &Path) -> Option<String> {
     }
 }
 
+/// Whether the batch has come as far as its first test. Before that, its journal has at most one record about the worker.
+pub fn has_begun(folder: &Path) -> bool {
+    last_lines(&folder.join(REPORT)).is_some_and(|end| end.lines().count() > 1)
+}
+
 /// The verdicts of a batch.
 pub fn read(
     batch: &TestBatch,
@@ -369,6 +374,22 @@ mod tests {
         assert_eq!(outcomes, [("a", TestOutcome::Passed), ("b", TestOutcome::Error)]);
         assert!(result.tests[1].message.as_ref().unwrap().contains("SIGSEGV"));
         assert!(result.error.unwrap().starts_with("1 of 3 tests did not run"));
+    }
+
+    #[test]
+    fn a_batch_names_its_only_test_only_while_that_runs() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut journal = String::new();
+
+        for (event, expected) in [
+            (json!({"recorded": ""}), "starting pytest and collecting the tests"),
+            (json!({"began": "a"}), "a"),
+            (json!({"ended": null}), "between two tests, or ending pytest"),
+        ] {
+            journal += &format!("{event}\n");
+            std::fs::write(folder.path().join(REPORT), &journal).unwrap();
+            assert_eq!(crate::Runner::Pytest.activity(&batch(&["a"]), folder.path()), expected);
+        }
     }
 
     #[test]

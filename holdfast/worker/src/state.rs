@@ -154,15 +154,15 @@ impl WorkerState {
         self.tasks_begun.load(Ordering::Relaxed)
     }
 
-    /// What each task is doing, by token: the name of its running test, or the progress of preparing its files.
+    /// What each task is doing, by token: the activity of its runner, or the progress of preparing its files.
     pub fn task_activities(&self) -> BTreeMap<u64, String> {
         let batches = self.batches.lock();
-        let running_test = |(token, running): (&u64, &RunningBatch)| {
-            Some((*token, running.runner.running(&running.batch, &running.folder)?))
+        let activity = |(token, running): (&u64, &RunningBatch)| {
+            (*token, running.runner.activity(&running.batch, &running.folder))
         };
         let preparing = self.preparing.lock();
         let progress = preparing.iter().map(|(token, progress)| (*token, progress.describe()));
-        batches.iter().filter_map(running_test).chain(progress).collect()
+        batches.iter().map(activity).chain(progress).collect()
     }
 
     /// The tokens and task ids of all leases without a delivered result. They include the attempts that a kill has

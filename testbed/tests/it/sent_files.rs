@@ -9,6 +9,7 @@ mod losses;
 mod refusals;
 mod runners;
 mod variables;
+mod waits;
 
 use crate::verdicts::assert_has;
 use api::worker::WorkerList;

@@ -275,6 +275,14 @@ fn worker_rows() -> Vec<Endpoint> {
             .gives::<worker::Welcome>(200, "The intervals and timeouts for the worker.")
             .leader_only()
             .refuses(&[WorkerIdTaken]),
+        get(
+            "/api/workers/{id}/activities",
+            VIEW,
+            "What the worker's tasks are doing now.",
+            workers::activities,
+        )
+        .gives::<worker::WorkerActivities>(200, "The activities; none for an unknown worker.")
+        .leader_only(),
         post(
             "/api/workers/{id}/heartbeat",
             WORK,

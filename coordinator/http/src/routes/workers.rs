@@ -9,7 +9,7 @@ use api::ErrorCode;
 use api::worker::{
     Drain, FinishedAttempt, Heartbeat, HeartbeatAnswer, LeaseAnswer, LeaseRequest, MAX_LEASE_WAIT_MS,
     MAX_RESULTS, MAX_SLOTS, Register, Registered, ResultBatch, ResultVerdict, ResultVerdicts, Welcome,
-    WorkerList,
+    WorkerActivities, WorkerList,
 };
 use axum::Extension;
 use axum::Json;
@@ -235,6 +235,18 @@ pub(crate) async fn list(
         worker.last_seen_ms = app.dispatch.contact_age_ms(&worker.worker_id);
     }
     Ok(Json(WorkerList { workers }))
+}
+
+/// Unlike the list of a run's batches, this covers the tasks with which a worker prepares before the run has started.
+pub(crate) async fn activities(State(app): State<App>, Id(worker_id): Id) -> Json<WorkerActivities> {
+    let leases = app.node.machine().leases_of(&worker_id);
+    let mut activities = WorkerActivities::default();
+    for lease in leases {
+        if let Some(activity) = app.dispatch.running_test(lease.token) {
+            activities.tasks.insert(lease.task_id, activity);
+        }
+    }
+    Json(activities)
 }
 
 /// Refuses a list of fencing tokens that is too long. `field` is the name of the list in the request.

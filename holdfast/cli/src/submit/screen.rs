@@ -24,6 +24,8 @@ pub struct Screen {
     last_line_at: Cell<Instant>,
     /// The percentage of ended tasks in the last progress line.
     shown_percent: Cell<u64>,
+    /// The counts of the last call of [`Screen::progress`].
+    counts: Cell<Counts>,
     /// The current activity, which is printed after a long silence.
     activity: RefCell<String>,
 }
@@ -86,6 +88,7 @@ impl Screen {
             bar: RefCell::default(),
             last_line_at: Cell::new(Instant::now()),
             shown_percent: Cell::default(),
+            counts: Cell::default(),
             activity: RefCell::default(),
         }
     }
@@ -105,6 +108,7 @@ impl Screen {
 
     /// Shows the run's progress.
     pub fn progress(&self, counts: &Counts) {
+        self.counts.set(*counts);
         if let Some(bar) = &*self.bar.borrow() {
             bar.set_position(counts.ended());
             bar.set_message(counts.describe(Palette::of_stderr()));
@@ -118,6 +122,16 @@ impl Screen {
         }
     }
 
+    /// The progress that was shown last.
+    pub fn counts(&self) -> Counts {
+        self.counts.get()
+    }
+
+    /// Prints the current activity.
+    pub fn show_activity(&self) {
+        self.remark(&self.activity.borrow());
+    }
+
     /// Sets the current activity, which [`Screen::break_silence`] prints when there is no other output.
     pub fn set_activity(&self, what: impl Into<String>) {
         *self.activity.borrow_mut() = what.into();
@@ -128,7 +142,7 @@ impl Screen {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
             if self.bar.borrow().is_none() && self.last_line_at.get().elapsed() >= print::SILENCE {
-                self.remark(&self.activity.borrow());
+                self.show_activity();
             }
         }
     }

@@ -12,6 +12,7 @@
 //!
 //! Invariant: every listed test appears in the result once, and none counts as passed unless its runner reported that.
 
+mod activities;
 mod history;
 pub mod origin;
 mod plan;
@@ -383,6 +384,7 @@ impl TestCommand {
             biased;
             signal = &mut stop => return Err(CliError::CouldNotTell(format!("{signal} before any test ran"))),
             setup = self.prepare(run, &mut files, supply, &choice) => setup?,
+            never = screen.break_silence() => match never {},
         };
         if !self.detach
             && let Some(path) = &setup.listing.junit
@@ -432,6 +434,7 @@ impl TestCommand {
             ended = following => ended,
             error = supply.failure() => RunOutcome::NotRun(error.to_string()),
             never = screen.break_silence() => match never {},
+            never = activities::describe_waits(client, record.number, screen) => match never {},
         };
 
         // End the run in the cluster and on the workers.
@@ -531,9 +534,10 @@ impl TestCommand {
         supply: &Supply<'_>,
         choice: &Choice,
     ) -> Result<RunSetup, CliError> {
-        let client = run.client;
+        let Run { client, screen, .. } = *run;
         let cwd = &PathBuf::from(&run.cwd);
         let project = self.project.clone().unwrap_or_else(|| project_of(cwd));
+        screen.set_activity("waiting for the cluster to answer");
         run.find_workers().await?;
         self.offer_passed(run).await?;
         // A worker that sees this file knows that it shares the project's folder, and needs no copy.
@@ -554,6 +558,7 @@ impl TestCommand {
             }
             Ok::<(), CliError>(())
         };
+        screen.set_activity(format!("{} is still listing the tests on this machine", self.runner.name()));
         let (listed, early_preparation, history, page_prefix) = tokio::join!(
             self.list(request.clone()),
             prepare_workers_early,
@@ -562,6 +567,7 @@ impl TestCommand {
         );
         let ListedSuite { mut listing, controller, listing_duration } = listed?;
         early_preparation?;
+        screen.set_activity("still getting the files to the workers");
 
         // Listing may have built or generated files, so only now is it certain what the tests need.
         if !prepares_while_listing {

@@ -309,7 +309,7 @@ pub struct RunningBatch {
     pub since: Timestamp,
     /// How many tests the task has, or 0 for a shell command.
     pub tests: u32,
-    /// The test that is running, according to the worker's last heartbeat.
+    /// The test that is running, or else what the task is doing, according to the worker's last heartbeat.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub test: Option<String>,
 }

@@ -505,6 +505,14 @@ fn traits_of_worker(worker: &WorkerRecord) -> Vec<String> {
     traits
 }
 
+/// Answer to `GET /api/workers/{id}/activities`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[non_exhaustive]
+pub struct WorkerActivities {
+    /// By task id, the test that is running or else what the task is doing, as far as the worker's heartbeats have said.
+    pub tasks: BTreeMap<String, String>,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,6 +11,7 @@ use crate::files::hints;
 use crate::files::supply::Supply;
 use crate::submit::screen::Screen;
 use crate::submit::send::{self, OutgoingTask};
+use crate::test_run::activities;
 use crate::test_run::suite_files::SuiteFiles;
 use crate::test_run::unfinished_batches::Batch;
 use crate::{CliError, print};
@@ -262,8 +263,10 @@ impl Run<'_> {
             self.poll_questions().await;
 
             let expects_answers = self.questions.iter().any(|question| self.expects_answer(question));
-            let preparing = self.questions.iter().find(|question| question.is_in_progress());
-            let can_start = preparing.is_none() || self.questions.iter().any(Question::is_worker_ready);
+            let in_progress = self.questions.iter().filter(|question| question.is_in_progress());
+            let preparing: Vec<(&str, &str)> =
+                in_progress.map(|question| (&*question.worker, &*question.task_id)).collect();
+            let can_start = preparing.is_empty() || self.questions.iter().any(Question::is_worker_ready);
             let is_late = began.elapsed() >= ANSWER_LIMIT;
             if !expects_answers || (is_late && can_start) {
                 return;
@@ -272,12 +275,9 @@ impl Run<'_> {
             // A transfer shows its own progress, so it needs no remark.
             if supply.is_sending() {
                 remarked_at = Instant::now();
-            } else if let Some(question) = preparing
-                && remarked_at.elapsed() >= REMARK_EVERY
-            {
+            } else if !preparing.is_empty() && remarked_at.elapsed() >= REMARK_EVERY {
                 remarked_at = Instant::now();
-                self.screen
-                    .remark(&format!("waiting for {} to get the files", print::visible(&question.worker)));
+                self.screen.remark(&activities::describe_preparation(self.client, &preparing).await);
             }
             tokio::time::sleep(if is_late { LATE_POLL_PAUSE } else { EARLY_POLL_PAUSE }).await;
         }
