@@ -30,3 +30,11 @@ async fn only_a_lease_gets_the_values_and_only_until_their_run_ends() {
     assert_eq!(code(&live.post("/api/runs/r/variables", too_large).await), "validation");
     live.end().await;
 }
+
+/// The leader would remember the values in an order's answer, and an earlier release would not answer with 404.
+#[test]
+fn values_do_not_travel_as_orders() {
+    for path in ["/api/runs/r/variables", "/api/workers/w1/variables"] {
+        assert_eq!(api::order::Change::of("POST", path), None);
+    }
+}

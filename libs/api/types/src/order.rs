@@ -148,8 +148,10 @@ fn is_post_without_order(resource: &str, item: Option<&str>, action: Option<&str
     let is_sign_of_life = matches!(action, Some("heartbeat" | "lease" | "attend" | "conditions"));
     // A result carries a fencing token, which already keeps a late or repeated copy from taking effect.
     let is_result = matches!(action, Some("result" | "results"));
+    // These change nothing that lasts. The issuer also remembers the answer to an order, and this one has secrets.
+    let passes_variables = action == Some("variables");
 
-    is_probe_login_or_backup || is_announcement || is_sign_of_life || is_result
+    is_probe_login_or_backup || is_announcement || is_sign_of_life || is_result || passes_variables
 }
 
 #[cfg(test)]

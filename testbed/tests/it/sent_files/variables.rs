@@ -48,7 +48,7 @@ impl Team {
         .unwrap()
     }
 
-    /// Saves a backup, the history and the pages of the first run in the folder `saved`.
+    /// Saves the history and the pages of the first run in the folder `saved`.
     fn save_what_the_cluster_shows(&self) {
         let node = &self.cluster.addresses()[0];
         let ports = Ports::take(1).unwrap();
@@ -69,7 +69,23 @@ impl Team {
                 text.contains("the key is")
             });
         }
+    }
+
+    /// Saves a backup. Its content is compressed, so the node is restored from it, and its history is saved too.
+    fn save_a_backup(&mut self) {
         self.expect("coordinator backup --out ../../saved/backup.tar", 0, &[]);
+        self.cluster.stop_node(0).unwrap();
+        let config = text_of(&self.cluster.place(0).config);
+        let restore = "coordinator restore --backup ../../saved/backup.tar --quarantine-existing";
+        self.expect(&format!("{restore} --config '{config}'"), 0, &[]);
+        self.runtime.block_on(self.cluster.start_all()).unwrap();
+
+        let client = self.cluster.client().unwrap();
+        self.until("the restored history", async || {
+            let results = client.get::<Value>("/api/results").await.unwrap_or_default().to_string();
+            self.write("saved", &[("restored", &results)]);
+            results.contains("the key is")
+        });
     }
 
     /// Lists the files of the nodes, of the worker and in `saved` that have this text.
@@ -114,11 +130,12 @@ fn a_value_that_failing_tests_print_is_stored_nowhere() {
     team.expect(&format!("{shell} {submit}"), 1, &["***"]);
     team.expect("holdfast runs retry 4", 1, &["submit the work again"]);
     team.save_what_the_cluster_shows();
+    team.save_a_backup();
 
     assert_eq!(team.search(MARKER), "");
     // The search does see into each layer, where the mask stands in the value's place.
     let layers =
-        ["raftlog: plain", "raftlog: recording", "results: recording", "backup.tar: ", "page: plain"];
+        ["raftlog: plain", "raftlog: recording", "results: recording", "restored: recording", "page: plain"];
     assert_has(&team.search("the key is ***"), &layers);
 }
 
