@@ -1,4 +1,4 @@
-//! A client written against release 0.3.0. It must keep compiling and working without a change.
+//! A client written against release 0.3.0 (d1c87e1). It must keep compiling and working without a change.
 
 use api::history::ResultCounts;
 use api::report::FullReport;
@@ -315,4 +315,33 @@ const _: () = {
             let _: std::io::Result<Vec<SocketAddr>> = lookup("address", limit).await;
         };
     }
+};
+
+/// Public items of the release that the clients of earlier releases don't name.
+const _: () = {
+    use api::run::{TestCounts, TestOutcome, TestResult};
+    use api::task::{CommandConfig, TaskState};
+    use api::{AccessRole, ErrorCode, Problem};
+    use client::http::{Access, AccessError};
+    use std::path::Path;
+
+    let _: &[(ErrorCode, &str)] = ErrorCode::MEANINGS;
+    let _: fn(Problem, Option<String>) -> Problem = Problem::with_leader;
+    let _: fn(&str) -> Option<AccessRole> = AccessRole::named;
+    let _: fn(&CommandConfig) -> Option<&str> = CommandConfig::dropped_variable;
+    let _: fn(TaskState) -> bool = TaskState::is_final;
+    let _: fn(&TestCounts) -> u32 = TestCounts::ended;
+    let _: fn(TestOutcome) -> bool = TestOutcome::is_bad;
+    let _: fn(&TestResult) -> Option<&str> = |result| result.asked_as(str::is_empty);
+    let _: fn(api::failpoint::When) -> bool = api::failpoint::When::in_a_serving_cluster;
+    let _: fn(&api::metrics::Metric) -> String = api::metrics::Metric::prometheus_name;
+    let _: fn(&api::performance::Latency, f64) -> Option<f64> = api::performance::Latency::quantile;
+
+    let _: fn(&ClientError) -> bool = ClientError::is_unknown_outcome;
+    let _: fn(&Access, reqwest::RequestBuilder) -> reqwest::RequestBuilder = Access::authorize;
+    let _ = |file: Option<&Path>| -> Result<Access, AccessError> { Access::from_flags(file, file) };
+    let _ = async |client: Client, silence: std::time::Duration| {
+        let _: Result<reqwest::Response, ClientError> = client.download("path", silence).await;
+        let _: Result<u64, ClientError> = client.post_keyed("path", "body", "key").await;
+    };
 };
