@@ -145,6 +145,8 @@ pub struct NodeFigures {
 #[template(path = "nodes.html")]
 pub struct Nodes {
     pub rows: Vec<NodeRow>,
+    /// Whether the cluster can go back to an earlier release. Text between backticks is shown as code.
+    pub upgrade: Option<String>,
 }
 
 /// A cell of [`Links`]: the connection from one node to another.

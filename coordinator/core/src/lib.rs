@@ -26,5 +26,6 @@ pub mod receipts;
 pub mod replica;
 pub mod scheduler;
 pub mod stall;
+pub mod upgrade;
 pub mod verdicts;
 pub mod work_health;

@@ -16,6 +16,7 @@ use coordinator_config::access::Access;
 use coordinator_config::access::outbound::NodeClient;
 use coordinator_config::live::Live;
 use coordinator_core::command::{Command, Reply};
+use coordinator_core::upgrade::WAITING_FOR_LOST_WORKERS;
 use coordinator_node::{AppliedCommand, Node, RaftView};
 use coordinator_services::admission::Admission;
 use coordinator_services::clean_up::CleanUp;
@@ -341,17 +342,28 @@ impl App {
         }
     }
 
+    /// Adds a remark to the `error` of a task that could not be started, if a finalized cluster would let it wait.
+    fn explain_missed_wait(&self, token: u64, error: &mut Option<String>) {
+        let machine = self.node.machine();
+        if let Err(why) = WAITING_FOR_LOST_WORKERS.check(machine.version())
+            && machine.only_lost_workers_are_left(token)
+        {
+            let reported = error.as_deref().unwrap_or("the task could not be started");
+            *error = Some(format!("{reported} ({why})"));
+        }
+    }
+
     /// Proposes a command and waits until it is applied. Returns an error if the proposal fails, or if the state
     /// machine refuses the command.
-    pub(crate) async fn propose(&self, command: Command) -> ApiResult<AppliedCommand> {
+    pub(crate) async fn propose(&self, mut command: Command) -> ApiResult<AppliedCommand> {
         let ids = task_log::Ids::from_command(&command);
         let is_submission = submissions::submits(&command);
         let fills_database = is_submission || matches!(command, Command::Complete { .. });
         if fills_database && self.store.is_crowded() {
             Box::pin(self.wait_for_store()).await;
         }
-        if let Command::Complete { token, status: ReportedStatus::NotRun, .. } = &command {
-            Box::pin(self.dispatch.allow_wait_for_lost_workers(*token)).await;
+        if let Command::Complete { token, status: ReportedStatus::NotRun, error, .. } = &mut command {
+            self.explain_missed_wait(*token, error);
         }
 
         let outcome = self.node.propose(command).await;

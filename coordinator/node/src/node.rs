@@ -20,6 +20,7 @@ mod run;
 mod service;
 mod state;
 mod stray;
+mod upgrade;
 
 pub use fork::ForkMark;
 pub use histories::HistoryGap;

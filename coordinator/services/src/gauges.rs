@@ -29,10 +29,21 @@ pub fn node(meter: &Meter, node: &Node, live: &Live) {
     peers(meter, node);
     members(meter, node, live);
     machine(meter, node);
+    upgrade(meter, node);
     let maintained = node.clone();
     gauge(meter, &metrics::MAINTENANCE, move || plain(u64::from(maintained.machine().maintenance().enabled)));
     let node = node.clone();
     gauge(meter, &metrics::NODE_PERSISTING, move || plain(u64::from(node.cannot_persist().is_none())));
+}
+
+/// Registers whether the upgrade is finalized. There is no series until the node has read its data.
+fn upgrade(meter: &Meter, node: &Node) {
+    let node = node.clone();
+    gauge(meter, &metrics::UPGRADE_FINALIZED, move || {
+        let Some(upgrade) = node.upgrade() else { return Vec::new() };
+        let labels = vec![KeyValue::new("oldest_release", upgrade.oldest_release)];
+        vec![(u64::from(upgrade.finalized), labels)]
+    });
 }
 
 /// Registers the state of each health check.

@@ -162,13 +162,19 @@ fn forecast(options: &RestoreOptions) -> Forecast {
     }
 }
 
-/// Warns if the backup was incomplete. Also warns if the other hosts could restore a different list of members without
-/// anybody noticing.
+/// Warns if the backup was incomplete, if run numbers may repeat, or if the other hosts could restore a different list
+/// of members without anybody noticing.
 fn warn_of_backup_and_members(restored: &RestoreSummary) {
     warn_of_gaps(restored.unconfirmed_copy_of.as_deref(), restored.partial.as_deref());
     if restored.partial.is_some() {
         print::say(
             "the new cluster accepts that loss; `holdfast node import-history` adds the tasks of an earlier backup",
+        );
+    }
+    if !restored.skips_run_numbers {
+        print::say(
+            "warning: the backup is from before an upgrade was finalized, so new runs may repeat the numbers of lost \
+             ones. To prevent that, run `holdfast upgrade finalize` before you end maintenance mode.",
         );
     }
     if restored.has_unchecked_members() {
@@ -208,7 +214,7 @@ fn print_next_steps(restored: &RestoreSummary, stack: Option<&Path>) {
         ));
     }
 
-    if runs_as_holdfast() {
+    if runs_as_holdfast() && restored.skips_run_numbers {
         print::out("New runs will get much higher numbers than before, so that no number is used twice.");
     }
     if runs_as_holdfast() && stack.is_some() {

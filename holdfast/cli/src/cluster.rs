@@ -7,6 +7,7 @@ use super::verdict::{self, SourcedVerdict, VerdictArgs};
 use super::{CliError, ClusterArgs, EXIT_NOT_SO, print};
 use crate::style::{Palette, Tone};
 use api::cluster::{PeerStatus, Role, Status};
+use api::upgrade::Upgrade;
 use api::worker::held_text;
 use client::{Client, ClientError, Repeat};
 use futures_util::future::join_all;
@@ -64,6 +65,9 @@ struct NodeAnswer {
     /// The node's checks that could not run, and why its database accepts no writes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     storage_warnings: Vec<String>,
+    /// Whether the cluster can go back to an earlier release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    upgrade: Option<Upgrade>,
     /// Why the node would fail to start if it were restarted.
     #[serde(skip)]
     start_fault: Option<String>,
@@ -275,6 +279,7 @@ async fn ask_node(client: &Client, address: &str) -> NodeAnswer {
             answer.storage_warnings.push(format!("{} can't write its database: {why}", status.node_id));
         }
         answer.start_fault = facts.start_fault;
+        answer.upgrade = facts.upgrade;
     }
 
     answer.node_id = Some(status.node_id.clone());
@@ -314,6 +319,17 @@ fn show(sourced: &SourcedVerdict, nodes: &[NodeAnswer]) {
     }
     for line in nodes.iter().flat_map(|node| &node.progress) {
         print::out(&print::visible(line));
+    }
+    show_upgrade(nodes);
+}
+
+/// Prints how far back the cluster can go, unless it never had an upgrade to finalize.
+fn show_upgrade(nodes: &[NodeAnswer]) {
+    let known = nodes.iter().filter_map(|node| node.status.as_ref().zip(node.upgrade.as_ref()));
+    if let Some((_, upgrade)) = known.max_by_key(|(status, _)| furthest_applied(status))
+        && !upgrade.began_finalized
+    {
+        print::out(&format!("\n{}", crate::upgrade::text(upgrade)));
     }
 }
 

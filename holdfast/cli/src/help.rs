@@ -11,7 +11,16 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("During and after an incident", &["status", "incidents", "repair", "doctor", "node", "report"]),
     (
         "Planned work",
-        &["maintenance", "rolling-restart", "drill", "transfer", "members", "snapshot", "settings"],
+        &[
+            "maintenance",
+            "rolling-restart",
+            "upgrade",
+            "drill",
+            "transfer",
+            "members",
+            "snapshot",
+            "settings",
+        ],
     ),
     ("Backup and disaster recovery", &["backup", "restore", "recover-quorum", "check-log"]),
     ("Tests and tasks", &["test", "runs", "submit", "tasks", "worker", "workers"]),
@@ -20,13 +29,14 @@ const GROUPS: [(&str, &[&str]); 6] = [
 ];
 
 /// The subcommand that each of these commands runs if none is named. All of them only read.
-const DEFAULTS: [(&str, &str); 7] = [
+const DEFAULTS: [(&str, &str); 8] = [
     ("incidents", "list"),
     ("maintenance", "status"),
     ("repair", "status"),
     ("runs", "list"),
     ("settings", "get"),
     ("tasks", "list"),
+    ("upgrade", "status"),
     ("workers", "list"),
 ];
 

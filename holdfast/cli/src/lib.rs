@@ -45,6 +45,7 @@ pub mod style;
 pub mod submit;
 mod tasks;
 mod test_run;
+mod upgrade;
 mod variables;
 mod verdict;
 mod worker;
@@ -130,6 +131,9 @@ pub enum Command {
     Snapshot(snapshot::SnapshotCommand),
     /// Restart the nodes one at a time, without losing the quorum.
     RollingRestart(rolling_restart::RollingRestartCommand),
+    /// Show whether an upgrade can be undone, or finalize it.
+    #[command(subcommand)]
+    Upgrade(upgrade::UpgradeCommand),
     /// Set up a production site, change it, and rotate its keys.
     #[command(subcommand)]
     Site(site::SiteCommand),
@@ -198,6 +202,7 @@ impl Command {
                 | Command::Settings(_)
                 | Command::Transfer(_)
                 | Command::RollingRestart(_)
+                | Command::Upgrade(_)
                 | Command::Token(_)
         )
     }
@@ -226,6 +231,7 @@ impl Command {
             Command::Health(command) => command.run().await,
             Command::Snapshot(command) => command.run().await,
             Command::RollingRestart(command) => command.run().await,
+            Command::Upgrade(command) => command.run().await,
             Command::Site(command) => command.run().await,
             Command::Login(command) => command.run().await,
             Command::Logout => login::log_out(),

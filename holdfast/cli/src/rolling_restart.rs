@@ -65,6 +65,7 @@ impl RollingRestartCommand {
             print::json(&json!({ "restarted": restarted }));
         } else {
             print::out(&format!("{} coordinators were restarted", restarted.len()));
+            crate::upgrade::remind(&client).await;
         }
         Ok(0)
     }

@@ -15,6 +15,7 @@ use crate::process::{ChildProcess, Lifetime, ProcessRef, listener_on};
 use crate::prometheus::Prometheus;
 use crate::record::Record;
 use crate::{Error, data_dir, down, drill, registry, wait};
+use api::upgrade::Upgrade;
 use api::worker::WorkerState;
 use client::Client;
 use std::net::TcpListener;
@@ -231,6 +232,7 @@ impl RunningStack {
         self.start_all(options, programs).await?;
         say!("ready in {:.1} s", began.elapsed().as_secs_f64());
         print_urls(options);
+        remind_of_upgrade(&options.layout).await;
 
         let drill_outcome = if options.drill { self.crash_drill().await } else { Ok(()) };
         Ok(drill_outcome)
@@ -502,6 +504,17 @@ fn worker_name(index: usize) -> String {
 /// Returns the letter of the worker with this index: `a` for 0, `b` for 1, and so on.
 fn zone_name(index: usize) -> char {
     char::from(b'a' + u8::try_from(index).unwrap_or(25).min(25))
+}
+
+/// Says so if the stack runs on the data of an earlier release, and some features wait for that reason.
+async fn remind_of_upgrade(layout: &Layout) {
+    let Some(node) = layout.node_places().into_iter().next() else { return };
+    let answer: Result<Upgrade, _> = wait::get(&wait::http(), &node.url(api::upgrade::PATH)).await;
+    if let Ok(upgrade) = answer
+        && !upgrade.finalized
+    {
+        say!("{}\n", upgrade.sentences().join("\n"));
+    }
 }
 
 fn print_urls(options: &Options) {

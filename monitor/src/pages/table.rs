@@ -10,7 +10,7 @@ use super::format::{grouped, percent};
 use super::{PageModel, node_colours, stale};
 use api::cluster::{DISK_PLENTY_BYTES, Report, Resources, Role};
 use program::percent_encode;
-use triage::evidence::cluster_view::{Agreement, DissentIn, Standing, dissents};
+use triage::evidence::cluster_view::{Agreement, DissentIn, Standing, dissents, furthest_applied};
 use triage::evidence::report::Span;
 use triage::{ClusterView, NodeState, NodeView, Severity};
 use web::fragments::{Mark, NodeFigures, NodeRow, Nodes, Share, Tone};
@@ -26,7 +26,15 @@ const COMPARED_CHECKPOINTS: usize = 8;
 const COMPARED_NODES: usize = 7;
 
 pub(super) fn nodes(model: &PageModel) -> Nodes {
-    Nodes { rows: model.view.nodes.iter().map(|node| row(model, node)).collect() }
+    let rows = model.view.nodes.iter().map(|node| row(model, node)).collect();
+    Nodes { rows, upgrade: upgrade(&model.view) }
+}
+
+/// Says how far back the cluster can go, unless it never had an upgrade to finalize.
+fn upgrade(view: &ClusterView) -> Option<String> {
+    let known = view.reporting().filter_map(|(node, report)| Some((report, node.facts.upgrade.as_ref()?)));
+    let (_, upgrade) = known.max_by_key(|(report, _)| furthest_applied(&report.status))?;
+    (!upgrade.began_finalized).then(|| upgrade.sentences().join(" "))
 }
 
 pub(super) fn row(model: &PageModel, node: &NodeView) -> NodeRow {

@@ -1,9 +1,11 @@
 //! The state machine's version, which decides which commands and rules the log may use.
 //!
-//! A logged command raises the version once every member's program supports the new one. Until then, requests for
-//! the new version's features are refused. A program that finds a version that it does not support, in the log or
-//! in a snapshot, stops with an error, because its state would diverge if it continued. A downgrade is therefore
-//! possible only until the version is raised.
+//! A new cluster begins at the newest version that all its founders support. In an upgraded cluster, a logged command
+//! raises the version once every member supports it: up to 4 when a hold or a revocation needs that, and further only
+//! on an operator's order (see [`crate::upgrade`]).
+//!
+//! A program that finds a version that it does not support stops with an error, because its state would diverge if it
+//! continued.
 
 use super::Machine;
 use crate::command::{Command, Reply};
@@ -16,8 +18,7 @@ use crate::command::{Command, Reply};
 /// 4. Revoked access tokens.
 /// 5. A task that could not be started waits for lost workers, and a restored cluster skips run numbers.
 pub const MACHINE_VERSION: u32 = 5;
-/// The version that a cluster reaches by itself. It goes higher only when a newer feature is first needed, so that
-/// nodes of the previous software release can run in the cluster until then.
+/// The version that an upgraded cluster reaches by itself.
 pub const BASE_VERSION: u32 = 2;
 /// From this version on a task that a worker could not start waits for the workers that are lost.
 pub const WAITS_FOR_LOST_SINCE: u32 = 5;
@@ -55,6 +56,16 @@ impl Machine {
     }
 }
 
+/// Refuses a cluster that began at a version which this program lacks. No entry of its log need say so.
+pub fn admit_founding(version: u32) -> Result<(), String> {
+    if version > MACHINE_VERSION {
+        return Err(format!(
+            "the cluster began at machine version {version}, but this program supports up to {MACHINE_VERSION}: update the program on this node"
+        ));
+    }
+    Ok(())
+}
+
 /// Returns the version to raise the cluster to, if it is above `current`. `supported` lists the newest version that
 /// each member supports. The result is the lowest of these, and at most [`BASE_VERSION`].
 pub fn rise_due(current: u32, supported: impl IntoIterator<Item = u32>) -> Option<u32> {
@@ -89,5 +100,8 @@ mod tests {
         let why = Machine::new().admit(&Command::RaiseVersion { to: MACHINE_VERSION + 1 }).unwrap_err();
         assert!(why.contains("update the program"), "{why}");
         assert_eq!(Machine::new().admit(&Command::RaiseVersion { to: MACHINE_VERSION }), Ok(()));
+
+        assert!(admit_founding(MACHINE_VERSION + 1).is_err());
+        assert_eq!(admit_founding(MACHINE_VERSION), Ok(()));
     }
 }

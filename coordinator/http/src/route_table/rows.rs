@@ -11,7 +11,7 @@ use crate::routes::tasks::{ListQuery, Nothing, Repeated};
 use crate::routes::{
     admin, auth, backup, check_in, cluster, conditions, config, containment, divergence, events, health,
     history, logs, maintenance, named_leases, probe, results, revocations, runs, settings, spare, status,
-    tasks, trends, work, workers,
+    tasks, trends, upgrade, work, workers,
 };
 use api::ErrorCode::{
     ChangePending, DiskFull, IdempotencyKeyReused, InvalidState, LeaseHeld, Maintenance as InMaintenance,
@@ -34,6 +34,7 @@ pub(super) fn all() -> Vec<Endpoint> {
         work_rows(),
         maintenance_rows(),
         cluster_rows(),
+        upgrade_rows(),
         admin_rows(),
         containment_rows(),
         settings_rows(),
@@ -472,6 +473,21 @@ fn cluster_rows() -> Vec<Endpoint> {
         .gives::<wire::NamedLease>(200, "The lease, with its fencing epoch.")
         .leader_only()
         .refuses(&[LeaseHeld]),
+    ]
+}
+
+fn upgrade_rows() -> Vec<Endpoint> {
+    use api::upgrade::{FINALIZE_PATH, PATH, Upgrade};
+    vec![
+        get(PATH, VIEW, "Can the cluster go back to an earlier release?", upgrade::show)
+            .gives::<Upgrade>(200, "How far back it can go, and which features wait.")
+            .leader_only()
+            .refuses(&[Unavailable]),
+        post(FINALIZE_PATH, ADMINISTER, "Finalizes an upgrade, which can't be undone.", upgrade::finalize)
+            .may_take::<Nothing>()
+            .gives::<Upgrade>(200, "The cluster has every feature.")
+            .leader_only()
+            .refuses(&[InvalidState, Unavailable]),
     ]
 }
 

@@ -2,7 +2,7 @@
 
 use crate::App;
 use crate::extract::{OptionalJson, Params};
-use crate::problem::{self, ApiError, ApiResult};
+use crate::problem::{ApiError, ApiResult};
 use crate::read::Freshness;
 use api::ErrorCode;
 use api::cluster::{Maintenance, SwitchMaintenance};
@@ -11,7 +11,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use coordinator_core::command::Command;
-use coordinator_core::machine::version::SKIPS_NUMBERS_SINCE;
+use coordinator_core::upgrade::SKIPPING_RUN_NUMBERS;
 
 /// The longest name of an author, in bytes.
 const MAX_AUTHOR_BYTES: usize = 128;
@@ -31,36 +31,23 @@ pub(crate) async fn disable(
     OptionalJson(body): OptionalJson<SwitchMaintenance>,
 ) -> ApiResult<Json<Maintenance>> {
     let by = author(&headers, body)?;
-    allow_skipping_numbers(&app).await?;
+    warn_if_run_numbers_may_repeat(&app);
     propose_switch(&app, Command::Maintenance { enabled: false, by }).await
 }
 
-/// Raises the machine version of a cluster that was restored from a backup. The cluster can then skip run numbers, so
-/// that it repeats none that the lost cluster gave out after the backup.
-///
-/// A member that is known to run an earlier version prevents this step. A silent member does not, because a host is
-/// often missing after a restore. If that member returns with an earlier version, it stops and asks for the upgrade.
-async fn allow_skipping_numbers(app: &App) -> ApiResult<()> {
-    // A restored cluster is "held back" until an operator ends its maintenance.
-    let is_due = {
-        let machine = app.node.machine();
-        machine.is_held_back() && machine.version() < SKIPS_NUMBERS_SINCE
-    };
-    if !is_due {
-        return Ok(());
-    }
+/// A restored cluster skips run numbers when its maintenance ends, but only if it has that feature by then.
+fn warn_if_run_numbers_may_repeat(app: &App) {
+    let machine = app.node.machine();
+    let is_restored = machine.is_held_back();
+    let skipping = SKIPPING_RUN_NUMBERS.check(machine.version());
+    drop(machine);
 
-    // A new leader may not have heard from the members yet.
-    app.node.await_first_answers().await;
-    app.node.read_barrier().await.map_err(|error| problem::read_error(&error, app.leader_address()))?;
-    if app.node.has_member_before(SKIPS_NUMBERS_SINCE) {
+    if is_restored && skipping.is_err() {
         program::passing!(
             warn,
-            "a member runs an earlier release, so run numbers continue from the backup and may repeat"
+            "the upgrade is not finalized, so run numbers that continue from a backup may repeat"
         );
-        return Ok(());
     }
-    app.propose(Command::RaiseVersion { to: SKIPS_NUMBERS_SINCE }).await.map(drop)
 }
 
 /// Who switches maintenance: the request's `by`, or else its `User-Agent`.

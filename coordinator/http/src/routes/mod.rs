@@ -27,6 +27,7 @@ pub mod spare;
 pub mod status;
 pub mod tasks;
 pub mod trends;
+pub mod upgrade;
 pub mod variables;
 pub mod work;
 pub mod workers;

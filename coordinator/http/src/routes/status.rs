@@ -57,6 +57,7 @@ fn facts(app: &App, backlog: &Backlog, drift: Drift) -> NodeFacts {
     facts.repeated_crashes = app.crash_log.repeated();
     facts.trends = app.dispatch.trends();
     facts.changes = app.changes.report();
+    facts.upgrade = app.node.upgrade();
     facts.bound();
 
     // `bound` has limited the size of the node's own facts. The daemons' facts were already limited when they arrived.

@@ -2,7 +2,7 @@
 //!
 //! In each *round*, the leader makes the first of these changes that is due:
 //!
-//! 1. It raises the machine version, if every member's program supports a newer one.
+//! 1. It raises the machine version to the base version, or logs it again to stop a member whose program is too old.
 //! 2. It gives a vote to a learner that has caught up.
 //! 3. It writes a member's new address into the log.
 //! 4. It removes a member that has been dead for long, if the config says so.
@@ -46,6 +46,7 @@ pub fn spawn(node: Node, live: Live) -> tokio::task::JoinHandle<()> {
             silence_watch: Watch::default(),
             began: Instant::now(),
             members_read_at_index: 0,
+            has_repeated_version: false,
         };
         loop {
             tokio::time::sleep(PAUSE).await;
@@ -67,6 +68,8 @@ struct MemberReconciler {
     began: Instant,
     /// The applied index just before this round read the members.
     members_read_at_index: u64,
+    /// Whether this process has logged the cluster's machine version again, for a member that does not support it.
+    has_repeated_version: bool,
 }
 
 impl MemberReconciler {
@@ -93,7 +96,7 @@ impl MemberReconciler {
     /// Makes at most one change. An error says why a change has to wait. `watched_long_enough` is true once this
     /// leader has watched the members long enough to take a silent member for dead.
     async fn make_next_change(
-        &self,
+        &mut self,
         members: &[MemberStatus],
         watched_long_enough: bool,
     ) -> Result<(), String> {
@@ -102,6 +105,18 @@ impl MemberReconciler {
         let versions: Option<Vec<u32>> = members.iter().map(|m| m.machine_version).collect();
         if let Some(new_version) = versions.and_then(|known| rise_due(current_version, known)) {
             return self.raise_version(current_version, new_version).await;
+        }
+
+        // Releases up to 0.3.0 don't check the version at which a cluster began, and would apply its log by their own
+        // rules. They do stop at an entry that names the version.
+        let is_too_old = |m: &MemberStatus| m.machine_version.is_some_and(|known| known < current_version);
+        if !self.has_repeated_version && members.iter().any(is_too_old) {
+            self.node
+                .propose(Command::RaiseVersion { to: current_version })
+                .await
+                .map_err(|e| e.to_string())?;
+            self.has_repeated_version = true;
+            return Ok(());
         }
 
         let (candidates, deferral_reason) = self.defer_replacements(members).await;

@@ -171,11 +171,6 @@ impl Node {
             .collect()
     }
 
-    /// Whether a member has said that it does not support this machine version.
-    pub fn has_member_before(&self, version: u32) -> bool {
-        self.member_standings().iter().any(|it| it.machine_version.is_some_and(|known| known < version))
-    }
-
     /// The members that a joining node talks to until it has the log.
     pub fn known_members(&self) -> KnownMembers {
         to_known_members(&self.membership())

@@ -18,6 +18,7 @@ use crate::raft::transport::{LocalPeer, Transport};
 use api::cluster::Role;
 use api::start::StartStage;
 use coordinator_config::Config;
+use coordinator_core::machine::version::admit_founding;
 use coordinator_core::replica::{LogWrite, RecoveredLog, Replica, ReplicaConfig};
 use coordinator_core::stall::Stall;
 use coordinator_store::Store;
@@ -67,6 +68,7 @@ impl Node {
         let raft_id = local_member.raft_id();
         telemetry.traces().set_raft_id(raft_id);
 
+        admit_founding(founding.machine_version)?;
         let meter = &self.shared.start_meter;
         let opened = meter.during(StartStage::Log, || RaftLog::open(&config.data_dir.join("raft")));
         let log = opened.map_err(|e| e.to_string())?;

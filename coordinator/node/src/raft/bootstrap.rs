@@ -27,7 +27,7 @@ use crate::raft::identity::{Founding, Identity, KnownMembers, Member, random_hex
 use crate::raft::join::own_request;
 use coordinator_config::Config;
 use coordinator_config::access::outbound::{Outbound, PeerError};
-use coordinator_core::machine::version::{BASE_VERSION, MACHINE_VERSION};
+use coordinator_core::machine::version::MACHINE_VERSION;
 use coordinator_core::members::checks::{MAX_MEMBERS, fault_of_member};
 use parking_lot::Mutex;
 use program::condition::Reason;
@@ -308,7 +308,7 @@ impl Bootstrap {
                 let founding = Founding {
                     cluster_id: random_hex()?,
                     members: vec![member],
-                    machine_version: BASE_VERSION,
+                    machine_version: MACHINE_VERSION,
                     restored_from: None,
                 };
                 identity
@@ -603,8 +603,8 @@ fn new_founding(own_card: &IdentityCard, survey: &Survey) -> Result<Founding, Wa
 
     let cluster_id = random_hex().map_err(|e| Waiting::for_founding(e.to_string()))?;
 
-    // The state machine begins at `BASE_VERSION`, or at a lower version if a peer's program is too old for that one.
-    let machine_version = peer_cards().map(|card| card.machine_version).fold(BASE_VERSION, u32::min);
+    // A new cluster has no earlier release to go back to, so it has every feature that all its founders support.
+    let machine_version = peer_cards().map(|card| card.machine_version).fold(MACHINE_VERSION, u32::min);
     Ok(Founding { cluster_id, members, machine_version, restored_from: None })
 }
 

@@ -10,6 +10,7 @@ use super::snapshots::{SnapshotError, SnapshotName, Snapshots};
 use coordinator_core::command::Batch;
 use coordinator_core::machine::Machine;
 use coordinator_core::machine::members::MemberChange;
+use coordinator_core::machine::version::admit_founding;
 use coordinator_core::replica::RecoveredLog;
 use raft::eraftpb::EntryType;
 use std::os::unix::fs::PermissionsExt;
@@ -82,6 +83,7 @@ pub fn replay(
     log: &RaftLog,
     recovered: &RecoveredLog,
 ) -> Result<Machine, String> {
+    admit_founding(founding.machine_version)?;
     let mut machine = match base(&Snapshots::new(data_dir), log, recovered).map_err(|e| e.to_string())? {
         Base::Snapshot(_, machine) => *machine,
         Base::Empty(_) => {

@@ -23,6 +23,7 @@ use super::verification::{VerifiedArchive, verify};
 use super::{BackupError, Manifest, OnProgress, io};
 use coordinator_config::Config;
 use coordinator_core::machine::Effect;
+use coordinator_core::upgrade::SKIPPING_RUN_NUMBERS;
 use coordinator_node::raft::data_dir::{create_volume, state, state_files};
 use coordinator_node::raft::identity::{Founding, Identity, Member, lock};
 use coordinator_node::raft::log::RaftLog;
@@ -84,6 +85,8 @@ pub struct RestoreSummary {
     pub finished_tasks: u64,
     /// The log index at which the new cluster begins.
     pub index: u64,
+    /// Whether new runs skip the numbers that the old cluster may have used. If not, that needs a finalized upgrade.
+    pub skips_run_numbers: bool,
     /// The folders that now hold the directories' earlier files.
     pub quarantined: Vec<PathBuf>,
 }
@@ -313,6 +316,7 @@ fn write_all(
         tasks,
         finished_tasks,
         index: snapshot.index,
+        skips_run_numbers: SKIPPING_RUN_NUMBERS.check(founding.machine_version).is_ok(),
         quarantined,
     })
 }

@@ -24,7 +24,6 @@
 //!   machine, and only a logged command ends one.
 
 mod instances;
-mod lost_workers;
 mod review;
 mod trends;
 mod upkeep;

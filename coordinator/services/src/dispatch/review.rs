@@ -2,7 +2,7 @@
 //! it takes the worker out of service.
 //!
 //! Holds need the state machine's version (the *machine version*) to be at least `HOLDS_SINCE`. If the version is lower,
-//! the first hold raises it. After that, the cluster can't be downgraded to the previous release.
+//! the first hold raises it. After that, the cluster can't go back to a release before 0.2.0.
 //!
 //! Invariant: a change of holds is proposed only after the machine version supports holds. A node of an earlier release
 //! could not decode the entry.

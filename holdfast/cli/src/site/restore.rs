@@ -116,6 +116,7 @@ impl RestoreCommand {
         );
 
         if self.keep_maintenance {
+            crate::upgrade::remind(&run.client()?).await;
             print::out("No task is assigned until you run: holdfast maintenance disable");
             return Ok(0);
         }

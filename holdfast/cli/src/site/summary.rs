@@ -31,6 +31,7 @@ pub async fn show(run: &SiteRun) -> Result<u8, CliError> {
     let code = show_protection(run, profile).await?;
     workers::check(run).await?;
     check::print_advice(&run.options.folder, &run.site);
+    crate::upgrade::remind(&run.client()?).await;
     Ok(code)
 }
 

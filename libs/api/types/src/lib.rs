@@ -50,6 +50,7 @@ pub mod task;
 pub mod tree;
 pub mod trends;
 pub mod unique;
+pub mod upgrade;
 pub mod variables;
 pub mod witness;
 pub mod work;

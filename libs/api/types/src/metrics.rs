@@ -115,6 +115,7 @@ metrics! {
     NODE_PERSISTING = Gauge "holdfast.node.persisting" "{node}" [] "1 while a log entry would reach the node's disk.";
     SUBMISSIONS_REFUSED = Counter "holdfast.submissions.refused" "{request}" ["reason"] "Submissions that failed on this node, by reason. Client errors don't count.";
     MAINTENANCE = Gauge "holdfast.maintenance" "{cluster}" [] "1 while the cluster is in maintenance: no task is accepted or assigned.";
+    UPGRADE_FINALIZED = Gauge "holdfast.upgrade.finalized" "{cluster}" ["oldest_release"] "1 if the cluster has every feature, 0 while some wait for `holdfast upgrade finalize`. The label says how far back the Raft log allows the cluster to go.";
     LOG_SYNC_DURATION = Histogram "holdfast.log.sync.duration" "s" [] "Time of one synced log write.", LATENCY;
     LOG_SYNC_ENTRIES = Histogram "holdfast.log.sync.entries" "{entry}" [] "Log entries made durable by one sync.", COUNT;
     PEER_RTT = Gauge "holdfast.peer.rtt" "s" ["peer"] "Smoothed round trip to a peer.";

@@ -191,6 +191,9 @@ pub struct NodeFacts {
     /// The changes on the node's host and to its cluster within the last day.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<ReportedChange>,
+    /// Whether the cluster can go back to an earlier release. Absent until the node has read its data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<crate::upgrade::Upgrade>,
     /// The facts in each recovery daemon's last check-in, by the daemon's id.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub daemons: BTreeMap<String, DaemonFacts>,

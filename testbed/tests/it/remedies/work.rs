@@ -91,7 +91,6 @@ async fn a_bad_worker_is_held_and_an_operator_holds_and_releases() {
     operator.start("sound", "env CODE=0 holdfast worker --id sound --slots 2");
     shows(&cluster, 0, "/api/workers", "/workers/1/worker_id", "sound").await;
     operator.run("holdfast workers hold typo").await.exits(1).says(&["`typo` is not registered"]);
-    shows(&cluster, 0, "/api/cluster/members", "/machine_version", 2).await;
     operator
         .run("seq 2000 | holdfast submit --quiet --template 'sleep 0.1; exit $CODE; : {}'")
         .await
