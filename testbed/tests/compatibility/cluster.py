@@ -107,10 +107,10 @@ class Cluster(AbstractContextManager["Cluster"]):
             self.processes[name].kill()
             self.processes.pop(name).wait()
 
-    def run(self, program: str, *arguments: str, **variables: str) -> tuple[int, str]:
+    def run(self, program: str, *arguments: str, subfolder: str = "", **variables: str) -> tuple[int, str]:
         done = subprocess.run(
             [self.programs / program, *arguments],
-            cwd=self.folder,
+            cwd=self.folder / subfolder,
             env=ENVIRONMENT | variables,
             capture_output=True,
             text=True,

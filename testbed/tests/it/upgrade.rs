@@ -1,4 +1,5 @@
 //! A rolling upgrade from the last release, under load, watched by this version's monitor and recovery daemon.
+//! Also the two ends of an upgrade: going back, and finalizing.
 
 mod with_history;
 
@@ -120,9 +121,52 @@ async fn upgrade(cluster: &mut Cluster, index: usize) {
     assert_ne!(program(cluster), old);
 }
 
+/// Runs one check of `going_back.py`, which knows the programs of every release only from outside.
+fn check_going_back(name: &str, folders: &[PathBuf]) {
+    let coordinator = Binaries::find().unwrap().path("coordinator").unwrap();
+    let (base_port, _ports) = Ports::take_laid_out(|base| (base..base + 6).collect()).unwrap();
+
+    let mut python = Command::new("python3");
+    python.args(["-B", "tests/compatibility/going_back.py"]).arg(coordinator.parent().unwrap());
+    python.args([&base_port.to_string(), name]).args(folders);
+    match python.status() {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            testbed::skip::outside_ci("python3 is missing");
+        }
+        status => assert!(status.unwrap().success(), "`{name}` failed"),
+    }
+}
+
+#[test]
+fn features_wait_until_an_operator_finalizes() {
+    check_going_back("finalizing", &[]);
+}
+
+#[test]
+fn only_an_admin_finalizes_and_revocations_do_not_wait() {
+    check_going_back("roles", &[]);
+}
+
+#[test]
+fn neither_a_restore_nor_a_recovered_quorum_finalizes() {
+    check_going_back("disasters", &[]);
+}
+
+#[test]
+fn a_new_cluster_has_every_feature() {
+    check_going_back("new_cluster", &[]);
+}
+
 mod slow {
     use super::*;
     use std::sync::Arc;
+
+    #[test]
+    fn an_upgraded_cluster_runs_suites_and_goes_back_with_nothing_lost() {
+        let Some(released) = released_programs(PREVIOUS_RELEASE) else { return };
+        let Some(python) = crate::verdicts::python_tools("pytest") else { return };
+        check_going_back("round_trip", &[released, python]);
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_rolling_upgrade_loses_nothing_and_alarms_no_one() {

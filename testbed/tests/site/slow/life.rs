@@ -82,7 +82,9 @@ impl Life {
     async fn begin() -> Option<Life> {
         let programs = released_programs(PREVIOUS_RELEASE)?;
         let folder = tempfile::tempdir().unwrap();
-        let lab = Lab::start_with(|package| released_package(package, &programs, folder.path())).await?;
+        let lab =
+            Lab::start_with(|package| released_package(package, PREVIOUS_RELEASE, &programs, folder.path()))
+                .await?;
         let nodes = Vec::from(["a", "b", "c"].map(String::from));
         lab.ok(manual("Create the site").lines().next().unwrap());
         lab.ok(APPLY);
@@ -95,9 +97,7 @@ impl Life {
         history::fill(&lab, &nodes);
         fill_snapshots(&lab);
 
-        // Release 0.2.0 sends no files, so the worker needs the suite at the same path.
         lab.root("desk", CREATE_SUITE);
-        lab.root("w1", CREATE_SUITE);
         lab.hosts["desk"].write("/suite.sh", SUITE_LOAD).unwrap();
 
         Some(Life {
@@ -117,13 +117,9 @@ impl Life {
         self.lab.upgrade_packages();
         self.await_suite().await;
         self.lab.ok(APPLY);
-        self.lab.ok("holdfast site rotate prod monitor-ca");
         self.await_suite().await;
-
-        // For the rest of the life, the suite reaches the worker only through the nodes.
-        self.end_load();
-        self.lab.root("w1", "rm -r /srv/suite");
-        self.start_load();
+        self.lab.ok("holdfast upgrade finalize");
+        self.await_suite().await;
     }
 
     fn start_load(&self) {

@@ -5,7 +5,7 @@ use crate::lab::{APPLY, FIRST_INSTALL, INSTALL, Lab, manual};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use testbed::released::{BEFORE_HISTORY_MIGRATION, PREVIOUS_RELEASE, released_programs};
+use testbed::released::{BEFORE_HISTORY_MIGRATION, BEFORE_SEPARATE_CREDENTIALS, released_programs};
 
 /// Makes `released.deb` of this build's package, with the programs, units and scripts of a release.
 const REPACK: &str = r#"package=$1 programs=$2 source=$3 commit=$4
@@ -22,14 +22,10 @@ const ADD_ANN: &str = "user = dict(username='ann', role='operator', password_has
     it['node_config']['auth_users'] = it['monitor_config']['auth_users'] = [user]";
 const AS_ANN: &str = "export XDG_CONFIG_HOME=$PWD/ann";
 
-pub fn released_package(package: &Path, programs: &Path, folder: &Path) -> PathBuf {
+pub fn released_package(package: &Path, commit: &str, programs: &Path, folder: &Path) -> PathBuf {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let mut script = Command::new("sh");
-    script
-        .args(["-ec", REPACK, "sh"])
-        .args([package, programs, source])
-        .arg(PREVIOUS_RELEASE)
-        .current_dir(folder);
+    script.args(["-ec", REPACK, "sh"]).args([package, programs, source]).arg(commit).current_dir(folder);
     testbed::process::run(&mut script).unwrap();
     folder.join("released.deb")
 }
@@ -52,10 +48,12 @@ fn assert_credentials_are_separate(lab: &Lab) {
 }
 
 #[tokio::test]
-async fn a_site_of_the_last_release_keeps_its_logins_and_its_backups() {
-    let Some(programs) = released_programs(PREVIOUS_RELEASE) else { return };
+async fn a_site_of_0_2_0_keeps_its_logins_and_its_backups() {
+    let Some(programs) = released_programs(BEFORE_SEPARATE_CREDENTIALS) else { return };
     let folder = tempfile::tempdir().unwrap();
-    let started = Lab::start_with(|package| released_package(package, &programs, folder.path()));
+    let started = Lab::start_with(|package| {
+        released_package(package, BEFORE_SEPARATE_CREDENTIALS, &programs, folder.path())
+    });
     let Some(lab) = started.await else { return };
 
     lab.ok(manual("Create the site").lines().next().unwrap());
