@@ -4,8 +4,10 @@
 //! many times larger than what the tests need, so its root selects single files. The list of those files is too long to
 //! put into a task. It is therefore written into the target folder, and sent as one of the files.
 
+use crate::Needs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use trees::{Role, Root, Selection};
@@ -15,6 +17,8 @@ use xxhash_rust::xxh3::xxh3_128;
 pub const OWN_FOLDER: &str = "holdfast";
 /// Files that cargo puts at the top of a target folder.
 const TARGET_FOLDER_MARKERS: [&str; 2] = ["CACHEDIR.TAG", ".rustc_info.json"];
+/// The folders that cargo makes in the folder of a profile.
+const CARGOS_FOLDERS: [&str; 4] = ["build", "deps", "examples", "incremental"];
 /// An empty file that makes the folder of `CARGO_TARGET_TMPDIR` exist on the worker, without sending what is in it.
 const TEMPORARY_FOLDER_PLACEHOLDER: &str = "tmp/.keep";
 /// How much of a program is searched for the names of the libraries that it loads. They stand near the file's start.
@@ -35,13 +39,34 @@ pub struct Built {
 
 impl Built {
     /// Returns a root for each target folder, and one for the toolchain's standard library if a test program loads it.
-    pub fn roots(self) -> io::Result<Vec<Root>> {
+    pub fn needs(self) -> io::Result<Needs> {
         let mut roots = Vec::new();
         roots.extend(self.standard_library_root());
         for (folder, paths) in self.files_by_target_folder() {
             roots.push(target_folder_root(folder, paths)?);
         }
-        Ok(roots)
+        Ok(Needs { roots, left_behind: self.foreign_files(), ..Needs::default() })
+    }
+
+    /// Returns the folders such as `target/debug` that the test programs were built in.
+    pub fn profile_folders(&self) -> BTreeSet<&Path> {
+        let folders = self.test_programs.iter().filter_map(|program| program.parent());
+        folders.filter(|folder| folder.ends_with("deps")).filter_map(Path::parent).collect()
+    }
+
+    /// Returns what somebody other than cargo, such as a build script, has put beside the project's programs.
+    fn foreign_files(&self) -> Vec<PathBuf> {
+        let is_cargos = |entry: &std::fs::DirEntry| {
+            let name = entry.file_name();
+            let name = name.to_string_lossy();
+            // Cargo lists a program's sources in a `.d` file, or links the program here from `deps`.
+            let is_artifact = entry.path().with_extension("d").exists()
+                || entry.metadata().is_ok_and(|file| file.is_file() && file.nlink() > 1);
+            is_artifact || name.starts_with('.') || CARGOS_FOLDERS.contains(&&*name)
+        };
+
+        let entries = self.profile_folders().into_iter().flat_map(std::fs::read_dir).flatten().flatten();
+        entries.filter(|entry| !is_cargos(entry)).map(|entry| entry.path()).collect()
     }
 
     /// Returns the root with the toolchain's standard library, if a test program loads that library.

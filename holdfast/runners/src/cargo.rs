@@ -13,6 +13,7 @@
 //! A rerun also repeats tests for which it wants no verdict. [`BatchContext::widen`] returns the batch with those tests.
 
 mod loaded;
+pub mod workspace;
 
 use super::outcomes::conclude;
 use super::{
@@ -196,7 +197,7 @@ pub fn list(request: &ListRequest, folder: &Path) -> Result<Listing, ListError> 
 
     add_tests(&mut listing, &invocations, &artifacts).map_err(io_error)?;
     add_lanes(&mut listing, request, &invocations, &messages);
-    listing.built.roots = loaded::files_loaded_by(&invocations, &messages).roots().map_err(io_error)?;
+    listing.built = loaded::files_loaded_by(&invocations, &messages).needs().map_err(io_error)?;
     Ok(listing)
 }
 

@@ -34,6 +34,7 @@ pub mod python;
 mod result;
 pub mod secrets;
 pub mod text;
+pub mod versions;
 
 pub use context::{BatchContext, Errand, IdentityAndGroup};
 pub use mask::Mask;
@@ -41,7 +42,9 @@ pub use needs::{Needs, View};
 pub use outcomes::cause;
 pub use pytest::controller::{Conclusion, Controller};
 pub use pytest::{PAUSED, PID_FILE, RESUME};
-pub use result::{BatchReport, Preparation, PreparedFiles, Properties, Supplement, TestDetails};
+pub use result::{
+    BatchReport, Preparation, PreparedFiles, Properties, Supplement, TestDetails, VariableReads, WorkerHost,
+};
 
 use api::run::{BatchResult, Case, TestBatch, TestOutcome, TestResult};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -145,8 +148,10 @@ pub struct Listing {
     pub remark: Option<&'static str>,
     /// What went wrong while listing, without stopping the run.
     pub warnings: Vec<String>,
-    /// The programs that were built for the tests.
+    /// What the listing has shown the tests to need, such as the programs that were built for them.
     pub built: Needs,
+    /// The variables that were read during the listing.
+    pub reads: VariableReads,
 }
 
 impl ListRequest {
@@ -347,8 +352,10 @@ impl Runner {
     pub fn environment(self, request: &ListRequest, project: &Path, rules: &Rules) -> Needs {
         match self {
             Runner::Pytest => python::needs(request, project).unwrap_or_default(),
-            Runner::Command => command::needs(project, rules),
-            Runner::Cargo | Runner::Nextest => Needs::default(),
+            Runner::Command => command::needs(request, project, rules),
+            Runner::Cargo | Runner::Nextest => {
+                Needs { variables: cargo::workspace::variables(request), ..Needs::default() }
+            }
         }
     }
 

@@ -4,7 +4,9 @@
 //! as the project or a virtual environment.
 
 use crate::python::Python;
+use crate::versions::Versions;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use trees::Root;
 
@@ -14,6 +16,14 @@ pub struct Needs {
     pub roots: Vec<Root>,
     /// Patterns of files in those roots that no test needs.
     pub exclude: Vec<String>,
+    /// Patterns of ignored files in the project that belong to the environment.
+    pub include: Vec<String>,
+    /// Single files that the runner has read, and that may lie outside the project.
+    pub files: Vec<PathBuf>,
+    /// Files that are not sent although a test may need them, and that only the runner knows of.
+    pub left_behind: Vec<PathBuf>,
+    /// Variables that the tests need on a worker.
+    pub variables: BTreeMap<String, String>,
     pub environment: Environment,
 }
 
@@ -29,6 +39,9 @@ pub struct Environment {
     pub python: Option<Python>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prebuilt: Option<Prebuilt>,
+    /// The client's versions of the programs that run the tests, and that are not sent.
+    #[serde(skip_serializing_if = "Versions::is_empty")]
+    pub versions: Versions,
 }
 
 /// What nextest needs to run the client's test programs without cargo.

@@ -1,8 +1,7 @@
 //! The nextest profile of a run, as the project's configuration file has it.
 
 use super::{ListRequest, read_toml};
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 use toml::Value;
 
 /// The longest chain of profiles that inherit from each other.
@@ -25,12 +24,8 @@ impl Profile {
     }
 
     fn read(request: &ListRequest) -> Option<Profile> {
-        let ListRequest { program, arguments, cwd, .. } = request;
-        let mut locate = Command::new(program);
-        locate.args(["locate-project", "--workspace", "--message-format=plain"]).current_dir(cwd);
-        locate.args(option(arguments, "--manifest-path").map(|path| format!("--manifest-path={path}")));
-        let manifest = String::from_utf8(locate.output().ok()?.stdout).ok()?;
-        let root = Path::new(manifest.trim_end()).parent()?;
+        let ListRequest { arguments, cwd, .. } = request;
+        let root = crate::cargo::workspace::root(request)?;
 
         let file = option(arguments, "--config-file")
             .map_or(root.join(".config/nextest.toml"), |file| cwd.join(file));

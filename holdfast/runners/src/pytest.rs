@@ -46,6 +46,7 @@ const PLUGIN: &[(&str, &str)] = sources![
     "holdfast_plugin/lifetime.py",
     "holdfast_plugin/nodes.py",
     "holdfast_plugin/passed.py",
+    "holdfast_plugin/reads.py",
     "holdfast_plugin/reports.py",
     "holdfast_plugin/sharing.py",
     "holdfast_plugin/wire.py"
@@ -86,6 +87,7 @@ enum BatchEvent {
     EndsScope(String),
     Ended(Option<TestResult>),
     Recorded(String),
+    Read(crate::VariableReads),
     Deferred(bool),
     /// Why tests can't run.
     Trouble(String),
@@ -283,6 +285,7 @@ pub fn read(
                 tests.push(verdict);
             }
             BatchEvent::Recorded(chunk) => supplement.recording.push(chunk),
+            BatchEvent::Read(reads) => supplement.reads.merge(&reads),
             BatchEvent::Deferred(has_deferred) => supplement.has_deferred = has_deferred,
             BatchEvent::Trouble(why) | BatchEvent::Unshareable(why) => {
                 is_explained |= running.is_some();

@@ -10,7 +10,7 @@ use crate::needs::{Environment, Needs};
 use crate::{ListRequest, Start, pytest};
 use api::run::TestBatch;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -97,15 +97,63 @@ fn read_description(folder: &Path) -> Option<Description> {
     serde_json::from_slice(&std::fs::read(folder.join(DESCRIPTION_FILE)).ok()?).ok()
 }
 
+/// Returns the files and folders at the top of `folder` that an installer has recorded as its own.
+fn packages_in(folder: &Path) -> BTreeSet<PathBuf> {
+    let records = glob::glob(&format!("{}/*.dist-info/RECORD", Rules::literal(folder)));
+    let mut packages = BTreeSet::new();
+    for record in records.into_iter().flatten().flatten() {
+        let text = std::fs::read_to_string(record).unwrap_or_default();
+        let names = text.lines().filter_map(|line| line.split(['/', ',']).next());
+        packages.extend(
+            names.filter(|name| !["", ".", "..", "__pycache__"].contains(name)).map(|name| folder.join(name)),
+        );
+    }
+    packages
+}
+
+/// Returns the `pytest` script that belongs to this interpreter, and so behaves like `python -m pytest`.
+pub fn pytest_of(python: &Path, cwd: &Path) -> Option<PathBuf> {
+    // Prints the real interpreter, and then its folders of scripts.
+    // Debian's own packages put their scripts beside the interpreter, where pip does not.
+    const SCRIPT_FOLDERS: &str = "import os, site, sys, sysconfig
+print(os.path.realpath(sys.executable))
+if site.ENABLE_USER_SITE: print(os.path.join(site.USER_BASE, 'bin'))
+print(sysconfig.get_path('scripts'), os.path.dirname(sys.executable), sep='\\n')";
+    let answer =
+        Command::new(python).args(["-c", SCRIPT_FOLDERS]).current_dir(cwd).stdin(Stdio::null()).output();
+    let answer = String::from_utf8(answer.ok()?.stdout).ok()?;
+    let mut lines = answer.lines();
+    let real_python = Path::new(lines.next()?);
+
+    // Several interpreters can share a folder of scripts, such as ~/.local/bin. The first line names a script's own.
+    let is_of_this_python = |script: &PathBuf| {
+        let Ok(text) = std::fs::read_to_string(script) else { return false };
+        let named =
+            text.strip_prefix("#!").and_then(|rest| rest.split_whitespace().next()).unwrap_or_default();
+        !named.contains("python") || Path::new(named).canonicalize().is_ok_and(|named| named == real_python)
+    };
+    lines.map(|folder| Path::new(folder).join("pytest")).find(is_of_this_python)
+}
+
 impl Description {
     /// Returns the roots that make up this environment, and the patterns of files in them that are left out.
-    fn into_needs(self, project: &Path) -> Needs {
+    fn into_needs(mut self, project: &Path) -> Needs {
+        // After `pip install -t api`, packages lie beside the project's own code and secrets. Such a folder stays a part
+        // of the project, and only the packages are added to what git would track.
+        let mut include = Vec::new();
+        self.installed.retain(|folder| {
+            let is_of_project = folder.starts_with(project) && !trees::is_ignored(project, folder);
+            let packages = if is_of_project { packages_in(folder) } else { BTreeSet::new() };
+            include.extend(packages.iter().map(|package| Rules::literal(package)));
+            packages.is_empty()
+        });
+
         let mut roots = self.environment_roots(project);
         roots.extend(self.source_roots(project));
         let exclude = self.excluded_patterns();
 
         let environment = Environment { python: Some(self.python), ..Environment::default() };
-        Needs { roots, exclude, environment }
+        Needs { roots, exclude, include, environment, ..Needs::default() }
     }
 
     /// Returns the roots for the virtual environment, the interpreter and the other folders with installed packages.

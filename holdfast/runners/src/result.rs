@@ -65,6 +65,8 @@ pub struct Supplement {
     /// The words in the failures that look like names of environment variables, such as `DATABASE_URL`, but are not
     /// set on the worker.
     pub unset: BTreeSet<String>,
+    /// The variables that the tests asked for. Only pytest reports them.
+    pub reads: VariableReads,
     /// Whether `verdicts`, `details` and `suites` were dropped for their size, and no `recording` makes up for them.
     pub is_truncated: bool,
     /// pytest's own reports, for the controller. Only the plugin reads them.
@@ -99,6 +101,34 @@ pub struct Supplement {
     pub preparation: Option<Preparation>,
 }
 
+/// The names of the environment variables that a suite has looked up, whether or not they were set.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VariableReads {
+    pub names: BTreeSet<String>,
+    /// Whether the suite may have read others unseen, because it copied its environment or started a process.
+    pub is_incomplete: bool,
+}
+
+impl VariableReads {
+    pub fn merge(&mut self, other: &VariableReads) {
+        self.names.extend(other.names.iter().cloned());
+        self.is_incomplete |= other.is_incomplete;
+    }
+}
+
+/// What the tests find on a worker in place of what the client has.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WorkerHost {
+    /// Whether the worker reports [`VariableReads`]. One of an earlier release does not.
+    pub watches_variables: bool,
+    /// The worker's home folder.
+    pub home: Option<PathBuf>,
+    /// The worker's versions of the programs that the client has asked about.
+    pub versions: crate::versions::Versions,
+}
+
 /// The result of preparing a run's files on a worker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Preparation {
@@ -111,6 +141,8 @@ pub struct Preparation {
     /// Whether the worker gives the files of a copy their times. A worker of an earlier release does not.
     #[serde(default)]
     pub keeps_file_times: bool,
+    #[serde(default)]
+    pub host: WorkerHost,
 }
 
 /// Which files a worker tests, or why it has none to test.

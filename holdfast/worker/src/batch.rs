@@ -202,8 +202,13 @@ fn negative_probe_report(error: PrepareError) -> AttemptReport {
         PrepareError::Failed(_) => PreparedFiles::Failed(why),
     };
     let mut report = BatchReport::default();
-    report.supplement.preparation =
-        Some(Preparation { files, notes: Vec::new(), wants_release: false, keeps_file_times: true });
+    report.supplement.preparation = Some(Preparation {
+        files,
+        notes: Vec::new(),
+        wants_release: false,
+        keeps_file_times: true,
+        host: Default::default(),
+    });
     attempt_report(report, None)
 }
 
@@ -257,6 +262,7 @@ impl<'a> Batch<'a> {
             notes: workspace.notes.clone(),
             wants_release,
             keeps_file_times: true,
+            host: workspace.host.clone(),
         })
     }
 

@@ -16,6 +16,7 @@ from . import artifacts, junit, lifetime, passed, reports
 from .artifacts import override
 from .identity import Identities
 from .interruption import Interruption
+from .reads import Reads
 from .wire import MAX_MESSAGE, Journal, Recording, decode, last_line
 
 GONE = (
@@ -54,6 +55,7 @@ class Batch:
         self.files: Optional[artifacts.BatchFiles] = None
         self.has_wide_fixtures = False
         passed.capture_output_in(job["folder"])
+        self.reads = Reads()
         self.open(job)
 
     def open(self, job: Dict[str, Any]) -> None:
@@ -161,6 +163,7 @@ class Batch:
         yield
 
     def prepare_tests(self) -> None:
+        self.reads.end_collection()
         self.collected = list({id(item): item for item in self.session.items + self.collected}.values())
         self.junit = junit.Collector.install(self.config, self.has_junit) if self.recording else None
         for fixture in lifetime.output_cleaners(self.session) if self.run.get("has_cleaned") else ():
@@ -304,6 +307,7 @@ class Batch:
             self.recording.add("test", [test.name, packed, test.warnings])
         if self.recording and self.files:
             self.files.record_new(self.recording, test.is_asked)
+        self.reads.report_new(self.journal)
         self.journal.write(ended=verdict and {"test": test.name, **verdict})
 
     def pytest_keyboard_interrupt(self, excinfo: Any) -> None:

@@ -19,9 +19,18 @@ from . import artifacts, groups, junit, lifetime, passed, reports
 from .artifacts import override
 from .identity import Identities, is_named_by_value, place_of, relative
 from .nodes import Node, Nodes, sets_up_for_workers
+from .reads import Reads
 from .wire import MAX_MESSAGE, MAX_OUTPUT, Journal, encode, last_line, records, shorten
 
 XDIST_VARIABLES = ("PYTEST_XDIST_WORKER", "PYTEST_XDIST_WORKER_COUNT", "PYTEST_XDIST_TESTRUNUID")
+
+
+def settings_files(config: Any) -> List[str]:
+    """pytest's configuration file, and the conftests above the working directory. They may lie outside the project."""
+    ini = getattr(config, "inipath", None) or getattr(config, "inifile", None)
+    above = Path(str(artifacts.start_folder(config))).parents
+    conftests = [file for file in lifetime.conftest_files(config) if file.parent in above]
+    return [os.path.abspath(str(file)) for file in [ini, *conftests] if file and os.path.isfile(str(file))]
 
 
 class ReplayLoop:
@@ -59,6 +68,7 @@ class Controller:
         self.skipped_only_there: List[str] = []
         for name in XDIST_VARIABLES:
             os.environ.pop(name, None)
+        self.reads = Reads()
 
     @pytest.hookimpl(hookwrapper=True)
     def pytest_load_initial_conftests(self, early_config: Any) -> Any:
@@ -201,7 +211,10 @@ class Controller:
             "has_session_setup": has_session_setup,
             "is_serial": self.is_serial,
             "outputs": artifacts.outputs(config),
+            "settings_files": settings_files(config),
         }
+        self.reads.end_collection()
+        self.reads.report_new(self.journal)
         self.journal.write(listed=listed)
 
     def make_overflow_folder(self) -> None:

@@ -3,7 +3,7 @@
 use super::names::relative_name;
 use super::options::{Options, TESTS};
 use crate::outcomes::shortened_name;
-use crate::{ListError, ListedTest, Listing, Needs, command_list};
+use crate::{ListError, ListRequest, ListedTest, Listing, Needs, command_list, versions};
 use std::path::Path;
 use std::process::Command;
 use trees::{Role, Root, Rules, Selection};
@@ -40,14 +40,22 @@ pub fn list(shell: &Path, arguments: &[String], cwd: &Path) -> Result<Listing, L
     Ok(listing)
 }
 
-/// The `node_modules` folders of the project, without the caches that tools keep in them.
-pub fn needs(project: &Path, rules: &Rules) -> Needs {
+/// The `node_modules` folders of the project, without the caches that tools keep in them, and the versions of the
+/// programs that `--run` starts.
+pub fn needs(request: &ListRequest, project: &Path, rules: &Rules) -> Needs {
     let mut needs = Needs::default();
     for folder in trees::project::node_modules_in(project, rules) {
         needs
             .exclude
             .extend([".cache", ".vite*"].map(|cache| format!("{}/{cache}", Rules::literal(&folder))));
         needs.roots.push(Root::new(folder, Role::Environment, Selection::Everything));
+    }
+
+    // A wrapper such as `make test` hides what it starts, but a project with `node_modules` needs Node.js.
+    let run = Options::parse(&request.arguments).unwrap_or_default().run;
+    needs.environment.versions = versions::on_client(request, &run);
+    if needs.environment.versions.is_empty() && !needs.roots.is_empty() {
+        needs.environment.versions = versions::on_client(request, "node");
     }
     needs
 }

@@ -67,10 +67,11 @@ pub fn needs(request: &ListRequest) -> io::Result<Needs> {
     let target = path_of(&build["target-directory"]).ok_or_else(|| io::Error::other("no target folder"))?;
 
     let platform = build["platforms"]["host"]["platform"]["triple"].as_str();
+    let metadata = cargo_metadata(request, platform)?;
     let prebuilt = Prebuilt {
         nextest: copy_nextest(request, &target)?,
         binaries_metadata: built::write_json_by_hash(&target, binaries_text.as_bytes())?,
-        cargo_metadata: built::write_json_by_hash(&target, &cargo_metadata(request, platform)?)?,
+        cargo_metadata: built::write_json_by_hash(&target, &metadata)?,
         glibc: glibc_version(),
     };
 
@@ -78,8 +79,26 @@ pub fn needs(request: &ListRequest) -> io::Result<Needs> {
     built.others.extend(
         [&prebuilt.nextest, &prebuilt.binaries_metadata, &prebuilt.cargo_metadata].map(PathBuf::clone),
     );
+    if !request.arguments.iter().any(|argument| argument == "--lib") {
+        let examples = examples(&built, &binaries, &serde_json::from_slice(&metadata)?);
+        built.others.extend(examples);
+    }
     let environment = Environment { prebuilt: Some(prebuilt), ..Environment::default() };
-    Ok(Needs { roots: built.roots()?, exclude: Vec::new(), environment })
+    Ok(Needs { environment, ..built.needs()? })
+}
+
+/// Returns the built examples of the tested packages. Tests may start them, but nextest does not list them.
+fn examples(built: &Built, binaries: &Value, metadata: &Value) -> Vec<PathBuf> {
+    let is_tested =
+        |package: &&Value| members(&binaries["rust-binaries"]).any(|it| it["package-id"] == package["id"]);
+    let targets =
+        members(&metadata["packages"]).filter(is_tested).flat_map(|package| members(&package["targets"]));
+    let names =
+        targets.filter(|target| target["kind"][0] == "example").filter_map(|target| target["name"].as_str());
+
+    let folders = built.profile_folders();
+    let files = names.flat_map(|name| folders.iter().map(move |folder| folder.join("examples").join(name)));
+    files.filter(|file| file.is_file()).collect()
 }
 
 /// Returns the user's arguments without cargo's build options, and with the options that name the metadata files.

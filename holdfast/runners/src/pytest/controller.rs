@@ -41,6 +41,8 @@ enum ControllerEvent {
     Broken(CollectionError),
     /// A whole file is skipped: its place, and the reason.
     Skipped(String, String),
+    /// The variables that were read during collection.
+    Read(crate::VariableReads),
     /// The collection is complete.
     Listed(Collection),
     /// A test's name and its details.
@@ -70,6 +72,7 @@ struct Collection {
     has_session_setup: bool,
     is_serial: bool,
     outputs: Vec<PathBuf>,
+    settings_files: Vec<PathBuf>,
 }
 
 #[derive(Deserialize)]
@@ -151,6 +154,7 @@ impl Controller {
             match event {
                 ControllerEvent::Broken(broken) => listing.broken.push(broken),
                 ControllerEvent::Skipped(place, reason) => listing.skipped.push((place, reason)),
+                ControllerEvent::Read(reads) => listing.reads = reads,
                 ControllerEvent::Listed(collection) => {
                     if collection.measures_coverage && request.is_detached {
                         listing.remark = Some(COVERAGE_REMARK);
@@ -243,6 +247,7 @@ impl Controller {
             }
             listing.tests.push(ListedTest { test: name, place });
         }
+        listing.built.files = collection.settings_files;
         if collection.is_serial {
             listing.make_serial();
         }

@@ -12,13 +12,13 @@ use crate::attempt;
 use crate::process::{self, Spec, Stop};
 use runners::needs::glibc_version;
 use runners::python::{self, Python};
-use runners::{PreparedFiles, Runner, program};
+use runners::{PreparedFiles, Runner, Start, program, versions};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use trees::Role;
 
-/// How long pytest may take to start and describe its environment.
+/// How long a program may take to start and describe itself or its environment.
 const DESCRIBE_LIMIT: Duration = Duration::from_secs(120);
 
 /// Returns why the client's environment can't run on this machine, if that can be known without trying it.
@@ -76,6 +76,15 @@ pub async fn check(
     workspace.program = find_runner(workspace, request, parsed)?;
     set_virtual_env(workspace);
 
+    workspace.host.watches_variables = true;
+    workspace.host.home = std::env::var_os("HOME").map(PathBuf::from);
+    for name in client_environment.versions.keys() {
+        let Some(question) = versions::question(name, &parsed.batch) else { continue };
+        let answer = run_in(workspace, request, parsed, question).await?;
+        let version = versions::version_in(&answer.stdout).unwrap_or_default();
+        workspace.host.versions.insert(name.clone(), version.to_owned());
+    }
+
     // The packages need no comparison if the tests run in the very folder that holds the client's environment. They
     // also need none if the user has accepted whatever the workers have, with `--workers-environment`.
     let has_environment = request.files.roots.iter().any(|summary| summary.root.role == Role::Environment);
@@ -92,6 +101,7 @@ pub async fn check(
         format!("{conflict}: install the same there, or pass --workers-environment to accept what the workers have")
     })?;
     workspace.notes.extend(warnings);
+    workspace.host.versions.insert("python".to_owned(), worker_python.version);
     Ok(())
 }
 
@@ -153,12 +163,7 @@ async fn describe_python(
     let start = python::describe(&parsed.batch, &workspace.program, client_python, folder.path());
     let start = start.map_err(|error| format!("can't prepare pytest: {error}"))?;
 
-    let mut variables: BTreeMap<String, String> = workspace.variables.clone();
-    variables.extend(start.env);
-    let spec =
-        attempt::process_of(request.task, start.command, Some(parsed.batch.cwd.clone()), variables, None)?;
-    let spec = Spec { timeout: DESCRIBE_LIMIT, namespace: workspace.namespace.clone(), ..spec };
-    let outcome = process::run(&spec, &request.worker.guard, &Stop::default()).await;
+    let outcome = run_in(workspace, request, parsed, start).await?;
 
     python::described(folder.path()).ok_or_else(|| {
         let last_error_line = outcome.stderr.lines().rfind(|line| !line.trim().is_empty()).map(str::to_owned);
@@ -167,4 +172,19 @@ async fn describe_python(
             .unwrap_or_else(|| "it said nothing".into());
         format!("{} does not start there: {why}", workspace.program.display())
     })
+}
+
+/// Runs a short command where the tests will run.
+async fn run_in(
+    workspace: &Workspace,
+    request: &Request<'_>,
+    parsed: &ParsedBatch,
+    start: Start,
+) -> Result<process::ProcessOutcome, String> {
+    let mut variables: BTreeMap<String, String> = workspace.variables.clone();
+    variables.extend(start.env);
+    let spec =
+        attempt::process_of(request.task, start.command, Some(parsed.batch.cwd.clone()), variables, None)?;
+    let spec = Spec { timeout: DESCRIBE_LIMIT, namespace: workspace.namespace.clone(), ..spec };
+    Ok(process::run(&spec, &request.worker.guard, &Stop::default()).await)
 }

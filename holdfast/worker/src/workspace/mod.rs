@@ -126,6 +126,8 @@ pub struct Workspace {
     /// What the user should know. Each note is a sentence without its subject, which is the worker. An example is "uses
     /// its own environment, because ...".
     pub notes: Vec<String>,
+    /// What the client compares with its own machine.
+    pub host: runners::WorkerHost,
     /// A temporary folder that is visible in the namespace, even if a mount there hides the worker's `/tmp`.
     scratch: Option<TempDir>,
     /// The value of [`RunFiles::generation`] when this workspace was prepared.

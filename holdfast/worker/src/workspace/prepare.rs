@@ -307,6 +307,7 @@ impl Workspace {
             program: PathBuf::new(),
             variables: BTreeMap::new(),
             notes: Vec::new(),
+            host: runners::WorkerHost::default(),
             scratch: None,
             generation: run.generation.load(Ordering::Acquire),
             own_files: OwnFiles::new(Arc::clone(files)),
