@@ -23,7 +23,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
         ],
     ),
     ("Backup and disaster recovery", &["backup", "restore", "recover-quorum", "check-log"]),
-    ("Tests and tasks", &["test", "runs", "submit", "tasks", "worker", "workers"]),
+    ("Tests and tasks", &["test", "init", "runs", "submit", "tasks", "worker", "workers"]),
     ("A stack on this machine", &["up", "down"]),
     ("Setup", &["site", "login", "logout", "token", "hash-password", "health", "completions"]),
 ];

@@ -9,6 +9,7 @@ mod clock_jump;
 mod cluster;
 mod connection;
 pub mod delegate;
+mod differences;
 mod doctor;
 mod drill;
 pub mod dry_run;
@@ -31,6 +32,7 @@ mod peers;
 pub mod print;
 pub mod process;
 mod profile;
+mod project;
 mod repair;
 mod report;
 mod roll_call;
@@ -84,6 +86,10 @@ pub enum Command {
     Workers(workers::WorkersCommand),
     /// Run a project's tests on the workers.
     Test(test_run::TestCommand),
+    /// Write a project's first holdfast.toml.
+    ///
+    /// The file lists, as comments, the ignored files and the variables that the tests may need. This needs no cluster.
+    Init(project::init::InitCommand),
     /// List and compare runs, and find their slow and flaky tests.
     #[command(subcommand)]
     Runs(runs::RunsCommand),
@@ -215,6 +221,7 @@ impl Command {
             Command::Worker(command) => command.run().await,
             Command::Workers(command) => command.run().await,
             Command::Test(command) => command.run().await,
+            Command::Init(command) => command.run().await,
             Command::Runs(command) => command.run().await,
             Command::Submit(command) => command.run().await,
             Command::Status(command) => command.run().await,

@@ -3,7 +3,8 @@
 //! This module reads the `.gitignore` files itself, so they also apply without git and outside of a repository. It asks
 //! git for the tracked files, because a tracked file belongs to the project even if a pattern matches it.
 
-use ignore::gitignore::{Gitignore, GitignoreBuilder};
+use crate::GitPatterns;
+use ignore::gitignore::gitconfig_excludes_path;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use std::rc::Rc;
 
 /// The ignore patterns that apply in one folder, grouped by their file. Later groups override earlier ones.
 #[derive(Clone, Default)]
-pub struct Ignores(Vec<Rc<Gitignore>>);
+pub struct Ignores(Vec<Rc<GitPatterns>>);
 
 impl Ignores {
     /// Returns the patterns that `folder` inherits from the folders above it.
@@ -48,14 +49,8 @@ impl Ignores {
 
         // The top of a work tree starts afresh, so the patterns of an outer repository end where a submodule begins.
         if let Some(git_folder) = common_git_folder(folder) {
-            let user_patterns = match excludes_file(folder) {
-                Some(file) => read_patterns(folder, &file),
-                None => {
-                    let (global_patterns, _error) = GitignoreBuilder::new(folder).build_global();
-                    Some(Rc::new(global_patterns))
-                }
-            };
-            patterns = Vec::from_iter(user_patterns);
+            let users_file = excludes_file(folder).or_else(gitconfig_excludes_path);
+            patterns = Vec::from_iter(users_file.and_then(|file| read_patterns(folder, &file)));
             patterns.extend(read_patterns(folder, &git_folder.join("info/exclude")));
         }
 
@@ -65,8 +60,7 @@ impl Ignores {
 
     /// Whether the patterns ignore this entry of their folder. The last group that matches the entry decides.
     pub fn covers(&self, path: &Path, is_folder: bool) -> bool {
-        let mut answers = self.0.iter().rev().map(|patterns| patterns.matched(path, is_folder));
-        answers.find(|answer| !answer.is_none()).is_some_and(|answer| answer.is_ignore())
+        self.0.iter().rev().find_map(|patterns| patterns.decide(path, is_folder)).unwrap_or(false)
     }
 }
 
@@ -76,19 +70,15 @@ pub fn is_ignored(top: &Path, path: &Path) -> bool {
 }
 
 /// Reads a file of patterns that are relative to `folder`. Returns `None` if the file can't be read.
-fn read_patterns(folder: &Path, file: &Path) -> Option<Rc<Gitignore>> {
+fn read_patterns(folder: &Path, file: &Path) -> Option<Rc<GitPatterns>> {
     if !file.is_file() {
         return None;
     }
 
     // Git takes patterns as bytes, so a comment in another encoding must not end the file.
     let bytes = std::fs::read(file).ok()?;
-    let mut builder = GitignoreBuilder::new(folder);
-    for line in String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').lines() {
-        // Like git, skip an invalid pattern.
-        let _ = builder.add_line(None, line);
-    }
-    builder.build().ok().map(Rc::new)
+    let text = String::from_utf8_lossy(&bytes);
+    Some(Rc::new(GitPatterns::new(folder, text.trim_start_matches('\u{feff}').lines())))
 }
 
 /// Returns the top folder of the git work tree that `folder` is in.
@@ -97,7 +87,7 @@ pub(crate) fn work_tree(folder: &Path) -> Option<&Path> {
 }
 
 /// Returns the git folder that holds `info/exclude`, or `None` if `folder` is not the top of a work tree.
-fn common_git_folder(folder: &Path) -> Option<PathBuf> {
+pub fn common_git_folder(folder: &Path) -> Option<PathBuf> {
     let git = folder.join(".git");
     if git.metadata().ok()?.is_dir() {
         return Some(git);
@@ -110,23 +100,25 @@ fn common_git_folder(folder: &Path) -> Option<PathBuf> {
     Some(git_folder.join(common.trim()))
 }
 
-/// Returns the relative paths of the files below `folder` that git tracks. Without git or a repository, there are none.
-pub(crate) fn tracked_in(folder: &Path) -> Vec<PathBuf> {
-    let Some(top) = work_tree(folder) else { return Vec::new() };
+/// Returns the relative paths of the files below `folder` that git tracks. Without a repository, there are none.
+///
+/// Returns `None` if git is missing or fails.
+pub(crate) fn tracked_in(folder: &Path) -> Option<Vec<PathBuf>> {
+    let Some(top) = work_tree(folder) else { return Some(Vec::new()) };
 
-    let listed = ask_git(top, folder, &["ls-files", "-z"]);
+    let listed = ask_git(top, folder, &["ls-files", "-z"])?;
     let names = listed.split(|byte| *byte == 0).filter(|name| !name.is_empty());
-    names.map(|name| PathBuf::from(OsStr::from_bytes(name))).collect()
+    Some(names.map(|name| PathBuf::from(OsStr::from_bytes(name))).collect())
 }
 
 /// Returns the file that `core.excludesFile` names, if any. Only git knows all the places where it can be set.
 fn excludes_file(top: &Path) -> Option<PathBuf> {
-    let answer = ask_git(top, top, &["config", "-z", "--path", "core.excludesFile"]);
+    let answer = ask_git(top, top, &["config", "-z", "--path", "core.excludesFile"])?;
     Some(top.join(OsStr::from_bytes(answer.strip_suffix(b"\0")?)))
 }
 
-/// Runs git in `folder` of the work tree at `top`, and returns its output, which is empty if git can't be started.
-fn ask_git(top: &Path, folder: &Path, arguments: &[&str]) -> Vec<u8> {
+/// Runs git in `folder` of the work tree at `top`, and returns its output, or `None` if it fails.
+fn ask_git(top: &Path, folder: &Path, arguments: &[&str]) -> Option<Vec<u8>> {
     let mut git = Command::new("git");
     git.env_clear();
     for name in ["PATH", "HOME", "XDG_CONFIG_HOME", "GIT_CONFIG_GLOBAL"] {
@@ -139,5 +131,5 @@ fn ask_git(top: &Path, folder: &Path, arguments: &[&str]) -> Vec<u8> {
     // because our commands start no program of the repository's choosing.
     git.env("GIT_DIR", top.join(".git")).env("GIT_WORK_TREE", top).current_dir(folder);
     git.args(["-c", "core.fsmonitor=false"]).args(arguments).stdin(Stdio::null()).stderr(Stdio::null());
-    git.output().map(|output| output.stdout).unwrap_or_default()
+    git.output().ok().filter(|output| output.status.success()).map(|output| output.stdout)
 }

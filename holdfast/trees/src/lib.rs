@@ -22,9 +22,11 @@
 //! outside the tree, and no path or link in a tree can make a worker write outside its copy.
 
 pub mod cache;
+mod clutter;
 pub mod compare;
 pub mod files;
 mod format;
+mod git_patterns;
 mod hash_memory;
 mod ignores;
 pub mod namespace;
@@ -42,11 +44,13 @@ mod tests;
 
 pub use files::{Files, Role, Root, Selection};
 pub use format::{FormatError, Index};
-pub use ignores::{Ignores, is_ignored};
+pub use git_patterns::GitPatterns;
+pub use ignores::{Ignores, common_git_folder, is_ignored};
 pub use place::is_in_a_copy;
-pub use rules::Rules;
+pub use rules::{Exclusions, ProjectPatterns, Rules};
 pub use snapshot::Snapshot;
 pub use unpack::UnpackError;
+pub use walk::{Omitted, stays_by_default};
 
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};

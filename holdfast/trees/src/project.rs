@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Entries that mark the top folder of a project that is not a git checkout.
-const PROJECT_MARKERS: [&str; 10] = [
+const PROJECT_MARKERS: [&str; 11] = [
+    "holdfast.toml",
     "pyproject.toml",
     "setup.py",
     "setup.cfg",

@@ -1,5 +1,6 @@
-//! PURE. The patterns of `--include` and `--exclude`.
+//! PURE. The patterns of `--include` and `--exclude`, and those of a project's settings.
 
+use crate::GitPatterns;
 use glob::{MatchOptions, Pattern};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -22,6 +23,88 @@ pub struct Rules {
     /// Files that the run itself writes, such as its report. They are not sent unless git tracks them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub outputs: Vec<String>,
+    /// The patterns of the project's settings. If `include` or `exclude` matches an entry too, that wins.
+    #[serde(skip_serializing_if = "ProjectPatterns::is_empty")]
+    pub project: ProjectPatterns,
+}
+
+/// Patterns in the syntax of `.gitignore`, relative to `folder`. `exclude` wins.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProjectPatterns {
+    pub folder: PathBuf,
+    pub include: Vec<String>,
+    pub exclude: Vec<String>,
+}
+
+impl ProjectPatterns {
+    fn is_empty(&self) -> bool {
+        self.include.is_empty() && self.exclude.is_empty()
+    }
+}
+
+/// One list of [`ProjectPatterns`], ready for a walk.
+///
+/// Only its anchored patterns reach into environments and tools' folders. Otherwise excluding `dist/` would break most
+/// packages in `node_modules`, and including `*.mo` would pick files out of `.tox`.
+pub(crate) struct ProjectList {
+    pub all: GitPatterns,
+    pub anchored: GitPatterns,
+    /// The anchored patterns in the syntax of the options, which can tell whether a folder leads to a match.
+    pub anchored_paths: Patterns,
+    pub has_unanchored: bool,
+}
+
+impl ProjectList {
+    pub fn new(folder: &Path, patterns: &[String]) -> ProjectList {
+        let anchored: Vec<&String> =
+            patterns.iter().filter(|pattern| GitPatterns::is_anchored(pattern)).collect();
+        let as_path =
+            |pattern: &&String| format!("{}/{}", Rules::literal(folder), as_option_pattern(pattern));
+        ProjectList {
+            all: GitPatterns::new(folder, patterns),
+            anchored: GitPatterns::new(folder, &anchored),
+            anchored_paths: Patterns::new(&Vec::from_iter(anchored.iter().map(as_path))),
+            has_unanchored: anchored.len() < patterns.len(),
+        }
+    }
+}
+
+/// Rewrites an anchored pattern of `.gitignore`, which escapes with backslashes, into a relative one of `--include`.
+fn as_option_pattern(pattern: &str) -> String {
+    let mut rewritten = String::new();
+    let mut characters = pattern.trim_matches('/').chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' => rewritten.push_str(&Pattern::escape(&String::from_iter(characters.next()))),
+            _ => rewritten.push(character),
+        }
+    }
+    rewritten
+}
+
+/// The exclusions of both the options and the project's settings, for questions about single paths.
+#[derive(Debug)]
+pub struct Exclusions {
+    by_option: Patterns,
+    by_project: GitPatterns,
+    included_by_option: Patterns,
+}
+
+impl Exclusions {
+    pub fn of(rules: &Rules) -> Exclusions {
+        Exclusions {
+            by_option: Patterns::new(&rules.exclude),
+            by_project: GitPatterns::new(&rules.project.folder, &rules.project.exclude),
+            included_by_option: Patterns::new(&rules.include),
+        }
+    }
+
+    /// Whether this entry is excluded, itself or with a folder above it.
+    pub fn cover(&self, path: &Path, is_folder: bool) -> bool {
+        path.ancestors().any(|path| self.by_option.matches(path))
+            || (self.by_project.covers(path, is_folder) && !self.included_by_option.matches(path))
+    }
 }
 
 impl Rules {

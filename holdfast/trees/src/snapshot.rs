@@ -10,10 +10,13 @@
 //!
 //! Invariant: a piece is sent as it was at the snapshot or not at all, so all workers test the same files.
 
+mod omissions;
+mod words;
+
 use crate::files::{Contents, RootSummary};
 use crate::format::{self, Body, Index, Item, PIECE_BYTES, Part};
 use crate::hash_memory::{HashMemory, Ids};
-use crate::rules::Patterns;
+use crate::rules::Exclusions;
 use crate::walk::{self, Entry, Kind, Listing};
 use crate::{Role, Root, Rules, parallel, project, size, times};
 use pieces::PieceId;
@@ -40,8 +43,6 @@ const MAX_THREADS: usize = 8;
 const LARGEST_FOLDERS: usize = 5;
 /// The number of files in [`Contents::newest`].
 const NEWEST_FILES: usize = 8;
-/// Folders that every worker has itself, so a link into one of them is not reported.
-const SYSTEM_FOLDERS: [&str; 8] = ["/bin", "/dev", "/etc", "/lib", "/nix", "/proc", "/sys", "/usr"];
 
 /// The listings and piece ids of all roots of a tree.
 #[derive(Debug)]
@@ -54,8 +55,7 @@ pub struct Snapshot {
     index: Vec<u8>,
     /// The contents of the pieces with the files' times.
     time_pieces: HashMap<PieceId, Vec<u8>>,
-    /// The compiled [`Rules::exclude`].
-    excluded: Patterns,
+    exclusions: Exclusions,
     locations: HashMap<PieceId, PieceLocation>,
     /// Whether the files were only listed, because they exceed the limits. Such a snapshot can't be sent or compared.
     pub is_unread: bool,
@@ -235,7 +235,7 @@ impl Snapshot {
             tree: PieceId::of(&index),
             index,
             time_pieces,
-            excluded: Patterns::new(&rules.exclude),
+            exclusions: Exclusions::of(rules),
             locations,
             is_unread,
         }
@@ -318,31 +318,6 @@ impl Snapshot {
             Ok(relative) => snapshot.has(relative),
             Err(_) => snapshot.root.path.starts_with(path),
         })
-    }
-
-    /// Whether a pattern of [`Rules::exclude`] covers this path.
-    pub fn excludes(&self, path: &Path) -> bool {
-        path.ancestors().any(|path| self.excluded.matches(path))
-    }
-
-    /// Returns the files that no pattern ignores, and that are left out only because they may hold secrets.
-    pub fn possible_secrets(&self) -> impl Iterator<Item = &PathBuf> {
-        self.roots.iter().flat_map(|root| &root.listing.possible_secrets)
-    }
-
-    /// Returns each link among the sources, with its target, if the target exists outside the tree and the system folders.
-    pub fn links_leading_out(&self) -> Vec<(PathBuf, PathBuf)> {
-        let mut found = Vec::new();
-        for snapshot in self.roots.iter().filter(|snapshot| snapshot.holds_sources()) {
-            for entry in snapshot.listing.entries.iter().filter(|entry| entry.kind == Kind::Link) {
-                let link = snapshot.root.path.join(&entry.path);
-                let Ok(target) = link.canonicalize() else { continue };
-                if !self.has(&target) && !SYSTEM_FOLDERS.iter().any(|folder| target.starts_with(folder)) {
-                    found.push((link, target));
-                }
-            }
-        }
-        found
     }
 
     /// Returns why the tree must not be sent, or `None` if it may be sent.

@@ -1,5 +1,6 @@
 //! The way of a tree from a project to a copy, without a cluster.
 
+mod choice;
 mod copies;
 
 use crate::cache::{Cache, CacheError, Copy, Placement};
@@ -164,6 +165,7 @@ fn include_and_exclude_change_the_list() {
         include: vec![pattern(".env"), pattern("data/*.bin")],
         exclude: vec![pattern("big")],
         outputs: vec![pattern("report.xml")],
+        ..Rules::default()
     };
     assert_eq!(scene.listed(), ".env .gitignore a.py data/a.bin");
 }

@@ -2,15 +2,15 @@
 //!
 //! A client and a worker that have the same files get the same list.
 //!
-//! An entry is listed if `--exclude` does not match it, and one of three things holds:
+//! An entry is listed if no exclusion matches it, and one of three things holds:
 //!
 //! - It is *in scope*. Each folder has a [`Scope`], such as "every entry that no `.gitignore` ignores".
 //! - It is *named*: git tracks it, or the root's [`Selection`] has its path.
-//! - It is *included*: `--include` matches it.
+//! - It is *included*: `--include` or the project's settings match it.
 
 use crate::ignores::{Ignores, tracked_in};
-use crate::rules::Patterns;
-use crate::{CACHE_TAG, Root, Rules, Selection};
+use crate::rules::{Patterns, ProjectList};
+use crate::{CACHE_TAG, Role, Root, Rules, Selection};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -24,7 +24,7 @@ pub(crate) const BYTECODE: &str = "__pycache__";
 /// The prefix of the names of the files that Holdfast itself puts into a project.
 pub(crate) const OWN_PREFIX: &str = ".holdfast-";
 /// Folders in which tools keep their own state. They are left out even if no `.gitignore` names them.
-const TOOL_FOLDERS: [&str; 12] = [
+pub(crate) const TOOL_FOLDERS: [&str; 12] = [
     BYTECODE,
     ".git",
     ".hg",
@@ -39,7 +39,10 @@ const TOOL_FOLDERS: [&str; 12] = [
     "node_modules",
 ];
 /// Entries that mark their folder as a cache, an environment, or a worker's copy of another root.
-const TOOL_FOLDER_MARKERS: [&str; 4] = [CACHE_TAG, "pyvenv.cfg", "conda-meta", crate::place::MARKER];
+pub(crate) const TOOL_FOLDER_MARKERS: [&str; 4] =
+    [CACHE_TAG, "pyvenv.cfg", "conda-meta", crate::place::MARKER];
+/// Folders that hold nothing but installed packages.
+const PACKAGE_FOLDERS: [&str; 2] = ["node_modules", "site-packages"];
 
 /// A file, link or empty folder.
 #[derive(Debug, Clone)]
@@ -77,8 +80,20 @@ pub(crate) struct Listing {
     pub unreadable: Vec<(PathBuf, io::Error)>,
     /// The `node_modules` folders that were left out, by their absolute path.
     pub node_modules: Vec<PathBuf>,
-    /// The files that were left out only because they may hold secrets, by their absolute path.
-    pub possible_secrets: Vec<PathBuf>,
+    /// What was left out by default, such as ignored files and those that may hold secrets.
+    pub ignored: Vec<Omitted>,
+    /// What an exclusion has left out.
+    pub excluded: Vec<Omitted>,
+    /// Whether git failed to list the tracked files.
+    pub lacks_git: bool,
+}
+
+/// A file or a whole folder that is not listed.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Omitted {
+    /// The absolute path.
+    pub path: PathBuf,
+    pub is_folder: bool,
 }
 
 impl Stamp {
@@ -105,8 +120,14 @@ enum Scope {
     Unignored(Ignores),
     /// All entries except Python's bytecode.
     All,
-    /// No entries but the named and included ones.
+    /// Like [`Scope::All`], but without the files that may hold secrets. Nobody has asked for this folder by name.
+    AllButSecrets,
+    /// No entries but the named and included ones, because git ignores the folder.
+    Ignored,
+    /// No entries but the named and included ones, because the folder is a tool's, or its root names its files.
     OnlyNamed,
+    /// No entries but those of `--include`, because the project's settings exclude the folder.
+    Excluded,
 }
 
 /// Which of the three reasons for listing an entry hold. The module comment explains them.
@@ -131,6 +152,9 @@ struct Walk<'a> {
     inner_roots: &'a [PathBuf],
     include: Patterns,
     exclude: Patterns,
+    project_include: ProjectList,
+    project_exclude: ProjectList,
+    role: Role,
     /// The files that the run itself writes, such as a report. [`Scope::Unignored`] leaves them out.
     outputs: Patterns,
     /// Whether the root's selection is [`Selection::Source`].
@@ -160,6 +184,9 @@ fn walk(root: &Root, rules: &Rules, inner_roots: &[PathBuf], regular_files: Regu
         inner_roots,
         include: Patterns::new(&rules.include),
         exclude: Patterns::new(&rules.exclude),
+        project_include: ProjectList::new(&rules.project.folder, &rules.project.include),
+        project_exclude: ProjectList::new(&rules.project.folder, &rules.project.exclude),
+        role: root.role,
         outputs: Patterns::new(&rules.outputs),
         is_source: root.selection == Selection::Source,
         regular_files,
@@ -169,9 +196,9 @@ fn walk(root: &Root, rules: &Rules, inner_roots: &[PathBuf], regular_files: Regu
     };
 
     let scope = match &root.selection {
-        Selection::Everything => Scope::All,
+        Selection::Everything => Scope::AllButSecrets,
         Selection::Source => {
-            walk.add_named(tracked_in(&root.path));
+            walk.add_tracked(Path::new(""));
             Scope::Unignored(Ignores::above(&root.path))
         }
         Selection::Named(paths) => {
@@ -207,6 +234,14 @@ impl Walk<'_> {
         }
     }
 
+    /// Names the files that git tracks in a folder, given by its relative path.
+    fn add_tracked(&mut self, folder: &Path) {
+        match tracked_in(&self.root.join(folder)) {
+            Some(tracked) => self.add_named(tracked.into_iter().map(|path| folder.join(path))),
+            None => self.listing.lacks_git = true,
+        }
+    }
+
     /// Lists a folder, given by its relative path. The folder's own `.gitignore` is added to `inherited_scope` here.
     fn visit_folder(&mut self, relative: &Path, inherited_scope: Scope) {
         let absolute = self.root.join(relative);
@@ -223,21 +258,31 @@ impl Walk<'_> {
         let names: Vec<OsString> = children.iter().map(std::fs::DirEntry::file_name).collect();
         let has_child = |wanted: &str| names.iter().any(|name| name == wanted);
 
-        // A submodule or a nested repository tracks its own files.
-        if self.is_source && !is_root && has_child(".git") {
-            self.add_named(tracked_in(&absolute).into_iter().map(|path| relative.join(path)));
+        // A submodule or a nested repository tracks its own files. But if the walk is only searching an ignored folder
+        // for included files, a repository in there is no part of the project.
+        let is_searched = matches!(inherited_scope, Scope::Ignored | Scope::OnlyNamed | Scope::Excluded);
+        if self.is_source && !is_root && !is_searched && has_child(".git") {
+            self.add_tracked(relative);
         }
 
         // A folder that belongs to a tool, such as a virtual environment, is left out even if no `.gitignore` names it.
+        let is_tool_folder = !is_root && TOOL_FOLDER_MARKERS.into_iter().any(has_child);
+        let is_among_sources = matches!(inherited_scope, Scope::Unignored(_) | Scope::Ignored);
         let scope = match inherited_scope {
-            Scope::Unignored(above) => {
-                let is_tool_folder = !is_root && TOOL_FOLDER_MARKERS.into_iter().any(has_child);
-                if is_tool_folder { Scope::OnlyNamed } else { Scope::Unignored(above.within(&absolute)) }
-            }
-            Scope::All | Scope::OnlyNamed => inherited_scope,
+            _ if is_among_sources && is_tool_folder => Scope::OnlyNamed,
+            Scope::Unignored(above) => Scope::Unignored(above.within(&absolute)),
+            // A package's `.env` is a part of the package.
+            Scope::AllButSecrets if PACKAGE_FOLDERS.iter().any(|name| absolute.ends_with(name)) => Scope::All,
+            _ => inherited_scope,
         };
+        if matches!(scope, Scope::AllButSecrets)
+            && names.iter().any(|name| may_hold_secrets(&name.to_string_lossy()))
+        {
+            self.add_tracked(relative);
+        }
 
         let entries_before = self.listing.entries.len();
+        let ignored_before = self.listing.ignored.len();
         for (child, name) in children.iter().zip(&names) {
             let is_skipped = self.regular_files == RegularFiles::Skip
                 && child.file_type().is_ok_and(|kind| kind.is_file());
@@ -245,10 +290,20 @@ impl Walk<'_> {
                 self.visit_child(child, relative.join(name), &scope);
             }
         }
+        if is_root || self.listing.entries.len() > entries_before {
+            return;
+        }
+
+        // Nothing in the folder is listed. If that is because of the folder itself, it counts as one omission. A build
+        // folder often has a `.gitignore` that ignores everything.
+        let is_listed = matches!(scope, Scope::Unignored(_) | Scope::All | Scope::AllButSecrets);
+        if is_among_sources && (!is_listed || has_child(".gitignore")) {
+            self.listing.ignored.truncate(ignored_before);
+            self.note_ignored(relative, Omitted { path: absolute, is_folder: true });
+        }
 
         // A folder needs an entry of its own only if no listed path leads through it.
-        let is_empty = self.listing.entries.len() == entries_before;
-        if is_empty && !is_root && !matches!(scope, Scope::OnlyNamed) {
+        if is_listed {
             let path = relative.to_owned();
             self.listing.entries.push(Entry { path, kind: Kind::EmptyFolder, stamp: Stamp::default() });
         }
@@ -259,40 +314,84 @@ impl Walk<'_> {
         let absolute = child.path();
         let name = child.file_name();
         let name = name.to_string_lossy();
-        if name.starts_with(OWN_PREFIX)
-            || self.inner_roots.contains(&relative)
-            || self.exclude.matches(&absolute)
-        {
+        if name.starts_with(OWN_PREFIX) || self.inner_roots.contains(&relative) {
             return;
+        }
+
+        let is_folder = child.file_type().is_ok_and(|kind| kind.is_dir());
+        if self.exclude.matches(&absolute) {
+            self.listing.excluded.push(Omitted { path: absolute, is_folder });
+            return;
+        }
+        if self.is_excluded_by_project(scope, &absolute, is_folder) {
+            self.listing.excluded.push(Omitted { path: absolute.clone(), is_folder });
+
+            // `--include` overrides the project's settings, also for a path inside an excluded folder.
+            if !self.include.matches(&absolute) {
+                if is_folder && self.include.could_match_inside(&absolute) {
+                    self.visit_folder(&relative, Scope::Excluded);
+                }
+                return;
+            }
         }
 
         if name == "node_modules" && matches!(scope, Scope::Unignored(_)) && absolute.is_dir() {
             self.listing.node_modules.push(absolute.clone());
         }
 
-        let is_folder = child.file_type().is_ok_and(|kind| kind.is_dir());
         let reasons = Reasons {
             is_in_scope: self.is_in_scope(scope, &absolute, &name, is_folder),
             is_named: self.named.contains(relative.as_os_str()),
-            is_included: self.include.matches(&absolute),
+            is_included: self.is_included(scope, &absolute, is_folder),
         };
 
-        if is_folder {
-            if let Some(inner_scope) = self.scope_of_subfolder(&relative, &absolute, scope, reasons) {
-                self.visit_folder(&relative, inner_scope);
-            }
+        if is_folder && let Some(inner_scope) = self.scope_of_subfolder(&relative, &absolute, scope, reasons)
+        {
+            self.visit_folder(&relative, inner_scope);
         } else if reasons.is_in_scope || reasons.is_named || reasons.is_included {
             self.add_file(child, relative);
-        } else if is_left_out_as_secret(scope, &absolute, &name) {
-            self.listing.possible_secrets.push(absolute);
+        } else if name != BYTECODE
+            && matches!(scope, Scope::Unignored(_) | Scope::Ignored | Scope::AllButSecrets)
+        {
+            self.note_ignored(&relative, Omitted { path: absolute, is_folder });
         }
+    }
+
+    /// Records an omission, unless it is the run's own output, or a folder whose needed part is a root of its own.
+    fn note_ignored(&mut self, relative: &Path, omitted: Omitted) {
+        let holds_root = self.inner_roots.iter().any(|root| root.starts_with(relative));
+        if !holds_root && !self.outputs.matches(&omitted.path) {
+            self.listing.ignored.push(omitted);
+        }
+    }
+
+    fn is_excluded_by_project(&self, scope: &Scope, absolute: &Path, is_folder: bool) -> bool {
+        let patterns = match self.role {
+            Role::Project | Role::Source => &self.project_exclude.all,
+            Role::Environment | Role::Programs => &self.project_exclude.anchored,
+        };
+        matches!(scope, Scope::Excluded) || patterns.matches(absolute, is_folder)
+    }
+
+    fn is_included(&self, scope: &Scope, absolute: &Path, is_folder: bool) -> bool {
+        let patterns = match scope {
+            Scope::OnlyNamed => &self.project_include.anchored,
+            _ => &self.project_include.all,
+        };
+        self.include.matches(absolute) || patterns.matches(absolute, is_folder)
     }
 
     /// Whether an entry is in `scope`, which is the scope of its folder.
     fn is_in_scope(&self, scope: &Scope, absolute: &Path, name: &str, is_folder: bool) -> bool {
         match scope {
-            Scope::All => name != BYTECODE,
-            Scope::OnlyNamed => false,
+            Scope::All => {
+                // Git would disregard `!data/keys` after `data/`. Here, that would send what the project meant to keep.
+                let is_taken_back =
+                    self.is_source && self.project_include.all.decide(absolute, is_folder) == Some(false);
+                name != BYTECODE && !is_taken_back
+            }
+            Scope::AllButSecrets => name != BYTECODE && (is_folder || !may_hold_secrets(name)),
+            Scope::Ignored | Scope::OnlyNamed | Scope::Excluded => false,
             Scope::Unignored(ignores) => {
                 // Some entries are left out although git does not ignore them. Modules are listed although it does.
                 if is_local_only(name, is_folder) || self.outputs.matches(absolute) {
@@ -317,18 +416,27 @@ impl Walk<'_> {
 
         if reasons.is_included || is_named_by_selection {
             // A folder that was asked for is listed completely.
-            Some(Scope::All)
-        } else if reasons.is_in_scope {
-            Some(parent_scope.clone())
-        } else if is_named_by_git {
+            return Some(Scope::All);
+        }
+        if reasons.is_in_scope {
+            return Some(parent_scope.clone());
+        }
+        if is_named_by_git {
             // The only folder that git tracks is a submodule, which has its own ignore patterns.
-            Some(Scope::Unignored(Ignores::default()))
-        } else if self.above_named.contains(relative.as_os_str()) || self.include.could_match_inside(absolute)
-        {
-            // The folder itself is left out, but a named or included path may lie inside it.
-            Some(Scope::OnlyNamed)
+            return Some(Scope::Unignored(Ignores::default()));
+        }
+
+        // The folder itself is left out, but a named or included path may lie inside it.
+        let leads_to_path = self.above_named.contains(relative.as_os_str())
+            || self.include.could_match_inside(absolute)
+            || self.project_include.anchored_paths.could_match_inside(absolute);
+        let is_tool_folder = TOOL_FOLDERS.iter().any(|name| relative.ends_with(name));
+        if matches!(parent_scope, Scope::Unignored(_) | Scope::Ignored) && !is_tool_folder {
+            // A search at any depth must not fail the run over a folder such as a database container's volume.
+            let is_searched = self.project_include.has_unanchored && std::fs::read_dir(absolute).is_ok();
+            (leads_to_path || is_searched).then_some(Scope::Ignored)
         } else {
-            None
+            leads_to_path.then_some(Scope::OnlyNamed)
         }
     }
 
@@ -355,17 +463,18 @@ impl Walk<'_> {
     }
 }
 
+/// Whether an untracked file or folder at this path, which need not exist, is ignored or otherwise no part of the project.
+pub fn stays_by_default(project: &Path, path: &Path) -> bool {
+    let Ok(relative) = path.strip_prefix(project) else { return true };
+    // Asking about an entry inside the path makes the patterns for folders apply too.
+    relative.iter().any(|name| is_local_only(&name.to_string_lossy(), false))
+        || crate::is_ignored(project, &path.join("_"))
+}
+
 /// Whether an untracked entry of this name is left out, because it is a tool's state or may hold secrets.
 fn is_local_only(name: &str, is_folder: bool) -> bool {
     let is_coverage = name == ".coverage" || name.starts_with(".coverage.");
     may_hold_secrets(name) || TOOL_FOLDERS.contains(&name) || (is_coverage && !is_folder)
-}
-
-/// Whether a file that is not listed was left out because it may hold secrets, although git does not ignore it.
-fn is_left_out_as_secret(scope: &Scope, absolute: &Path, name: &str) -> bool {
-    let Scope::Unignored(ignores) = scope else { return false };
-    let is_folder = false;
-    may_hold_secrets(name) && !ignores.covers(absolute, is_folder)
 }
 
 fn may_hold_secrets(name: &str) -> bool {
@@ -376,5 +485,7 @@ fn may_hold_secrets(name: &str) -> bool {
 ///
 /// Builds write such files into the source folders, and the code can't run without them.
 fn is_module(name: &str) -> bool {
-    name.ends_with(".py") || name.ends_with(".so") || name.contains(".so.")
+    let is_version = |text: &str| text.split('.').all(|part| part.starts_with(|c: char| c.is_ascii_digit()));
+    let is_versioned_library = name.rsplit_once(".so.").is_some_and(|(_, suffix)| is_version(suffix));
+    name.ends_with(".py") || name.ends_with(".so") || is_versioned_library
 }

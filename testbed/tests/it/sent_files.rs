@@ -4,6 +4,7 @@
 
 mod ci_jobs;
 mod copies;
+mod differences;
 mod launchers;
 mod losses;
 mod refusals;

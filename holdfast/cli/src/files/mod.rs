@@ -2,17 +2,18 @@
 //!
 //! The files of a run form a *tree*, which consists of one or more folders, its *roots*. The crate `trees` lists them
 //! and divides them into *pieces*. Here, `options` chooses the files, [`supply`] sends the pieces to the nodes, and
-//! [`hints`] points out files that the tests may be missing. A [`Snapshot`] is the listed and hashed tree, and has
+//! [`exclusions`] warns of those that have no effect. A [`Snapshot`] is the listed and hashed tree, and has
 //! nothing to do with Raft.
 
-pub mod hints;
+pub mod exclusions;
 mod options;
 pub mod supply;
 
-pub use options::FileOptions;
+pub use options::{FileOptions, without_dots};
 
+use crate::project::Settings;
 use crate::submit::screen::Screen;
-use crate::{CliError, print};
+use crate::{CliError, differences, print};
 use api::ErrorCode;
 use api::tree::PieceList;
 use client::Client;
@@ -21,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use trees::snapshot::{Limits, Refusal};
-use trees::{Files, Role, Root, Rules, Selection, Snapshot};
+use trees::{Exclusions, Files, Role, Root, Rules, Selection, Snapshot};
 
 /// The time between two progress lines while files are read or sent.
 const PROGRESS_EVERY: Duration = Duration::from_secs(3);
@@ -37,6 +38,11 @@ pub struct Sources {
     pub rules: Rules,
     /// Files that exceed these limits are listed, but not read.
     pub read_limits: Limits,
+    /// The rules without the patterns that a runner has added.
+    users_rules: Rules,
+    exclusions: Vec<exclusions::Exclusion>,
+    /// The folders that would be roots if they were not excluded.
+    excluded_roots: Vec<PathBuf>,
 }
 
 /// Why the files of a run are not sent. Workers can then use only their own folders.
@@ -53,20 +59,59 @@ pub enum Withheld {
 }
 
 impl Sources {
-    /// Starts from the project that `cwd` is in, and applies `--include` and `--exclude`.
-    pub fn of(cwd: &Path, options: &FileOptions) -> Result<Sources, CliError> {
-        let project = trees::project::top_of(cwd);
-        let mut sources = Sources {
-            roots: vec![Root::new(&project, Role::Project, Selection::Source)],
-            project,
+    /// Starts from the root of a project, without any rules.
+    pub fn of_root(root: Root) -> Sources {
+        Sources {
+            project: root.path.clone(),
+            roots: vec![root],
             rules: Rules::default(),
-            read_limits: options.limits(),
-        };
-        options.apply(cwd, &mut sources)?;
+            read_limits: Limits::NONE,
+            users_rules: Rules::default(),
+            exclusions: Vec::new(),
+            excluded_roots: Vec::new(),
+        }
+    }
+
+    /// Starts from the project that `cwd` is in, and applies the options and the settings.
+    pub fn of(cwd: &Path, options: &FileOptions, settings: &Settings) -> Result<Sources, CliError> {
+        let project = trees::project::top_of(cwd);
+        let mut sources = Sources::of_root(Root::new(project, Role::Project, Selection::Source));
+        sources.read_limits = options.limits();
+        options.apply(cwd, settings, &mut sources)?;
 
         // The command's own pipeline may write into the project, as `| tee run.log` does.
         sources.leave_out_outputs(runners::project_files::written_by_pipeline());
         Ok(sources)
+    }
+
+    /// Adds a root, unless the user has excluded it. The tests themselves can't be excluded.
+    pub fn add_root(&mut self, root: Root) {
+        if root.role != Role::Programs && Exclusions::of(&self.users_rules).cover(&root.path, true) {
+            self.excluded_roots.push(root.path);
+        } else {
+            self.roots.push(root);
+        }
+    }
+
+    /// Adds a single file. Outside the roots, its folder becomes a root that has only such files.
+    pub fn add_file(&mut self, file: &Path) -> Result<(), CliError> {
+        let is_in_root =
+            self.roots.iter().any(|root| !root.names_its_files() && file.starts_with(&root.path));
+        let Some((folder, name)) = file.parent().zip(file.file_name()).filter(|_| !is_in_root) else {
+            return Ok(());
+        };
+        if folder.parent().is_none() {
+            let file = file.display();
+            return Err(CliError::Usage(format!(
+                "{file}: a file directly in / can't be sent; move it into a folder"
+            )));
+        }
+
+        match self.roots.iter_mut().find(|root| root.path == folder) {
+            Some(Root { selection: Selection::Named(names), .. }) => names.push(name.into()),
+            _ => self.add_root(Root::new(folder, Role::Source, Selection::Named(vec![name.into()]))),
+        }
+        Ok(())
     }
 
     /// Leaves out files that the run itself writes. A worker's checkout lacks them, and would otherwise count as different.
@@ -133,8 +178,8 @@ pub async fn why_withheld(client: &Client, snapshot: &Snapshot, limits: Limits) 
     }
 }
 
-/// Prints what would be sent, one path a line, and returns the exit code.
-pub fn list(snapshot: &Snapshot, limits: Limits, as_json: bool) -> Result<u8, CliError> {
+/// Prints what would be sent, one path a line, and returns the exit code. What stays here goes to standard error.
+pub fn list(sources: &Sources, snapshot: &Snapshot, limits: Limits, as_json: bool) -> Result<u8, CliError> {
     let paths = snapshot.roots.iter().flat_map(|root| root.paths());
     let paths = paths.map(|path| path.to_string_lossy().into_owned());
     if as_json {
@@ -148,6 +193,11 @@ pub fn list(snapshot: &Snapshot, limits: Limits, as_json: bool) -> Result<u8, Cl
     for line in snapshot.roots.iter().filter_map(describe_root) {
         print::say(&line);
     }
+    let cwd = std::env::current_dir().unwrap_or_else(|_| sources.project.clone());
+    for difference in differences::files::of(snapshot, &[], &[]) {
+        print::say(&difference.describe(&cwd));
+    }
+    exclusions::warnings(sources, snapshot).iter().for_each(|warning| print::say(warning));
 
     if let Some(refusal) = snapshot.refusal(limits) {
         let why = print::visible(&refusal.to_string());

@@ -1,12 +1,13 @@
 //! The options that choose which files are sent.
 
 use super::Sources;
+use super::exclusions::Exclusion;
 use crate::CliError;
+use crate::project::{Settings, leads_outside};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 use trees::snapshot::Limits;
-use trees::{Role, Root, Rules, Selection};
+use trees::{GitPatterns, Role, Root, Rules, Selection};
 
 const DEFAULT_MAX_MB: u64 = 2048;
 const DEFAULT_MAX_FILES: u64 = 500_000;
@@ -56,48 +57,113 @@ impl FileOptions {
             || cwd.join(given).symlink_metadata().is_ok()
     }
 
-    /// Adds the patterns to the rules, and a root for whatever is included from outside the project.
-    pub(super) fn apply(&self, cwd: &Path, sources: &mut Sources) -> Result<(), CliError> {
-        for given in &self.exclude {
-            sources.rules.exclude.push(checked_pattern("--exclude", cwd, given)?);
+    /// Makes the paths independent of `cwd`, for a run that starts in another folder.
+    pub fn make_absolute(&mut self, cwd: &Path) {
+        for given in self.include.iter_mut().chain(&mut self.exclude) {
+            *given = absolute_pattern(cwd, given);
         }
+    }
 
-        // An included folder outside the project becomes a root. Single files are collected by their folder, which
-        // becomes a root with only those files.
-        let mut outside_files: BTreeMap<PathBuf, Vec<PathBuf>> = BTreeMap::new();
+    /// Adds these options and the settings to the rules, and a root for whatever is included from outside the project.
+    pub(super) fn apply(
+        &self,
+        cwd: &Path,
+        settings: &Settings,
+        sources: &mut Sources,
+    ) -> Result<(), CliError> {
+        for given in &self.exclude {
+            let pattern = checked_pattern("--exclude", cwd, given)?;
+            sources.exclusions.push(Exclusion::of_path(given, None, cwd, pattern.clone()));
+            sources.rules.exclude.push(pattern);
+        }
         for given in &self.include {
-            let pattern = checked_pattern("--include", cwd, given)?;
+            sources.rules.include.push(checked_pattern("--include", cwd, given)?);
             if !FileOptions::matches_something(cwd, given) {
                 return Err(CliError::Usage(format!(
                     "--include {given:?}: there is no such file or folder in {}",
                     cwd.display()
                 )));
             }
-
-            let found = glob::glob(&pattern).into_iter().flatten().flatten();
-            for path in found.filter(|path| !path.starts_with(&sources.project)) {
-                if let Some(folder) = path.parent()
-                    && let Some(name) = path.file_name()
-                    && !path.is_dir()
-                {
-                    outside_files.entry(folder.to_owned()).or_default().push(name.into());
-                } else {
-                    sources.roots.push(Root::new(path, Role::Source, Selection::Source));
-                }
-            }
-            sources.rules.include.push(pattern);
         }
+        apply_settings(settings, sources);
+        sources.users_rules.clone_from(&sources.rules);
 
-        for (folder, names) in outside_files {
-            if folder.parent().is_none() {
-                return Err(CliError::Usage(
-                    "--include: a file directly in / can't be sent; move it into a folder".into(),
-                ));
+        let patterns = sources.rules.include.iter();
+        let mut included =
+            Vec::from_iter(patterns.flat_map(|pattern| glob::glob(pattern)).flatten().flatten());
+        included.sort();
+        add_repository(&included, sources);
+        for path in included {
+            if !path.starts_with(&sources.project) {
+                add_outside(path, sources)?;
             }
-            sources.roots.push(Root::new(folder, Role::Source, Selection::Named(names)));
         }
         Ok(())
     }
+}
+
+/// Adds the patterns of the project's settings to the rules.
+fn apply_settings(settings: &Settings, sources: &mut Sources) {
+    let Some((file, folder)) = settings.file.as_deref().zip(settings.folder()) else { return };
+    let outside = |given: &str| match (given.strip_prefix("~/"), std::env::var_os("HOME")) {
+        (Some(rest), Some(home)) => absolute_pattern(Path::new(&home), rest),
+        _ => absolute_pattern(folder, given),
+    };
+    let rules = &mut sources.rules;
+    rules.project.folder = folder.to_owned();
+
+    // The exclusions come first, so that only `--include` overrides them.
+    for given in &settings.exclude {
+        if !leads_outside(given) {
+            rules.project.exclude.push(given.clone());
+            sources
+                .exclusions
+                .extend((!given.starts_with('!')).then(|| Exclusion::of_settings(given, file, folder)));
+        } else if !rules.include.contains(&outside(given)) {
+            rules.exclude.push(outside(given));
+            sources.exclusions.push(Exclusion::of_path(given, Some(file), folder, outside(given)));
+        }
+    }
+
+    // A pattern may match nothing. A plain run in this checkout then lacks the files too.
+    for given in &settings.include {
+        if leads_outside(given) {
+            rules.include.push(outside(given));
+        } else {
+            rules.project.include.push(given.clone());
+        }
+    }
+}
+
+/// In a linked work tree or a submodule, `.git` only points to the repository. Including it then adds the repository.
+fn add_repository(included: &[PathBuf], sources: &mut Sources) {
+    let pointer = sources.project.join(".git");
+    let settings = &sources.rules.project;
+    let is_included = included.contains(&pointer)
+        || GitPatterns::new(&settings.folder, &settings.include).matches(&pointer, true);
+
+    if is_included
+        && pointer.is_file()
+        && !trees::Exclusions::of(&sources.rules).cover(&pointer, false)
+        && let Some(repository) = trees::common_git_folder(&sources.project)
+    {
+        sources.rules.include.push(Rules::literal(&pointer));
+        sources.add_root(Root::new(without_dots(&repository), Role::Source, Selection::Everything));
+    }
+}
+
+/// Adds an included file or folder that lies outside the project.
+fn add_outside(path: PathBuf, sources: &mut Sources) -> Result<(), CliError> {
+    if !path.is_dir() {
+        return sources.add_file(&path);
+    }
+
+    if runners::versions::is_installation(&path) {
+        sources.add_root(Root::new(path, Role::Environment, Selection::Everything));
+    } else {
+        sources.add_root(Root::new(path, Role::Source, Selection::Source));
+    }
+    Ok(())
 }
 
 /// Returns the absolute pattern for a value of `option`, or a usage error if the pattern is invalid.
@@ -122,7 +188,7 @@ fn absolute_pattern(cwd: &Path, given: &str) -> String {
 }
 
 /// Resolves `.` and `..` without looking at the file system.
-pub(super) fn without_dots(path: &Path) -> PathBuf {
+pub fn without_dots(path: &Path) -> PathBuf {
     let mut plain = PathBuf::new();
     for part in path.components() {
         if part == Component::ParentDir {
@@ -148,12 +214,16 @@ mod tests {
         }
         let with = |include: &[&str]| {
             let include = include.iter().map(|path| path.to_string()).collect();
-            Sources::of(&top.join("tests"), &FileOptions { include, ..FileOptions::default() })
+            Sources::of(
+                &top.join("tests"),
+                &FileOptions { include, ..FileOptions::default() },
+                &Settings::default(),
+            )
         };
 
         let sources = with(&["./[id].js", "../../shared/", "../../keys/*.pem"]).unwrap();
         let paths: Vec<&Path> = sources.roots.iter().map(|root| root.path.as_path()).collect();
-        assert_eq!(paths, [&top, &folder.path().join("shared"), &folder.path().join("keys")]);
+        assert_eq!(paths, [&top, &folder.path().join("keys"), &folder.path().join("shared")]);
         assert_eq!(sources.rules.include[0], Rules::literal(&top.join("tests/[id].js")));
         assert!(with(&["typo"]).unwrap_err().to_string().contains("no such file or folder"));
         assert!(with(&["a**b"]).unwrap_err().to_string().contains("not a valid pattern"));

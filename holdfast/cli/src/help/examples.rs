@@ -64,6 +64,7 @@ pub const OF_COMMANDS: &[Example] = &[
     example("Run the tests of the Python project in this folder", "holdfast test pytest"),
     example("Pass arguments to the runner", "holdfast test pytest tests/api -k login"),
     example("In CI: run a Rust project's tests, and write a JUnit report", "holdfast test --junit report.xml nextest"),
+    example("Write the settings of the project in this folder", "holdfast init"),
     example("List the latest runs", "holdfast runs list"),
     example("List those of one project", "holdfast runs list --project shop --limit 50"),
     example("See which tests of run 42 failed or were flaky", "holdfast runs show 42"),

@@ -13,8 +13,7 @@ use api::worker::{ID_LABEL, ONLY_LABEL, WorkerList, WorkerRecord, WorkerState};
 use client::{Client, Repeat};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
-use trees::snapshot::Limits;
-use trees::{Files, Role, Root, Rules, Selection};
+use trees::{Files, Role, Root, Selection};
 
 /// The folder in which the task expects its file. Like a developer's project, it lies in a home directory that the
 /// worker does not have.
@@ -134,12 +133,7 @@ async fn send_files(client: &Client, run_id: &str, screen: &Screen) -> Result<Fi
     std::fs::write(folder.path().join(FILE), run_id).map_err(failed)?;
 
     let root = Root::new(folder.path(), Role::Project, Selection::Everything);
-    let sources = Sources {
-        project: folder.path().to_owned(),
-        roots: vec![root],
-        rules: Rules::default(),
-        read_limits: Limits::NONE,
-    };
+    let sources = Sources::of_root(root);
     let snapshot = sources.snapshot(screen).await?;
 
     // The supply uploads the files. It makes progress only while `run` is polled.

@@ -24,6 +24,8 @@ use super::files::{self, FileOptions, Sources};
 use super::run_record::{END_LIMIT, StartedRun, end, started_by};
 use super::variables::{EnvOption, Passed, stored};
 use super::{CliError, ClusterArgs, amount, pair, print};
+use crate::differences;
+use crate::project::Settings;
 use api::name::one_line;
 use api::run::NewRun;
 use api::task::{CommandConfig, CommandLine, MAX_PRIORITY, NewTask, Requirements};
@@ -177,8 +179,10 @@ impl SubmitCommand {
         let stop = Stop::listen().map_err(cannot_listen)?;
         let screen = Screen::new(self.quiet);
         if self.sent_files.list_files {
-            let snapshot = Sources::of(Path::new(&self.cwd()?), &self.sent_files)?.snapshot(&screen).await?;
-            return files::list(&snapshot, self.sent_files.limits(), self.cluster.json);
+            let cwd = PathBuf::from(self.cwd()?);
+            let sources = Sources::of(&cwd, &self.sent_files, &Settings::find(&cwd)?)?;
+            let snapshot = sources.snapshot(&screen).await?;
+            return files::list(&sources, &snapshot, self.sent_files.limits(), self.cluster.json);
         }
 
         let mut run = Run::new(&self, &screen);
@@ -321,15 +325,16 @@ impl SubmitCommand {
         }
 
         let cwd = PathBuf::from(self.cwd()?);
-        let mut sources = Sources::of(&cwd, &self.sent_files)?;
+        let mut sources = Sources::of(&cwd, &self.sent_files, &Settings::find(&cwd)?)?;
         sources.leave_out_outputs(self.junit.iter().filter_map(|file| std::path::absolute(file).ok()));
         let snapshot = sources.snapshot(run.screen).await?;
         if let Some(why) = files::why_withheld(client, &snapshot, self.sent_files.limits()).await {
             return Err(CliError::Usage(format!("--send: {}", print::visible(&why.to_string()))));
         }
 
-        for hint in files::hints::links_leading_out(&snapshot, &cwd) {
-            run.screen.remark(&hint);
+        run.screen.say_all(files::exclusions::warnings(&sources, &snapshot));
+        for line in differences::lines(&differences::files::of(&snapshot, &[], &[]), &cwd) {
+            run.screen.remark(&line);
         }
 
         let may_be_sent = true;

@@ -10,7 +10,9 @@ use super::send::OutgoingTask;
 use super::task_outcome::{Kind, TaskOutcome};
 use super::watch::{self, Observer, RunningTasks};
 use super::{SubmitCommand, how_to_continue, writing};
-use crate::files::hints;
+use crate::differences::files::Group;
+use crate::differences::mentions::Mentions;
+use crate::differences::{self, Difference};
 use crate::print::Stream;
 use crate::{CliError, EXIT_NOT_SO, EXIT_UNKNOWN, print};
 use serde_json::json;
@@ -200,7 +202,12 @@ impl<'a> Run<'a> {
 
         self.screen.say(&text);
         if let Some(SentFiles { snapshot, cwd, project }) = &self.sent_files {
-            for hint in hints::unsent_files([text.as_str()].into_iter(), snapshot, cwd, project) {
+            let mut mentions = Mentions::new(snapshot, cwd, project);
+            mentions.read("", &text);
+            let undecided = mentions.unsent.iter().filter(|path| !snapshot.excludes(path));
+            let undecided = Vec::from_iter(undecided.cloned().map(Group::single).map(Difference::Files));
+
+            for hint in differences::lines(&undecided, cwd).into_iter().chain(mentions.notes_on_excluded()) {
                 self.screen.say(&format!("  {hint}"));
             }
         }

@@ -21,13 +21,16 @@ mod replay;
 mod report;
 mod run;
 mod run_span;
+pub mod runner_choice;
 mod suite_files;
 mod summary;
+mod undecided;
 mod unfinished_batches;
 mod variables;
+mod with_settings;
 
+use super::files::FileOptions;
 use super::files::supply::Supply;
-use super::files::{FileOptions, hints};
 use super::run_record::{END_LIMIT, PagesArgs, StartedRun, project_of, started_by};
 use super::submit::junit::{Head, Junit};
 use super::submit::screen::Screen;
@@ -35,6 +38,7 @@ use super::submit::stop::Stop;
 use super::submit::writing;
 use super::{CliError, ClusterArgs, pair, print};
 use crate::print::Stream;
+use crate::project::Settings;
 use crate::variables::{EnvOption, Passed, stored};
 use api::name::one_line;
 use api::run::{
@@ -52,6 +56,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use suite_files::{GitState, SuiteFiles};
+use undecided::{Comparison, Decisions};
 
 /// A pytest batch is forked from a process that has already collected the tests. Its start is assumed to take this
 /// fraction of the time of a full start.
@@ -144,19 +149,22 @@ pub struct TestCommand {
     /// Append a summary in Markdown to this file, for instance "$GITHUB_STEP_SUMMARY".
     #[arg(long, value_name = "FILE")]
     summary: Option<PathBuf>,
-    /// The runner: pytest, nextest, cargo or command.
-    #[arg(value_parser = parse_runner, value_name = "RUNNER")]
+    #[command(flatten)]
+    decisions: Decisions,
+    /// The project's settings. [`Self::apply_settings`] fills in this field and the next two.
+    #[arg(skip)]
+    settings: Settings,
+    #[arg(skip = Runner::Command)]
     runner: Runner,
+    /// The interpreter in `python -m pytest`.
+    #[arg(skip)]
+    python: Option<String>,
+    /// The runner: pytest, nextest, cargo or command; by default the one in the project's holdfast.toml.
+    #[arg(value_name = "RUNNER")]
+    runner_name: Option<String>,
     /// Arguments for the runner.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGUMENTS")]
     arguments: Vec<String>,
-}
-
-fn parse_runner(text: &str) -> Result<Runner, String> {
-    Runner::parse(text).ok_or_else(|| {
-        let known: Vec<&str> = Runner::ALL.into_iter().map(Runner::name).collect();
-        format!("known are: {}; for single commands use `submit`", known.join(", "))
-    })
 }
 
 /// Puts `--` before an option that directly follows the runner's name, if both Holdfast and the runner have it.
@@ -204,7 +212,7 @@ fn runner_without_arguments(words: &[OsString], parser: &clap::Command) -> Optio
     if test.contains_id("arguments") {
         return None;
     }
-    test.get_one::<Runner>("runner").copied()
+    Runner::parse(test.get_one::<String>("runner_name")?)
 }
 
 /// The result of having the runner list its tests.
@@ -253,10 +261,10 @@ impl RunSetup {
 impl TestCommand {
     /// Runs the suite of the working directory, and returns the exit code.
     pub async fn run(mut self) -> Result<u8, CliError> {
-        self.restore_separator();
         let cwd = std::env::current_dir()
             .map_err(|source| CliError::Io { what: "finding the working directory".into(), source })?;
         if self.files.list_files {
+            let cwd = self.apply_settings(&cwd)?;
             return self.list_files(&cwd).await;
         }
         self.run_in(&cwd, Choice::default(), None).await
@@ -303,20 +311,22 @@ impl TestCommand {
         if self.cluster.json && self.junit.as_ref().is_some_and(|path| path == Path::new("-")) {
             return Err(CliError::Usage("--json and --junit can't both use standard output".into()));
         }
-        if self.runner == Runner::Pytest && self.hash_seed.is_none() {
-            let random_seed = ulid::Ulid::generate().random() as u32;
-            self.hash_seed = Some(self.users_hash_seed().unwrap_or(random_seed));
-        }
 
         let mut junit_files = Vec::new();
         if let Some(path) = &self.junit {
             junit_files.push(JunitFile::open(path).await?);
         }
 
-        let result = match self.read_passed() {
-            Ok(()) => self.run_with_supply(cwd, choice, repeats, &mut junit_files).await,
-            Err(error) => Err(error),
+        let running = async {
+            let cwd = self.apply_settings(cwd)?;
+            self.read_passed()?;
+            if self.runner == Runner::Pytest && self.hash_seed.is_none() {
+                let random_seed = ulid::Ulid::generate().random() as u32;
+                self.hash_seed = Some(self.users_hash_seed().unwrap_or(random_seed));
+            }
+            self.run_with_supply(&cwd, choice, repeats, &mut junit_files).await
         };
+        let result = running.await;
         if let Err(error) = &result {
             for file in &junit_files {
                 // If the error can't be written to the file, the exit code still shows it.
@@ -396,6 +406,19 @@ impl TestCommand {
         report.progress_palette = Stream::Err.palette();
         screen.say_all(report.collection_error_lines());
 
+        // A detached run can name only the differences that show before its tests.
+        let compare = |observed, report: &mut Report| {
+            Comparison { command: self, cwd: &cwd, files: &files, listing: &setup.listing, observed }
+                .add_to(report);
+        };
+        if self.detach {
+            compare(run.notes.observed.take(), &mut report);
+            screen.say_all(report.undecided.iter().map(|undecided| print::visible(&undecided.paragraph)));
+            if let Some(refusal) = report.refusal() {
+                return Err(CliError::CouldNotTell(refusal.message.clone()));
+            }
+        }
+
         // Start the run in the cluster.
         let new_run = self.new_run(run, &setup, repeats);
         let record = StartedRun::start(client, &new_run, run::GIVE_UP, screen).await?;
@@ -438,7 +461,9 @@ impl TestCommand {
         };
 
         // End the run in the cluster and on the workers.
-        note_unsent_files(run, &files, &mut report);
+        if !matches!(ended, RunOutcome::Signal(_) | RunOutcome::Cancelled(_)) {
+            compare(run.notes.observed.take(), &mut report);
+        }
         let ended = add_why_not_sent(ended, &files);
         let ended = end_in_cluster(&record, ended, &report, &self.passed).await;
         run.release().await;
@@ -489,6 +514,12 @@ impl TestCommand {
 
     /// Finds the runner's program, as the user's shell would.
     fn program(&self, cwd: &Path) -> Result<PathBuf, CliError> {
+        if let Some(python) = &self.python {
+            return runners::python::pytest_of(Path::new(python), cwd).ok_or_else(|| {
+                CliError::Usage(format!("{python} does not start, or has no pytest script: activate the environment that has pytest"))
+            });
+        }
+
         let name = self.runner.program();
         program::find_as_shell(name, cwd, std::env::var_os("PATH").as_deref()).ok_or_else(|| {
             CliError::Usage(format!(
@@ -693,25 +724,6 @@ fn run_labels(
     labels
 }
 
-/// Adds a note to the report for each file that the failures mention, and that a worker's copy lacks.
-fn note_unsent_files(run: &Run<'_>, files: &SuiteFiles<'_>, report: &mut Report) {
-    let Some(current) = &files.current else { return };
-    if !run.notes.has_copy() || report.failures().next().is_none() {
-        return;
-    }
-
-    let texts = report.failures().flat_map(|failure| failure.message.iter().chain(&failure.output));
-    let hints = hints::unsent_files(
-        texts.map(String::as_str),
-        &current.snapshot,
-        Path::new(&run.cwd),
-        files.project(),
-    );
-
-    // A hint ends with advice such as "pass --include data.bin". For this command, it also has to say where.
-    report.notes.extend(hints.into_iter().map(|hint| hint + " before the runner's name"));
-}
-
 /// If tests could not be run and the files were not sent, adds the reason for not sending them to the outcome.
 fn add_why_not_sent(ended: RunOutcome, files: &SuiteFiles<'_>) -> RunOutcome {
     if let RunOutcome::NotRun(why) = &ended
@@ -733,7 +745,7 @@ async fn end_in_cluster(
     passed: &Passed,
 ) -> RunOutcome {
     // A gate is a check that fails the run although no test has failed, such as a coverage minimum.
-    let gate_message = report.gate.as_ref().map(|gate| gate.message.clone());
+    let gate_message = report.gates().next().map(|gate| gate.message.clone());
     let reason = match &ended {
         // The cluster has no verdicts for tests that could not run, so the run's page shows this reason instead.
         RunOutcome::Complete => report.why_not_run().or(gate_message),
@@ -743,7 +755,7 @@ async fn end_in_cluster(
             Some(why.clone())
         }
         // A gate with an unknown outcome means that pytest could not finish its reports.
-        RunOutcome::Unknown(_) if gate_message.is_some() => gate_message,
+        RunOutcome::Unknown(_) if report.gate.is_some() => gate_message,
         // The cluster may be unreachable, so no request is sent. It ends the run once this client is silent.
         RunOutcome::Unknown(_) => return ended,
     };

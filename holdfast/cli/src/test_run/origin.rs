@@ -14,6 +14,7 @@
 
 use super::TestCommand;
 use super::history::listed_name;
+use super::undecided::Decisions;
 use crate::files::FileOptions;
 use crate::run_record::PagesArgs;
 use crate::variables::{EnvOption, Passed, stored};
@@ -227,6 +228,10 @@ pub struct Origin {
     no_send: bool,
     #[serde(default)]
     workers_environment: bool,
+    #[serde(default)]
+    decisions: Decisions,
+    #[serde(default)]
+    python: Option<String>,
     /// Set if the run itself repeats tests of an earlier run.
     pub repeats: Option<RerunSelection>,
 }
@@ -250,6 +255,8 @@ impl Origin {
             files: command.files.clone(),
             no_send: command.no_send,
             workers_environment: command.workers_environment,
+            decisions: command.decisions.clone(),
+            python: command.python.clone(),
             repeats,
         }
     }
@@ -292,6 +299,10 @@ impl Origin {
             stuck_after_seconds: self.stuck_after_seconds,
             junit: None,
             summary: None,
+            decisions: self.decisions,
+            settings: Default::default(),
+            python: self.python,
+            runner_name: Some(self.runner),
             runner,
             arguments: self.arguments,
         })

@@ -17,6 +17,7 @@
 mod junit;
 
 use super::run::RunOutcome;
+use super::undecided::Undecided;
 use crate::style::{Palette, Tone};
 use crate::submit::screen::Counts;
 use crate::{EXIT_NOT_SO, EXIT_UNKNOWN, print};
@@ -114,8 +115,8 @@ pub struct Report {
     pub details: HashMap<String, TestDetails>,
     /// The JUnit properties of each suite.
     suites: BTreeMap<String, Properties>,
-    /// Variables of this shell that failures mention, and that their workers lack.
-    unset_variables: BTreeSet<String>,
+    /// The run's undecided differences from this machine, if it has any.
+    pub undecided: Option<Undecided>,
     /// Whether a flaky test fails the run (`--fail-on-flaky`).
     pub fails_on_flaky: bool,
     /// The colours of the lines that are printed during the run.
@@ -216,7 +217,7 @@ impl Report {
             rerun_by_runner: HashSet::new(),
             details: HashMap::new(),
             suites: BTreeMap::new(),
-            unset_variables: BTreeSet::new(),
+            undecided: None,
             fails_on_flaky: false,
             progress_palette: Palette::Plain,
             result_palette: Palette::Plain,
@@ -255,8 +256,6 @@ impl Report {
             self.exempt_from_rerun.extend(supplement.no_rerun);
         }
 
-        self.note_unset_variables(supplement.unset);
-
         let mut lines = Vec::new();
         for verdict in verdicts {
             let test = verdict.test.clone();
@@ -269,13 +268,6 @@ impl Report {
             }
         }
         lines
-    }
-
-    /// Takes the variables that failures mention and that their worker lacks, and notes those that this shell has.
-    fn note_unset_variables(&mut self, unset_on_worker: BTreeSet<String>) {
-        let is_users_variable =
-            |name: &String| !name.starts_with("HOLDFAST_") && std::env::var_os(name).is_some();
-        self.unset_variables.extend(unset_on_worker.into_iter().filter(is_users_variable));
     }
 
     /// Records that the runner itself has rerun a test, which therefore gets no further try.
@@ -541,6 +533,22 @@ impl Report {
         self.in_order().filter(|reported| reported.is_failure()).map(|reported| &reported.result)
     }
 
+    /// Returns the tests that were skipped on a worker.
+    pub fn skips(&self) -> impl Iterator<Item = &TestResult> {
+        let on_workers = self.in_order().filter(|reported| reported.worker.is_some());
+        on_workers.map(|reported| &reported.result).filter(|result| result.outcome == TestOutcome::Skipped)
+    }
+
+    /// Returns the error of a strict run that has undecided differences.
+    pub fn refusal(&self) -> Option<&CollectionError> {
+        self.undecided.as_ref()?.refusal.as_ref()
+    }
+
+    /// Returns the checks that fail the run, whatever its tests say.
+    pub fn gates(&self) -> impl Iterator<Item = &CollectionError> {
+        self.gate.iter().chain(self.refusal())
+    }
+
     /// Returns the number of [`Self::failures`].
     pub fn failed(&self) -> usize {
         self.running_tally.failed + self.running_tally.errors
@@ -599,7 +607,7 @@ impl Report {
     pub fn is_green(&self) -> bool {
         let tally = self.tally();
         tally.failed + tally.errors + tally.not_collected + tally.not_run == 0
-            && self.gate.is_none()
+            && self.gates().next().is_none()
             && !(self.fails_on_flaky && tally.flaky > 0)
     }
 
@@ -727,26 +735,23 @@ impl Report {
     }
 
     fn print_remarks(&self) {
-        if self.failed() > 0 {
-            for name in &self.unset_variables {
-                print::say(&format!(
-                    "{name} is set in this shell, but not on the workers: if the tests need it, pass --env {name}"
-                ));
-            }
-        }
         if self.fails_on_flaky && self.running_tally.flaky > 0 {
             print::say("flaky tests fail this run (--fail-on-flaky)");
         }
         for note in &self.notes {
             print::say(&print::visible(note));
         }
-        if let Some(gate) = &self.gate {
+        if let Some(undecided) = &self.undecided {
+            print::say(&print::visible(&undecided.paragraph));
+        }
+        for gate in self.gates() {
             print::say(&print::visible(&gate.message));
         }
     }
 
     fn exit_code(&self, ended: &RunOutcome) -> u8 {
         match ended {
+            _ if self.refusal().is_some() => EXIT_UNKNOWN,
             RunOutcome::StoppedByTest(_) if self.failed() > 0 => EXIT_NOT_SO,
             RunOutcome::NotRun(_) if self.has_definite_failure() => EXIT_NOT_SO,
             RunOutcome::NotRun(_)

@@ -26,6 +26,7 @@ use super::plan::{PlannedTest, plan, plan_in_order};
 use super::report::Report;
 use super::suite_files::GitState;
 use super::unfinished_batches::Batch;
+use crate::differences::variables::ALWAYS_PASSED;
 use crate::run_record::StartedRun;
 use crate::submit::screen::Screen;
 use crate::submit::send::{self, OutgoingTask};
@@ -45,6 +46,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::rc::Rc;
 use std::time::Duration;
+pub use worker_notes::Observed;
 use worker_notes::WorkerNotes;
 use workers::Question;
 
@@ -72,23 +74,6 @@ const EXPECTED_SLOTS: usize = 2;
 /// The number of slots that a run plans for if there is no worker yet. This exceeds [`EXPECTED_SLOTS`], because a batch
 /// can't be divided again once the first worker has taken it.
 const POSSIBLE_SLOTS: usize = 8;
-/// The variables of the user's shell that every batch gets, because runners find, build and judge code by them.
-const SHELL_VARIABLES: [&str; 14] = [
-    "PATH",
-    "PYTHONPATH",
-    "PYTHONWARNINGS",
-    "PYTHONDEVMODE",
-    "PYTEST_ADDOPTS",
-    "PYTEST_PLUGINS",
-    "PYTEST_DISABLE_PLUGIN_AUTOLOAD",
-    "PYTEST_TIMEOUT",
-    "GOFLAGS",
-    "NODE_PATH",
-    "CARGO_TARGET_DIR",
-    "RUSTFLAGS",
-    "NEXTEST_PROFILE",
-    "NEXTEST_TEST_THREADS",
-];
 /// The most workers that a batch may name. The cluster accepts no more alternatives in a task's requirements.
 const MAX_NAMED_WORKERS: usize = 16;
 /// The most requests about single tasks that are under way at once.
@@ -110,6 +95,8 @@ pub struct Run<'a> {
     pub context: BatchContext,
     /// The name and value of the variable that describes the run's files to the workers.
     files_variable: Option<(String, String)>,
+    /// The variables that the runner needs on a worker.
+    runner_variables: BTreeMap<String, String>,
     /// Every worker that meets the requirements, by id, as it was when it was found.
     known_workers: HashMap<String, WorkerRecord>,
     /// What the workers have reported about their files.
@@ -187,6 +174,7 @@ impl<'a> Run<'a> {
             checkout: None,
             context: BatchContext { linger_seconds, ..BatchContext::default() },
             files_variable: None,
+            runner_variables: BTreeMap::new(),
             known_workers: HashMap::new(),
             notes: Rc::new(WorkerNotes::new(screen, Rc::clone(&workers_to_release))),
             start_seconds: 0.0,
@@ -594,9 +582,11 @@ impl<'a> Run<'a> {
     /// Builds the configuration of a batch's task, which tells the worker what to run.
     fn config_of(&self, batch: &Batch, context: &BatchContext, stuck_after_seconds: f64) -> TestBatch {
         // Later variables replace earlier ones, so `--env` overrides the shell.
-        let mut env: BTreeMap<String, String> = BTreeMap::new();
-        for name in SHELL_VARIABLES {
-            if let Ok(value) = std::env::var(name) {
+        let mut env: BTreeMap<String, String> = self.runner_variables.clone();
+        for name in ALWAYS_PASSED {
+            if let Ok(value) = std::env::var(name)
+                && !self.command.leaves_by_name(name)
+            {
                 env.insert(name.to_owned(), value);
             }
         }

@@ -31,6 +31,10 @@ pub struct SuiteFiles<'a> {
     sources: Sources,
     /// What a worker checks before it uses an environment.
     pub environment: Environment,
+    /// The variables that the runner needs on a worker.
+    pub variables: BTreeMap<String, String>,
+    /// The files that stay here, and that only the runner knows of.
+    pub left_behind: Vec<PathBuf>,
     /// The file by which a worker recognizes that it shares the project's folder.
     proof: Option<Proof>,
     /// `None` until the files have been read.
@@ -61,15 +65,24 @@ pub struct GitState {
 impl<'a> SuiteFiles<'a> {
     /// Begins with the project as the only root, and does not read its files yet.
     pub fn of(command: &'a TestCommand, cwd: &Path) -> Result<SuiteFiles<'a>, CliError> {
-        let mut sources = Sources::of(cwd, &command.files)?;
-        sources.leave_out_outputs(command.junit.iter().chain(&command.summary).map(|file| cwd.join(file)));
+        let mut sources = Sources::of(cwd, &command.files, &command.settings)?;
+        sources.leave_out_outputs(command.junit.iter().chain(&command.summary).flat_map(std::path::absolute));
 
         let environment = Environment {
             architecture: std::env::consts::ARCH.to_owned(),
             is_workers_own: command.workers_environment,
             ..Environment::default()
         };
-        Ok(SuiteFiles { command, sources, environment, proof: None, current: None, read_in: Duration::ZERO })
+        Ok(SuiteFiles {
+            command,
+            sources,
+            environment,
+            variables: BTreeMap::new(),
+            left_behind: Vec::new(),
+            proof: None,
+            current: None,
+            read_in: Duration::ZERO,
+        })
     }
 
     pub fn project(&self) -> &Path {
@@ -108,9 +121,18 @@ impl<'a> SuiteFiles<'a> {
             if self.command.workers_environment && root.role == Role::Environment {
                 root.selection = Selection::Named(Vec::new());
             }
-            self.sources.roots.push(root);
+            self.sources.add_root(root);
+        }
+        for file in needs.files {
+            if self.sources.add_file(&file).is_err() {
+                self.left_behind.push(file);
+            }
         }
 
+        self.left_behind.extend(needs.left_behind);
+        self.variables.extend(needs.variables);
+        self.environment.versions.extend(needs.environment.versions);
+        self.sources.rules.include.extend(needs.include);
         self.sources.rules.exclude.extend(needs.exclude);
         self.environment.python = needs.environment.python.or(self.environment.python.take());
         self.environment.prebuilt = needs.environment.prebuilt.or(self.environment.prebuilt.take());
@@ -119,7 +141,7 @@ impl<'a> SuiteFiles<'a> {
     /// Prints the files instead of running the tests.
     pub async fn list(&self, screen: &Screen) -> Result<u8, CliError> {
         let snapshot = self.sources.snapshot(screen).await?;
-        files::list(&snapshot, self.command.files.limits(), self.command.cluster.json)
+        files::list(&self.sources, &snapshot, self.command.files.limits(), self.command.cluster.json)
     }
 
     /// Reads the files. Returns whether they differ from the last time, in which case the workers have to be asked.
@@ -129,6 +151,10 @@ impl<'a> SuiteFiles<'a> {
         self.read_in += began.elapsed();
         if self.current.as_ref().is_some_and(|current| current.snapshot.tree == snapshot.tree) {
             return Ok(false);
+        }
+
+        if self.current.is_none() {
+            screen.say_all(files::exclusions::warnings(&self.sources, &snapshot));
         }
 
         let withheld = if self.command.no_send {

@@ -3,17 +3,10 @@
 use super::TestCommand;
 use super::run::{GIVE_UP, Run};
 use crate::CliError;
-use crate::variables::{EnvOption, Passed};
+use crate::variables::Passed;
 use runners::Listing;
 
 impl TestCommand {
-    /// Passes this variable by name if it is set, unless a flag already gives it.
-    pub fn pass_by_name(&mut self, name: String) {
-        if !self.env_names().contains(&name) {
-            self.env.push(EnvOption::ByNameIfSet(name));
-        }
-    }
-
     /// The names of all variables that were given, with or without a value.
     pub fn env_names(&self) -> Vec<String> {
         self.env.iter().map(|option| option.name().to_owned()).collect()

@@ -43,6 +43,7 @@ impl Mask {
         let verdict_texts = result.tests.iter().flat_map(|test| test.message.iter().chain(&test.output));
         let texts: Vec<&String> = verdict_texts.chain(&result.error).chain([&result.output]).collect();
         supplement.unset.retain(|word| texts.iter().any(|text| text.contains(word)));
+        supplement.reads.names.retain(|name| self.text(name) == *name);
         for file in &mut supplement.changed {
             if let Some(name) = file.file_name().and_then(|name| name.to_str()) {
                 file.set_file_name(self.text(name));

@@ -80,7 +80,7 @@ fn a_file_from_outside_the_project_hides_none_of_its_neighbours() {
     team.add_worker("w1", Machine::Host, &[]);
 
     team.expect("ln -s ../keys/mine link", 0, &[]);
-    team.test("", 1, &["the link link leads to ", "to test yours, pass --include "]);
+    team.test("", 1, &["the link link leads to ", "pass --include ../keys/mine"]);
     team.test("--include ../keys/mine", 0, &["1 passed"]);
     team.test("--include ../keys/mine", 0, &["1 passed"]);
     assert!(team.path("w1/disk/keys/theirs").exists());
@@ -105,8 +105,8 @@ fn ignored_files_stay_at_home_until_they_are_included() {
     team.add_worker("w1", Machine::Host, &[]);
 
     let listed = team.test("--list-files", 0, &["reads.sh\n"]);
-    assert!(!listed.contains("data/big") && !listed.contains(".env"), "{listed}");
-    team.test("", 1, &["pass --include data/big"]);
+    assert!(!listed.contains("data/big") && !listed.contains("shop/.env"), "{listed}");
+    team.test("", 1, &["pass --include data\n", "pass --include .env\n"]);
     team.test("--include data/big", 0, &["1 passed"]);
 }
 

@@ -3,15 +3,18 @@
 use super::{Machine, SCRIPTS, Team};
 use crate::verdicts::{has_nextest, python_tools};
 
-const CRATE: [(&str, &str); 5] = [
+const CRATE: [(&str, &str); 6] = [
     ("Cargo.toml", "[package]\nname = \"shop\"\nversion = \"0.1.0\"\nedition = \"2021\"\n[workspace]\n"),
     (".gitignore", "target/\n"),
     ("price", "1"),
+    ("examples/demo.rs", "fn main() {}"),
     ("src/main.rs", "fn main() { print!(\"open\") }"),
     (
         "tests/shop.rs",
         r#"#[test] fn opens() {
             assert_eq!(std::process::Command::new(env!("CARGO_BIN_EXE_shop")).output().unwrap().stdout, b"open");
+            assert!(std::env::current_exe().unwrap().with_file_name("../examples/demo").exists());
+            assert_eq!(std::env::var("INSTA_WORKSPACE_ROOT").unwrap(), env!("CARGO_MANIFEST_DIR"));
         }
         #[test] fn price() {
             assert_eq!(std::fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/price")).unwrap(), b"1");
@@ -89,7 +92,11 @@ fn each_kind_of_worker_runs_rust_tests_without_a_toolchain() {
     for runner in runners {
         let run = format!("holdfast test --label kind=namespace {runner} --offline");
         team.write("home/shop", &[("price", "1")]);
-        team.expect(&run, 0, &["2 passed"]);
+        // A build script may write beside the programs.
+        team.write("home/shop", &[("target/CACHEDIR.TAG", ""), ("target/debug/rates.json", "")]);
+        let output = team.expect(&run, 0, &["2 passed", "pass --include target/debug/rates.json"]);
+        assert_eq!(output.matches("pass --include").count(), 1, "{output}");
+
         team.write("home/shop", &[("price", "2")]);
         expect_verdicts_on_each_kind(&team, &format!("{runner} --offline"));
     }

@@ -111,7 +111,8 @@ def test_url(): os.environ["SHOP_URL"]
     let Some(project) = project(&[("test_a.py", tests), ("test_b.py", "("), ("pytest.ini", ini)]) else {
         return;
     };
-    let parts = ["UserWarning: soon gone", "1 failed, 1 passed, 1 warning, 1 error in ", "--env SHOP_URL"];
+    let parts =
+        ["UserWarning: soon gone", "1 failed, 1 passed, 1 warning, 1 error in ", "pass --env SHOP_URL\n"];
     project.expect(
         "SHOP_URL=x holdfast test --junit ours.xml pytest --junitxml own.xml --junitprefix py",
         1,

@@ -59,7 +59,7 @@ impl Report {
     /// The cases are numbered from `first_number`.
     fn write_run_errors(&self, junit: &mut Junit, runner: Runner, listing: &Listing, first_number: usize) {
         let not_collected = self.collection_errors.iter().map(|error| (error, "not_collected"));
-        let gate = self.gate.iter().map(|error| (error, "gate"));
+        let gate = self.gates().map(|error| (error, "gate"));
         let details = TestDetails { suite: listing.suite.clone(), ..TestDetails::default() };
 
         for (at, (error, kind)) in not_collected.chain(gate).enumerate() {

@@ -2,9 +2,9 @@
 
 use crate::print;
 use crate::submit::screen::Screen;
-use runners::{PreparedFiles, Supplement};
+use runners::{PreparedFiles, Supplement, VariableReads, WorkerHost};
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 
 /// The most workers for which the same note is shown. A fleet from one image would otherwise fill the screen.
@@ -27,6 +27,38 @@ pub struct WorkerNotes<'a> {
     has_copy: Cell<bool>,
     /// Whether some worker tests the client's own folder, or is too old to say.
     may_share_folder: Cell<bool>,
+    pub observed: RefCell<Observed>,
+}
+
+/// What the workers have reported that can show a difference from this machine.
+#[derive(Debug, Default)]
+pub struct Observed {
+    /// Whether some worker tests a copy, or its own checkout.
+    pub has_other_folder: bool,
+    /// The workers that can run the tests, by id.
+    pub hosts: BTreeMap<String, WorkerHost>,
+    pub reads: VariableReads,
+    /// The variables that failures mention, and that their workers lack.
+    pub unset_in_failures: BTreeSet<String>,
+}
+
+impl Observed {
+    fn record(&mut self, worker: &str, supplement: &Supplement) {
+        self.unset_in_failures.extend(supplement.unset.iter().cloned());
+        self.reads.merge(&supplement.reads);
+
+        let Some(preparation) = &supplement.preparation else {
+            self.reads.is_incomplete = true;
+            return;
+        };
+        match preparation.files {
+            PreparedFiles::Refused(_) | PreparedFiles::Failed(_) => return,
+            PreparedFiles::Own | PreparedFiles::Copy => self.has_other_folder = true,
+            PreparedFiles::Shared => {}
+        }
+        self.reads.is_incomplete |= !preparation.host.watches_variables;
+        self.hosts.insert(worker.to_owned(), preparation.host.clone());
+    }
 }
 
 impl<'a> WorkerNotes<'a> {
@@ -37,11 +69,14 @@ impl<'a> WorkerNotes<'a> {
             workers_to_release,
             has_copy: Cell::new(false),
             may_share_folder: Cell::new(false),
+            observed: RefCell::default(),
         }
     }
 
     /// Records what a worker has reported with a batch, or in answer to the question whether it can run the tests.
     pub fn record(&self, worker: &str, supplement: &Supplement) {
+        self.observed.borrow_mut().record(worker, supplement);
+
         let wants_release =
             supplement.preparation.as_ref().is_some_and(|preparation| preparation.wants_release);
         let keeps_processes = supplement.stays || supplement.has_leftovers;

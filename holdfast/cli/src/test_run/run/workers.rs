@@ -7,7 +7,6 @@
 //! worker is healthy but does not suit this run. [`PreparedFiles::Failed`] means that it tried to copy the files and failed.
 
 use super::{MAX_CONCURRENT, Run, UsableWorker, cancel};
-use crate::files::hints;
 use crate::files::supply::Supply;
 use crate::submit::screen::Screen;
 use crate::submit::send::{self, OutgoingTask};
@@ -22,7 +21,6 @@ use client::Client;
 use futures_util::StreamExt;
 use runners::{BatchReport, Listing, PreparedFiles, Runner};
 use std::collections::{BTreeMap, HashSet};
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// How long it may take to submit the questions.
@@ -167,6 +165,7 @@ impl Run<'_> {
 
         supply.offer(files.sendable());
         self.files_variable = files.current.as_ref().map(|current| current.files.variable());
+        self.runner_variables.clone_from(&files.variables);
         self.context.environment.clone_from(&files.environment);
         self.context.preparing_seconds = if files.sendable().is_some() { PREPARING_SECONDS } else { 0.0 };
 
@@ -215,7 +214,6 @@ impl Run<'_> {
         if self.may_need_files() {
             supply.require();
         }
-        self.warn_of_outside_links(files);
 
         let slowest = self.questions.iter().filter_map(Question::took).max().unwrap_or_default();
         let reasons_by_unable_worker = self.apply_answers().await;
@@ -241,18 +239,6 @@ impl Run<'_> {
         };
         // If there is no worker yet, nothing is known about the ones that will join.
         self.workers.is_empty() || self.questions.iter().any(may_fetch)
-    }
-
-    /// Warns of symbolic links that lead out of the run's files, unless all workers test this very folder.
-    fn warn_of_outside_links(&self, files: &SuiteFiles<'_>) {
-        let Some(current) = &files.current else { return };
-        let shares_folder = |question: &Question| question.answer() == Some(PreparedFiles::Shared);
-        if !self.workers.is_empty() && self.questions.iter().all(shares_folder) {
-            return;
-        }
-
-        let warnings = hints::links_leading_out(&current.snapshot, Path::new(&self.cwd));
-        warnings.iter().for_each(|warning| self.screen.remark(warning));
     }
 
     /// Polls the questions until no further answer is expected, or until it is better to start without the rest.
