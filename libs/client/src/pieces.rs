@@ -53,6 +53,27 @@ impl Client {
         self.ask_any_node(Method::GET, &path, piece, |request| request).await
     }
 
+    /// Stores a compressed piece of the files that a task wrote, for the worker whose lease has the fencing token `token`.
+    pub async fn put_returned_piece(
+        &self,
+        worker_id: &str,
+        token: u64,
+        piece: &str,
+        packed: &[u8],
+    ) -> Result<(), ClientError> {
+        let worker = program::percent_encode(worker_id);
+        let path = format!("/api/pieces/returned/{piece}?worker={worker}&token={token}");
+        let with_piece =
+            |request: RequestBuilder| request.header("content-type", CONTENT_TYPE).body(packed.to_vec());
+        self.ask_any_node(Method::PUT, &path, piece, with_piece).await.map(drop)
+    }
+
+    /// Fetches a compressed piece of the files that a task wrote.
+    pub async fn get_returned_piece(&self, piece: &str) -> Result<Vec<u8>, ClientError> {
+        self.ask_any_node(Method::GET, &format!("/api/pieces/returned/{piece}"), piece, |request| request)
+            .await
+    }
+
     /// Returns the body of the first success. `hash` chooses the node that is asked first.
     ///
     /// The error is [`ErrorCode::UnknownEndpoint`] only if every node runs an earlier version, which lacks these

@@ -251,6 +251,7 @@ mod tests {
             let works = row.path.starts_with("/api/workers/") && !changes_hold
                 || ["/api/tasks/{id}/result", api::probe::FAILOVER_PATH].contains(&row.path);
             let works = works && row.method == "POST"
+                || name == "PUT /api/pieces/returned/{id}"
                 || [api::order::LEADER_TICKET_PATH, "/api/workers/{id}/pieces"].contains(&row.path);
             assert_eq!(row.allowed.allows(Role::Worker), works, "{name} for workers");
             let peers = row.path.starts_with("/raft/");

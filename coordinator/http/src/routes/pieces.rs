@@ -1,20 +1,23 @@
 //! Pieces of projects: clients store them, workers fetch them, and peers do both. Any node serves these routes.
 //!
+//! Pieces of returned files travel the other way, on routes of their own.
+//!
 //! A *piece* is the unit in which a project's files are sent and cached. A *tree* lists the pieces of one version of
 //! the project. A *slot* is a permit that limits how many transfers run at once.
 
 use crate::App;
-use crate::extract::{Id, JsonBody, Params};
+use crate::extract::{Id, JsonBody, Params, check_may_act_as};
 use crate::layers::LARGE_BYTES;
 use crate::problem::{ApiError, ApiResult};
 use crate::read::Consistency;
 use api::ErrorCode;
 use api::tree::{CONTENT_TYPE, MissingPieces, PieceList};
-use axum::Json;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{FromRequest, Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use coordinator_config::access::Caller;
 use coordinator_services::piece_cache::peers::{Survey, SurveyAnswer};
 use coordinator_services::piece_cache::{CacheError, Outgoing, PieceRequest, Slot};
 use futures_util::{Stream, StreamExt};
@@ -46,6 +49,15 @@ pub(crate) struct PeerQuery {
     /// The peer's last copy had the wrong hash, so the node checks its own first.
     #[serde(default)]
     damaged: bool,
+}
+
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct LeaseQuery {
+    /// The id of the worker.
+    worker: String,
+    /// The fencing token of the worker's lease.
+    token: u64,
 }
 
 /// Stores a piece that a client sends.
@@ -128,6 +140,52 @@ pub(crate) async fn survey(
     Ok(Json(app.piece_cache.answer_survey(Arc::new(survey)).await?))
 }
 
+/// Stores a piece of returned files for a worker that holds a task.
+pub(crate) async fn store_returned(
+    State(app): State<App>,
+    Id(id): Id,
+    Extension(caller): Extension<Caller>,
+    Params(lease): Params<LeaseQuery>,
+    request: Request,
+) -> ApiResult<StatusCode> {
+    check_may_act_as(&caller, &lease.worker)?;
+    let piece = piece_id(&id, "the id in the path")?;
+
+    // As in `fetch`, the leader is asked only if this node does not know the lease.
+    app.catch_up(Consistency::Local, None).await?;
+    if app.piece_cache.check_lease(&lease.worker, lease.token).is_err() {
+        app.catch_up(Consistency::Linearizable, None).await?;
+        app.piece_cache.check_lease(&lease.worker, lease.token)?;
+    }
+
+    let _slot = app.piece_cache.returned_upload_slot().await?;
+    app.piece_cache.put_returned(piece, read_piece(request).await?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Sends a piece of returned files to a client.
+pub(crate) async fn fetch_returned(State(app): State<App>, Id(id): Id) -> ApiResult<Response> {
+    let piece = piece_id(&id, "the id in the path")?;
+    Ok(send(app.piece_cache.get_returned(piece).await?))
+}
+
+/// Stores a piece of returned files that a peer sends.
+pub(crate) async fn store_returned_copy(
+    State(app): State<App>,
+    Id(id): Id,
+    request: Request,
+) -> ApiResult<StatusCode> {
+    let piece = piece_id(&id, "the id in the path")?;
+    app.piece_cache.store_returned(piece, read_piece(request).await?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Sends a piece of returned files to a peer.
+pub(crate) async fn fetch_returned_copy(State(app): State<App>, Id(id): Id) -> ApiResult<Response> {
+    let piece = piece_id(&id, "the id in the path")?;
+    Ok(send(app.piece_cache.get_returned_for_peer(piece).await?))
+}
+
 /// Parses the id of a piece. `place` tells an error message where the id came from.
 fn piece_id(text: &str, place: &str) -> ApiResult<PieceId> {
     text.parse().map_err(|error| ApiError::new(ErrorCode::Validation, format!("{place}: {error}")))
@@ -174,12 +232,13 @@ impl From<CacheError> for ApiError {
             CacheError::BadPiece(_) => ErrorCode::Validation,
             CacheError::TurnedOff
             | CacheError::CacheFull { .. }
+            | CacheError::ShareFull { .. }
             | CacheError::DiskLow { .. }
             | CacheError::CannotWrite { .. } => ErrorCode::DiskFull,
             CacheError::Busy => ErrorCode::Overloaded,
             CacheError::NoLease { .. } => ErrorCode::StaleToken,
             CacheError::NotInTree(_) => ErrorCode::Forbidden,
-            CacheError::Missing(_) => ErrorCode::UnknownPiece,
+            CacheError::Missing(_) | CacheError::NotReturned(_) => ErrorCode::UnknownPiece,
             CacheError::Aborted(_) => ErrorCode::Unavailable,
         };
         ApiError::new(code, error.to_string())

@@ -233,6 +233,11 @@ async fn a_workers_token_is_good_for_its_own_worker() {
         "started_at": "2026-01-02T03:04:05Z", "finished_at": "2026-01-02T03:04:06Z",
     });
     assert_eq!(live.send(post("/api/tasks/t/result", Some(result))).await.status, 403);
+
+    for (worker, refusal) in [("w1", "stale_token"), ("w2", "forbidden")] {
+        let path = format!("/api/pieces/returned/{}?worker={worker}&token=1", "0".repeat(64));
+        assert_eq!(code(&live.send(request("PUT", &path, Some(&own), None)).await), refusal);
+    }
     live.end().await;
 }
 

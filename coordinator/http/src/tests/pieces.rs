@@ -4,6 +4,7 @@ use super::*;
 use ::pieces::PieceId;
 use axum::http::Request;
 use coordinator_node::capacity::DiskLevel;
+use coordinator_services::piece_cache::CacheError;
 use std::path::PathBuf;
 
 struct Piece {
@@ -66,6 +67,20 @@ impl Live {
     /// The packed piece, or the code of the refusal.
     async fn fetch(&self, worker: &str, token: u64, piece: &Piece, damaged: bool) -> Result<Vec<u8>, String> {
         let path = format!("/api/workers/{worker}/pieces?token={token}&piece={}&damaged={damaged}", piece.id);
+        self.download(path).await
+    }
+
+    async fn fetch_returned(&self, piece: &Piece) -> Result<Vec<u8>, String> {
+        self.download(format!("/api/pieces/returned/{}", piece.id)).await
+    }
+
+    async fn put_returned(&self, worker: &str, token: u64, piece: &Piece) -> Answer {
+        let path = format!("/api/pieces/returned/{}?worker={worker}&token={token}", piece.id);
+        let request = Request::put(path).header(header::CONTENT_TYPE, api::tree::CONTENT_TYPE);
+        self.send(request.body(Body::from(piece.packed.clone())).unwrap()).await
+    }
+
+    async fn download(&self, path: String) -> Result<Vec<u8>, String> {
         let response = self.routes.answer(Request::get(path).body(Body::empty()).unwrap(), &|_| ()).await;
         let status = response.status();
         let body = response.into_body().collect().await.unwrap().to_bytes();
@@ -245,5 +260,39 @@ async fn cleaning_up_a_full_disk_empties_the_cache_first() {
     let first_on_disk = steps.find(|step| !step.contains("open files")).unwrap();
     assert!(first_on_disk.starts_with("emptied the cache of project files"), "{}", cleaned.body);
     assert_eq!(live.missing(&piece, &[&piece]).await["missing"], json!([piece.id]));
+    live.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_returns_files_only_for_a_task_that_it_holds() {
+    let live = Live::leading().await;
+    let piece = Piece::of(b"screenshot");
+    let token = live.hand_out("w1", json!({})).await;
+
+    assert_eq!(code(&live.put_returned("w2", token, &piece).await), "stale_token");
+    assert_eq!(live.fetch_returned(&piece).await.unwrap_err(), "unknown_piece");
+    assert_eq!(live.put_returned("w1", token, &piece).await.status, 204);
+
+    assert_eq!(live.post("/api/tasks/w1/result", report(token, "w1")).await.status, 200);
+    assert_eq!(code(&live.put_returned("w1", token, &piece).await), "stale_token");
+    assert_eq!(live.fetch_returned(&piece).await.unwrap(), piece.packed);
+    live.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn returned_pieces_neither_evict_nor_reveal_a_project() {
+    let live = Live::with_config(json!({"piece_cache_mb": 1}));
+    let project = Piece::noise(1, 1_000_000);
+    let [first, second] = [2, 3].map(|seed| Piece::noise(seed, 200_000));
+    live.put_all(&[&project]).await;
+
+    let cache = &live.app.piece_cache;
+    cache.put_returned(first.id, first.packed.clone().into()).await.unwrap();
+    let refusal = cache.put_returned(second.id, second.packed.into()).await;
+    assert!(matches!(refusal, Err(CacheError::ShareFull { .. })));
+
+    assert_eq!(live.missing(&project, &[&project, &first]).await["missing"], json!([first.id]));
+    assert_eq!(live.fetch_returned(&project).await.unwrap_err(), "unknown_piece");
+    assert!(live.fetch_returned(&first).await.unwrap() == first.packed);
     live.end().await;
 }

@@ -145,8 +145,9 @@ impl PieceCache {
         // Evict only idle pieces. The peer has this piece too, whereas a piece in use may exist on no other node.
         let config = self.live.config();
         let copy = packed.clone();
+        let returned = Arc::clone(&self.returned);
         let stored = self.in_folder(move |folder| {
-            folder.store(piece, &copy, Room::measure(&config, folder.path()), Eviction::IdleOnly)
+            folder.store(piece, &copy, Room::for_projects(&config, folder, &returned), Eviction::IdleOnly)
         });
         if stored.await?.is_ok() { Ok(None) } else { Ok(Some(Relayed { packed, slot })) }
     }

@@ -38,6 +38,8 @@ const MAX_FILES: usize = 200_000;
 const BLOCK_BYTES: u64 = 4096;
 /// The file that is being written.
 const INCOMING: &str = "incoming.tmp";
+/// The subfolder for returned files. Earlier releases ignore it, as its name is not that of a piece.
+const RETURNED: &str = "returned";
 
 /// Which pieces may be dropped to make room.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,6 +52,8 @@ pub(super) enum Eviction {
 /// The folder of cached pieces, with its index.
 pub(super) struct Folder {
     path: PathBuf,
+    /// Whether this is the subfolder for returned files. No run depends on those, so dropping one needs no warning.
+    holds_returned_files: bool,
     counters: Counters,
     opened_at: Instant,
     first_scan: Once,
@@ -61,8 +65,17 @@ pub(super) struct Folder {
 
 impl Folder {
     pub(super) fn new(data_dir: &Path, counters: Counters) -> Folder {
+        Folder::at(data_dir.join(PIECES), counters)
+    }
+
+    pub(super) fn for_returned_files(&self) -> Folder {
+        Folder { holds_returned_files: true, ..Folder::at(self.path.join(RETURNED), self.counters.clone()) }
+    }
+
+    fn at(path: PathBuf, counters: Counters) -> Folder {
         Folder {
-            path: data_dir.join(PIECES),
+            path,
+            holds_returned_files: false,
             counters,
             opened_at: Instant::now(),
             first_scan: Once::new(),
@@ -130,10 +143,13 @@ impl Folder {
     }
 
     fn write(&self, piece: PieceId, packed: &[u8]) -> io::Result<()> {
-        // Create only this folder and not its parents, because a node whose data directory was deleted must notice that.
-        match DirBuilder::new().mode(0o700).create(&self.path) {
-            Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
-            _ => {}
+        // Create only the cache's own folders, because a node whose data directory was deleted must notice that.
+        let outer = self.path.parent().filter(|_| self.holds_returned_files);
+        for folder in outer.into_iter().chain([self.path()]) {
+            match DirBuilder::new().mode(0o700).create(folder) {
+                Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
+                _ => {}
+            }
         }
 
         let incoming = self.path.join(INCOMING);
@@ -236,13 +252,14 @@ impl Folder {
             if is_in_use && eviction == Eviction::IdleOnly {
                 return false;
             }
-            if is_in_use {
+            let harms_a_run = is_in_use && !self.holds_returned_files;
+            if harms_a_run {
                 warn_of_dropped_piece(room, is_disk_low);
             }
 
             let reason = if is_disk_low {
                 Removal::DiskLow
-            } else if is_in_use {
+            } else if harms_a_run {
                 Removal::FullInUse
             } else {
                 Removal::Full

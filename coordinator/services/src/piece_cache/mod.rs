@@ -4,6 +4,8 @@
 //! the client keeps asking which pieces are missing and sends them again. A node copies each new piece to one peer,
 //! and asks its peers when a worker wants one that it lacks. Nodes never repair each other's caches.
 //!
+//! Files that travel the other way have their own share of the cache (`returned`).
+//!
 //! A tree counts as *wanted* for a few seconds after a worker has asked in vain for one of its pieces. The client polls
 //! for this mark. When it sees the mark, it sends the missing pieces at once instead of at its next regular check.
 //!
@@ -23,6 +25,7 @@ mod index;
 mod memo;
 pub mod peers;
 mod permission;
+mod returned;
 mod room;
 mod slots;
 mod trouble;
@@ -50,7 +53,7 @@ use pieces::PieceId;
 use room::Room;
 use slots::Slots;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use trouble::{FREE_DISK_SPACE, RAISE_THE_LIMIT, warn_of_small_cache};
@@ -70,6 +73,10 @@ pub struct PieceCache {
     threads: Handle,
     folder: Arc<Folder>,
     peers: Peers,
+    /// The pieces of returned files.
+    returned: Arc<Folder>,
+    /// Kept apart from `peers`, so that a peer which lacks the routes for returned files is still asked for projects.
+    returned_peers: Peers,
     permissions: Permissions,
     counters: Counters,
     slots: Slots,
@@ -84,11 +91,12 @@ impl PieceCache {
     pub fn new(node: Node, live: Live, outbound: Outbound, threads: Handle, meter: &Meter) -> PieceCache {
         let counters = Counters::new(meter);
         let folder = Arc::new(Folder::new(&live.config().data_dir, counters.clone()));
+        let returned = Arc::new(folder.for_returned_files());
 
         // A strong reference would be a cycle: the folder's counters hold the meter.
-        let measured = Arc::downgrade(&folder);
+        let measured = [&folder, &returned].map(Arc::downgrade);
         gauge(meter, &metrics::PIECE_CACHE_SIZE, move || {
-            plain(measured.upgrade().map_or(0, |it| it.bytes()))
+            plain(measured.iter().filter_map(Weak::upgrade).map(|it| it.bytes()).sum::<u64>())
         });
         let configured = live.clone();
         gauge(meter, &metrics::PIECE_CACHE_LIMIT, move || plain(room::limit_bytes(&configured.config())));
@@ -97,7 +105,9 @@ impl PieceCache {
             live,
             threads,
             folder,
-            peers: Peers::new(node.clone(), outbound),
+            peers: Peers::new(node.clone(), outbound.clone(), peers::PIECE_PATH),
+            returned,
+            returned_peers: Peers::new(node.clone(), outbound, peers::RETURNED_PATH),
             permissions: Permissions::new(node),
             counters,
             slots: Slots::default(),
@@ -108,7 +118,7 @@ impl PieceCache {
 
     /// The disk space that the pieces take.
     pub fn bytes(&self) -> u64 {
-        self.folder.bytes()
+        self.folder.bytes() + self.returned.bytes()
     }
 
     /// Waits until a client's piece may be read into memory.
@@ -148,9 +158,10 @@ impl PieceCache {
     /// Checks a piece against its hash and stores it. Warns the operator if the piece can't be stored.
     async fn check_and_store(&self, piece: PieceId, packed: Bytes) -> Result<(), CacheError> {
         let config = self.live.config();
+        let returned = Arc::clone(&self.returned);
         let storing = self.in_folder(move |folder| {
             pieces::unpack(piece, &packed)?;
-            folder.store(piece, &packed, Room::measure(&config, folder.path()), Eviction::Any)
+            folder.store(piece, &packed, Room::for_projects(&config, folder, &returned), Eviction::Any)
         });
         let stored = storing.await?;
 
@@ -212,11 +223,14 @@ impl PieceCache {
             }
 
             let config = self.live.config();
+            let returned = Arc::clone(&self.returned);
             let upkeep = self.in_folder(move |folder| {
                 if is_rescan_due {
                     folder.rescan();
+                    returned.rescan();
                 }
-                folder.trim(Room::measure(&config, folder.path()));
+                returned.trim(Room::for_returned(&config, returned.path()));
+                folder.trim(Room::for_projects(&config, folder, &returned));
             });
             if upkeep.await.is_err() {
                 return;
@@ -227,7 +241,11 @@ impl PieceCache {
 
     /// Deletes every piece, if that frees space on the file system of `full_folder`. Returns the bytes freed. Blocks.
     pub fn empty_for(&self, full_folder: &Path) -> u64 {
-        if self.folder.shares_disk_with(full_folder) { self.folder.empty() } else { 0 }
+        if self.folder.shares_disk_with(full_folder) {
+            self.returned.empty() + self.folder.empty()
+        } else {
+            0
+        }
     }
 
     /// Runs file work on a thread that may block.

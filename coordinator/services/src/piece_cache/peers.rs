@@ -7,7 +7,6 @@ use super::counters::{Counters, Refusal};
 use api::{ErrorCode, Problem};
 use bytes::Bytes;
 use coordinator_config::access::outbound::{Outbound, PeerError};
-use coordinator_config::access::peers::PIECE_PATHS;
 use coordinator_node::Node;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -18,6 +17,8 @@ use std::time::{Duration, Instant};
 
 /// The route under which peers store and fetch a piece.
 pub const PIECE_PATH: &str = "/raft/pieces/{id}";
+/// The same for a piece of returned files.
+pub const RETURNED_PATH: &str = "/raft/pieces/returned/{id}";
 /// The route under which peers send a [`Survey`].
 pub const SURVEY_PATH: &str = "/raft/pieces";
 
@@ -50,18 +51,24 @@ pub struct SurveyAnswer {
 pub(super) struct Peers {
     node: Node,
     outbound: Outbound,
+    /// [`PIECE_PATH`] or [`RETURNED_PATH`].
+    route: &'static str,
     /// When each avoided peer failed, by address.
     failed_at: Mutex<HashMap<String, Instant>>,
 }
 
 impl Peers {
-    pub(super) fn new(node: Node, outbound: Outbound) -> Peers {
-        Peers { node, outbound, failed_at: Mutex::default() }
+    pub(super) fn new(node: Node, outbound: Outbound, route: &'static str) -> Peers {
+        Peers { node, outbound, route, failed_at: Mutex::default() }
+    }
+
+    fn path_of(&self, piece: PieceId) -> String {
+        self.route.replace("{id}", &piece.to_string())
     }
 
     /// Copies a piece to one peer. Returns whether any took it.
     pub(super) async fn copy(&self, piece: PieceId, packed: &[u8]) -> bool {
-        let path = format!("{PIECE_PATHS}/{piece}");
+        let path = self.path_of(piece);
         for address in self.addresses_to_try(piece) {
             let request = self.outbound.put(&address, &path, packed, None);
             if self.call(&address, PIECE_LIMIT, request).await.is_some() {
@@ -77,7 +84,7 @@ impl Peers {
             // If the piece arrives damaged, ask again with `damaged=true`, which makes the peer check its file. The
             // peer would otherwise keep telling the client that it has the piece, so the client would never resend it.
             for was_damaged in [false, true] {
-                let path = format!("{PIECE_PATHS}/{piece}?damaged={was_damaged}");
+                let path = format!("{}?damaged={was_damaged}", self.path_of(piece));
                 let request = self.outbound.get(&address, &path, None);
                 let Some(packed) = self.call(&address, PIECE_LIMIT, request).await else { break };
 

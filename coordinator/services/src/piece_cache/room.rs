@@ -3,6 +3,7 @@
 //! Invariant: the cache stops growing well before any disk warning. A warning would start a cycle: the recovery daemon
 //! cleans up, that empties the cache, and the clients fill the cache again.
 
+use super::folder::Folder;
 use api::cluster::DISK_PLENTY_BYTES;
 use coordinator_config::Config;
 use coordinator_node::capacity::CapacityLimits;
@@ -13,6 +14,8 @@ use std::path::Path;
 // enough to stay clear of both thresholds.
 const KEEP_FREE_PERCENT: u64 = 20;
 const KEEP_FREE_BYTES: u64 = DISK_PLENTY_BYTES + DISK_PLENTY_BYTES / 4;
+/// Returned files may take this much, in addition to `piece_cache_mb`.
+const RETURNED_PERCENT: u64 = 25;
 
 /// The limits on the cache's size at one moment.
 #[derive(Debug, Clone, Copy)]
@@ -26,8 +29,20 @@ pub(super) struct Room {
 }
 
 impl Room {
+    /// The room for projects. The space of returned files counts as free, because the next trim drops those first.
+    pub(super) fn for_projects(config: &Config, projects: &Folder, returned: &Folder) -> Room {
+        let room = Room::measure(config, projects.path());
+        Room { free_bytes: room.free_bytes.saturating_add(returned.bytes()), ..room }
+    }
+
+    /// The room for returned files.
+    pub(super) fn for_returned(config: &Config, folder: &Path) -> Room {
+        let room = Room::measure(config, folder);
+        Room { limit_bytes: room.limit_bytes.saturating_mul(RETURNED_PERCENT) / 100, ..room }
+    }
+
     /// Measures the disk of `folder`, which need not exist yet. Only the limit counts if the disk can't be measured.
-    pub(super) fn measure(config: &Config, folder: &Path) -> Room {
+    fn measure(config: &Config, folder: &Path) -> Room {
         let limit_bytes = limit_bytes(config);
         let place = if folder.exists() { folder } else { &config.data_dir };
         let Ok(disk) = rustix::fs::statvfs(place) else {

@@ -37,11 +37,22 @@ pub(super) struct Slots {
     pub(super) downloads: Pool,
     /// Long lists of pieces, each with some megabytes of JSON.
     pub(super) lists: Pool,
+    /// Returned pieces from workers, each whole in memory.
+    pub(super) returned_uploads: Pool,
+    /// Returned pieces for clients, each whole in memory.
+    pub(super) returned_downloads: Pool,
 }
 
 impl Default for Slots {
     fn default() -> Slots {
-        Slots { uploads: Pool::new(6), fetches: Pool::new(4), downloads: Pool::new(48), lists: Pool::new(2) }
+        Slots {
+            uploads: Pool::new(6),
+            fetches: Pool::new(4),
+            downloads: Pool::new(48),
+            lists: Pool::new(2),
+            returned_uploads: Pool::new(4),
+            returned_downloads: Pool::new(4),
+        }
     }
 }
 

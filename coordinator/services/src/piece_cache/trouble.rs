@@ -32,6 +32,12 @@ pub enum CacheError {
     NotInTree(PieceId),
     #[error("no node that answered has piece {0}; the client of the run may still send it")]
     Missing(PieceId),
+    #[error("no node that answered has returned piece {0}; it may have expired")]
+    NotReturned(PieceId),
+    #[error(
+        "this node's cache has no room for more returned files; raise its `piece_cache_mb`, which is {limit_mb}"
+    )]
+    ShareFull { limit_mb: u64 },
     #[error("the work on a piece was aborted: {0}")]
     Aborted(#[from] JoinError),
 }

@@ -185,7 +185,7 @@ metrics! {
     DISK_FREE = Gauge "holdfast.disk.free" "By" [] "Free bytes on the data directory's file system.";
     DISK_SIZE = Gauge "holdfast.disk.size" "By" [] "Size of the data directory's file system, without what is reserved for the superuser.";
     DATA_SIZE = Gauge "holdfast.data.size" "By" [] "Bytes in the data directory, without the piece cache.";
-    PIECE_CACHE_SIZE = Gauge "holdfast.piece.cache.size" "By" [] "Size of the pieces of projects that this node keeps for the workers.";
+    PIECE_CACHE_SIZE = Gauge "holdfast.piece.cache.size" "By" [] "Size of the pieces of projects and of returned files that this node keeps.";
     PIECE_CACHE_LIMIT = Gauge "holdfast.piece.cache.limit" "By" [] "The most that the piece cache may hold (piece_cache_mb).";
     PIECE_TRAFFIC = Counter "holdfast.piece.traffic" "By" ["direction"] "Bytes of pieces moved, by direction: from_client, to_worker, from_peer, to_peer.";
     PIECES_DROPPED = Counter "holdfast.pieces.dropped" "{piece}" ["reason"] "Pieces removed from the cache, by reason: expired, full, full_in_use (a run still needed it), damaged, disk_low.";
