@@ -15,6 +15,7 @@
 //! | a worker | compare its own folders with that description | [`compare`] |
 //! | a worker | claim a private copy, and bring it up to date | [`cache`], `unpack` |
 //! | a worker | show the copies at the client's paths | [`namespace`] |
+//! | both | bring back the files that tests wrote | [`returned`] |
 //!
 //! This crate uses no network. Its callers move the pieces.
 //!
@@ -33,6 +34,7 @@ pub mod namespace;
 mod parallel;
 mod place;
 pub mod project;
+pub mod returned;
 mod rules;
 pub mod snapshot;
 pub mod times;
