@@ -35,6 +35,7 @@ mod profile;
 mod project;
 mod repair;
 mod report;
+mod returned_files;
 mod roll_call;
 mod rolling_restart;
 mod run_record;

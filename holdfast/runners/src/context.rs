@@ -43,6 +43,8 @@ pub struct BatchContext {
     /// How long a worker keeps the processes that tests left running, counted from the run's last batch. An
     /// [`Errand::Release`] ends them earlier. With 0, the processes end with their batch.
     pub linger_seconds: u64,
+    /// The patterns of `--bring-back`. `None` if the client is of an earlier release, which fetches no files.
+    pub bring_back: Option<Vec<String>>,
     /// What the worker is to do, if the batch has no tests.
     pub errand: Option<Errand>,
     /// What a worker checks before it uses an environment.

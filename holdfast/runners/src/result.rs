@@ -87,6 +87,11 @@ pub struct Supplement {
     pub doubt: Option<String>,
     /// Files of the project that changed while a failed batch ran.
     pub changed: Vec<PathBuf>,
+    /// Says which of the files that the batch wrote come back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub returned: Option<trees::returned::Receipt>,
+    /// Whether the worker can return files. One of an earlier release can't.
+    pub returns_files: bool,
     /// The id of the runner's process, if it can run several batches.
     pub process: Option<u64>,
     /// Whether that process waits for another batch.
@@ -180,6 +185,15 @@ struct WireResult {
 }
 
 impl BatchReport {
+    /// Whether a test or the runner has failed, or the batch broke off.
+    pub fn has_any_failure(&self) -> bool {
+        let broke_off = self.result.error.is_some() && !self.supplement.has_deferred;
+        broke_off
+            || self.supplement.joint_failure.is_some()
+            || self.supplement.runner_failure.is_some()
+            || self.result.tests.iter().any(|test| test.outcome.is_bad())
+    }
+
     /// Sets the duration of the batch, and corrects the durations of tests that are negative, not finite or longer than
     /// the batch. A test that fakes the clock can make its runner report such a duration.
     pub fn set_duration(&mut self, seconds: f64) {

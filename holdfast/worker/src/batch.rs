@@ -24,6 +24,7 @@ use super::attempt::{self, AttemptReport, MAX_ERROR_BYTES};
 use super::blocked_start;
 use super::collections::Collection;
 use super::process::{self, Spec};
+use super::returns::{self, Transfer};
 use super::run_remains::RunRemains;
 use super::runner_process::{RunnerProcess, Turn};
 use super::slot_numbers::SlotNumber;
@@ -42,11 +43,12 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 use trees::Files;
+use trees::returned::{Receipt, Written};
 
 /// The most tests of one batch that get their own span.
 const MAX_TEST_SPANS: usize = 50;
@@ -57,6 +59,8 @@ const MAX_LINGER_SECONDS: u64 = 3600;
 struct Batch<'a> {
     worker: &'a WorkerState,
     task: &'a LeasedTask,
+    /// When the worker began the task.
+    began: Instant,
     trace: Option<Context>,
     runner: Runner,
     /// The runner's executable on this worker.
@@ -96,9 +100,10 @@ async fn try_run(
     trace: Option<Context>,
     taken_back: &CancellationToken,
 ) -> Result<Option<AttemptReport>, String> {
+    let began = Instant::now();
     let mut parsed = parse_batch(task)?;
     if let Some(errand) = &parsed.context.errand {
-        return Ok(run_errand(worker, errand).await);
+        return Ok(run_errand(Transfer { worker, task, began, taken_back }, errand).await);
     }
     let is_probe = !has_tests(&parsed);
 
@@ -125,7 +130,7 @@ async fn try_run(
     };
     let Some(program) = program else { return Ok(None) };
 
-    let batch = Batch::new(worker, task, trace, parsed, program, workspace_use);
+    let batch = Batch::new(worker, task, began, trace, parsed, program, workspace_use);
     if batch.workspace_use.is_none() {
         // Tests may edit tracked files, so an edit on the worker usually proves nothing. But a probe comes before the
         // run's first test, so the edits that it finds are somebody else's.
@@ -213,8 +218,9 @@ fn negative_probe_report(error: PrepareError) -> AttemptReport {
 }
 
 /// Carries out an errand. Ending a runner gives that runner's final report, and otherwise the report is empty.
-async fn run_errand(worker: &WorkerState, errand: &Errand) -> Option<AttemptReport> {
-    let report = match errand {
+async fn run_errand(transfer: Transfer<'_>, errand: &Errand) -> Option<AttemptReport> {
+    let worker = transfer.worker;
+    let teardown = match errand {
         Errand::End(process) => worker.remains.end_runner(*process).await,
         Errand::Release(run) => {
             worker.remains.release(run).await;
@@ -222,13 +228,19 @@ async fn run_errand(worker: &WorkerState, errand: &Errand) -> Option<AttemptRepo
             None
         }
     };
-    spawn_blocking(move || attempt_report(report.unwrap_or_default(), None)).await.ok()
+
+    // The runner may have ended long ago, and its folder may have gone to another run since.
+    let (mut report, mut written) = teardown.unwrap_or_default();
+    written.must_be_unchanged = true;
+    report.supplement.returned = transfer.send(written).await;
+    spawn_blocking(move || attempt_report(report, None)).await.ok()
 }
 
 impl<'a> Batch<'a> {
     fn new(
         worker: &'a WorkerState,
         task: &'a LeasedTask,
+        began: Instant,
         trace: Option<Context>,
         parsed: ParsedBatch,
         program: PathBuf,
@@ -238,7 +250,7 @@ impl<'a> Batch<'a> {
         if let Some(InUse { workspace, .. }) = &workspace_use {
             Arc::make_mut(&mut test_batch).env.extend(workspace.variables.clone());
         }
-        Batch { worker, task, trace, runner, program, test_batch, context, workspace_use }
+        Batch { worker, task, began, trace, runner, program, test_batch, context, workspace_use }
     }
 
     fn workspace(&self) -> Option<&Arc<Workspace>> {
@@ -461,9 +473,11 @@ impl<'a> Batch<'a> {
         slot: &SlotNumber,
         taken_back: &CancellationToken,
     ) -> Option<AttemptReport> {
-        let Turn { mut report, resources, leftovers, .. } = self.await_turn(&mut process, taken_back).await?;
+        let Turn { mut report, written, resources, leftovers, .. } =
+            self.await_turn(&mut process, taken_back).await?;
         report.supplement.preparation = self.preparation();
         self.add_deleted_files(&mut report).await;
+        report.supplement.returned = self.return_files(written, taken_back).await;
 
         report.supplement.has_leftovers = run_remains.keep_leftovers(leftovers);
         if report.supplement.stays {
@@ -521,6 +535,17 @@ impl<'a> Batch<'a> {
         }
     }
 
+    /// Sends the files that the batch wrote to the nodes.
+    async fn return_files(&self, mut written: Written, taken_back: &CancellationToken) -> Option<Receipt> {
+        // A runner that serves several tasks may still be using the id of an earlier one.
+        if !self.runner.has_sessions()
+            && let Some(run_id) = self.run_name()
+        {
+            returns::drop_files_of_other_tasks(&mut written, run_id, &self.task.task_id);
+        }
+        Transfer { worker: self.worker, task: self.task, began: self.began, taken_back }.send(written).await
+    }
+
     /// Records a span for each test that failed or was rerun. Other tests get no span, because thousands of spans would
     /// be unreadable. A test's start time is estimated by counting back from now, over its own duration and the
     /// durations of the later tests.
@@ -569,6 +594,7 @@ fn seconds(seconds: f64) -> Duration {
 fn attempt_report(mut report: BatchReport, resources: Option<BTreeMap<String, u64>>) -> AttemptReport {
     // This tells the client that the worker understands `whole_group`. An older worker reruns only the failed test.
     report.supplement.repeats_batches = true;
+    report.supplement.returns_files = true;
 
     let result = &report.result;
     let error = result.error.as_ref().map(|error| super::output::shorten(error, MAX_ERROR_BYTES).text);

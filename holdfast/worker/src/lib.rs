@@ -41,6 +41,7 @@ pub mod process;
 mod reaper;
 pub mod registration;
 pub mod report;
+mod returns;
 mod run_remains;
 mod runner_process;
 pub mod secrets;

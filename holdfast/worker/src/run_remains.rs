@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
+use trees::returned::Written;
 
 /// How long a paused runner waits for a batch. The limit is short, because the runner's fixtures may hold a lock that
 /// the tests in another slot are waiting for.
@@ -55,8 +56,8 @@ struct PausedRunner {
     stop_waiting: CancellationToken,
     /// Cancelled when the background task has finished.
     ended: CancellationToken,
-    /// The runner's final report, once the runner has ended.
-    report: Mutex<Option<BatchReport>>,
+    /// The runner's final report and the files of its teardown, once the runner has ended.
+    report: Mutex<Option<(BatchReport, Written)>>,
 }
 
 /// A paused runner that occupies a slot.
@@ -158,7 +159,7 @@ impl Remains {
 
     /// Ends a runner if it still waits, and returns its final report. Returns `None` if the runner is unknown or has
     /// left no report.
-    pub async fn end_runner(&self, id: u64) -> Option<BatchReport> {
+    pub async fn end_runner(&self, id: u64) -> Option<(BatchReport, Written)> {
         let paused = self.runs.lock().values().find_map(|run| run.paused.lock().get(&id).cloned())?;
         paused.finish_background_task().await;
         paused.report.lock().clone()
@@ -227,7 +228,7 @@ impl RunRemains {
             let Some(process) = paused.process.lock().take() else { return };
             if let Some(teardown) = process.end().await {
                 run.keep_leftovers(teardown.leftovers);
-                *paused.report.lock() = Some(teardown.report);
+                *paused.report.lock() = Some((teardown.report, teardown.written));
             }
         });
     }

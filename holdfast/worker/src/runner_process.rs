@@ -11,6 +11,7 @@ use super::attempt;
 use super::collections::Collection;
 use super::leftovers::Leftovers;
 use super::process::{self, ProcessOutcome, Spec, Stop};
+use super::returns;
 use super::state::WorkerState;
 use super::workspace::Workspace;
 use api::run::{DEFAULT_STUCK_AFTER_SECONDS, TestBatch};
@@ -27,6 +28,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::pipe;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
+use trees::returned::Written;
 
 /// How much of a runner's output is shown to the user if some tests have no result.
 const SHOWN_BYTES: usize = 16 * 1024;
@@ -56,6 +58,8 @@ pub struct RunnerProcess {
     pipes: Option<Pipes>,
     /// When the runner started, in a form that can be compared with the modification times of files.
     started_at: SystemTime,
+    /// When the current turn began, in the same form.
+    turn_began_at: SystemTime,
     /// Whether any batch of this runner has had a failure.
     has_failed: bool,
     /// The folder through which the worker and the runner exchange batches and results.
@@ -74,6 +78,8 @@ struct Pipes {
 /// The outcome of one batch, or of the runner's final teardown.
 pub struct Turn {
     pub report: BatchReport,
+    /// The files of this turn that go back to the client.
+    pub written: Written,
     /// How the process ended, unless it ended well or has only paused.
     pub error: Option<String>,
     /// What the process has used, such as `cpu_ms`.
@@ -120,6 +126,7 @@ impl RunnerProcess {
             printed_bytes,
             pipes,
             started_at,
+            turn_began_at: started_at,
             has_failed: false,
             folder,
         })
@@ -141,6 +148,7 @@ impl RunnerProcess {
     ) -> io::Result<()> {
         self.runner.resume(&batch, self.folder.path(), self.slot, variables)?;
         self.batch = batch;
+        self.turn_began_at = project_files::file_clock_now();
         let pipes = self.pipes.as_mut().ok_or_else(|| io::Error::other("it takes only one batch"))?;
         pipes.resume.write_all(b".").await
     }
@@ -230,24 +238,25 @@ impl RunnerProcess {
             output: shown_output(&outcome),
         };
 
-        let mut report = self.read_report(exit, is_paused).await?;
+        let (mut report, written) = self.read_report(exit, is_paused).await?;
         self.has_failed |= has_failure(&report);
         report.set_duration(duration.as_secs_f64());
         report.supplement.process = self.id;
         report.supplement.stays = is_paused;
 
         let resources = resources_of_fork(self.folder()).or_else(|| attempt::resources(&outcome));
-        Some(Turn { report, error, resources, leftovers: outcome.leftovers })
+        Some(Turn { report, written, error, resources, leftovers: outcome.leftovers })
     }
 
     /// Reads the report of the turn that has just ended, and adds the files that the tests have changed. Returns `None`
     /// if the reading thread has failed.
-    async fn read_report(&mut self, exit: RunnerExit, is_paused: bool) -> Option<BatchReport> {
+    async fn read_report(&mut self, exit: RunnerExit, is_paused: bool) -> Option<(BatchReport, Written)> {
         let runner = self.runner;
         let batch = Arc::clone(&self.batch);
         let folder = self.folder().to_owned();
         let exited_after_failure = self.has_failed && !is_paused;
         let started_at = self.started_at;
+        let turn_began_at = self.turn_began_at;
         let view: View = self.workspace.as_ref().map(|workspace| workspace.view.clone()).unwrap_or_default();
 
         // This runs on a blocking thread, because a large report or project would delay the worker's heartbeats.
@@ -258,14 +267,16 @@ impl RunnerProcess {
             // - This batch has a failure.
             // - An earlier batch had a failure, and the runner has now exited. Some plugins write their snapshot files
             //   only on exit.
-            // - The tests run in the worker's copy of the project. Files written there are lost, and the user must
+            // - The tests run in the worker's copy of the project. Files written there may be lost, and the user must
             //   learn that even if every test passes.
             let cwd = Path::new(&batch.cwd);
             if has_failure(&report) || exited_after_failure || view.copy_with(cwd).is_some() {
                 report.supplement.changed = project_files::changed_in_view(cwd, &view, started_at);
             }
             runners::Mask::of(&batch.env).report(&mut report);
-            report
+
+            let has_failed = report.has_any_failure() || exited_after_failure;
+            (report, returns::find(&batch, &view, turn_began_at, has_failed).unwrap_or_default())
         };
         tokio::task::spawn_blocking(read).await.ok()
     }

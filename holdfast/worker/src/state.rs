@@ -8,6 +8,7 @@ use super::guard::Guard;
 use super::lease_set::LeaseSet;
 use super::metrics::TaskMetrics;
 use super::report::Reporter;
+use super::returns::Returns;
 use super::run_remains::Remains;
 use super::slot_numbers::SlotNumbers;
 use super::workspace::{Progress, Workspaces};
@@ -35,6 +36,8 @@ pub struct WorkerState {
     pub remains: Arc<Remains>,
     /// The folders in which the runs' tasks work.
     pub workspaces: Arc<Workspaces>,
+    /// Sends the files that tests wrote to the nodes.
+    pub(crate) returns: Returns,
     /// The numbers behind pytest's worker ids, such as `gw0`.
     pub slot_numbers: SlotNumbers,
     pub metrics: TaskMetrics,
@@ -81,12 +84,14 @@ impl WorkerState {
         let guard = Arc::new(Guard::default());
         let collections = Arc::new(Collections::new(guard.clone(), shutdown.kill.clone()));
         let remains = Arc::<Remains>::default();
+        let returns = Returns::new(&client);
         let workspaces =
             Workspaces::new(client.clone(), config.cache.clone(), collections.clone(), remains.clone());
 
         WorkerState {
             collections,
             remains,
+            returns,
             workspaces: Arc::new(workspaces),
             preparing: Mutex::default(),
             tasks_begun: AtomicU64::new(0),

@@ -8,6 +8,7 @@ mod differences;
 mod launchers;
 mod losses;
 mod refusals;
+mod returns;
 mod runners;
 mod variables;
 mod waits;

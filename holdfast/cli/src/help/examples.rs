@@ -71,6 +71,7 @@ pub const OF_COMMANDS: &[Example] = &[
     example("Run its failed tests again", "holdfast runs retry 42 --failed"),
     example("Stop a run", "holdfast runs cancel 42 --reason 'wrong branch'"),
     example("List its ten slowest tests", "holdfast runs slow 42 --limit 10"),
+    example("Fetch the files that its failed tests wrote", "holdfast runs files 42"),
     example("Find this project's flaky tests in its last 30 runs", "holdfast runs flaky --last 30"),
     example("See what changed from run 41 to run 42", "holdfast runs compare 41 42"),
     example("Run each line of a file as a command, and wait for the results", "holdfast submit --wait commands.txt"),

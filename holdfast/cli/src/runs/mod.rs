@@ -8,6 +8,7 @@
 //! verdicts before the run's record, so the commands compare what they find with the record's counts.
 
 mod compare;
+mod files;
 mod retry;
 mod verdicts;
 
@@ -39,6 +40,10 @@ pub enum RunsCommand {
     Retry(RetryCommand),
     /// Cancel a run: drop its waiting tasks, and stop the running ones.
     Cancel(CancelCommand),
+    /// Fetch the files that a run's tests wrote, into .holdfast-files of this project.
+    ///
+    /// The nodes keep them for a day. Exit code 1: a file is lost or was left out. 2: fetching has failed.
+    Files(RunArgs),
     /// List the slowest tests of a run.
     Slow(SlowCommand),
     /// List the tests that were flaky in the last runs of a project.
@@ -138,6 +143,7 @@ impl RunsCommand {
             RunsCommand::Show(command) => command.show().await,
             RunsCommand::Retry(command) => command.run().await,
             RunsCommand::Cancel(command) => command.run().await,
+            RunsCommand::Files(arguments) => files::fetch(arguments).await,
             RunsCommand::Slow(command) => command.run().await,
             RunsCommand::Flaky(command) => command.run().await,
             RunsCommand::Compare(command) => command.run().await,

@@ -19,6 +19,7 @@ mod plan;
 mod processes;
 mod replay;
 mod report;
+mod returns;
 mod run;
 mod run_span;
 pub mod runner_choice;
@@ -48,6 +49,7 @@ use api::task::MAX_PRIORITY;
 use history::History;
 use origin::{Choice, Origin, RerunSelection};
 use report::Report;
+use returns::Returns;
 use run::{Run, RunOutcome};
 use run_span::RunSpan;
 use runners::{ALONE, Controller, ListRequest, Listing, Runner, program};
@@ -131,6 +133,9 @@ pub struct TestCommand {
     /// Use the packages and the interpreter that the workers have, instead of sending or comparing yours.
     #[arg(long)]
     workers_environment: bool,
+    /// Bring back these files from passing batches too; a pattern as in a .gitignore at the project's top.
+    #[arg(long, value_name = "PATTERN")]
+    bring_back: Vec<String>,
     /// Exit with 1 if a test passed only at its second try.
     #[arg(long, conflicts_with = "detach")]
     fail_on_flaky: bool,
@@ -387,6 +392,7 @@ impl TestCommand {
         let began = Instant::now();
         let Run { client, screen, .. } = *run;
         let cwd = PathBuf::from(&run.cwd);
+        let bring_back = returns::patterns(&self.bring_back)?;
 
         // List the tests, and have the workers prepare.
         let mut files = SuiteFiles::of(self, &cwd)?;
@@ -443,9 +449,17 @@ impl TestCommand {
 
         // Run the batches until they are done, or until something else ends the run.
         screen.begin(setup.listing.tests.len() as u64);
+        let mut returns = Returns::start(run, files.project(), bring_back);
         let following = async {
             let ended = run
-                .follow(&setup.listing, &setup.history, batches, &mut report, setup.controller.as_ref())
+                .follow(
+                    &setup.listing,
+                    &setup.history,
+                    batches,
+                    &mut report,
+                    &mut returns,
+                    setup.controller.as_ref(),
+                )
                 .await;
             replay::conclude(setup.controller.as_mut(), ended, &mut report).await
         };
@@ -467,6 +481,8 @@ impl TestCommand {
         let ended = add_why_not_sent(ended, &files);
         let ended = end_in_cluster(&record, ended, &report, &self.passed).await;
         run.release().await;
+        screen.set_activity("fetching the files that the tests wrote");
+        report.notes.extend(returns.finish(&ended, stop).await);
         screen.end();
 
         // Print the results.
@@ -644,6 +660,7 @@ impl TestCommand {
         choice: &Choice,
         cwd: &Path,
     ) -> Result<Vec<String>, CliError> {
+        listing.tests.retain(|listed| !returns::is_returned_file(&listed.place));
         let choice = choice.clone().with_current_names(listing);
         let gone = choice.gone(&listing.tests);
         let may_list_files = self.runner.finds_tests();

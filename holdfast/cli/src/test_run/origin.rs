@@ -227,6 +227,8 @@ pub struct Origin {
     #[serde(default)]
     no_send: bool,
     #[serde(default)]
+    bring_back: Vec<String>,
+    #[serde(default)]
     workers_environment: bool,
     #[serde(default)]
     decisions: Decisions,
@@ -254,6 +256,7 @@ impl Origin {
             hash_seed: command.hash_seed,
             files: command.files.clone(),
             no_send: command.no_send,
+            bring_back: command.bring_back.clone(),
             workers_environment: command.workers_environment,
             decisions: command.decisions.clone(),
             python: command.python.clone(),
@@ -295,6 +298,7 @@ impl Origin {
             wait_for_workers: None,
             files: self.files,
             no_send: self.no_send,
+            bring_back: self.bring_back,
             workers_environment: self.workers_environment,
             stuck_after_seconds: self.stuck_after_seconds,
             junit: None,

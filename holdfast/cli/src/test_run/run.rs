@@ -24,6 +24,7 @@ use super::TestCommand;
 use super::history::History;
 use super::plan::{PlannedTest, plan, plan_in_order};
 use super::report::Report;
+use super::returns::Returns;
 use super::suite_files::GitState;
 use super::unfinished_batches::Batch;
 use crate::differences::variables::ALWAYS_PASSED;
@@ -172,7 +173,11 @@ impl<'a> Run<'a> {
             program,
             cwd,
             checkout: None,
-            context: BatchContext { linger_seconds, ..BatchContext::default() },
+            context: BatchContext {
+                linger_seconds,
+                bring_back: Some(command.bring_back.clone()),
+                ..BatchContext::default()
+            },
             files_variable: None,
             runner_variables: BTreeMap::new(),
             known_workers: HashMap::new(),
@@ -370,6 +375,7 @@ impl<'a> Run<'a> {
         history: &History,
         planned: Vec<Vec<ListedTest>>,
         report: &mut Report,
+        returns: &mut Returns,
         controller: Option<&Controller>,
     ) -> RunOutcome {
         let needs = WorkerNeeds {
@@ -388,7 +394,7 @@ impl<'a> Run<'a> {
         let fail_if_unplaceable = patience.is_some();
         // The watch begins without tasks. Each batch is added to it when it is sent.
         let mut watch = Watch::new(self.client, [], needs, fail_if_unplaceable).of_run(self.number);
-        let mut queue = BatchQueue::new(self, listing, report, controller);
+        let mut queue = BatchQueue::new(self, listing, report, returns, controller);
         queue.next = self.batches_from_plan(planned);
         let mut worker_checks = new_workers_timer();
 

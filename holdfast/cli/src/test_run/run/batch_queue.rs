@@ -21,6 +21,7 @@ use crate::print;
 use crate::submit::screen::Screen;
 use crate::submit::watch::{Observer, RunningTasks, WatchOutcome};
 use crate::test_run::report::Report;
+use crate::test_run::returns::Returns;
 use crate::test_run::unfinished_batches::Batch;
 use api::run::TestResult;
 use api::task::{AttemptOutcome, TaskRecord, TaskState};
@@ -44,6 +45,8 @@ pub struct BatchQueue<'a> {
     pub slots: usize,
     /// The run's verdicts so far.
     pub report: &'a mut Report,
+    /// The files that the batches return.
+    pub returns: &'a mut Returns,
     pub listing: &'a Listing,
     /// pytest's controller: the pytest process on this machine that prints pytest's usual output.
     pub controller: Option<&'a Controller>,
@@ -103,6 +106,7 @@ impl<'a> BatchQueue<'a> {
         run: &Run<'a>,
         listing: &'a Listing,
         report: &'a mut Report,
+        returns: &'a mut Returns,
         controller: Option<&'a Controller>,
     ) -> BatchQueue<'a> {
         BatchQueue {
@@ -110,6 +114,7 @@ impl<'a> BatchQueue<'a> {
             runner: run.command.runner,
             slots: run.slots(),
             report,
+            returns,
             listing,
             controller,
             rounds: Rounds::new(run),
@@ -295,7 +300,9 @@ impl<'a> BatchQueue<'a> {
             None => Some(task.error.unwrap_or_else(|| format!("the batch was {}", task.state))),
         };
 
+        let mut place_of_files = None;
         if let Some(batch_report) = &batch_report {
+            place_of_files = self.returns.record(&task.task_id, &worker, batch_report);
             self.note_worker(&worker, batch, &batch_report.supplement);
         }
 
@@ -317,7 +324,11 @@ impl<'a> BatchQueue<'a> {
         let were_deferred = supplement.has_deferred;
         let why_rerun_is_void = supplement.doubt.take();
         let runner_failure = supplement.runner_failure.take();
-        self.record_verdicts(result.tests, supplement, &worker, batch.is_rerun());
+        let mut lines = self.record_verdicts(result.tests, supplement, &worker, batch.is_rerun());
+        if !lines.is_empty() {
+            lines.extend(place_of_files);
+        }
+        self.screen.say_all(lines);
         if let Some(why) = runner_failure {
             self.blame_runner(&why, &result.output);
         }
@@ -381,14 +392,14 @@ impl<'a> BatchQueue<'a> {
         }
     }
 
-    /// Passes the verdicts of a batch to pytest's controller and to the report, and shows the new failures.
+    /// Passes the verdicts of a batch to pytest's controller and to the report. Returns the lines for the new failures.
     fn record_verdicts(
         &mut self,
         verdicts: Vec<TestResult>,
         mut supplement: Supplement,
         worker: &str,
         is_rerun: bool,
-    ) {
+    ) -> Vec<String> {
         // With --fail-on-flaky, the controller sees no reruns, so that pytest's reports keep the failure.
         let keeps_failure = is_rerun && self.report.fails_on_flaky;
         if !keeps_failure && let Some(controller) = self.controller {
@@ -409,7 +420,7 @@ impl<'a> BatchQueue<'a> {
         if supplement.is_truncated {
             self.screen.remark("a batch's report exceeds 512 KiB compressed: its properties are lost, and a file may count as one test");
         }
-        self.screen.say_all(self.report.record_batch(verdicts, supplement, worker, is_rerun));
+        self.report.record_batch(verdicts, supplement, worker, is_rerun)
     }
 
     /// Queues new batches for the tests that got no verdict, or gives them up if another attempt is hopeless.

@@ -254,16 +254,17 @@ impl BatchQueue<'_> {
         self.next = failures.into_iter().map(|failure| self.exit_check(failure.tests)).collect();
     }
 
-    /// Notes in the report that the tests have written files, if a worker tests a copy.
+    /// Notes in the report that the tests have written files which don't come back, if a worker tests a copy.
     ///
     /// Without this note, a run that updates snapshots in a worker's copy would look as if it had updated the user's.
     fn note_files_written_in_copy(&mut self) {
+        self.rounds.changed.retain(|file| !self.returns.covers(file));
         if self.notes.has_copy()
             && let Some(files) = self.rounds.describe_changes(&self.listing.outputs)
         {
             self.report.notes.insert(format!(
-                "the tests wrote {files}, and files don't come back from a worker's copy: to keep them, such as \
-                 updated snapshots, run those tests on this machine"
+                "the tests wrote {files} in a worker's copy, not in your folder: to get such files, pass \
+                 --bring-back PATTERN before the runner's name"
             ));
         }
     }

@@ -1,0 +1,126 @@
+//! Sends the files that a batch wrote to the nodes, from which the client fetches them (`trees::returned`).
+//!
+//! The files go before the batch's result, because the nodes take them only while the worker holds the lease.
+//!
+//! Invariant: nothing here changes a verdict. A failure only shows in the receipt, and sending ends well before the
+//! task's time limit.
+
+use crate::attempt::{self, MAX_ERROR_BYTES};
+use crate::output;
+use crate::state::WorkerState;
+use api::run::TestBatch;
+use api::worker::LeasedTask;
+use client::Client;
+use runners::{BatchContext, View};
+use std::time::{Duration, Instant, SystemTime};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use trees::returned::{self, Packed, Patterns, Receipt, Search, Written};
+use trees::{Files, Role};
+
+/// How long the files of one batch may delay its result.
+const SEND_LIMIT: Duration = Duration::from_secs(60);
+/// How long one node may take for one piece.
+const PIECE_LIMIT: Duration = Duration::from_secs(15);
+/// The most batches whose files are in memory at once.
+const MAX_CONCURRENT_BATCHES: usize = 2;
+
+/// What the transfers of a worker share.
+#[derive(Debug)]
+pub struct Returns {
+    client: Client,
+    turns: Semaphore,
+}
+
+impl Returns {
+    pub fn new(client: &Client) -> Returns {
+        Returns { client: client.with_deadline(PIECE_LIMIT), turns: Semaphore::new(MAX_CONCURRENT_BATCHES) }
+    }
+}
+
+/// Finds the files that a batch has written since `since`, if the client wants any. Blocks.
+pub fn find(batch: &TestBatch, view: &View, since: SystemTime, has_failed: bool) -> Option<Written> {
+    let patterns = Patterns::new(&BatchContext::of(batch).ok()?.bring_back?).ok()?;
+    if !has_failed && !patterns.asks_for_files() {
+        return None;
+    }
+
+    // In the client's own folder, the files are in their place already. A home folder is never searched.
+    let files = Files::from_env(&batch.env).ok()??;
+    let summary = files.roots.iter().find(|summary| summary.root.role == Role::Project)?;
+    let project = &summary.root.path;
+    let is_shared =
+        view.copy_with(project).is_none() && files.proof.as_ref().is_some_and(|proof| proof.exists());
+    if is_shared || summary.contents.is_none() {
+        return None;
+    }
+
+    Some(Search { project, copies: &view.copies, since, patterns: &patterns, has_failed }.run())
+}
+
+/// Drops the files whose path has the id of another task of the run. With `$HOLDFAST_TASK_ID` in their paths, batches
+/// that share a folder thus return only their own files.
+pub fn drop_files_of_other_tasks(written: &mut Written, run_id: &str, task_id: &str) {
+    let any_task = format!("{run_id}-");
+    written.retain(|path| {
+        let path = path.to_string_lossy();
+        path.contains(task_id) || !path.contains(&any_task)
+    });
+}
+
+/// Sends files under the lease of one task.
+pub struct Transfer<'a> {
+    pub worker: &'a WorkerState,
+    pub task: &'a LeasedTask,
+    /// When the worker began the task.
+    pub began: Instant,
+    pub taken_back: &'a CancellationToken,
+}
+
+impl Transfer<'_> {
+    /// Returns the receipt for the task's result. `None` if there are no files, or the task was stopped.
+    pub async fn send(&self, written: Written) -> Option<Receipt> {
+        if written.is_empty() {
+            return None;
+        }
+
+        let time_left = attempt::timeout_of(self.task).saturating_sub(self.began.elapsed());
+        let limit = SEND_LIMIT.min(time_left / 2);
+        let mut receipt = Receipt::default();
+        let sent = tokio::select! {
+            sent = self.pack_and_store(written, &mut receipt) => sent,
+            () = tokio::time::sleep(limit) => Err(format!("sending took more than {} s", limit.as_secs())),
+            () = self.taken_back.cancelled() => return None,
+            () = self.worker.shutdown.kill.cancelled() => return None,
+        };
+
+        receipt.error = sent.err().map(|why| output::shorten(&why, MAX_ERROR_BYTES).text);
+        Some(receipt)
+    }
+
+    /// Keeps `receipt` true at each step, because the time limit may end this function at any of them.
+    async fn pack_and_store(&self, written: Written, receipt: &mut Receipt) -> Result<(), String> {
+        let Returns { client, turns } = &self.worker.returns;
+        let _turn = turns.acquire().await;
+
+        let mask = std::convert::identity;
+        let packing = tokio::task::spawn_blocking(move || returned::pack(&written, mask));
+        let packed = packing.await.map_err(|error| error.to_string())?;
+        let Packed { receipt: complete, pieces } = packed.map_err(|error| error.to_string())?;
+        let manifest = complete.manifest;
+        *receipt = Receipt { manifest: None, ..complete };
+
+        let worker_id = &self.worker.config.worker_id;
+        for (id, piece) in pieces {
+            match client.put_returned_piece(worker_id, self.task.token, &id.to_string(), &piece).await {
+                // The manifest is the first piece.
+                Ok(()) => receipt.manifest = manifest,
+                Err(error) if error.code() == Some(api::ErrorCode::UnknownEndpoint) => {
+                    return Err("the nodes are of an earlier release, so upgrade them".to_owned());
+                }
+                Err(error) => return Err(error.to_string()),
+            }
+        }
+        Ok(())
+    }
+}
