@@ -138,6 +138,13 @@ impl Mask {
     }
 }
 
+/// Shows nothing of the values.
+impl std::fmt::Debug for Mask {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Mask").finish_non_exhaustive()
+    }
+}
+
 fn first_pair(bytes: &[u8]) -> usize {
     usize::from(u16::from_be_bytes([bytes[0], bytes[1]]))
 }

@@ -24,7 +24,7 @@ use super::attempt::{self, AttemptReport, MAX_ERROR_BYTES};
 use super::blocked_start;
 use super::collections::Collection;
 use super::process::{self, Spec};
-use super::returns::{self, Transfer};
+use super::returns::{self, Outgoing, Transfer};
 use super::run_remains::RunRemains;
 use super::runner_process::{RunnerProcess, Turn};
 use super::slot_numbers::SlotNumber;
@@ -48,7 +48,7 @@ use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 use trees::Files;
-use trees::returned::{Receipt, Written};
+use trees::returned::Receipt;
 
 /// The most tests of one batch that get their own span.
 const MAX_TEST_SPANS: usize = 50;
@@ -231,7 +231,7 @@ async fn run_errand(transfer: Transfer<'_>, errand: &Errand) -> Option<AttemptRe
 
     // The runner may have ended long ago, and its folder may have gone to another run since.
     let (mut report, mut written) = teardown.unwrap_or_default();
-    written.must_be_unchanged = true;
+    written.files.must_be_unchanged = true;
     report.supplement.returned = transfer.send(written).await;
     spawn_blocking(move || attempt_report(report, None)).await.ok()
 }
@@ -536,12 +536,12 @@ impl<'a> Batch<'a> {
     }
 
     /// Sends the files that the batch wrote to the nodes.
-    async fn return_files(&self, mut written: Written, taken_back: &CancellationToken) -> Option<Receipt> {
+    async fn return_files(&self, mut written: Outgoing, taken_back: &CancellationToken) -> Option<Receipt> {
         // A runner that serves several tasks may still be using the id of an earlier one.
         if !self.runner.has_sessions()
             && let Some(run_id) = self.run_name()
         {
-            returns::drop_files_of_other_tasks(&mut written, run_id, &self.task.task_id);
+            returns::drop_files_of_other_tasks(&mut written.files, run_id, &self.task.task_id);
         }
         Transfer { worker: self.worker, task: self.task, began: self.began, taken_back }.send(written).await
     }

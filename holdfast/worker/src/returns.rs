@@ -11,7 +11,7 @@ use crate::state::WorkerState;
 use api::run::TestBatch;
 use api::worker::LeasedTask;
 use client::Client;
-use runners::{BatchContext, View};
+use runners::{BatchContext, Mask, View};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -38,8 +38,15 @@ impl Returns {
     }
 }
 
+/// The files that a batch wrote, with the mask for its variables. The task that sends them may not have those variables.
+#[derive(Debug, Clone, Default)]
+pub struct Outgoing {
+    pub files: Written,
+    mask: Mask,
+}
+
 /// Finds the files that a batch has written since `since`, if the client wants any. Blocks.
-pub fn find(batch: &TestBatch, view: &View, since: SystemTime, has_failed: bool) -> Option<Written> {
+pub fn find(batch: &TestBatch, view: &View, since: SystemTime, has_failed: bool) -> Option<Outgoing> {
     let patterns = Patterns::new(&BatchContext::of(batch).ok()?.bring_back?).ok()?;
     if !has_failed && !patterns.asks_for_files() {
         return None;
@@ -55,7 +62,10 @@ pub fn find(batch: &TestBatch, view: &View, since: SystemTime, has_failed: bool)
         return None;
     }
 
-    Some(Search { project, copies: &view.copies, since, patterns: &patterns, has_failed }.run())
+    let mask = Mask::of(&batch.env);
+    let mut files = Search { project, copies: &view.copies, since, patterns: &patterns, has_failed }.run();
+    files.may_hold_secrets = !mask.is_empty();
+    Some(Outgoing { files, mask })
 }
 
 /// Drops the files whose path has the id of another task of the run. With `$HOLDFAST_TASK_ID` in their paths, batches
@@ -79,8 +89,8 @@ pub struct Transfer<'a> {
 
 impl Transfer<'_> {
     /// Returns the receipt for the task's result. `None` if there are no files, or the task was stopped.
-    pub async fn send(&self, written: Written) -> Option<Receipt> {
-        if written.is_empty() {
+    pub async fn send(&self, written: Outgoing) -> Option<Receipt> {
+        if written.files.is_empty() {
             return None;
         }
 
@@ -99,12 +109,13 @@ impl Transfer<'_> {
     }
 
     /// Keeps `receipt` true at each step, because the time limit may end this function at any of them.
-    async fn pack_and_store(&self, written: Written, receipt: &mut Receipt) -> Result<(), String> {
+    async fn pack_and_store(&self, written: Outgoing, receipt: &mut Receipt) -> Result<(), String> {
         let Returns { client, turns } = &self.worker.returns;
         let _turn = turns.acquire().await;
 
-        let mask = std::convert::identity;
-        let packing = tokio::task::spawn_blocking(move || returned::pack(&written, mask));
+        let Outgoing { files, mask } = written;
+        let mask = move |bytes: Vec<u8>| mask.bytes(&bytes).into_owned();
+        let packing = tokio::task::spawn_blocking(move || returned::pack(&files, mask));
         let packed = packing.await.map_err(|error| error.to_string())?;
         let Packed { receipt: complete, pieces } = packed.map_err(|error| error.to_string())?;
         let manifest = complete.manifest;

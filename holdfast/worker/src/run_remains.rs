@@ -10,6 +10,7 @@
 //! must learn of a failed teardown.
 
 use super::leftovers::Leftovers;
+use super::returns::Outgoing;
 use super::runner_process::RunnerProcess;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -18,7 +19,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
-use trees::returned::Written;
 
 /// How long a paused runner waits for a batch. The limit is short, because the runner's fixtures may hold a lock that
 /// the tests in another slot are waiting for.
@@ -57,7 +57,7 @@ struct PausedRunner {
     /// Cancelled when the background task has finished.
     ended: CancellationToken,
     /// The runner's final report and the files of its teardown, once the runner has ended.
-    report: Mutex<Option<(BatchReport, Written)>>,
+    report: Mutex<Option<(BatchReport, Outgoing)>>,
 }
 
 /// A paused runner that occupies a slot.
@@ -159,7 +159,7 @@ impl Remains {
 
     /// Ends a runner if it still waits, and returns its final report. Returns `None` if the runner is unknown or has
     /// left no report.
-    pub async fn end_runner(&self, id: u64) -> Option<(BatchReport, Written)> {
+    pub async fn end_runner(&self, id: u64) -> Option<(BatchReport, Outgoing)> {
         let paused = self.runs.lock().values().find_map(|run| run.paused.lock().get(&id).cloned())?;
         paused.finish_background_task().await;
         paused.report.lock().clone()

@@ -11,7 +11,7 @@ use super::attempt;
 use super::collections::Collection;
 use super::leftovers::Leftovers;
 use super::process::{self, ProcessOutcome, Spec, Stop};
-use super::returns;
+use super::returns::{self, Outgoing};
 use super::state::WorkerState;
 use super::workspace::Workspace;
 use api::run::{DEFAULT_STUCK_AFTER_SECONDS, TestBatch};
@@ -28,7 +28,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::pipe;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use trees::returned::Written;
 
 /// How much of a runner's output is shown to the user if some tests have no result.
 const SHOWN_BYTES: usize = 16 * 1024;
@@ -79,7 +78,7 @@ struct Pipes {
 pub struct Turn {
     pub report: BatchReport,
     /// The files of this turn that go back to the client.
-    pub written: Written,
+    pub written: Outgoing,
     /// How the process ended, unless it ended well or has only paused.
     pub error: Option<String>,
     /// What the process has used, such as `cpu_ms`.
@@ -250,7 +249,7 @@ impl RunnerProcess {
 
     /// Reads the report of the turn that has just ended, and adds the files that the tests have changed. Returns `None`
     /// if the reading thread has failed.
-    async fn read_report(&mut self, exit: RunnerExit, is_paused: bool) -> Option<(BatchReport, Written)> {
+    async fn read_report(&mut self, exit: RunnerExit, is_paused: bool) -> Option<(BatchReport, Outgoing)> {
         let runner = self.runner;
         let batch = Arc::clone(&self.batch);
         let folder = self.folder().to_owned();

@@ -87,12 +87,14 @@ pub struct Written {
     pub(super) surplus: usize,
     /// Whether a file is read only if it has not changed since the search.
     pub must_be_unchanged: bool,
+    /// Whether the batch had secrets. No mask reaches into a compressed file, so one then needs a pattern to come back.
+    pub may_hold_secrets: bool,
 }
 
 /// The order of the fields ranks the files: those that a pattern names come first, and then the smallest.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WrittenFile {
-    is_unnamed: bool,
+    pub is_unnamed: bool,
     bytes: u64,
     /// Relative to the project.
     pub path: PathBuf,
@@ -151,7 +153,7 @@ impl Search<'_> {
                 }
             }
         }
-        Written { files: found.into_sorted_vec(), surplus, must_be_unchanged: false }
+        Written { files: found.into_sorted_vec(), surplus, ..Written::default() }
     }
 
     fn was_written(&self, metadata: &Metadata) -> bool {

@@ -7,6 +7,9 @@ use crate::size;
 use pieces::PieceId;
 use std::io::{self, Read};
 
+/// How files in the formats zip, gzip, zstd, xz and bzip2 begin.
+const COMPRESSED_STARTS: [&[u8]; 5] = [b"PK\x03\x04", b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"BZh"];
+
 /// The files of a batch, ready to be sent.
 #[derive(Debug)]
 pub struct Packed {
@@ -74,6 +77,13 @@ fn read(
     // The file may be a log that still grows. Masking can make it longer too.
     let mut content = Vec::with_capacity(bytes as usize);
     opened.take(bytes).read_to_end(&mut content)?;
+    let is_compressed = COMPRESSED_STARTS.iter().any(|start| content.starts_with(start));
+    if written.may_hold_secrets && is_compressed && file.is_unnamed {
+        return Err(io::Error::other(
+            "variables can't be masked in a compressed file; --bring-back returns it anyway",
+        ));
+    }
+
     let content = mask(content);
     check_room(content.len() as u64, receipt)?;
     Ok(content)

@@ -203,3 +203,16 @@ fn a_worker_of_an_earlier_release_is_named_and_gets_no_tests() {
     team.runtime.block_on(register()).unwrap();
     team.expect(&line, 0, &["upgrade old", "on 1 worker", "1 passed"]);
 }
+
+#[test]
+fn a_returned_file_is_masked_or_stays_on_the_worker() {
+    let files = [
+        ("writes.sh", r#"echo "key: $KEY" >log && echo "$KEY" | gzip >trace.gz && false"#),
+        ("holdfast.toml", "env = ['KEY', 'NOT_SET']"),
+    ];
+    let Some(mut team) = Team::with(1, &files) else { return };
+    team.add_worker("w1", Machine::Host, &[]);
+
+    team.expect(&format!("{EXPORT} holdfast test --reruns 0 {SCRIPTS}"), 1, &["left on w1: trace.gz"]);
+    assert_eq!(team.expect("cat .holdfast-files/*/*/*", 0, &[]), "key: ***\n");
+}
