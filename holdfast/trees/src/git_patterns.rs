@@ -54,6 +54,17 @@ impl GitPatterns {
         self.matches(path, is_folder) || path.ancestors().skip(1).any(|above| self.matches(above, true))
     }
 
+    /// Rewrites a pattern of the list in `subfolder` so that it means the same in the list of the folder above that path.
+    pub fn move_up(pattern: &str, subfolder: &Path) -> String {
+        if subfolder.as_os_str().is_empty() {
+            return pattern.to_owned();
+        }
+
+        let (negation, rest) = pattern.split_at(usize::from(pattern.starts_with('!')));
+        let depth = if GitPatterns::is_anchored(rest) { "" } else { "**/" };
+        format!("{negation}/{}/{depth}{}", crate::Rules::literal(subfolder), rest.trim_start_matches('/'))
+    }
+
     /// Whether a pattern begins at its list's folder, as `/dist` and `docs/*.mp4` do. The others match at any depth.
     pub fn is_anchored(pattern: &str) -> bool {
         let pattern = pattern.strip_prefix('!').unwrap_or(pattern);
@@ -93,6 +104,10 @@ mod tests {
         ] {
             let patterns = GitPatterns::new(Path::new("/p"), [pattern]);
             assert_eq!(patterns.covers(Path::new(file), false), is_covered, "{pattern} {file}");
+
+            let from_above =
+                GitPatterns::new(Path::new("/"), [GitPatterns::move_up(pattern, Path::new("p"))]);
+            assert_eq!(from_above.covers(Path::new(file), false), is_covered, "{pattern} {file}");
         }
     }
 }

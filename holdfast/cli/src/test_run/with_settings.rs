@@ -6,6 +6,7 @@ use crate::CliError;
 use crate::project::Settings;
 use crate::variables::EnvOption;
 use std::path::{Path, PathBuf};
+use trees::GitPatterns;
 
 impl TestCommand {
     /// Reads the settings that apply in `cwd`, and returns the folder in which the runner starts.
@@ -22,6 +23,7 @@ impl TestCommand {
             }
         }
         self.add_variables_of_settings();
+        self.add_files_to_bring_back(cwd);
         if self.python.is_some() {
             self.prepend_to_python_path(&folder);
         }
@@ -63,6 +65,19 @@ impl TestCommand {
         self.arguments = choice.arguments;
         self.restore_separator();
         Ok(folder)
+    }
+
+    /// Puts the settings' patterns before those of the options, because the last match decides.
+    fn add_files_to_bring_back(&mut self, cwd: &Path) {
+        let Some(folder) = self.settings.folder() else { return };
+        let subfolder = folder.strip_prefix(trees::project::top_of(cwd)).unwrap_or(Path::new(""));
+        let patterns =
+            Vec::from_iter(self.settings.bring_back.iter().map(|it| GitPatterns::move_up(it, subfolder)));
+
+        // A retry has them already.
+        if !self.bring_back.starts_with(&patterns) {
+            self.bring_back.splice(..0, patterns);
+        }
     }
 
     fn add_variables_of_settings(&mut self) {

@@ -4,11 +4,9 @@
 //! time may find each other's files.
 
 use super::MAX_FILES;
-use crate::CACHE_TAG;
 use crate::project::is_own_file;
+use crate::{CACHE_TAG, GitPatterns};
 use cap_std::fs::{Dir, OpenOptions, OpenOptionsExt};
-use ignore::Match;
-use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use std::collections::BinaryHeap;
 use std::fs::{File, Metadata};
 use std::io;
@@ -28,41 +26,29 @@ const TOOL_FOLDER_MARKERS: [&str; 3] = [CACHE_TAG, "pyvenv.cfg", "conda-meta"];
 #[derive(Debug, Clone)]
 pub struct Patterns {
     lines: Vec<String>,
-    matcher: Gitignore,
+    matcher: GitPatterns,
 }
 
 impl Patterns {
-    pub fn new(lines: &[String]) -> Result<Patterns, ignore::Error> {
-        Ok(Patterns { lines: lines.to_vec(), matcher: compile(lines)? })
+    pub fn new(lines: &[String]) -> Result<Patterns, String> {
+        lines.iter().try_for_each(|line| GitPatterns::check(line))?;
+        Ok(Patterns { lines: lines.to_vec(), matcher: GitPatterns::new(Path::new(""), lines) })
     }
 
     /// Whether some pattern asks for files, as opposed to keeping them out with `!`.
     pub fn asks_for_files(&self) -> bool {
-        self.matcher.num_ignores() > 0
+        self.lines.iter().any(|line| !line.starts_with('!'))
     }
 
     /// Whether the patterns ask for this relative path or keep it out. `None` if they say nothing about it.
     pub fn decide(&self, path: &Path, is_folder: bool) -> Option<bool> {
-        match self.matcher.matched_path_or_any_parents(path, is_folder) {
-            Match::Ignore(_) => Some(true),
-            Match::Whitelist(_) => Some(false),
-            Match::None => None,
-        }
+        path.ancestors().find_map(|above| self.matcher.decide(above, is_folder || above != path))
     }
 
     /// Whether a pattern spells out this name, as `target/*.log` does with `target`.
     fn mentions(&self, name: &str) -> bool {
         self.lines.iter().any(|line| line.split('/').any(|part| part == name))
     }
-}
-
-/// Compiles lines of a `.gitignore` into a matcher for relative paths.
-fn compile(lines: &[String]) -> Result<Gitignore, ignore::Error> {
-    let mut builder = GitignoreBuilder::new(".");
-    for line in lines {
-        builder.add_line(None, line)?;
-    }
-    builder.build()
 }
 
 /// What to look for.
