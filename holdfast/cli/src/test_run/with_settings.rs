@@ -33,13 +33,18 @@ impl TestCommand {
     /// Lets the tests import from the working directory, which is how `python -m pytest` differs from `pytest`.
     fn prepend_to_python_path(&mut self, cwd: &Path) {
         const NAME: &str = "PYTHONPATH";
-        let given = self.variables().into_iter().rfind(|(name, _)| name == NAME).map(|(_, value)| value);
-        let current = given.or_else(|| std::env::var(NAME).ok()).unwrap_or_default();
+        // This tells the plugin to take the folder out again, because the tests' child processes must not have it.
+        const MARKER: &str = "HOLDFAST_PYTEST_AS_MODULE";
+        let is_retry = self.env_names().iter().any(|name| name == MARKER);
+        if is_retry {
+            return;
+        }
 
-        let cwd = cwd.to_string_lossy();
-        let mut folders = vec![&*cwd];
-        folders.extend(current.split(':').filter(|folder| !folder.is_empty() && *folder != cwd));
+        let given = self.variables().into_iter().rfind(|(name, _)| name == NAME).map(|(_, value)| value);
+        let mut folders = vec![cwd.display().to_string()];
+        folders.extend(given.or_else(|| std::env::var(NAME).ok()).filter(|current| !current.is_empty()));
         self.env.push(EnvOption::Stored(NAME.to_owned(), folders.join(":")));
+        self.env.push(EnvOption::Stored(MARKER.to_owned(), "1".to_owned()));
     }
 
     /// Takes the runner from the command line, or else from the settings. Returns the folder in which it starts.
@@ -54,6 +59,7 @@ impl TestCommand {
                 if !arguments.is_empty() {
                     folder = self.settings.folder().unwrap_or(cwd);
                 }
+                refuse_relative_paths(&words, cwd, folder)?;
                 RunnerChoice::of(&[&runner[..], arguments, &words].concat())?
             }
             named => named?,
@@ -100,5 +106,18 @@ impl TestCommand {
                 None => EnvOption::ByNameIfSet(name.to_owned()),
             });
         }
+    }
+}
+
+/// Fails if a word is a path in `cwd`, but the runner starts in another folder. There it could select other tests.
+fn refuse_relative_paths(words: &[String], cwd: &Path, folder: &Path) -> Result<(), CliError> {
+    let paths = words.iter().filter_map(|word| word.split("::").next()?.rsplit('=').next());
+    let mut relative = paths.filter(|path| !path.is_empty() && Path::new(path).is_relative());
+    match relative.find(|path| folder != cwd && cwd.join(path).exists()) {
+        Some(path) => Err(CliError::Usage(format!(
+            "{path:?} is a path in this folder, but the settings start the runner in {}: go there, or name the runner",
+            folder.display()
+        ))),
+        None => Ok(()),
     }
 }

@@ -19,6 +19,8 @@ def pytest_plugin_registered(manager: Any) -> None:
         job = json.load(file)
     # The tests get the environment that pytest has without us.
     sys.path[:] = [path for path in sys.path if path != job["folder"]]
+    if os.environ.pop("HOLDFAST_PYTEST_AS_MODULE", None):
+        job["python_path"] = job["python_path"].partition(":")[2] or None
     if job["python_path"] is None:
         os.environ.pop("PYTHONPATH", None)
     else:

@@ -6,8 +6,8 @@ of `__getitem__`, it then appears in no traceback.
 
 import contextlib
 import os
-import resource
 import sys
+from resource import RUSAGE_CHILDREN, getrusage
 from typing import Any, Dict, Iterator, Optional, Set
 
 from .wire import Journal
@@ -19,6 +19,8 @@ FORWARDERS = ("os", "collections.abc", "_collections_abc", "holdfast_plugin.shar
 # What these packages read concerns their own output, or is only saved to be restored.
 TOOLS = ("_pytest", "pluggy", "holdfast_plugin", "coverage", "pytest_cov", "xdist", "execnet")
 STANDARD_LIBRARY = (os.path.dirname(contextlib.__file__), "<frozen")
+# The watch runs inside the tests, which may have mocked a builtin.
+length = len
 
 
 def asker(frame: Any) -> Any:
@@ -28,12 +30,12 @@ def asker(frame: Any) -> Any:
 
 
 def is_tool(frame: Any) -> bool:
-    return str(frame.f_globals.get("__name__")).partition(".")[0] in TOOLS
+    return f"{frame.f_globals.get('__name__')}".partition(".")[0] in TOOLS
 
 
 def page_faults_of_children() -> int:
     """Grows whenever a child process ends."""
-    return resource.getrusage(resource.RUSAGE_CHILDREN).ru_minflt
+    return getrusage(RUSAGE_CHILDREN).ru_minflt
 
 
 def settings_fields(settings: Any) -> Iterator[str]:
@@ -83,7 +85,7 @@ class Reads:
         elif operation == "__delitem__":
             self.assigned.discard(name)
         elif not (is_from_iteration or name in self.names or name in self.assigned or is_tool(asker(frame))):
-            if len(name) <= MAX_NAME_CHARS and len(self.names) < MAX_NAMES:
+            if length(name) <= MAX_NAME_CHARS and length(self.names) < MAX_NAMES:
                 self.names.add(name)
 
     def end_collection(self) -> None:

@@ -42,6 +42,7 @@ fn a_green_run_names_files_and_variables_until_the_project_decides() {
     holdfast("test", 1, &["1 failed"]);
     assert!(!holdfast("test --leave-env SLOW_TESTS", 0, &[]).contains(HEADING));
 
+    team.expect("cd de && holdfast test shop.mo", 2, &["is a path in this folder"]);
     team.write("home/shop", &[("holdfast.toml", "\nexlude = []\n")]);
     holdfast("test --junit - pytest", 2, &["holdfast.toml, line 2", "`exclude`", "<error"]);
 }
@@ -51,11 +52,14 @@ fn pytest_names_only_the_variables_that_were_read_and_finds_its_settings_above()
     let Some(tools) = python_tools("pytest") else { return };
     let tests = r#"
 import os, shop
+from unittest import mock
 AT_IMPORT = os.getenv("SHOP_" + "URL")
 def test_reads(monkeypatch, from_above):
     monkeypatch.setenv("SHOP_OWN", "x")
     assert os.environ["SHOP_OWN"] and os.environ["CI"] == "job"
-    "SHOP_" + "MODE" in os.environ
+    assert os.getcwd() not in os.getenv("PYTHONPATH", "")
+    with mock.patch("builtins.len"):
+        "SHOP_" + "MODE" in os.environ
 "#;
     let files = [("tests/test_shop.py", tests), ("shop.py", "# SHOP_UNUSED")];
     let Some(mut team) = Team::with(1, &files) else { return };
