@@ -99,10 +99,15 @@ impl Passed {
             )));
         }
 
-        match variables.excess() {
-            Some(why) => Err(CliError::Usage(format!("{why}. Set the others on the workers"))),
-            None => Ok(Passed { variables }),
+        if let Some(why) = variables.excess() {
+            return Err(CliError::Usage(format!("{why}. Set the others on the workers")));
         }
+
+        let passed = Passed { variables };
+        for (name, value) in stored(options) {
+            passed.refuse_in(&format!("--env {}=…", print::visible(&name)), &[value])?;
+        }
+        Ok(passed)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -143,10 +148,14 @@ impl Passed {
     ///
     /// A path, or a word such as `integration` or `shop.settings`, is let through, because it gets there by chance.
     pub fn refuse_in(&self, place: &str, texts: &[impl AsRef<str>]) -> Result<(), CliError> {
+        let is_in_texts = |spelling: &String| texts.iter().any(|text| text.as_ref().contains(spelling));
+        let is_exposed = |secret: &str| {
+            let is_word = secret.chars().all(|c| c.is_ascii_lowercase() || "._".contains(c));
+            !is_word && !Path::new(secret).exists() && Mask::spellings(secret).iter().any(is_in_texts)
+        };
+
         for (name, value) in &self.variables.values {
-            let is_word = value.chars().all(|c| c.is_ascii_lowercase() || "._".contains(c));
-            let is_in_texts = |spelling: &String| texts.iter().any(|text| text.as_ref().contains(spelling));
-            if !is_word && !Path::new(value).exists() && Mask::spellings(value).iter().any(is_in_texts) {
+            if Mask::secrets_in(value).any(is_exposed) {
                 let name = print::visible(name);
                 return Err(CliError::Usage(format!(
                     "the value of {name} is in {place}, which the cluster stores: read the variable on the worker \

@@ -18,7 +18,7 @@ const STRETCH_BYTES: usize = 12;
 const REPLACEMENT: &[u8] = b"***";
 
 /// Replaces values with `***`. The default hides nothing.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Mask {
     /// The stretches to hide, each padded with zeros.
     stretches: HashSet<[u8; STRETCH_BYTES]>,
@@ -30,7 +30,7 @@ pub struct Mask {
 impl Mask {
     /// Creates the mask that hides these values.
     pub fn new<'a>(values: impl IntoIterator<Item = &'a str>) -> Mask {
-        let with_passwords = values.into_iter().flat_map(|value| [Some(value), password_in(value)]).flatten();
+        let with_passwords = values.into_iter().flat_map(Mask::secrets_in);
         let mut mask = Mask::default();
         for spelling in with_passwords.flat_map(Mask::spellings) {
             let length = spelling.len().min(STRETCH_BYTES);
@@ -43,6 +43,11 @@ impl Mask {
     pub fn of(env: &BTreeMap<String, String>) -> Mask {
         let Ok(Some(passed)) = PassedNames::from_env(env) else { return Mask::default() };
         Mask::new(passed.names.iter().filter_map(|name| env.get(name)).map(String::as_str))
+    }
+
+    /// Returns the value, and its password if it is a URL with one.
+    pub fn secrets_in(value: &str) -> impl Iterator<Item = &str> {
+        std::iter::once(value).chain(password_in(value))
     }
 
     /// Returns the ways in which programs print a value, or none if it is too short to be hidden.

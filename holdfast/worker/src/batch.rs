@@ -249,6 +249,11 @@ impl<'a> Batch<'a> {
         let ParsedBatch { runner, batch: mut test_batch, context } = parsed;
         if let Some(InUse { workspace, .. }) = &workspace_use {
             Arc::make_mut(&mut test_batch).env.extend(workspace.variables.clone());
+
+            let is_copy = workspace.view.copy_with(Path::new(&test_batch.cwd)).is_some();
+            if !is_copy && workspace.files != PreparedFiles::Shared {
+                worker.returns.remember(runners::Mask::of(&test_batch.env));
+            }
         }
         Batch { worker, task, began, trace, runner, program, test_batch, context, workspace_use }
     }

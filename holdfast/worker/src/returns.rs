@@ -11,7 +11,9 @@ use crate::state::WorkerState;
 use api::run::TestBatch;
 use api::worker::LeasedTask;
 use client::Client;
+use parking_lot::Mutex;
 use runners::{BatchContext, Mask, View};
+use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -24,17 +26,36 @@ const SEND_LIMIT: Duration = Duration::from_secs(60);
 const PIECE_LIMIT: Duration = Duration::from_secs(15);
 /// The most batches whose files are in memory at once.
 const MAX_CONCURRENT_BATCHES: usize = 2;
+const MAX_REMEMBERED_MASKS: usize = 16;
 
 /// What the transfers of a worker share.
 #[derive(Debug)]
 pub struct Returns {
     client: Client,
     turns: Semaphore,
+    /// The masks of the last runs in this worker's own checkouts. Unlike a copy, those show one run's files to the next.
+    masks_of_own_folders: Mutex<VecDeque<Mask>>,
 }
 
 impl Returns {
     pub fn new(client: &Client) -> Returns {
-        Returns { client: client.with_deadline(PIECE_LIMIT), turns: Semaphore::new(MAX_CONCURRENT_BATCHES) }
+        Returns {
+            client: client.with_deadline(PIECE_LIMIT),
+            turns: Semaphore::new(MAX_CONCURRENT_BATCHES),
+            masks_of_own_folders: Mutex::default(),
+        }
+    }
+
+    /// Notes that a batch with this mask is about to run in one of the worker's own checkouts.
+    pub fn remember(&self, mask: Mask) {
+        if mask.is_empty() {
+            return;
+        }
+
+        let mut masks = self.masks_of_own_folders.lock();
+        masks.retain(|known| *known != mask);
+        masks.push_front(mask);
+        masks.truncate(MAX_REMEMBERED_MASKS);
     }
 }
 
@@ -43,6 +64,7 @@ impl Returns {
 pub struct Outgoing {
     pub files: Written,
     mask: Mask,
+    is_from_own_folder: bool,
 }
 
 /// Finds the files that a batch has written since `since`, if the client wants any. Blocks.
@@ -63,9 +85,8 @@ pub fn find(batch: &TestBatch, view: &View, since: SystemTime, has_failed: bool)
     }
 
     let mask = Mask::of(&batch.env);
-    let mut files = Search { project, copies: &view.copies, since, patterns: &patterns, has_failed }.run();
-    files.may_hold_secrets = !mask.is_empty();
-    Some(Outgoing { files, mask })
+    let files = Search { project, copies: &view.copies, since, patterns: &patterns, has_failed }.run();
+    Some(Outgoing { files, mask, is_from_own_folder: view.copy_with(project).is_none() })
 }
 
 /// Drops the files whose path has the id of another task of the run. With `$HOLDFAST_TASK_ID` in their paths, batches
@@ -110,11 +131,19 @@ impl Transfer<'_> {
 
     /// Keeps `receipt` true at each step, because the time limit may end this function at any of them.
     async fn pack_and_store(&self, written: Outgoing, receipt: &mut Receipt) -> Result<(), String> {
-        let Returns { client, turns } = &self.worker.returns;
+        let Returns { client, turns, masks_of_own_folders } = &self.worker.returns;
         let _turn = turns.acquire().await;
 
-        let Outgoing { files, mask } = written;
-        let mask = move |bytes: Vec<u8>| mask.bytes(&bytes).into_owned();
+        let Outgoing { mut files, mask, is_from_own_folder } = written;
+        let mut masks = vec![mask];
+        if is_from_own_folder {
+            masks.extend(masks_of_own_folders.lock().iter().cloned());
+        }
+        masks.retain(|mask| !mask.is_empty());
+        files.may_hold_secrets = !masks.is_empty();
+
+        let mask =
+            move |bytes: Vec<u8>| masks.iter().fold(bytes, |bytes, mask| mask.bytes(&bytes).into_owned());
         let packing = tokio::task::spawn_blocking(move || returned::pack(&files, mask));
         let packed = packing.await.map_err(|error| error.to_string())?;
         let Packed { receipt: complete, pieces } = packed.map_err(|error| error.to_string())?;

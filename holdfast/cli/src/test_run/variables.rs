@@ -3,6 +3,7 @@
 use super::TestCommand;
 use super::run::{GIVE_UP, Run};
 use crate::CliError;
+use crate::differences::variables::ALWAYS_PASSED;
 use crate::variables::Passed;
 use runners::Listing;
 
@@ -17,6 +18,11 @@ impl TestCommand {
         self.passed = Passed::read(&self.env)?;
         if self.detach {
             self.passed.refuse_without_client("leave out --detach")?;
+        }
+
+        let given = self.env_names();
+        for name in ALWAYS_PASSED.into_iter().filter(|name| !given.iter().any(|given| given == name)) {
+            self.passed.refuse_in(name, std::env::var(name).ok().as_slice())?;
         }
         self.passed.mask().apply(&mut self.name);
         self.passed.refuse_in("the runner's arguments", &self.arguments)

@@ -6,6 +6,7 @@ The worker masks all that a batch reports.
 import functools
 import json
 import os
+import re
 import tempfile
 from typing import List
 
@@ -16,7 +17,8 @@ MIN_VALUE_CHARS = 8
 
 def read_values() -> List[str]:
     names = json.loads(os.environ.get("HOLDFAST_VARIABLES", "{}")).get("names", ())
-    values = (os.environ.get(name, "") for name in names)
+    values = [os.environ.get(name, "") for name in names]
+    values += [password for value in values for password in re.findall(r"://[^:]*:(.*)@", value)]
     return sorted((value for value in values if len(value) >= MIN_VALUE_CHARS), key=len, reverse=True)
 
 

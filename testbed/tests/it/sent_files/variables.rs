@@ -216,3 +216,18 @@ fn a_returned_file_is_masked_or_stays_on_the_worker() {
     team.expect(&format!("{EXPORT} holdfast test --reruns 0 {SCRIPTS}"), 1, &["left on w1: trace.gz"]);
     assert_eq!(team.expect("cat .holdfast-files/*/*/*", 0, &[]), "key: ***\n");
 }
+
+#[test]
+fn a_value_gets_out_neither_through_another_variable_nor_through_a_later_run() {
+    let files = [("appends.sh", r#"echo "key: $KEY" >>log && [ -n "$KEY" ]"#), (".gitignore", "log\n")];
+    let Some(mut team) = Team::with(1, &files) else { return };
+    team.write("w1/disk/shop", &files);
+    team.add_worker("w1", Machine::Host, &[]);
+
+    let with_url = "URL=db://ann:Hunter22@host holdfast test --env URL --env OTHER=Hunter22";
+    team.expect(&format!("{with_url} {SCRIPTS}"), 2, &["the value of URL is in --env OTHER"]);
+
+    team.expect(&format!("{EXPORT} holdfast test --env KEY {SCRIPTS}"), 0, &[]);
+    team.test("--reruns 0", 1, &[]);
+    assert_eq!(team.expect("cat .holdfast-files/*/*/log", 0, &[]), "key: ***\nkey: \n");
+}
