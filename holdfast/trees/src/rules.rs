@@ -26,6 +26,9 @@ pub struct Rules {
     /// The patterns of the project's settings. If `include` or `exclude` matches an entry too, that wins.
     #[serde(skip_serializing_if = "ProjectPatterns::is_empty")]
     pub project: ProjectPatterns,
+    /// Further lists of which only `exclude` counts, such as those of the settings in the folders above.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub also_excluded: Vec<ProjectPatterns>,
 }
 
 /// Patterns in the syntax of `.gitignore`, relative to `folder`. `exclude` wins.
@@ -38,6 +41,10 @@ pub struct ProjectPatterns {
 }
 
 impl ProjectPatterns {
+    pub fn excluding(folder: &Path, exclude: Vec<String>) -> ProjectPatterns {
+        ProjectPatterns { folder: folder.to_owned(), include: Vec::new(), exclude }
+    }
+
     fn is_empty(&self) -> bool {
         self.include.is_empty() && self.exclude.is_empty()
     }
@@ -87,7 +94,7 @@ fn as_option_pattern(pattern: &str) -> String {
 #[derive(Debug)]
 pub struct Exclusions {
     by_option: Patterns,
-    by_project: GitPatterns,
+    by_project: Vec<GitPatterns>,
     included_by_option: Patterns,
 }
 
@@ -95,7 +102,7 @@ impl Exclusions {
     pub fn of(rules: &Rules) -> Exclusions {
         Exclusions {
             by_option: Patterns::new(&rules.exclude),
-            by_project: GitPatterns::new(&rules.project.folder, &rules.project.exclude),
+            by_project: rules.lists().map(|list| GitPatterns::new(&list.folder, &list.exclude)).collect(),
             included_by_option: Patterns::new(&rules.include),
         }
     }
@@ -103,11 +110,17 @@ impl Exclusions {
     /// Whether this entry is excluded, itself or with a folder above it.
     pub fn cover(&self, path: &Path, is_folder: bool) -> bool {
         path.ancestors().any(|path| self.by_option.matches(path))
-            || (self.by_project.covers(path, is_folder) && !self.included_by_option.matches(path))
+            || (self.by_project.iter().any(|list| list.covers(path, is_folder))
+                && !self.included_by_option.matches(path))
     }
 }
 
 impl Rules {
+    /// Returns every list whose exclusions apply.
+    pub(crate) fn lists(&self) -> impl Iterator<Item = &ProjectPatterns> {
+        std::iter::once(&self.project).chain(&self.also_excluded)
+    }
+
     /// Returns the pattern that matches exactly this path.
     pub fn literal(path: &Path) -> String {
         Pattern::escape(&path.to_string_lossy())

@@ -153,7 +153,7 @@ struct Walk<'a> {
     include: Patterns,
     exclude: Patterns,
     project_include: ProjectList,
-    project_exclude: ProjectList,
+    project_excludes: Vec<ProjectList>,
     role: Role,
     /// The files that the run itself writes, such as a report. [`Scope::Unignored`] leaves them out.
     outputs: Patterns,
@@ -185,7 +185,7 @@ fn walk(root: &Root, rules: &Rules, inner_roots: &[PathBuf], regular_files: Regu
         include: Patterns::new(&rules.include),
         exclude: Patterns::new(&rules.exclude),
         project_include: ProjectList::new(&rules.project.folder, &rules.project.include),
-        project_exclude: ProjectList::new(&rules.project.folder, &rules.project.exclude),
+        project_excludes: rules.lists().map(|list| ProjectList::new(&list.folder, &list.exclude)).collect(),
         role: root.role,
         outputs: Patterns::new(&rules.outputs),
         is_source: root.selection == Selection::Source,
@@ -366,11 +366,11 @@ impl Walk<'_> {
     }
 
     fn is_excluded_by_project(&self, scope: &Scope, absolute: &Path, is_folder: bool) -> bool {
-        let patterns = match self.role {
-            Role::Project | Role::Source => &self.project_exclude.all,
-            Role::Environment | Role::Programs => &self.project_exclude.anchored,
+        let excludes = |list: &ProjectList| match self.role {
+            Role::Project | Role::Source => list.all.matches(absolute, is_folder),
+            Role::Environment | Role::Programs => list.anchored.matches(absolute, is_folder),
         };
-        matches!(scope, Scope::Excluded) || patterns.matches(absolute, is_folder)
+        matches!(scope, Scope::Excluded) || self.project_excludes.iter().any(excludes)
     }
 
     fn is_included(&self, scope: &Scope, absolute: &Path, is_folder: bool) -> bool {
@@ -378,7 +378,9 @@ impl Walk<'_> {
             Scope::OnlyNamed => &self.project_include.anchored,
             _ => &self.project_include.all,
         };
-        self.include.matches(absolute) || patterns.matches(absolute, is_folder)
+        let is_taken_back = |folder: &Path| self.project_include.all.decide(folder, true) == Some(false);
+        self.include.matches(absolute)
+            || (patterns.matches(absolute, is_folder) && !absolute.ancestors().skip(1).any(is_taken_back))
     }
 
     /// Whether an entry is in `scope`, which is the scope of its folder.

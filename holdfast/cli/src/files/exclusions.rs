@@ -4,7 +4,7 @@ use super::Sources;
 use crate::differences::relative_to;
 use crate::print;
 use std::path::{Path, PathBuf};
-use trees::{Exclusions, GitPatterns, ProjectPatterns, Role, Rules, Snapshot};
+use trees::{Exclusions, GitPatterns, Omitted, ProjectPatterns, Role, Rules, Snapshot};
 
 /// One exclusion, as the user wrote it.
 #[derive(Debug, Clone)]
@@ -32,11 +32,7 @@ impl Exclusion {
 
     /// An exclusion in the syntax of `.gitignore`.
     pub fn of_settings(given: &str, file: &Path, folder: &Path) -> Exclusion {
-        let project = ProjectPatterns {
-            folder: folder.to_owned(),
-            include: Vec::new(),
-            exclude: vec![given.to_owned()],
-        };
+        let project = ProjectPatterns::excluding(folder, vec![given.to_owned()]);
         let rules = Rules { project, ..Rules::default() };
         Exclusion { given: given.to_owned(), file: Some(file.to_owned()), folder: folder.to_owned(), rules }
     }
@@ -53,8 +49,10 @@ impl Exclusion {
             ));
         }
 
-        let has_matched = snapshot.excluded().any(|omitted| alone.cover(&omitted.path, omitted.is_folder))
-            || sources.excluded_roots.iter().any(|root| alone.cover(root, true));
+        let anywhere = GitPatterns::new(Path::new("/"), &self.rules.project.exclude);
+        let has_matched = snapshot.excluded().any(|Omitted { path, is_folder }| {
+            alone.cover(path, *is_folder) || anywhere.matches(path, *is_folder)
+        }) || sources.excluded_roots.iter().any(|root| alone.cover(root, true));
         if has_matched {
             return None;
         }
@@ -71,9 +69,10 @@ impl Exclusion {
         // An ignored module is the one kind of file that is sent although its owner expects the opposite.
         let namesake = self.sent_namesake(sources, snapshot);
         match namesake.filter(|file| !stays_anyway || trees::is_ignored(&sources.project, file)) {
-            Some(file) => {
-                Some(format!("matches nothing, so {} is sent", relative_to(&self.folder, &file).display()))
-            }
+            Some(file) => Some(format!(
+                "matches nothing, so {} is sent: exclude that path, or begin the pattern with **/",
+                relative_to(&self.folder, &file).display()
+            )),
             None if stays_anyway => None,
             None => Some("matches nothing that would be sent".to_owned()),
         }

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use trees::snapshot::{Limits, Refusal};
-use trees::{Exclusions, Files, Role, Root, Rules, Selection, Snapshot};
+use trees::{Exclusions, Files, GitPatterns, ProjectPatterns, Role, Root, Rules, Selection, Snapshot};
 
 /// The time between two progress lines while files are read or sent.
 const PROGRESS_EVERY: Duration = Duration::from_secs(3);
@@ -88,9 +88,16 @@ impl Sources {
     pub fn add_root(&mut self, root: Root) {
         if root.role != Role::Programs && Exclusions::of(&self.users_rules).cover(&root.path, true) {
             self.excluded_roots.push(root.path);
-        } else {
-            self.roots.push(root);
+            return;
         }
+
+        // An exclusion such as `*.pem` holds for sources outside the project too.
+        let mut at_any_depth = self.rules.project.exclude.clone();
+        at_any_depth.retain(|pattern| !GitPatterns::is_anchored(pattern));
+        if root.role == Role::Source && !root.path.starts_with(&self.project) && !at_any_depth.is_empty() {
+            self.rules.also_excluded.push(ProjectPatterns::excluding(&root.path, at_any_depth));
+        }
+        self.roots.push(root);
     }
 
     /// Adds a single file. Outside the roots, its folder becomes a root that has only such files.

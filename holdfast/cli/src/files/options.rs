@@ -111,6 +111,7 @@ fn apply_settings(settings: &Settings, sources: &mut Sources) {
     };
     let rules = &mut sources.rules;
     rules.project.folder = folder.to_owned();
+    rules.also_excluded.clone_from(&settings.excluded_above);
 
     // The exclusions come first, so that only `--include` overrides them.
     for given in &settings.exclude {

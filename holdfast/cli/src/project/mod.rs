@@ -11,6 +11,7 @@ use crate::{CliError, print};
 use parse::Format;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use trees::ProjectPatterns;
 
 pub const FILE_NAME: &str = "holdfast.toml";
 
@@ -30,12 +31,15 @@ pub struct Settings {
     pub labels: Vec<(String, String)>,
     pub bring_back: Vec<String>,
     pub strict: bool,
+    /// The exclusions of the settings in the folders above. They still apply, because the whole project is sent.
+    pub excluded_above: Vec<ProjectPatterns>,
 }
 
 impl Settings {
     /// Reads the nearest settings between `cwd` and the top of its project.
     pub fn find(cwd: &Path) -> Result<Settings, CliError> {
         let top = trees::project::top_of(cwd);
+        let mut nearest: Option<Settings> = None;
         for folder in cwd.ancestors().take_while(|folder| folder.starts_with(&top)) {
             let own = read(&folder.join(FILE_NAME), Format::Own)?;
             let in_pyproject = read(&folder.join("pyproject.toml"), Format::Pyproject)?;
@@ -45,11 +49,16 @@ impl Settings {
                     folder.display()
                 )));
             }
-            if let Some(settings) = own.or(in_pyproject) {
-                return Ok(settings);
+
+            let Some(found) = own.or(in_pyproject) else { continue };
+            match &mut nearest {
+                Some(nearest) => {
+                    nearest.excluded_above.push(ProjectPatterns::excluding(folder, found.exclude))
+                }
+                None => nearest = Some(found),
             }
         }
-        Ok(Settings::default())
+        Ok(nearest.unwrap_or_default())
     }
 
     /// The folder that the patterns and arguments are relative to.

@@ -24,6 +24,20 @@ const KEYS: [(&str, &str); 10] = [
 /// Keys with which people may try to name a cluster or its credentials.
 const CLUSTER_KEYS: [&str; 7] =
     ["ca", "cluster", "coordinators", "monitor", "token", "token-file", "token_file"];
+/// What holds credentials in a home folder.
+const CREDENTIALS: [&str; 11] = [
+    ".aws",
+    ".azure",
+    ".config",
+    ".docker",
+    ".git-credentials",
+    ".gnupg",
+    ".kube",
+    ".netrc",
+    ".npmrc",
+    ".pgpass",
+    ".ssh",
+];
 
 /// The kind of file that holds the settings.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,7 +86,7 @@ pub(super) fn settings(text: &str, format: Format) -> Result<Option<Settings>, M
         match entry.key {
             "runner" => settings.runner = entry.runner()?,
             "arguments" => settings.arguments = entry.list(|_| Ok(()))?,
-            "include" => settings.include = entry.list(check_sent_pattern)?,
+            "include" => settings.include = entry.list(check_included)?,
             "exclude" => settings.exclude = entry.list(check_sent_pattern)?,
             "env" => settings.env = entry.list(check_variable)?,
             "leave-env" => {
@@ -196,6 +210,19 @@ fn explain_unknown_key(key: &str) -> String {
     format!("unknown key `{}`; {suggestion}", api::name::one_line(key, 60))
 }
 
+/// One teammate's line must not upload everybody's credentials.
+fn check_included(pattern: &str) -> Result<(), String> {
+    let mut names = pattern.split('/').filter(|name| !["~", ".", "..", ""].contains(name));
+    let first = names.next().and_then(|name| glob::Pattern::new(name).ok());
+    if leads_outside(pattern) && first.is_some_and(|first| CREDENTIALS.iter().any(|name| first.matches(name)))
+    {
+        return Err(format!(
+            "{pattern:?} may match a developer's credentials; to send your own, pass --include"
+        ));
+    }
+    check_sent_pattern(pattern)
+}
+
 fn check_sent_pattern(pattern: &str) -> Result<(), String> {
     if !leads_outside(pattern) {
         return check_pattern(pattern);
@@ -273,6 +300,7 @@ mod tests {
     fn a_mistake_gets_its_line_and_a_suggestion() {
         for (text, line, suggestion) in [
             ("\nexlude = []", 2, "`exclude`"),
+            ("include = ['~/.ssh']", 1, "--include"),
             ("leave_env = []", 1, "`leave-env`"),
             ("token = 'x'", 1, "holdfast login"),
             ("[tool.holdfast]", 1, "remove this heading"),

@@ -47,6 +47,8 @@ fn included_patterns_reach_ignored_folders_but_not_those_of_tools() {
 
     scene.decide("*.mo data/ !key", "");
     assert_eq!(scene.listed(), ".gitignore data/a out/de/a.mo");
+    scene.decide("*.mo !de/", "");
+    assert_eq!(scene.listed(), ".gitignore");
     scene.decide("/.tox/*.mo", "");
     assert_eq!(scene.listed(), ".gitignore .tox/b.mo");
 }

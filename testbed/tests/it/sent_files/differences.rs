@@ -108,4 +108,11 @@ fn an_exclusion_works_or_says_that_it_matches_nothing() {
     team.write("home/shop", &[("holdfast.toml", "exclude = ['local.py', '/build', 'typo.py']")]);
     let listed = team.test("--list-files", 0, &["\"typo.py\" in "]);
     assert!(!listed.contains("local.py") && !listed.contains("\"/build\""), "{listed}");
+
+    // Nearer settings don't lift an exclusion, and one without a path holds outside the project too.
+    team.write("home/shop/site", &[("holdfast.toml", "include = ['../../shared']\nexclude = ['*.pem']")]);
+    team.write("home/shared", &[("key.pem", ""), ("rates", "")]);
+    let list = format!("git init -q && cd site && holdfast test --list-files {SCRIPTS}");
+    let listed = team.expect(&list, 0, &["shared/rates"]);
+    assert!(!listed.contains("local.py") && !listed.contains(".pem"), "{listed}");
 }
