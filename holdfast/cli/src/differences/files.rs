@@ -21,9 +21,10 @@ impl Group {
         Group { pattern: Rules::literal(&path).into(), paths: vec![path] }
     }
 
-    /// Joins paths of the same depth and ending, with a `*` wherever they differ. Returns `None` if that matches more.
+    /// Joins paths of the same depth and ending, with a `*` wherever they differ. Returns `None` if that matches more,
+    /// or would hide the name of a secret.
     fn joined(paths: &[PathBuf]) -> Option<Group> {
-        let first = paths.first()?;
+        let first = paths.first().filter(|_| !paths.iter().any(|path| looks_secret(path)))?;
         let depth = first.iter().count();
 
         let mut pattern = PathBuf::new();
@@ -87,6 +88,16 @@ pub fn of(snapshot: &Snapshot, more: &[PathBuf], mentioned: &[PathBuf]) -> Vec<D
     differences
 }
 
+/// Whether a file's name suggests that it holds credentials.
+pub fn looks_secret(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    let mut words = name.split(|c: char| !c.is_alphanumeric()).map(|word| word.trim_end_matches('s'));
+    words.any(|word| {
+        ["credential", "env", "key", "npmrc", "p12", "password", "pem", "rsa", "secret", "token"]
+            .contains(&word)
+    })
+}
+
 fn grouped(paths: BTreeSet<PathBuf>) -> Vec<Group> {
     let mut by_depth_and_ending: BTreeMap<(usize, OsString), Vec<PathBuf>> = BTreeMap::new();
     for path in paths {
@@ -118,7 +129,16 @@ mod tests {
     #[test]
     fn a_groups_pattern_matches_nothing_but_the_group() {
         let folder = tempfile::Builder::new().prefix("shop[1]").tempdir().unwrap();
-        let ignored = ["l/de/a.mo", "l/fr/b.mo", "p/a/dist", "p/b/dist", "c/key.json", "c/[id].json"];
+        let ignored = [
+            "l/de/a.mo",
+            "l/fr/b.mo",
+            "p/a/dist",
+            "p/b/dist",
+            "c/key.json",
+            "k/a.pem",
+            "k/b.pem",
+            "c/[id].json",
+        ];
         for name in ignored.iter().chain(&["c/tracked.json"]) {
             let file = folder.path().join(name);
             std::fs::create_dir_all(file.parent().unwrap()).unwrap();
@@ -127,6 +147,9 @@ mod tests {
 
         let groups = grouped(ignored.map(|name| folder.path().join(name)).into());
         let arguments = Vec::from_iter(groups.iter().map(|group| group.argument(&folder.path().join("c"))));
-        assert_eq!(arguments, ["[id].json", "key.json", "../p/*/dist", "../l/*/*.mo"]);
+        assert_eq!(
+            arguments,
+            ["[id].json", "key.json", "../k/a.pem", "../k/b.pem", "../p/*/dist", "../l/*/*.mo"]
+        );
     }
 }

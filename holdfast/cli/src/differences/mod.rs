@@ -57,13 +57,15 @@ impl Difference {
         let line = match self {
             Difference::Files(group) => {
                 let given = argument(&group.argument(cwd));
-                match group.paths.len() {
-                    1 => format!("{given} was not sent: pass --include {given}"),
-                    count => format!(
-                        "{given} ({} matches) was not sent: pass --include {given}",
-                        print::grouped(count)
-                    ),
-                }
+                let subject = match &group.paths[..] {
+                    [only] if files::looks_secret(only) => format!("{given}, which may hold secrets, was"),
+                    [_] => format!("{given} was"),
+                    few @ ([_, _] | [_, _, _]) => {
+                        format!("{} were", Vec::from_iter(few.iter().map(|it| word(it))).join(", "))
+                    }
+                    many => format!("{} and {} more were", word(&many[0]), print::grouped(many.len() - 1)),
+                };
+                format!("{subject} not sent: pass --include {given}")
             }
             Difference::Link { link, target } => {
                 format!(

@@ -16,7 +16,7 @@ use std::io::Write;
 use std::path::Path;
 
 /// Files that show which runner a project uses.
-const RUNNER_MARKERS: [(&str, Runner); 7] = [
+const RUNNER_MARKERS: [(&str, Runner); 9] = [
     ("pytest.ini", Runner::Pytest),
     ("conftest.py", Runner::Pytest),
     ("pyproject.toml", Runner::Pytest),
@@ -24,6 +24,8 @@ const RUNNER_MARKERS: [(&str, Runner); 7] = [
     ("tox.ini", Runner::Pytest),
     (".config/nextest.toml", Runner::Nextest),
     ("Cargo.toml", Runner::Cargo),
+    ("test_*.py", Runner::Pytest),
+    ("*/test_*.py", Runner::Pytest),
 ];
 
 #[derive(Debug, clap::Args)]
@@ -48,7 +50,7 @@ impl InitCommand {
         let sources = Sources::of(&cwd, &FileOptions::default(), &Settings::default())?;
         let folder = if self.words.len() > 1 { &cwd } else { &sources.project };
         if self.words.is_empty() {
-            let marker = RUNNER_MARKERS.iter().find(|(name, _)| folder.join(name).exists());
+            let marker = RUNNER_MARKERS.iter().find(|(name, _)| FileOptions::matches_something(folder, name));
             self.words.extend(marker.map(|(_, runner)| runner.name().to_owned()));
         }
         let choice = (!self.words.is_empty()).then(|| RunnerChoice::of(&self.words)).transpose()?;

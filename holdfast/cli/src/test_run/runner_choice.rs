@@ -46,6 +46,8 @@ impl RunnerChoice {
                 return Ok(RunnerChoice { runner: Runner::Pytest, python, arguments: arguments.to_vec() });
             }
             tool = module;
+        } else if words.iter().take(2).any(|word| word.ends_with("manage.py")) {
+            tool = "manage.py";
         }
 
         match way_for(tool) {
@@ -69,7 +71,9 @@ fn way_for(tool: &str) -> Option<String> {
                   -x 'testenv.pass_env+=CI,HOME,HOLDFAST_*' -x testenv.allowlist_externals+=holdfast -- holdfast test pytest`"
             .to_owned(),
         "nox" => r#"in its session, call session.run("holdfast", "test", "pytest", external=True)"#.to_owned(),
-        "coverage" => "install pytest-cov, and run `holdfast test pytest --cov`".to_owned(),
+        "coverage" => "install pytest-cov, and run `holdfast test pytest --cov=.`".to_owned(),
+        "manage.py" => "install pytest-django, and run `holdfast test pytest`".to_owned(),
+        path if path.ends_with("/pytest") => format!("name its interpreter: `holdfast test {}python -m pytest`", path.trim_end_matches("pytest")),
         "unittest" | "py.test" => "pytest runs the same tests: `holdfast test pytest`".to_owned(),
         "uv" | "poetry" | "pdm" | "pipenv" | "hatch" | "pixi" => format!("put it in front: `{tool} run holdfast test pytest`"),
         "go" | "jest" | "vitest" | "mocha" | "playwright" | "npm" | "npx" | "pnpm" | "yarn" => {

@@ -113,9 +113,23 @@ impl Comparison<'_> {
             report.notes.extend(mentions.notes_on_excluded());
         }
 
+        report.notes.extend(self.note_on_mounts(report));
+
         let mut found = differences::files::of(snapshot, &self.files.left_behind, &mentions.unsent);
         found.extend(mentions.in_home);
         found
+    }
+
+    /// In a namespace, a copy is a mount of its own, and Linux neither renames nor links a file from one mount to another.
+    fn note_on_mounts(&self, report: &Report) -> Option<String> {
+        let mut texts = report.failures().flat_map(|failure| failure.message.iter().chain(&failure.output));
+        texts.find(|text| text.contains("cross-device link"))?;
+
+        let project = program::shell_word(&self.files.project().to_string_lossy());
+        Some(format!(
+            "a test moved or linked a file across mounts, and a worker's copy may be on another mount than its temporary \
+             folder: pass --env TMPDIR={project}"
+        ))
     }
 
     fn of_variables(&self, snapshot: &Snapshot) -> Vec<Difference> {

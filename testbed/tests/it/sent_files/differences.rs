@@ -116,3 +116,12 @@ fn an_exclusion_works_or_says_that_it_matches_nothing() {
     let listed = team.expect(&list, 0, &["shared/rates"]);
     assert!(!listed.contains("local.py") && !listed.contains(".pem"), "{listed}");
 }
+
+#[test]
+fn the_advice_on_a_link_across_mounts_works() {
+    let Some(mut team) = Team::with(1, &[("links.sh", "LC_ALL=C ln links.sh $(mktemp -u)")]) else { return };
+    team.add_worker("w1", Machine::Host, &[]);
+
+    let output = team.test("--reruns 0", 1, &["across mounts"]);
+    team.test(&advice_in(&output), 0, &["1 passed"]);
+}
