@@ -238,7 +238,8 @@ impl Walk<'_> {
     fn add_tracked(&mut self, folder: &Path) {
         match tracked_in(&self.root.join(folder)) {
             Some(tracked) => self.add_named(tracked.into_iter().map(|path| folder.join(path))),
-            None => self.listing.lacks_git = true,
+            // A nested `.git` may be a submodule's pointer that leads nowhere, as in a source archive.
+            None => self.listing.lacks_git |= folder.as_os_str().is_empty(),
         }
     }
 

@@ -99,3 +99,11 @@ fn whole_words_are_found_in_code_also_after_an_edit() {
     scene.write("a.js", "const { SLOW } = process.env");
     assert_eq!(found("SLOW").len(), 1);
 }
+
+#[test]
+fn a_dead_pointer_to_a_submodule_is_not_blamed_on_git() {
+    let scene = Scene::with("a.py");
+    scene.git("init -q");
+    scene.write("samples/.git", "gitdir: ../.git/modules/samples");
+    assert!(!scene.snapshot().lacks_git());
+}
