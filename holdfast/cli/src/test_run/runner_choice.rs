@@ -71,7 +71,7 @@ fn way_for(tool: &str) -> Option<String> {
                   -x 'testenv.pass_env+=CI,HOME,HOLDFAST_*' -x testenv.allowlist_externals+=holdfast -- holdfast test pytest`"
             .to_owned(),
         "nox" => r#"in its session, call session.run("holdfast", "test", "pytest", external=True)"#.to_owned(),
-        "coverage" => "install pytest-cov, and run `holdfast test pytest --cov=.`".to_owned(),
+        "coverage" => "install pytest-cov, and run `holdfast test pytest --cov`".to_owned(),
         "manage.py" => "install pytest-django, and run `holdfast test pytest`".to_owned(),
         path if path.ends_with("/pytest") => format!("name its interpreter: `holdfast test {}python -m pytest`", path.trim_end_matches("pytest")),
         "unittest" | "py.test" => "pytest runs the same tests: `holdfast test pytest`".to_owned(),

@@ -10,7 +10,7 @@ import shutil
 import sys
 import tempfile
 from pathlib import Path
-from typing import Any, List, Optional
+from typing import Any, Iterator, List, Optional
 
 from .wire import Recording
 
@@ -34,6 +34,27 @@ def start_folder(config: Any) -> Any:
 
 def coverage_of(config: Any) -> Any:
     return getattr(config.pluginmanager.get_plugin("_cov"), "cov_controller", None)
+
+
+@contextlib.contextmanager
+def hidden_from_coverage(options: Any) -> Iterator[None]:
+    """Keeps this plugin out of a measurement that starts meanwhile. A bare `--cov` would count it as the project's."""
+    if not getattr(options, "cov_source", None):
+        yield
+        return
+
+    measurement = __import__("coverage").Coverage
+    start = measurement.start
+
+    def start_without_plugin(self: Any) -> Any:
+        self.set_option("run:omit", [*(self.get_option("run:omit") or ()), "*/holdfast_plugin/*"])
+        return start(self)
+
+    measurement.start = start_without_plugin
+    try:
+        yield
+    finally:
+        measurement.start = start
 
 
 def expect_partial_coverage(config: Any) -> None:

@@ -92,7 +92,8 @@ class Batch:
             is_for_user = not self.recording and "tests" in self.job
             data = Path.cwd() / f".coverage.{folder.name}" if is_for_user else folder / "coverage"
             os.environ["COVERAGE_FILE"] = str(data)
-        yield
+        with artifacts.hidden_from_coverage(options):
+            yield
         override(early_config.pluginmanager.get_plugin("_cov"), _is_worker=lambda session: False)
         artifacts.expect_partial_coverage(early_config)
 

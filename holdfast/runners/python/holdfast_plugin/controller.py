@@ -81,7 +81,8 @@ class Controller:
             for old in Path().glob(".coverage.holdfast-tests-*"):
                 old.unlink()
             options.no_cov = options.no_cov or self.job["is_detached"]
-        yield
+        with artifacts.hidden_from_coverage(options):
+            yield
         artifacts.expect_partial_coverage(early_config)
 
     @pytest.hookimpl(hookwrapper=True)

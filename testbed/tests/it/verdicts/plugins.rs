@@ -159,3 +159,11 @@ def test_warns(n): warnings.warn(str(n))
         report.split(" time=\"").skip(1).map(|rest| rest.split('"').next().unwrap().parse().unwrap());
     assert!(times.all(|seconds: f64| (0.0..86_400.0).contains(&seconds)), "{report}");
 }
+
+#[test]
+fn coverage_without_a_source_measures_only_the_project() {
+    let Some(project) = project(&[("test_a.py", "def test_a(): pass\n")]) else { return };
+    let output =
+        project.expect("holdfast test pytest --cov --cov-fail-under 100", 0, &["Total coverage: 100.00%"]);
+    assert!(!output.contains("holdfast_plugin"), "{output}");
+}
