@@ -35,11 +35,14 @@ pub fn junit_names(test: &str, entry_and_class: Option<&Case>) -> (String, Strin
         return ("command".to_owned(), test.to_owned());
     };
 
+    if test == entry {
+        return (class.clone(), without_prefix(test, class).to_owned());
+    }
+
     // Undo `full_name`: take the entry off the front of the name, and then the class.
-    let is_entry = test == entry.as_str();
-    let name = if is_entry { test } else { without_prefix(test, entry) };
-    let may_have_class = is_entry || class_adds_information(entry, class, name);
-    let name = if may_have_class { without_prefix(name, class) } else { name };
+    let name = without_prefix(test, entry);
+    let without_class = name.strip_prefix(&format!("{class}::"));
+    let name = without_class.filter(|_| class_adds_information(entry, class, name)).unwrap_or(name);
     (class.clone(), name.to_owned())
 }
 
@@ -50,4 +53,15 @@ fn without_prefix<'a>(name: &'a str, prefix: &str) -> &'a str {
     }
     let Some(rest) = name.strip_prefix(prefix) else { return name };
     SEPARATORS.into_iter().find_map(|separator| rest.strip_prefix(separator)).unwrap_or(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_numbered_test_that_is_named_like_its_class_keeps_its_name() {
+        let case = Case { of: "a.js".into(), class: "adds".into() };
+        assert_eq!(junit_names("a.js::adds #2", Some(&case)), ("adds".into(), "adds #2".into()));
+    }
 }
