@@ -154,7 +154,8 @@ fn every_file_that_the_documents_name_exists() {
 }
 
 const PROGRAMS: [&str; 4] = ["coordinator", "holdfast", "monitor", "recovery"];
-const RUNNERS: [&str; 4] = ["pytest", "cargo", "nextest", "command"];
+/// Where the options of `holdfast test` end: at a runner, at `python -m pytest`, or at arguments for the settings' runner.
+const RUNNER_STARTS: [&str; 6] = ["pytest", "cargo", "nextest", "command", "python", "--"];
 
 /// Every call of one of our programs, and every `./dev`, is understood up to its last option: `--help` after
 /// the others is answered only if these are right.
@@ -187,7 +188,7 @@ fn every_command_in_the_documents_is_understood() {
         }
         let mut arguments = call[1..].to_vec();
         // What follows a runner's name is the runner's.
-        let runner = arguments.iter().position(|word| RUNNERS.contains(&word.as_str()));
+        let runner = arguments.iter().position(|word| RUNNER_STARTS.contains(&word.as_str()));
         let end = runner.filter(|_| arguments[0] == "test").unwrap_or(arguments.len());
         arguments.truncate(end);
         arguments.push("--help".into());
