@@ -28,7 +28,9 @@ const ASK_LIMIT: Duration = Duration::from_secs(2);
 /// How long the run waits for the answers of all workers. After that, it waits on only while no worker is ready and some
 /// worker is still preparing.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// The pause between two polls for answers, until [`ANSWER_LIMIT`] has passed.
+/// A poll costs one request for each open question. With few of them it comes sooner, since the first test waits for it.
+const PAUSE_PER_QUESTION: Duration = Duration::from_millis(5);
+/// The longest pause between two polls for answers, until [`ANSWER_LIMIT`] has passed.
 const EARLY_POLL_PAUSE: Duration = Duration::from_millis(20);
 /// The pause between two polls for answers, after [`ANSWER_LIMIT`] has passed.
 const LATE_POLL_PAUSE: Duration = Duration::from_millis(200);
@@ -265,7 +267,10 @@ impl Run<'_> {
                 remarked_at = Instant::now();
                 self.screen.remark(&activities::describe_preparation(self.client, &preparing).await);
             }
-            tokio::time::sleep(if is_late { LATE_POLL_PAUSE } else { EARLY_POLL_PAUSE }).await;
+
+            let open = self.questions.iter().filter(|question| !question.has_ended());
+            let early_pause = open.map(|_| PAUSE_PER_QUESTION).sum::<Duration>().min(EARLY_POLL_PAUSE);
+            tokio::time::sleep(if is_late { LATE_POLL_PAUSE } else { early_pause }).await;
         }
     }
 
