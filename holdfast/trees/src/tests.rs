@@ -145,6 +145,16 @@ fn ignored_files_secrets_and_caches_stay_at_home_with_or_without_git() {
 }
 
 #[test]
+fn a_tracked_file_is_found_among_ignored_folders_with_similar_names() {
+    let scene = Scene::with("out-a/x out.b out/deep/kept out/other out0/x outer/x");
+    scene.write(".gitignore", "out*\n");
+    scene.git("init -q");
+    scene.git("add -f out-a/x out.b out/deep/kept outer/x");
+
+    assert_eq!(scene.listed(), ".gitignore out-a/x out.b out/deep/kept outer/x");
+}
+
+#[test]
 fn what_git_tracks_is_sent_whatever_ignores_it_also_in_a_nested_repository() {
     let scene = Scene::with("build/kept build/other .env.example lib/a.log lib/b.tmp lib/c.tmp");
     scene.write(".gitignore", "build/\n*.log\n");

@@ -12,7 +12,7 @@ use crate::ignores::{Ignores, tracked_in};
 use crate::rules::{Patterns, ProjectList};
 use crate::{CACHE_TAG, Role, Root, Rules, Selection};
 use serde::{Deserialize, Serialize};
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -160,10 +160,8 @@ struct Walk<'a> {
     /// Whether the root's selection is [`Selection::Source`].
     is_source: bool,
     regular_files: RegularFiles,
-    /// The relative paths that git tracks or the selection names. They are strings, which hash faster than paths.
-    named: HashSet<OsString>,
-    /// The folders above the named paths. The walk enters them even if they are ignored.
-    above_named: HashSet<OsString>,
+    /// The relative paths that git tracks or the selection names. They are strings, which compare faster than paths.
+    named: BTreeSet<OsString>,
     listing: Listing,
 }
 
@@ -190,8 +188,7 @@ fn walk(root: &Root, rules: &Rules, inner_roots: &[PathBuf], regular_files: Regu
         outputs: Patterns::new(&rules.outputs),
         is_source: root.selection == Selection::Source,
         regular_files,
-        named: HashSet::new(),
-        above_named: HashSet::new(),
+        named: BTreeSet::new(),
         listing: Listing::default(),
     };
 
@@ -222,21 +219,25 @@ fn walk(root: &Root, rules: &Rules, inner_roots: &[PathBuf], regular_files: Regu
 impl Walk<'_> {
     /// Records relative paths that are listed even if they are not in scope.
     fn add_named(&mut self, paths: impl IntoIterator<Item = PathBuf>) {
-        for path in paths {
-            for folder in path.ancestors().skip(1) {
-                // If a folder is known already, so are all folders above it.
-                if self.above_named.contains(folder.as_os_str()) {
-                    break;
-                }
-                self.above_named.insert(folder.into());
-            }
-            self.named.insert(path.into());
+        let paths = paths.into_iter().map(OsString::from);
+        if self.named.is_empty() {
+            // Git sorts its paths, and building a set from sorted items needs no searches.
+            self.named = paths.collect();
+        } else {
+            self.named.extend(paths);
         }
+    }
+
+    /// Whether a named path lies inside this folder. The walk then enters the folder even if it is ignored.
+    fn has_named_inside(&self, folder: &Path) -> bool {
+        let with_slash = folder.join("").into_os_string();
+        self.named.range(with_slash..).next().is_some_and(|path| Path::new(path).starts_with(folder))
     }
 
     /// Names the files that git tracks in a folder, given by its relative path.
     fn add_tracked(&mut self, folder: &Path) {
         match tracked_in(&self.root.join(folder)) {
+            Some(tracked) if folder.as_os_str().is_empty() => self.add_named(tracked),
             Some(tracked) => self.add_named(tracked.into_iter().map(|path| folder.join(path))),
             // A nested `.git` may be a submodule's pointer that leads nowhere, as in a source archive.
             None => self.listing.lacks_git |= folder.as_os_str().is_empty(),
@@ -269,9 +270,10 @@ impl Walk<'_> {
         // A folder that belongs to a tool, such as a virtual environment, is left out even if no `.gitignore` names it.
         let is_tool_folder = !is_root && TOOL_FOLDER_MARKERS.into_iter().any(has_child);
         let is_among_sources = matches!(inherited_scope, Scope::Unignored(_) | Scope::Ignored);
+        let has_own_patterns = has_child(".gitignore") || has_child(".git");
         let scope = match inherited_scope {
             _ if is_among_sources && is_tool_folder => Scope::OnlyNamed,
-            Scope::Unignored(above) => Scope::Unignored(above.within(&absolute)),
+            Scope::Unignored(above) if has_own_patterns => Scope::Unignored(above.within(&absolute)),
             // A package's `.env` is a part of the package.
             Scope::AllButSecrets if PACKAGE_FOLDERS.iter().any(|name| absolute.ends_with(name)) => Scope::All,
             _ => inherited_scope,
@@ -340,8 +342,15 @@ impl Walk<'_> {
             self.listing.node_modules.push(absolute.clone());
         }
 
+        // Most entries are files in scope, which need no other reason.
+        let is_in_scope = self.is_in_scope(scope, &absolute, &name, is_folder);
+        if is_in_scope && !is_folder {
+            self.add_file(child, relative);
+            return;
+        }
+
         let reasons = Reasons {
-            is_in_scope: self.is_in_scope(scope, &absolute, &name, is_folder),
+            is_in_scope,
             is_named: self.named.contains(relative.as_os_str()),
             is_included: self.is_included(scope, &absolute, is_folder),
         };
@@ -349,7 +358,7 @@ impl Walk<'_> {
         if is_folder && let Some(inner_scope) = self.scope_of_subfolder(&relative, &absolute, scope, reasons)
         {
             self.visit_folder(&relative, inner_scope);
-        } else if reasons.is_in_scope || reasons.is_named || reasons.is_included {
+        } else if reasons.is_named || reasons.is_included {
             self.add_file(child, relative);
         } else if name != BYTECODE
             && matches!(scope, Scope::Unignored(_) | Scope::Ignored | Scope::AllButSecrets)
@@ -430,7 +439,7 @@ impl Walk<'_> {
         }
 
         // The folder itself is left out, but a named or included path may lie inside it.
-        let leads_to_path = self.above_named.contains(relative.as_os_str())
+        let leads_to_path = self.has_named_inside(relative)
             || self.include.could_match_inside(absolute)
             || self.project_include.anchored_paths.could_match_inside(absolute);
         let is_tool_folder = TOOL_FOLDERS.iter().any(|name| relative.ends_with(name));
