@@ -335,14 +335,16 @@ impl Copy {
         let outcome = unpack::update(&opened_folder, &mut record, &job);
 
         // The record is saved after an error too, so that the next update can resume.
-        let encoded = postcard::to_stdvec(&record).map_err(io::Error::other).map_err(failed)?;
-        let finished = self.finish_update(&encoded).map_err(failed);
+        let finished = self.finish_update(&record).map_err(failed);
         outcome.and(finished)
     }
 
     /// Saves the record, marks a copy in place, and waits until a write would change a file's stamp.
-    fn finish_update(&self, encoded_record: &[u8]) -> io::Result<()> {
-        fs::write(self.folder.join("record"), encoded_record)?;
+    fn finish_update(&self, record: &Record) -> io::Result<()> {
+        if !record.is_saved {
+            let encoded = postcard::to_stdvec(record).map_err(io::Error::other)?;
+            fs::write(self.folder.join("record"), encoded)?;
+        }
         if self.facts.placement == Placement::InPlace {
             place::mark(&self.facts.root)?;
         }
@@ -360,7 +362,9 @@ impl Copy {
     /// Reads the copy's record. A record that is missing or can't be decoded counts as empty.
     fn read_record(&self) -> Record {
         let stored = fs::read(self.folder.join("record")).unwrap_or_default();
-        postcard::from_bytes(&stored).unwrap_or_default()
+        let Ok(mut record) = postcard::from_bytes::<Record>(&stored) else { return Record::default() };
+        record.is_saved = true;
+        record
     }
 
     /// Waits for the next tick of the clock that gives files their times.

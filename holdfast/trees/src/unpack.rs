@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The number of pieces that are fetched and written at the same time.
+/// The number of folders that are scanned, or pieces that are fetched and written, at the same time.
 const THREADS: usize = 4;
 /// A write of at least this size waits until it is on the disk.
 const LARGE_WRITE_BYTES: usize = 256 << 10;
@@ -59,6 +59,9 @@ pub(crate) struct Record {
     pieces: HashMap<PieceId, Vec<OsString>>,
     /// The stamp of each entry, by its relative path. Changes to a folder don't matter, so it gets the default stamp.
     stamps: HashMap<OsString, Stamp>,
+    /// Whether the record was read from its file, and has not changed since.
+    #[serde(skip)]
+    pub is_saved: bool,
 }
 
 /// One root to unpack.
@@ -83,14 +86,16 @@ struct Found {
     entries: Vec<FoundEntry>,
     /// The folders in which a Python module is a link. Such a module changes with a file in another folder.
     folders_with_linked_modules: Vec<PathBuf>,
+    /// The folders whose entries are still to be added.
+    unscanned: Vec<PathBuf>,
 }
 
 struct FoundEntry {
     /// Relative to the copy.
     path: OsString,
     is_folder: bool,
-    /// A folder has the default stamp, as in the [`Record`].
-    stamp: Stamp,
+    /// Whether the [`Record`] has the entry with its current stamp.
+    is_unchanged: bool,
 }
 
 /// What one piece has added to a copy.
@@ -115,9 +120,7 @@ struct Link {
 
 /// Brings the copy up to date. Even after an error, `record` describes what is there, so the next attempt resumes.
 pub(crate) fn update(copy: &Dir, record: &mut Record, job: &Job<'_>) -> Result<(), UnpackError> {
-    let mut found = Found::default();
-    let recorded_folders = folders_above(record.stamps.keys().map(OsString::as_os_str));
-    found.scan(copy, Path::new(""), job, &recorded_folders).map_err(failed_at(Path::new(".")))?;
+    let found = Found::scan(copy, record, job)?;
 
     record.keep_intact(job.pieces, &found);
     let kept_bytecode = delete_unrecorded(copy, record, &found, job.inner_roots)?;
@@ -153,14 +156,38 @@ pub(crate) fn update(copy: &Dir, record: &mut Record, job: &Job<'_>) -> Result<(
 }
 
 impl Found {
-    /// Adds the entries of `folder` and of the folders below it, without following links.
-    fn scan(
-        &mut self,
-        folder: &Dir,
+    /// Finds all entries of the copy, without following links. The folders of one depth are scanned in parallel.
+    fn scan(copy: &Dir, record: &Record, job: &Job<'_>) -> Result<Found, UnpackError> {
+        let recorded_folders = folders_above(record.paths_by_piece());
+        let scan_folder = |relative: &PathBuf| {
+            Found::in_folder(copy, relative, record, job, &recorded_folders)
+                .map_err(failed_at(Path::new(".")))
+        };
+
+        let mut found = scan_folder(&PathBuf::new())?;
+        while !found.unscanned.is_empty() {
+            let folders = std::mem::take(&mut found.unscanned);
+            for result in parallel::try_map(&folders, THREADS, scan_folder) {
+                let inner = result?;
+                found.entries.extend(inner.entries);
+                found.folders_with_linked_modules.extend(inner.folders_with_linked_modules);
+                found.unscanned.extend(inner.unscanned);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Finds the entries that lie directly in one folder.
+    fn in_folder(
+        copy: &Dir,
         relative: &Path,
+        record: &Record,
         job: &Job<'_>,
         recorded_folders: &HashSet<&OsStr>,
-    ) -> io::Result<()> {
+    ) -> io::Result<Found> {
+        let folder = copy.open_dir(Path::new(".").join(relative))?;
+
+        let mut found = Found::default();
         for entry in folder.entries()? {
             let entry = entry?;
             let name = entry.file_name();
@@ -174,14 +201,11 @@ impl Found {
             }
 
             if metadata.is_symlink() && is_python_module(&name) {
-                self.folders_with_linked_modules.push(relative.to_owned());
+                found.folders_with_linked_modules.push(relative.to_owned());
             }
+            let is_unchanged = record.stamps.get(path.as_os_str()) == Some(&stamp_of(&metadata));
             if !metadata.is_dir() {
-                self.entries.push(FoundEntry {
-                    path: path.into(),
-                    is_folder: false,
-                    stamp: stamp_of(&metadata),
-                });
+                found.entries.push(FoundEntry { path: path.into(), is_folder: false, is_unchanged });
                 continue;
             }
 
@@ -189,19 +213,15 @@ impl Found {
             if metadata.mode() & 0o700 != 0o700 {
                 folder.set_permissions(&name, Permissions::from_mode(FOLDER_MODE))?;
             }
-            self.entries.push(FoundEntry {
-                path: path.clone().into(),
-                is_folder: true,
-                stamp: Stamp::default(),
-            });
+            found.entries.push(FoundEntry { path: path.clone().into(), is_folder: true, is_unchanged });
 
             // A `__pycache__` without recorded files is kept or deleted entirely, so its entries don't matter.
             let is_only_bytecode = name == BYTECODE && !recorded_folders.contains(path.as_os_str());
             if !is_only_bytecode && !job.inner_roots.contains(&path) {
-                self.scan(&entry.open_dir()?, &path, job, recorded_folders)?;
+                found.unscanned.push(path);
             }
         }
-        Ok(())
+        Ok(found)
     }
 }
 
@@ -209,6 +229,11 @@ impl Record {
     /// Returns the relative paths of the recorded entries.
     pub fn paths(&self) -> impl Iterator<Item = &Path> {
         self.stamps.keys().map(Path::new)
+    }
+
+    /// Like [`Self::paths`], but the files of one folder mostly follow each other, and a large file is repeated.
+    fn paths_by_piece(&self) -> impl Iterator<Item = &OsStr> {
+        self.pieces.values().flatten().map(OsString::as_os_str)
     }
 
     /// Returns the `wanted` pieces that the record lacks. A piece that is wanted twice is returned once.
@@ -226,22 +251,34 @@ impl Record {
     /// Keeps only the pieces that are wanted and whose files all still have their recorded stamps.
     fn keep_intact(&mut self, wanted: &[DatedPiece], found: &Found) {
         let wanted: HashSet<&PieceId> = wanted.iter().map(|piece| &piece.id).collect();
-        let found_stamps: HashMap<&OsString, Stamp> =
-            found.entries.iter().map(|entry| (&entry.path, entry.stamp)).collect();
-        let is_unchanged = |path: &OsString| {
-            self.stamps.get(path).is_some_and(|recorded| found_stamps.get(path) == Some(recorded))
-        };
+        let changed = self.changed_paths(found);
 
         let mut stale: HashSet<OsString> = HashSet::new();
         for (id, paths) in &self.pieces {
-            if !wanted.contains(id) || !paths.iter().all(is_unchanged) {
+            if !wanted.contains(id) || paths.iter().any(|path| changed.contains(path)) {
                 stale.extend(paths.iter().cloned());
             }
         }
 
+        self.is_saved &= stale.is_empty();
+
         // A large file has several pieces. If one of them is stale, the file is deleted, and the others are lost too.
         self.pieces.retain(|id, paths| wanted.contains(id) && !paths.iter().any(|path| stale.contains(path)));
         self.stamps.retain(|path, _| !stale.contains(path));
+    }
+
+    /// Returns the recorded paths that are gone, or have another stamp now.
+    fn changed_paths(&self, found: &Found) -> HashSet<&OsString> {
+        let unchanged = found.entries.iter().filter(|entry| entry.is_unchanged);
+        if unchanged.clone().count() == self.stamps.len() {
+            return HashSet::new();
+        }
+
+        let mut changed: HashSet<&OsString> = self.stamps.keys().collect();
+        for entry in unchanged {
+            changed.remove(&entry.path);
+        }
+        changed
     }
 
     /// Dates the files that don't have their time yet: those that were kept, and those that were written in parts.
@@ -264,6 +301,7 @@ impl Record {
                 if !is_spared && times::modified_ns(stamp) != time_ns {
                     let dated = copy.open(path).and_then(|file| date(&file.into_std(), *time));
                     *stamp = dated.map_err(failed_at(Path::new(path)))?;
+                    self.is_saved = false;
                 }
             }
         }
@@ -280,16 +318,14 @@ impl Record {
         for WrittenEntry { path, stamp } in written.entries {
             let stamp = match stamp {
                 Some(stamp) => stamp,
-                None => {
-                    let metadata = copy.symlink_metadata(&path).map_err(failed_at(Path::new(&path)))?;
-                    if metadata.is_dir() { Stamp::default() } else { stamp_of(&metadata) }
-                }
+                None => stamp_of(&copy.symlink_metadata(&path).map_err(failed_at(Path::new(&path)))?),
             };
             stamps.push((path, stamp));
         }
 
         self.pieces.insert(written.id, stamps.iter().map(|(path, _)| path.clone()).collect());
         self.stamps.extend(stamps);
+        self.is_saved = false;
         Ok(())
     }
 }
@@ -305,8 +341,7 @@ fn delete_unrecorded<'a>(
     inner_roots: &[PathBuf],
 ) -> Result<Vec<&'a Path>, UnpackError> {
     let inner_roots: HashSet<&OsStr> = inner_roots.iter().map(|path| path.as_os_str()).collect();
-    let recorded_paths = record.stamps.keys().map(OsString::as_os_str);
-    let needed_folders = folders_above(recorded_paths.chain(inner_roots.iter().copied()));
+    let needed_folders = folders_above(record.paths_by_piece().chain(inner_roots.iter().copied()));
 
     let is_kept = |entry: &FoundEntry| {
         let path = entry.path.as_os_str();
@@ -491,7 +526,15 @@ fn is_python_module(path: &OsStr) -> bool {
 /// Returns every folder that contains one of these paths. The copy itself is the empty path.
 fn folders_above<'a>(paths: impl Iterator<Item = &'a OsStr>) -> HashSet<&'a OsStr> {
     let mut folders = HashSet::new();
+    let mut last_parent = None;
     for path in paths {
+        // Comparing bytes is much faster than parsing and hashing a path.
+        let parent = path.as_bytes().rsplitn(2, |byte| *byte == b'/').nth(1).unwrap_or_default();
+        if last_parent == Some(parent) {
+            continue;
+        }
+        last_parent = Some(parent);
+
         for folder in Path::new(path).ancestors().skip(1) {
             // If a folder is known already, so are all folders above it.
             if !folders.insert(folder.as_os_str()) {
@@ -502,8 +545,11 @@ fn folders_above<'a>(paths: impl Iterator<Item = &'a OsStr>) -> HashSet<&'a OsSt
     folders
 }
 
-/// Like [`Stamp::of`], for the metadata type of `cap_std`.
+/// Like [`Stamp::of`], for the metadata type of `cap_std`. A folder gets the default stamp.
 fn stamp_of(metadata: &Metadata) -> Stamp {
+    if metadata.is_dir() {
+        return Stamp::default();
+    }
     Stamp {
         inode: metadata.ino(),
         size: metadata.size(),
