@@ -32,7 +32,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 const PAUSE_PER_QUESTION: Duration = Duration::from_millis(5);
 /// The longest pause between two polls for answers, until [`ANSWER_LIMIT`] has passed.
 const EARLY_POLL_PAUSE: Duration = Duration::from_millis(20);
-/// The pause between two polls for answers, after [`ANSWER_LIMIT`] has passed.
+/// The longest pause between two polls for answers, after [`ANSWER_LIMIT`] has passed.
 const LATE_POLL_PAUSE: Duration = Duration::from_millis(200);
 /// The time between two remarks about a worker that is still preparing.
 const REMARK_EVERY: Duration = Duration::from_secs(10);
@@ -268,9 +268,11 @@ impl Run<'_> {
                 self.screen.remark(&activities::describe_preparation(self.client, &preparing).await);
             }
 
-            let open = self.questions.iter().filter(|question| !question.has_ended());
-            let early_pause = open.map(|_| PAUSE_PER_QUESTION).sum::<Duration>().min(EARLY_POLL_PAUSE);
-            tokio::time::sleep(if is_late { LATE_POLL_PAUSE } else { early_pause }).await;
+            // The pause grows with the wait, so that polling takes little from a long transfer, and adds little to it.
+            let per_question = PAUSE_PER_QUESTION.max(began.elapsed() / 50);
+            let open_count = self.questions.iter().filter(|question| !question.has_ended()).count();
+            let longest_pause = if is_late { LATE_POLL_PAUSE } else { EARLY_POLL_PAUSE };
+            tokio::time::sleep(longest_pause.min(per_question * open_count as u32)).await;
         }
     }
 
