@@ -241,3 +241,12 @@ fn a_name_that_could_become_an_option_is_refused() {
         assert_eq!(list(Path::new("/bin/sh"), &options, Path::new("/")).is_ok(), is_taken, "{name}: {run}");
     }
 }
+
+#[test]
+fn the_failure_of_a_todo_test_does_not_count() {
+    let report = r#"<testsuite name="f" failures="1"><testcase name="a">
+        <skipped type="todo" message="later"/><failure message="no">trace</failure></testcase></testsuite>"#;
+
+    let result = read_ended(&["f"], report, 0, |batch| batch);
+    assert_eq!(outcomes(&result), [("f::a", Skipped, Some("later"))]);
+}

@@ -30,6 +30,8 @@ pub struct ReportedCase {
     pub message: String,
     /// The text inside that element, such as a stack trace.
     pub text: String,
+    /// Whether the test is marked as unfinished. `node --test` runs such a test, and reports but disregards its failure.
+    pub is_todo: bool,
     pub details: TestDetails,
 }
 
@@ -165,8 +167,11 @@ impl Parser {
     /// Adds an error case if a suite's attributes count a failure that nothing else in the report explains. Some
     /// runners write no case for a suite that they could not load, and only count it as failed.
     fn add_counted_failure(&mut self) {
-        let is_explained = self.report.error.is_some()
-            || self.report.cases.iter().any(|case| case.is_bad() || case.details.was_rerun);
+        let may_be_counted = |case: &ReportedCase| {
+            let is_failed_todo = case.is_todo && !case.text.is_empty();
+            case.is_bad() || case.details.was_rerun || is_failed_todo
+        };
+        let is_explained = self.report.error.is_some() || self.report.cases.iter().any(may_be_counted);
         let failed_suite = self.failed_suite.take();
         if !is_explained && let Some(suite) = failed_suite {
             self.report.cases.push(ReportedCase {
@@ -274,7 +279,10 @@ impl Parser {
 /// Adds what a start tag says to the open case. Returns the part of the case that the element's text belongs to.
 fn add_to_case(case: &mut ReportedCase, tag: &str, element: &BytesStart<'_>, is_inside_reason: bool) -> Part {
     if let Some(outcome) = outcome_of_tag(tag) {
-        set_outcome(case, Some(outcome), attribute(element, "message"));
+        if !case.is_todo {
+            set_outcome(case, Some(outcome), attribute(element, "message"));
+            case.is_todo = tag == "skipped" && attribute(element, "type") == "todo";
+        }
         return Part::Reason;
     }
 
