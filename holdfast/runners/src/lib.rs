@@ -120,6 +120,8 @@ pub struct Listing {
     pub lanes: HashMap<String, usize>,
     /// Whether a process of the runner sets up something for all of its tests, such as a session fixture.
     pub has_session_setup: bool,
+    /// Whether each file needs a batch of its own, because the runner's reports don't say which file a test is from.
+    pub runs_files_alone: bool,
     /// Files and folders that the runner writes its reports to, as absolute paths or patterns.
     pub outputs: Vec<PathBuf>,
     /// A stable key for each test whose name is not stable. For example, the name of a parametrized pytest test may

@@ -83,6 +83,8 @@ pub struct Supplement {
     /// How a command failed that ran several tests without saying which of them failed. The client then runs each of
     /// those tests alone.
     pub joint_failure: Option<String>,
+    /// Whether a report has tests that don't name their file. They get verdicts only if their file runs alone.
+    pub has_tests_without_file: bool,
     /// Why the passes of a rerun don't count.
     pub doubt: Option<String>,
     /// Files of the project that changed while a failed batch ran.

@@ -13,7 +13,7 @@ use api::run::{BatchResult, RunPage, TestBatch, TestHistoryPage};
 use api::task::{TaskPage, TaskRecord};
 use client::{Client, ClientError};
 use program::percent_encode;
-use runners::{ListedTest, Runner};
+use runners::{BatchReport, ListedTest, Runner};
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
@@ -42,18 +42,25 @@ pub struct History {
     median: Option<f64>,
     /// The time that a batch of the last run took in addition to its tests.
     pub start_seconds: Option<f64>,
+    /// Whether the last run had the same command, and its reports did not say which file a test is from.
+    pub has_tests_without_file: bool,
 }
 
 impl History {
     /// Asks the cluster for the history of this project and runner.
-    pub async fn fetch(client: &Client, project: &str, runner: Runner) -> History {
-        let (seconds, start_seconds) =
-            tokio::join!(fetch_durations(client, project), fetch_start_seconds(client, project, runner));
+    pub async fn fetch(client: &Client, project: &str, runner: Runner, arguments: &[String]) -> History {
+        let (seconds, batches) =
+            tokio::join!(fetch_durations(client, project), fetch_last_batches(client, project));
 
         let log = |error: ClientError| tracing::debug!(%error, project, "no history of the project's tests");
         let seconds = seconds.map_err(log).unwrap_or_default();
-        let start_seconds = start_seconds.map_err(log).unwrap_or_default();
-        History { start_seconds, ..History::from_durations(seconds) }
+        let batches = batches.map_err(log).unwrap_or_default();
+
+        // The minimum counts, because a batch that took longer had to wait for something.
+        let start_seconds = batches.iter().filter_map(|task| overhead_seconds(task, runner)).reduce(f64::min);
+        let has_tests_without_file =
+            runner.finds_tests() && batches.iter().any(|task| had_tests_without_file(task, arguments));
+        History { start_seconds, has_tests_without_file, ..History::from_durations(seconds) }
     }
 
     fn from_durations(seconds: HashMap<String, f64>) -> History {
@@ -78,6 +85,7 @@ impl History {
         let has_files = tests.first().is_some_and(|first| cwd.join(&first.place).is_file());
         History {
             start_seconds: self.start_seconds,
+            has_tests_without_file: self.has_tests_without_file,
             name_bytes,
             has_files,
             ..History::from_durations(seconds)
@@ -119,26 +127,27 @@ async fn fetch_durations(client: &Client, project: &str) -> Result<HashMap<Strin
     Ok(page.tests.into_iter().map(|test| (test.test, test.seconds)).collect())
 }
 
-/// Returns the time that a batch of the last run took in addition to its tests.
-///
-/// This is the minimum of a few batches, because a batch that took longer had to wait for something.
-async fn fetch_start_seconds(
-    client: &Client,
-    project: &str,
-    runner: Runner,
-) -> Result<Option<f64>, ClientError> {
+/// Returns a few completed batches of the project's last run.
+async fn fetch_last_batches(client: &Client, project: &str) -> Result<Vec<TaskRecord>, ClientError> {
     let runs: RunPage =
         client.get(&format!("/api/runs?project={}&state=finished&limit=1", percent_encode(project))).await?;
-    let Some(last) = runs.runs.first() else { return Ok(None) };
+    let Some(last) = runs.runs.first() else { return Ok(Vec::new()) };
     let path = format!("/api/tasks?run={}&status=completed&limit={SAMPLED_BATCHES}", last.run);
     let batches: TaskPage = client.get(&path).await?;
 
-    let mut overheads: Vec<f64> = Vec::new();
+    let mut tasks = Vec::new();
     for batch in batches.tasks {
-        let task: TaskRecord = client.get(&format!("/api/tasks/{}", percent_encode(&batch.task_id))).await?;
-        overheads.extend(overhead_seconds(&task, runner));
+        tasks.push(client.get(&format!("/api/tasks/{}", percent_encode(&batch.task_id))).await?);
     }
-    Ok(overheads.into_iter().reduce(f64::min))
+    Ok(tasks)
+}
+
+/// Whether a task ran with these arguments, and reported tests that don't name their file.
+fn had_tests_without_file(task: &TaskRecord, arguments: &[String]) -> bool {
+    let Ok(batch) = serde_json::from_str::<TestBatch>(task.config.get()) else { return false };
+    let Some(result) = &task.result else { return false };
+    batch.arguments == arguments
+        && BatchReport::decode(result.get()).is_some_and(|report| report.supplement.has_tests_without_file)
 }
 
 /// Returns the time that a task took in addition to its tests, or `None` if it ran no tests with this runner.

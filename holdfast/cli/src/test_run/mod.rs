@@ -609,7 +609,7 @@ impl TestCommand {
         let (listed, early_preparation, history, page_prefix) = tokio::join!(
             self.list(request.clone()),
             prepare_workers_early,
-            History::fetch(client, &project, self.runner),
+            History::fetch(client, &project, self.runner, &self.arguments),
             self.pages.find(client),
         );
         let ListedSuite { mut listing, controller, listing_duration } = listed?;
@@ -647,6 +647,7 @@ impl TestCommand {
         let may_list_files = self.runner.finds_tests();
         let history =
             if may_list_files { history.summed_by_listed_entry(&listing.tests, cwd) } else { history };
+        listing.runs_files_alone |= history.has_tests_without_file;
         let gone = self.adapt_listing(&mut listing, choice, cwd)?;
         Ok(RunSetup { listing, listing_duration, controller, history, project, page_prefix, gone, labels })
     }

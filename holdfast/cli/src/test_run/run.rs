@@ -280,11 +280,18 @@ impl<'a> Run<'a> {
             start_seconds = start_seconds.min(total_seconds / slots as f64);
         }
 
-        let positions = if self.context.stays {
+        let mut positions = if self.context.stays {
             plan_in_order(&planned, slots, start_seconds)
         } else {
             plan(&planned, slots, start_seconds)
         };
+
+        // Serial tests stay in their batch, because nothing else keeps them apart in a detached run.
+        if listing.runs_files_alone && listing.lanes.is_empty() {
+            let is_same_file = |a: &usize, b: &usize| tests[*a].place == tests[*b].place;
+            positions =
+                positions.iter().flat_map(|batch| batch.chunk_by(is_same_file)).map(Vec::from).collect();
+        }
         positions.into_iter().map(|batch| batch.into_iter().map(|at| tests[at].clone()).collect()).collect()
     }
 

@@ -33,7 +33,8 @@ pub fn list(shell: &Path, arguments: &[String], cwd: &Path) -> Result<Listing, L
 
     let outputs =
         options.reports.iter().map(|pattern| Path::new(&cwd).join(pattern).components().collect()).collect();
-    let mut listing = Listing { tests, outputs, ..Listing::default() };
+    let runs_files_alone = is_node_test(&options.run);
+    let mut listing = Listing { tests, outputs, runs_files_alone, ..Listing::default() };
     if is_serial_vitest(&options.run, Path::new(&cwd)) {
         listing.make_serial();
     }
@@ -58,6 +59,13 @@ pub fn needs(request: &ListRequest, project: &Path, rules: &Rules) -> Needs {
         needs.environment.versions = versions::on_client(request, "node");
     }
     needs
+}
+
+/// Whether the command starts Node's own test runner, whose reports name no files in Node 20. It starts a process for
+/// each file anyway, so a batch for each costs little.
+fn is_node_test(run: &str) -> bool {
+    let is_node = |word: &str| ["node", "nodejs", "tsx"].iter().any(|name| Path::new(word).ends_with(name));
+    run.split_whitespace().skip_while(|word| !is_node(word)).any(|word| word == "--test")
 }
 
 /// Whether the command line or Vitest's configuration file turns `fileParallelism` off.

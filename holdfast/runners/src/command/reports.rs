@@ -2,6 +2,8 @@
 //!
 //! A *case* is a `<testcase>` in a report ([`ReportedCase`]). A batch's *own* reports are those in its `{batch}` folder.
 //! Reports elsewhere may come from other batches.
+//!
+//! Some runners don't say which file a case is from. If one file has run alone, such cases are its tests.
 
 use super::names::{SEPARATORS, full_name, relative_name};
 use super::report_files::{self, MAX_REPORTS};
@@ -39,7 +41,7 @@ pub(super) struct Findings {
 /// Reads all reports of a batch. What they say besides the verdicts goes into the `supplement`, for the client.
 pub(super) fn read(batch: &TestBatch, folder: &Path, view: &View, supplement: &mut Supplement) -> Findings {
     let widened = BatchContext::widen(batch);
-    let mut reader = Reader::new(batch, &widened);
+    let mut reader = Reader::new(batch, &widened, view);
     reader.read_files(folder, view, supplement);
     reader.finish(supplement)
 }
@@ -49,6 +51,8 @@ struct Reader<'a> {
     batch: &'a TestBatch,
     /// The entries that the command ran.
     entries: HashSet<&'a str>,
+    /// Whether the entries are files. Otherwise, a case that matches none may be a listed test under another name.
+    are_entries_files: bool,
     /// The tests and entries for which the batch asks for a verdict.
     asked: HashSet<&'a str>,
     /// Adds a number to a test's name if an earlier test has the same name.
@@ -73,10 +77,13 @@ struct TestInEntry<'a> {
 
 impl<'a> Reader<'a> {
     /// `widened` is `batch` with every test that the command ran.
-    fn new(batch: &'a TestBatch, widened: &'a TestBatch) -> Reader<'a> {
+    fn new(batch: &'a TestBatch, widened: &'a TestBatch, view: &View) -> Reader<'a> {
+        let entries = entries_of(widened);
+        let is_file = |entry: &&str| view.locate(&Path::new(&batch.cwd).join(entry)).is_file();
         Reader {
             batch,
-            entries: entries_of(widened).into_iter().map(|entry| relative_name(entry, &batch.cwd)).collect(),
+            are_entries_files: entries.iter().all(is_file),
+            entries: entries.into_iter().map(|entry| relative_name(entry, &batch.cwd)).collect(),
             asked: batch.tests.iter().map(String::as_str).collect(),
             numbering: Numbering::default(),
             mask: crate::Mask::of(&batch.env),
@@ -115,9 +122,17 @@ impl<'a> Reader<'a> {
         self.findings.has_own_report |= is_own && report.is_junit;
         supplement.suites.extend(report.suites);
 
+        let mut default_entry = None;
+        if is_own && self.has_tests_without_file(&report.cases) {
+            supplement.has_tests_without_file = true;
+            if self.entries.len() == 1 {
+                default_entry = self.entries.iter().next().copied();
+            }
+        }
+
         let is_rerun = is_rerun(self.batch);
         for case in report.cases {
-            let Some(TestInEntry { name, entry }) = self.identify(&case) else {
+            let Some(TestInEntry { name, entry }) = self.identify(&case, default_entry) else {
                 if is_own {
                     self.note_unmatched(&case);
                 }
@@ -149,21 +164,39 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the test that a case stands for, or `None` if the case matches no entry.
-    fn identify(&self, case: &ReportedCase) -> Option<TestInEntry<'a>> {
-        let entry_named = |name: &String| {
-            self.entries.get(relative_name(name, &self.batch.cwd)).copied().filter(|name| !name.is_empty())
-        };
-        let ReportedCase { class, name, details, .. } = case;
+    /// Whether a report leaves open which file its cases are from.
+    ///
+    /// If any case names its file, the runner does name files. Cases that match no entry are then from other files.
+    fn has_tests_without_file(&self, cases: &[ReportedCase]) -> bool {
+        let names_file =
+            |case: &ReportedCase| !case.details.file.is_empty() || self.entry_containing(case).is_some();
+        self.are_entries_files
+            && !cases.iter().any(names_file)
+            && cases.iter().any(|case| self.identify(case, None).is_none())
+    }
+
+    fn entry_named(&self, name: &str) -> Option<&'a str> {
+        self.entries.get(relative_name(name, &self.batch.cwd)).copied().filter(|name| !name.is_empty())
+    }
+
+    /// Returns the entry that is the case's file, class or suite.
+    fn entry_containing(&self, case: &ReportedCase) -> Option<&'a str> {
+        [&case.details.file, &case.class, &case.details.suite]
+            .into_iter()
+            .find_map(|name| self.entry_named(name))
+    }
+
+    /// Returns the test that a case stands for. A case that matches no entry belongs to `default_entry`, if there is one.
+    fn identify(&self, case: &ReportedCase, default_entry: Option<&'a str>) -> Option<TestInEntry<'a>> {
+        let ReportedCase { class, name, .. } = case;
 
         // The entry may be the test itself, listed with or without its class.
         let joined = SEPARATORS.map(|between| format!("{class}{between}{name}"));
-        if let Some(entry) = joined.iter().chain([name]).find_map(entry_named) {
+        if let Some(entry) = joined.iter().chain([name]).find_map(|name| self.entry_named(name)) {
             return Some(TestInEntry { name: entry.to_owned(), entry });
         }
 
-        // Otherwise the entry is the file, the class or the suite that contains the test.
-        let entry = [&details.file, class, &details.suite].into_iter().find_map(entry_named)?;
+        let entry = self.entry_containing(case).or(default_entry)?;
         let class = if class == entry { class.clone() } else { self.mask.text(class) };
         Some(TestInEntry { name: full_name(entry, &class, &self.mask.text(name)), entry })
     }

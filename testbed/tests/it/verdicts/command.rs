@@ -34,6 +34,54 @@ fn a_failure_that_matches_no_listed_test_is_not_green() {
     project.expect(REPORTING, 1, &["belongs to no listed test: a: no"]);
 }
 
+/// Notes its files in `../ran`, and joins their contents into one report that names no file, as Node 20 does.
+const JOINING_RUNNER: &str = r#"report=$2/report.xml; shift 2
+printf '%s\n' "$@" >>../ran
+{ echo '<testsuites>'; cat "$@"; echo '</testsuites>'; } >"$report"
+! grep -q failure "$report"
+"#;
+
+/// Returns a project with twelve files of two tests each, and the command line that runs them.
+fn project_with_joining_runner(program: &str) -> (Project, String) {
+    let project = Project::with(&[]);
+    project.write(program, JOINING_RUNNER);
+    for number in 0..12 {
+        project
+            .write(&format!("{number}.t"), r#"<testcase name="a"/><testcase name="b"><skipped/></testcase>"#);
+    }
+
+    let run = format!("sh {program} --test {{batch}} {{tests}}");
+    (project, format!("rm -f ../ran; holdfast test command --list 'ls *.t' --run '{run}'"))
+}
+
+#[test]
+fn node_runs_each_file_once_and_each_test_has_its_verdict() {
+    let (project, line) = project_with_joining_runner("node");
+    project.expect(&line, 0, &["12 passed, 12 skipped in "]);
+    assert_eq!(project.read("../ran").lines().count(), 12);
+
+    project.write("3.t", FAILS);
+    project.expect(&line, 1, &["FAILED 3.t::a", "11 passed, 1 failed, 11 skipped in "]);
+}
+
+#[test]
+fn a_run_learns_from_the_last_one_that_reports_name_no_files() {
+    let (project, line) = project_with_joining_runner("wrapper");
+    project.expect(&line, 0, &["they run again", "12 passed, 12 skipped in "]);
+
+    project.expect(&line, 0, &["12 passed, 12 skipped in "]);
+    assert_eq!(project.read("../ran").lines().count(), 12);
+}
+
+#[test]
+fn a_file_does_not_get_the_tests_of_another_file() {
+    let project = Project::with(&[]);
+    project.write("f", "");
+    report(&project, &format!(r#"{PASSES}<testsuite name="other">{PASSES}</testsuite>"#), "");
+
+    project.expect(REPORTING, 0, &["\n1 passed in "]);
+}
+
 #[test]
 fn names_stay_names() {
     let project = Project::with(&[]);
