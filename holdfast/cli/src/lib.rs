@@ -216,31 +216,40 @@ impl Command {
 
     async fn dispatch(self) -> Result<u8, CliError> {
         match self {
+            // Setting up a cluster.
             Command::Up(command) => command.run().await,
             Command::Down(stack) => stack.down(),
-            Command::Drill(command) => command.run().await,
+            Command::Site(command) => command.run().await,
+
+            // Running work.
+            Command::Init(command) => command.run().await,
+            Command::Test(command) => command.run().await,
+            Command::Submit(command) => command.run().await,
+            Command::Runs(command) => command.run().await,
+            Command::Tasks(command) => command.run().await,
             Command::Worker(command) => command.run().await,
             Command::Workers(command) => command.run().await,
-            Command::Test(command) => command.run().await,
-            Command::Init(command) => command.run().await,
-            Command::Runs(command) => command.run().await,
-            Command::Submit(command) => command.run().await,
+
+            // Inspecting a cluster.
             Command::Status(command) => command.run().await,
-            Command::Members(command) => command.run().await,
-            Command::Node(command) => command.run().await,
-            Command::Tasks(command) => command.run().await,
-            Command::Maintenance(command) => command.run().await,
-            Command::Repair(command) => command.run().await,
+            Command::Health(command) => command.run().await,
+            Command::Doctor(command) => command.run().await,
             Command::Incidents(command) => command.run().await,
             Command::Report(command) => command.run().await,
+
+            // Operating a cluster.
+            Command::Members(command) => command.run().await,
+            Command::Node(command) => command.run().await,
+            Command::Maintenance(command) => command.run().await,
+            Command::Repair(command) => command.run().await,
             Command::Settings(command) => command.run().await,
             Command::Transfer(command) => command.run().await,
-            Command::Doctor(command) => command.run().await,
-            Command::Health(command) => command.run().await,
             Command::Snapshot(command) => command.run().await,
             Command::RollingRestart(command) => command.run().await,
             Command::Upgrade(command) => command.run().await,
-            Command::Site(command) => command.run().await,
+            Command::Drill(command) => command.run().await,
+
+            // Credentials and the user's shell.
             Command::Login(command) => command.run().await,
             Command::Logout => login::log_out(),
             Command::HashPassword(command) => command.run(),

@@ -57,8 +57,10 @@ impl ReturnedBatch {
 
         // If the worker could not send everything, that explains a missing piece.
         let is_worth_retrying = !matches!(fetch_error, FetchError::Lost);
-        let why_lost =
-            error.clone().filter(|_| !is_worth_retrying).unwrap_or_else(|| fetch_error.to_string());
+        let why_lost = match error {
+            Some(workers_error) if !is_worth_retrying => workers_error.clone(),
+            _ => fetch_error.to_string(),
+        };
 
         let worker = &self.worker;
         let mut problems = Vec::new();

@@ -54,7 +54,9 @@ pub(crate) fn on_client(request: &ListRequest, command: &str) -> Versions {
         let Ok(answer) = ask.stdin(Stdio::null()).output() else { continue };
 
         let text = String::from_utf8_lossy(&[answer.stdout, answer.stderr].concat()).into_owned();
-        if let Some(version) = version_in(&text).filter(|_| answer.status.success()) {
+        if answer.status.success()
+            && let Some(version) = version_in(&text)
+        {
             versions.insert(runtime.name.to_owned(), version.to_owned());
         }
     }

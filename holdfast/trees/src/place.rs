@@ -213,7 +213,7 @@ fn lock(
     let file = File::open(path).map_err(failed_at(folder))?;
     match try_lock(&file) {
         Err(TryLockError::WouldBlock) => Err(CacheError::PlaceInUse(folder.to_owned())),
-        // NFS refuses these locks, so go on without the lock. The cache's own locks still keep apart the runs that share it.
+        // NFS refuses these locks, so continue without one. The cache's own locks still keep apart the runs that share it.
         Ok(()) | Err(TryLockError::Error(_)) => Ok(Lock(file)),
     }
 }

@@ -197,7 +197,7 @@ impl Snapshot {
 
         let list_root = |root: &Root| {
             let is_private = project::is_home_or_above(&root.path) && !root.names_its_files();
-            (!is_private).then(|| walk::list(root, rules, &root.roots_inside(&roots)))
+            if is_private { None } else { Some(walk::list(root, rules, &root.roots_inside(&roots))) }
         };
         let listings: Vec<Option<Listing>> = roots.iter().map(list_root).collect();
         let files = listings.iter().flatten().map(|listing| listing.entries.len() as u64).sum();
@@ -289,7 +289,7 @@ impl Snapshot {
     pub fn summaries(&self, with_samples: bool) -> Vec<RootSummary> {
         let mut summaries = Vec::new();
         for snapshot in &self.roots {
-            let mut contents = snapshot.contents.clone().filter(|_| !self.is_unread);
+            let mut contents = if self.is_unread { None } else { snapshot.contents.clone() };
             if let Some(contents) = &mut contents
                 && with_samples
                 && snapshot.holds_sources()

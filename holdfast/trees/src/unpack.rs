@@ -290,7 +290,7 @@ impl Record {
     ) -> Result<(), UnpackError> {
         let written: HashSet<PieceId> = written.iter().map(|piece| piece.id).collect();
         for piece in job.pieces {
-            // A CI job installs the same packages anew for each run. New times would outdate all their bytecode.
+            // A CI job reinstalls the same packages for each run. New times would invalidate all their bytecode.
             let spares_modules = job.role == Role::Environment && !written.contains(&piece.id);
 
             let paths = self.pieces.get(&piece.id).into_iter().flatten();

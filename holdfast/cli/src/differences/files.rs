@@ -24,7 +24,10 @@ impl Group {
     /// Joins paths of the same depth and ending, with a `*` wherever they differ. Returns `None` if that matches more,
     /// or would hide the name of a secret.
     fn joined(paths: &[PathBuf]) -> Option<Group> {
-        let first = paths.first().filter(|_| !paths.iter().any(|path| looks_secret(path)))?;
+        if paths.iter().any(|path| looks_secret(path)) {
+            return None;
+        }
+        let first = paths.first()?;
         let depth = first.iter().count();
 
         let mut pattern = PathBuf::new();
@@ -84,7 +87,9 @@ pub fn of(snapshot: &Snapshot, more: &[PathBuf], mentioned: &[PathBuf]) -> Vec<D
 
     let mut differences = Vec::from_iter(groups.into_iter().map(Difference::Files));
     differences.extend(links.into_iter().map(|(link, target)| Difference::Link { link, target }));
-    differences.extend(may_lack_tracked_files.then_some(Difference::NoGit));
+    if may_lack_tracked_files {
+        differences.push(Difference::NoGit);
+    }
     differences
 }
 

@@ -106,8 +106,10 @@ impl<'a> Mentions<'a> {
         let is_needed =
             path.exists() && may_be_needed(&path, &self.user_folders) && !self.project.starts_with(&path);
         let is_decided = self.snapshot.has(on_worker) || self.snapshot.excludes(&path);
-        (is_needed && path != home && !is_decided)
-            .then(|| Difference::InHome { path: whole_download(path), home })
+        if !is_needed || path == home || is_decided {
+            return None;
+        }
+        Some(Difference::InHome { path: whole_download(path), home })
     }
 
     /// Returns a note for each mentioned path that was excluded. `--include` may not help there.

@@ -54,6 +54,7 @@ impl Difference {
     /// Says what differs, and which option removes the difference for a command that is started in `cwd`.
     pub fn describe(&self, cwd: &Path) -> String {
         let word = |path: &Path| argument(&relative_to(cwd, path).to_string_lossy());
+
         let line = match self {
             Difference::Files(group) => {
                 let given = argument(&group.argument(cwd));
@@ -67,6 +68,7 @@ impl Difference {
                 };
                 format!("{subject} not sent: pass --include {given}")
             }
+
             Difference::Link { link, target } => {
                 format!(
                     "the link {} leads to {1}, which was not sent: pass --include {1}",
@@ -74,6 +76,7 @@ impl Difference {
                     word(target)
                 )
             }
+
             Difference::InHome { path, home } => {
                 let path = argument(&path.to_string_lossy());
                 let home = argument(&home.to_string_lossy());
@@ -81,10 +84,12 @@ impl Difference {
                     "the tests looked for {path} in a worker's home folder: pass --include {path} --env HOME={home}"
                 )
             }
+
             Difference::NoGit => {
                 "git does not run here, so tracked files that match .gitignore were not sent: install git"
                     .to_owned()
             }
+
             Difference::Variable { name, evidence } => {
                 format!(
                     "{name} was not passed, and {}: pass --env {}",
@@ -92,6 +97,7 @@ impl Difference {
                     argument(name)
                 )
             }
+
             Difference::Version(OtherVersion { program, here, there, worker, installation }) => {
                 let there = if there.is_empty() { "missing" } else { there };
                 let remedy = match installation {
@@ -101,6 +107,7 @@ impl Difference {
                 format!("{program} is {here} here, and {there} on {worker}: {remedy}")
             }
         };
+
         print::name(&line)
     }
 

@@ -104,9 +104,11 @@ impl Sources {
     pub fn add_file(&mut self, file: &Path) -> Result<(), CliError> {
         let is_in_root =
             self.roots.iter().any(|root| !root.names_its_files() && file.starts_with(&root.path));
-        let Some((folder, name)) = file.parent().zip(file.file_name()).filter(|_| !is_in_root) else {
+        if is_in_root {
             return Ok(());
-        };
+        }
+
+        let Some((folder, name)) = file.parent().zip(file.file_name()) else { return Ok(()) };
         if folder.parent().is_none() {
             let file = file.display();
             return Err(CliError::Usage(format!(

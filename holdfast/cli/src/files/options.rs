@@ -117,9 +117,9 @@ fn apply_settings(settings: &Settings, sources: &mut Sources) {
     for given in &settings.exclude {
         if !leads_outside(given) {
             rules.project.exclude.push(given.clone());
-            sources
-                .exclusions
-                .extend((!given.starts_with('!')).then(|| Exclusion::of_settings(given, file, folder)));
+            if !given.starts_with('!') {
+                sources.exclusions.push(Exclusion::of_settings(given, file, folder));
+            }
         } else if !rules.include.contains(&outside(given)) {
             rules.exclude.push(outside(given));
             sources.exclusions.push(Exclusion::of_path(given, Some(file), folder, outside(given)));

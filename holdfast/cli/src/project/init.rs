@@ -53,7 +53,7 @@ impl InitCommand {
             let marker = RUNNER_MARKERS.iter().find(|(name, _)| FileOptions::matches_something(folder, name));
             self.words.extend(marker.map(|(_, runner)| runner.name().to_owned()));
         }
-        let choice = (!self.words.is_empty()).then(|| RunnerChoice::of(&self.words)).transpose()?;
+        let choice = if self.words.is_empty() { None } else { Some(RunnerChoice::of(&self.words)?) };
 
         let snapshot = sources.snapshot(&Screen::new(false)).await?;
         let mut found = differences::files::of(&snapshot, &[], &[]);

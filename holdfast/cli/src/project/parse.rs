@@ -100,7 +100,9 @@ pub(super) fn settings(text: &str, format: Format) -> Result<Option<Settings>, M
         }
     }
 
-    if let Some(arguments) = table.get("arguments").filter(|_| settings.runner.is_empty()) {
+    if let Some(arguments) = table.get("arguments")
+        && settings.runner.is_empty()
+    {
         let what = r#"`arguments` needs a runner: add a line such as runner = "pytest""#;
         return Err(Mistake::at(text, arguments.span().start, what.to_owned()));
     }

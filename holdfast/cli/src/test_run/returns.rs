@@ -1,4 +1,4 @@
-//! Fetches the files that a run's batches return while the run goes on, and tells the user where they are.
+//! Fetches the files that batches return during a run, and tells the user where they are.
 //!
 //! Invariant: this module only adds lines and notes. A file that does not arrive changes no verdict and no exit code.
 

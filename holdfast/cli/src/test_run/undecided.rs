@@ -169,14 +169,17 @@ impl Comparison<'_> {
                 }
 
                 // pytest's interpreter is sent whenever it can be.
-                let installation =
-                    versions::installation_of(program, self.cwd, std::env::var_os("PATH").as_deref());
+                let installation = if *runner == Runner::Pytest {
+                    None
+                } else {
+                    versions::installation_of(program, self.cwd, std::env::var_os("PATH").as_deref())
+                };
                 found.push(OtherVersion {
                     program: program.clone(),
                     here: here.clone(),
                     there: there.clone(),
                     worker: worker.clone(),
-                    installation: installation.filter(|_| *runner != Runner::Pytest),
+                    installation,
                 });
             }
         }

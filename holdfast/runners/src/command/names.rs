@@ -41,8 +41,10 @@ pub fn junit_names(test: &str, entry_and_class: Option<&Case>) -> (String, Strin
 
     // Undo `full_name`: take the entry off the front of the name, and then the class.
     let name = without_prefix(test, entry);
-    let without_class = name.strip_prefix(&format!("{class}::"));
-    let name = without_class.filter(|_| class_adds_information(entry, class, name)).unwrap_or(name);
+    let name = match name.strip_prefix(&format!("{class}::")) {
+        Some(without_class) if class_adds_information(entry, class, name) => without_class,
+        _ => name,
+    };
     (class.clone(), name.to_owned())
 }
 

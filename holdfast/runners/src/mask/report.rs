@@ -72,7 +72,7 @@ impl Mask {
 
     /// Masks the strings of a record. It is not parsed as a whole, because Python's JSON may contain `NaN`.
     fn record(&self, record: &str) -> Option<String> {
-        // A record begins with its kind, and some go on with the name of their test.
+        // A record begins with its kind, which may be followed by the name of its test.
         let leading_names = match record.split('"').nth(1)? {
             // This is a database of paths and line numbers, which a replacement would break.
             "coverage" => return Some(record.to_owned()),

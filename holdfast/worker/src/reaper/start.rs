@@ -4,7 +4,7 @@
 //! The fresh program has none of the worker's memory, secrets or preloaded libraries. It is started as `/proc/self/exe`,
 //! which is the worker's own version even after an upgrade has replaced or deleted the file.
 //!
-//! Invariant: the task's process goes on only once its reaper is ready. So if the reaper can't start, nothing has run.
+//! Invariant: the task's process waits until its reaper is ready. So if the reaper can't start, nothing has run.
 
 use super::{CONNECTION, serve};
 use crate::signals;
