@@ -253,38 +253,36 @@ impl ThreadParts {
         applier: Sender<Work>,
     ) -> Driver<RaftLog> {
         let shared = &self.node.shared;
+        let fitness = Fitness {
+            capacity: shared.capacity.clone(),
+            writer: shared.writer.clone(),
+            applier: shared.applier.clone(),
+            stall: Stall::new(Duration::from_millis(config.election_timeout_max)),
+            election_timeout: Duration::from_millis(config.election_timeout_min),
+            check: shared.check.clone(),
+            settings: shared.settings.clone(),
+            requires_token: config.enable_auth,
+        };
+
+        // Each callback owns a handle to the part of the node that it calls.
+        let store = self.store.clone();
+        let snapshots = shared.snapshots.clone();
+        let node = self.node.clone();
+
         Driver {
             replica,
             outbox: inbox_receiver,
             writer,
             applier,
-            store_durable: Box::new({
-                let store = self.store.clone();
-                move || store.needs_log_after()
-            }),
-            fetched_index: Box::new({
-                let snapshots = shared.snapshots.clone();
-                move || snapshots.fetched_index()
-            }),
+            store_durable: Box::new(move || store.needs_log_after()),
+            fetched_index: Box::new(move || snapshots.fetched_index()),
             transport: self.transport.clone(),
             publisher: Publisher::new(shared.view.clone(), self.transport.clone(), shared.directory.clone()),
             limits: shared.limits.clone(),
             telemetry: self.telemetry.clone(),
-            fitness: Fitness {
-                capacity: shared.capacity.clone(),
-                writer: shared.writer.clone(),
-                applier: shared.applier.clone(),
-                stall: Stall::new(Duration::from_millis(config.election_timeout_max)),
-                election_timeout: Duration::from_millis(config.election_timeout_min),
-                check: shared.check.clone(),
-                settings: shared.settings.clone(),
-                requires_token: config.enable_auth,
-            },
+            fitness,
             turns: shared.turns.clone(),
-            forked: Box::new({
-                let node = self.node.clone();
-                move |fork| node.stop_for_fork(fork)
-            }),
+            forked: Box::new(move |fork| node.stop_for_fork(fork)),
             fail: self.fail.clone(),
             raft_id: self.raft_id,
         }

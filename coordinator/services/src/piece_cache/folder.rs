@@ -144,7 +144,7 @@ impl Folder {
 
     fn write(&self, piece: PieceId, packed: &[u8]) -> io::Result<()> {
         // Create only the cache's own folders, because a node whose data directory was deleted must notice that.
-        let outer = self.path.parent().filter(|_| self.holds_returned_files);
+        let outer = if self.holds_returned_files { self.path.parent() } else { None };
         for folder in outer.into_iter().chain([self.path()]) {
             match DirBuilder::new().mode(0o700).create(folder) {
                 Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
