@@ -5,7 +5,12 @@ chaos() {
     case "${1:-}" in
         simulate) shift; simulate "$@" ;;
         rules) shift; rules "$@" ;;
-        hosts) shift; build; hosts --programs "$(target_folder)/release" "$@" ;;
+        hosts)
+            shift
+            build
+            python_package pytest "$pytest_version" || fail "pytest could not be installed; it needs python3 with venv and pip"
+            hosts --programs "$(target_folder)/release" "$@"
+            ;;
         site) shift; build; observability_tools; site --programs "$(target_folder)/release" "$@" ;;
         record) shift; build; hosts --programs "$(target_folder)/release" --record "$@" ;;
         crash | histories | detect | matrix | incidents | calm)

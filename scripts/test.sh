@@ -156,6 +156,7 @@ check_files() {
     if python_package "${pytest_plugins[@]}"; then
         step "Python lints" .tools/pytest-xdist/bin/ruff check --no-cache scripts holdfast/runners/python testbed/tests/{it,compatibility,site} testbed/{hosts,samples,transfer}
         step "Python types" .tools/pytest-xdist/bin/mypy --strict --cache-dir "$(target_folder)/mypy" scripts holdfast/runners/python testbed/{hosts,transfer} testbed/samples/*.py
+        step "the judge's rules" env PYTHONPATH=testbed python3 -B -m unittest hosts.test_judge
     else
         skipped "pytest plugins" "pytest-xdist and the other plugins could not be installed (python3 with venv and pip)"
     fi

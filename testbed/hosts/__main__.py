@@ -9,15 +9,17 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 from . import failover, recordings
 from .cluster import Cluster, Programs
-from .draws import HARMLESS_FAMILIES, draw
+from .draws import HARMLESS_FAMILIES, draw, draw_faults
 from .faults import FAMILIES, KINDS
 from .judge import judge
+from .strengths import milder_misses
 from .trial import trial
 
 NAMESPACES = ["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
@@ -25,6 +27,7 @@ UNSHARE = ["unshare", *["--map-root-user"] * (os.geteuid() != 0), *NAMESPACES]
 MEDIANS = {
     "outage_shown_after": "An outage is in the headline after",
     "gradual_named_after": "A slow or lossy fault is named after",
+    "runs_named_after": "A fault that spoils runs is named after",
     "writes_resumed_after": "Interrupted writes resume after",
 }
 
@@ -47,7 +50,8 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--seeds", type=int, default=30, help="how many seeds to run")
     parser.add_argument("--from", dest="first", type=int, default=1, help="the first seed")
     parser.add_argument("--seed", type=int, action="append", help="run only this seed; may be repeated")
-    parser.add_argument("--jobs", type=int, default=4, help="trials at a time")
+    parser.add_argument("--strength", type=int, choices=range(3), help="runs only this strength; 0 is the weakest")
+    parser.add_argument("--jobs", type=int, default=2, help="trials at a time")
     parser.add_argument("--history", type=int, default=0, help="finished tasks to start with; none may be lost")
     parser.add_argument("--json", type=Path, help="adds a line per trial; seeds that it holds are not run again")
     parser.add_argument("--keep", type=Path, help="saves each trial's logs, audits and verdicts in this folder")
@@ -67,14 +71,18 @@ def lacking() -> str | None:
     return f"no namespaces can be made: {bridge.stderr.strip()}" if bridge.returncode else None
 
 
-def in_namespaces(seed: int, only: str | None, arguments: argparse.Namespace) -> "subprocess.CompletedProcess[str]":
+def in_namespaces(
+    seed: int, only: str | None, strength: int | None, arguments: argparse.Namespace
+) -> "subprocess.CompletedProcess[str]":
     name = f"{only}-{seed}".replace(" ", "-") if only else str(seed)
+    name += "" if strength is None else f"-strength-{strength}"
     with tempfile.TemporaryDirectory(prefix="holdfast-hosts-") as folder:
         words = ["--inside", folder, "--seed", str(seed), "--programs", str(arguments.programs.resolve())]
         words += ["--keep", str(arguments.keep.resolve() / name)] if arguments.keep else []
         words += ["--history", str(arguments.history)] + ["--failover"] * arguments.failover
         words += ["--record"] * arguments.record
         words += ["--only", only] if only else []
+        words += [] if strength is None else ["--strength", str(strength)]
         words += ["--mix", str(arguments.mix.resolve()), "--mixed", *arguments.mixed] if arguments.mix else []
         # The shell is the namespace's first process, and reaps the orphans.
         command = [*UNSHARE, "sh", "-c", '"$@"; exit', "sh", sys.executable, "-B", "-m", "hosts", *words]
@@ -82,22 +90,42 @@ def in_namespaces(seed: int, only: str | None, arguments: argparse.Namespace) ->
 
 
 def time_failover(seed: int, arguments: argparse.Namespace) -> dict[str, Any]:
-    done = in_namespaces(seed, None, arguments)
+    done = in_namespaces(seed, None, None, arguments)
     if done.returncode:
         sys.exit(f"--seed {seed}: the trial broke: {done.stderr.strip()[-400:]}")
     result: dict[str, Any] = json.loads(done.stdout)
     fault = failover.fault_of(seed)
     times = ", ".join(f"{wait} {seconds:.2f} s" for wait, seconds in result[fault].items())
-    print(f"--seed {seed}: {fault} on {draw(seed, 'infrastructure').layout}: {times}", flush=True)
+    print(f"--seed {seed}: {fault} on {draw_faults(seed, 'infrastructure').layout}: {times}", flush=True)
     return result
 
 
+def run_trial(seed: int, only: str | None, strength: int | None, arguments: argparse.Namespace) -> dict[str, Any]:
+    done = in_namespaces(seed, only, strength, arguments)
+    if done.returncode:
+        return {"misses": [f"the trial broke: {done.stderr.strip()[-400:]}"]}
+    return dict(json.loads(done.stdout))
+
+
 def run_seed(seed: int, only: str | None, arguments: argparse.Namespace) -> dict[str, Any]:
-    done = in_namespaces(seed, only, arguments)
-    broken = {"misses": [f"the trial broke: {done.stderr.strip()[-400:]}"]}
-    drawn = draw(seed, only)
+    began_at = time.monotonic()
+    drawn = draw(seed, only, arguments.strength)
     result: dict[str, Any] = {"seed": seed, "family": drawn.family, "drawn": str(drawn)}
-    result |= broken if done.returncode else json.loads(done.stdout)
+    result["has_suite"] = drawn.layout.has_suite
+    result |= run_trial(seed, only, arguments.strength, arguments)
+
+    # The weaker fault gets a fresh site. On the same one, its incident and its page would stand in for the other's.
+    strength = drawn.faults[0].strength
+    if strength and arguments.strength is None and "loudness" in result:
+        weaker = run_trial(seed, only, strength - 1, arguments)
+        result["weaker"] = weaker
+        result["misses"] += [f"when weaker: {miss}" for miss in weaker["misses"]]
+        if "loudness" in weaker:
+            result["misses"] += milder_misses(weaker["loudness"], result["loudness"])
+        result["exact"] &= not result["misses"]
+        result["harmed"] |= weaker.get("harmed", False)
+
+    result["seconds"] = round(time.monotonic() - began_at)
     word = "FAIL " if result["misses"] else "ok   " if result["exact"] else "wider"
     print(f"{word} --seed {seed}: {drawn}" + "".join(f"\n        {miss}" for miss in result["misses"]), flush=True)
     if arguments.json:
@@ -113,6 +141,10 @@ def print_score(results: list[dict[str, Any]]) -> None:
     for family in FAMILIES:
         if own := [result for result in results if result["family"] == family]:
             print(f"  {family}: {sum(not result['misses'] for result in own)} of {len(own)}")
+    if own := [result for result in results if result.get("has_suite")]:
+        print(f"Trials with pytest that hold: {sum(not result['misses'] for result in own)} of {len(own)}.")
+        true_verdicts = sum(result.get("true_verdicts", 0) for result in own)
+        print(f"Runs with a true verdict: {true_verdicts} of {sum(result.get('runs', 0) for result in own)}.")
     pages = [result.get("needless_pages", 0) for result in results if result["family"] in HARMLESS_FAMILIES]
     print(f"Pages on harmless changes: {sum(pages)}, in {sum(map(bool, pages))} of {len(pages)} trials.")
     print(f"Trials with a false finding: {sum(bool(result.get('has_false_finding')) for result in results)}.")
@@ -133,8 +165,9 @@ def run_inside(seed: int, arguments: argparse.Namespace) -> dict[str, Any]:
 
     programs = Programs(arguments.programs, arguments.mix, tuple(arguments.mixed))
     if arguments.failover:
-        return failover.trial(draw(seed, "infrastructure").layout, failover.fault_of(seed), programs, arguments.inside)
-    drawn = draw(seed, arguments.only)
+        layout = draw_faults(seed, "infrastructure").layout
+        return failover.trial(layout, failover.fault_of(seed), programs, arguments.inside)
+    drawn = draw(seed, arguments.only, arguments.strength)
     cluster = Cluster(drawn.layout, programs, arguments.inside, arguments.history)
     cluster.is_recorded = arguments.record
     evidence = trial(drawn, cluster, arguments.keep)
@@ -148,7 +181,7 @@ def main() -> int:
     os.environ["PATH"] += ":/usr/sbin:/sbin"
     seeds = arguments.seed or range(arguments.first, arguments.first + arguments.seeds)
     if arguments.list:
-        print("\n".join(f"{seed}: {draw(seed, arguments.only)}" for seed in seeds))
+        print("\n".join(f"{seed}: {draw(seed, arguments.only, arguments.strength)}" for seed in seeds))
         return 0
     if arguments.inside:
         print(json.dumps(run_inside(seeds[0], arguments)))
@@ -168,7 +201,7 @@ def main() -> int:
 
     def result_of(one: tuple[int, str | None]) -> dict[str, Any]:
         seed, only = one
-        return known.get((seed, str(draw(seed, only)))) or run_seed(seed, only, arguments)
+        return known.get((seed, str(draw(seed, only, arguments.strength)))) or run_seed(seed, only, arguments)
 
     with ThreadPoolExecutor(arguments.jobs) as pool:
         results = list(pool.map(result_of, trials))

@@ -4,6 +4,8 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
+from .cluster import LARGE_POOL, SMALL_POOL
+
 # Fields that are not the operator's reading: identifiers, and the message for all the alerts that went together.
 # Changes are evidence of timing, and do not name a cause.
 UNREAD = ("id", "incident", "repair_ids", "kind", "cause", "changes", "text")
@@ -60,6 +62,29 @@ def words_of(told: dict[str, Any]) -> str:
         return [value] if isinstance(value, str) else []
 
     return " ".join([*texts(told), instruction_of(told)])
+
+
+def heading_of(told: dict[str, Any]) -> str:
+    """The words that say what is wrong, and where."""
+    account = account_of(told)
+    titles = [told.get("summary"), told.get("title"), account.get("title"), *account.get("place", [])]
+    return " ".join(filter(None, titles))
+
+
+def facts_of(told: dict[str, Any]) -> str:
+    """What it states as known. Its advice is left out, because that may be a list of guesses."""
+    account = account_of(told)
+    seen = words_of({"facts": [told.get("evidence"), account.get("evidence"), account.get("impact")]})
+    return f"{heading_of(told)} {seen}"
+
+
+def workers_in(text: str) -> set[int]:
+    """The numbers of the workers that a text names: by their ids, their hosts or their pool's label."""
+    numbers = {int(number) for number in re.findall(r"\b(?:worker|runner)-(\d+)", text)}
+    for label, members in (SMALL_POOL, {1}), (LARGE_POOL, {2, 3}):
+        if label in text:
+            numbers |= members
+    return numbers
 
 
 def is_mentioned(incident: dict[str, Any], printed: str) -> bool:

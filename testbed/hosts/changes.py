@@ -6,6 +6,7 @@ from typing import Any
 
 from .accounts import changes_of
 from .evidence import Evidence
+from .faults import OF_WORKERS
 from .host import seconds_since
 
 # A time may be rounded, or derived from an uptime in whole seconds.
@@ -21,6 +22,9 @@ def made_in_trial(evidence: Evidence, told: dict[str, Any]) -> list[dict[str, An
 def lists_change(evidence: Evidence, told: dict[str, Any]) -> bool:
     """Whether it lists the change that the fault follows, at the fault's place."""
     fault = evidence.draw.faults[0]
+    if fault.kind.follows == OF_WORKERS:
+        return any("worker" in json.dumps(change) for change in made_in_trial(evidence, told))
+
     alike = [change for change in made_in_trial(evidence, told) if change["kind"] == fault.kind.follows]
     if len(fault.places) in (0, len(evidence.nodes)):
         return bool(alike)

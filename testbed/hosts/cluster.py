@@ -19,12 +19,19 @@ from typing import Any
 
 from .host import DESK, SCRIPT_HOST, Host, create_network, named, run
 from .receivers import ALERTMANAGER, WEBHOOK, Receiver
+from .suite import Suite
 
 NODE_PORT, MONITOR_PORT, DAEMON_PORT, PAGER_PORT, ALERTMANAGER_PORT = 8080, 8090, 8070, 8099, 8098
+PROXY_PORT = 8097
 PAGER = f"http://{DESK}:{PAGER_PORT}"
 # A disk has this size, plus room for the finished tasks that the cluster starts with.
 DISK_MB, TASKS_PER_MB = 400, 100
 POOL = "--labels pool=main"
+# The labels that divide workers with their own addresses into two pools: the first worker, and the others.
+SMALL_POOL, LARGE_POOL = "image=alder", "image=birch"
+CI_HOST, CI_USER = "ci", "jenkins"
+# The machines without a node are numbered from here on.
+FIRST_OTHER_MACHINE = 21
 YEAR = 365 * 86400
 AUTHORITY = """[ca]
 default_ca = site
@@ -51,9 +58,14 @@ class Layout:
     daemons_know_monitor: bool = False
     # Each host has its own copy of the node's program and shows its reboots. Each worker has a host name and mounts.
     is_separate: bool = False
+    # A CI server runs pytest. Each worker has a disk of its own, and every second one can't create namespaces.
+    has_suite: bool = False
+    # Each worker has an address of its own, instead of the desk's.
+    has_worker_addresses: bool = False
 
     def __str__(self) -> str:
         extras = ", auth and TLS" * self.secure + ", monitor_url" * self.daemons_know_monitor
+        extras += ", pytest" * self.has_suite
         return f"{self.hosts} hosts, {'names' if self.names else 'addresses'}{extras}"
 
 
@@ -93,6 +105,12 @@ class Cluster:
         self.machines: list[Host] = []
         # The machines that are members.
         self.hosts = [self.new_machine() for _ in range(layout.hosts)]
+        # The machines of workers and developers, by name.
+        self.other_machines: dict[str, Host] = {}
+        self.suites: list[Suite] = []
+        # A test adds a byte to it when it has run.
+        self.tested = folder / "tested"
+        self.worker_variables: dict[str, str] = {}
         # A job adds a byte to the first when it has run, and to the second when a bad worker spoils it.
         self.results, self.spoiled = folder / "results", folder / "spoiled"
         self.job = f'. "$TOOLS"; printf . >> {self.results}'
@@ -123,6 +141,35 @@ class Cluster:
             shutil.copy(self.programs.of("coordinator", host.number), self.node_program(host))
         return host
 
+    def other_machine(self, name: str) -> Host:
+        """The machine of that name, which has no node. It boots when it is first asked for."""
+        if name not in self.other_machines:
+            machine = Host(FIRST_OTHER_MACHINE + len(self.other_machines), self.folder, self.environment, DISK_MB)
+            machine.name = name
+            for folder in "home", "tmp":
+                (machine.disk / folder).mkdir()
+            machine.power_on()
+            self.other_machines[name] = machine
+        return self.other_machines[name]
+
+    def worker_machine(self, number: int) -> Host:
+        return self.other_machine(worker_host(number))
+
+    def new_suite(self, host_name: str, user: str) -> Suite:
+        host = self.other_machine(host_name)
+        if self.layout.secure:
+            self.issue_token("operator", subject=user)
+
+        command = [str(self.programs / "holdfast"), "test", "--coordinators", self.urls, *self.access(user)]
+        command += ["--label", "pool=main"] * self.layout.has_pool
+        variables = {"HOME": f"{host.mount_point}/home", "USER": user}
+        self.suites.append(Suite(host, [*command, "pytest"], variables, self.tested))
+        return self.suites[-1]
+
+    @property
+    def ci(self) -> Suite:
+        return self.suites[0]
+
     def node_program(self, host: Host) -> Path:
         if self.layout.is_separate:
             return self.folder / f"opt-{host.number}/bin/coordinator"
@@ -150,6 +197,8 @@ class Cluster:
             self.start_daemon(host)
         self.start_monitor()
         self.start_workers()
+        if self.layout.has_suite:
+            self.new_suite(CI_HOST, CI_USER)
 
     def history(self, action: str) -> str | None:
         """Runs `testbed history fill` or `check` if the cluster starts with finished tasks. Returns why it failed."""
@@ -161,9 +210,11 @@ class Cluster:
         return f"the {action} of the history failed: {done.stderr.strip()}" if done.returncode else None
 
     def stop(self) -> None:
+        for suite in self.suites:
+            suite.is_over.set()
         for process in self.monitor + self.workers:
             process.kill()
-        for host in self.machines:
+        for host in [*self.machines, *self.other_machines.values()]:
             host.power_off()
 
     def publish_names(self, hosts: list[Host]) -> None:
@@ -180,8 +231,7 @@ class Cluster:
         (self.folder / "secret").write_text(self.secret)
         for role in "admin", "viewer", "operator", "worker":
             self.issue_token(role)
-        words = ["token", "--role", "operator", "--subject", "nightly", "--jwt-secret-file", f"{self.folder}/secret"]
-        (self.folder / "nightly.token").write_text(run(self.programs / "holdfast", *words).strip())
+        self.issue_token("operator", subject="nightly")
 
     def new_key(self, *words: str) -> None:
         run("openssl", "req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", *words, cwd=self.folder)
@@ -195,16 +245,16 @@ class Cluster:
         (host.disk / "node.key").write_text((self.folder / "new.key").read_text())
         (host.disk / "node.pem").write_text(certificate)
 
-    def issue_token(self, role: str, expired: bool = False) -> None:
-        token = run(self.programs / "holdfast", "token", "--role", role, "--jwt-secret-file", self.folder / "secret")
+    def issue_token(self, role: str, expired: bool = False, subject: str = "") -> None:
+        holder = ["--role", role, "--subject", subject] if subject else ["--role", role]
+        token = run(self.programs / "holdfast", "token", *holder, "--jwt-secret-file", self.folder / "secret")
         if expired:
             header, claims, _ = token.split(".")
             past = {**json.loads(base64.urlsafe_b64decode(claims + "==")), "exp": int(time.time()) - 3600}
-            signed = f"{header}.{base64url(json.dumps(past).encode())}"
-            token = f"{signed}.{base64url(hmac.digest(self.secret.encode(), signed.encode(), hashlib.sha256))}"
+            token = signed(f"{header}.{base64url(json.dumps(past).encode())}", self.secret)
         draft = self.folder / "token.new"
         draft.write_text(token.strip())
-        draft.replace(self.folder / f"{role}.token")
+        draft.replace(self.folder / f"{subject or role}.token")
 
     def configure(self, host: Host) -> None:
         here, ca = host.mount_point, str(self.folder / "ca.pem")
@@ -259,11 +309,38 @@ class Cluster:
     def start_worker(self, number: int, offer: str = POOL, log: str = "worker") -> "subprocess.Popen[bytes]":
         self.set_tools(number, "")
         self.offers[number] = offer
-        words = ["worker", "--slots", "2", "--coordinators", self.urls, *self.access("worker")]
+        words = ["worker", "--slots", "2", "--coordinators", self.urls]
+        words += ["--token-file", f"{self.folder}/worker.token"] * self.layout.secure
         words += ["--id", f"worker-{number}", *offer.split()] * self.layout.has_pool
-        command = ["env", f"TOOLS={self.folder}/tools-{number}", str(self.programs.of("holdfast", number))]
-        own_host = named(worker_host(number)) if self.layout.is_separate else []
-        return self.start_at_desk(f"{log}-{number}", *own_host, *command, *words)
+        words += ["--labels", SMALL_POOL if number == 1 else LARGE_POOL] * self.layout.has_worker_addresses
+
+        variables = [f"TOOLS={self.folder}/tools-{number}"]
+        variables += [f"HOLDFAST_CA={self.folder}/ca.pem"] * self.layout.secure
+        variables += [f"{name}={value}" for name, value in self.worker_variables.items()]
+        command = ["env", *variables, str(self.programs.of("holdfast", number))]
+        return self.start_at_desk(f"{log}-{number}", *self.worker_place(number, log != "worker"), *command, *words)
+
+    def worker_place(self, number: int, is_clone: bool) -> list[str]:
+        """The prefix that gives a worker as much of its own machine as the layout has. It keeps the process id."""
+        if not self.layout.has_suite:
+            return named(worker_host(number)) if self.layout.is_separate else []
+
+        machine = self.other_machine("clone") if is_clone else self.worker_machine(number)
+        here = machine.mount_point
+        script = f'mount --bind {machine.disk} {here}; export HOME={here}/home TMPDIR={here}/tmp; exec "$@"'
+
+        prefix = ["nsenter", "--target", str(machine.init), "--net"] * self.layout.has_worker_addresses
+        prefix += [*named(worker_host(number)), "sh", "-ec", script, "sh"]
+        if number % 2 == 0:
+            # As in a container, the worker has to unpack the files in place.
+            prefix += ["setpriv", "--bounding-set=-sys_admin", "--inh-caps=-sys_admin"]
+        return prefix
+
+    def workers_in_state(self, state: str) -> list[str]:
+        for host in self.hosts:
+            if listed := self.ask(host, "/api/workers"):
+                return [worker["worker_id"] for worker in listed["workers"] if worker["state"] == state]
+        return []
 
     def start_dead_workers(self) -> None:
         for number, worker in enumerate(self.workers, 1):
@@ -302,9 +379,9 @@ class Cluster:
         """What the command prints for an operator at the desk, or on a host."""
         return self.command(*words, on=on).stdout
 
-    def order(self, *words: str) -> None:
+    def order(self, *words: str, on: Host | None = None) -> None:
         """Runs a command without which the trial would not be the one that was drawn."""
-        if (done := self.command(*words)).returncode:
+        if (done := self.command(*words, on=on)).returncode:
             raise RuntimeError(f"holdfast {' '.join(words)}: {done.stderr.strip()}")
 
     def operator_variables(self) -> dict[str, str]:
@@ -360,6 +437,11 @@ class Cluster:
 def worker_host(number: int) -> str:
     """The name of a worker's host, where the layout gives it one."""
     return f"runner-{number}"
+
+
+def signed(header_and_claims: str, secret: str) -> str:
+    signature = hmac.digest(secret.encode(), header_and_claims.encode(), hashlib.sha256)
+    return f"{header_and_claims}.{base64url(signature)}"
 
 
 def base64url(data: bytes) -> str:

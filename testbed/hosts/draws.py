@@ -4,10 +4,25 @@ import random
 from dataclasses import dataclass, replace
 
 from .cluster import Layout
-from .faults import CLOCK_ERRORS, CLOCKS, FAMILIES, INFRASTRUCTURE, KINDS, NOWHERE, POWERED_OFF, TEN_MINUTES, Kind
+from .faults import (
+    CLOCK_ERRORS,
+    CLOCKS,
+    FAMILIES,
+    INFRASTRUCTURE,
+    KINDS,
+    NOWHERE,
+    POWERED_OFF,
+    TEN_MINUTES,
+    WORKER_SCOPES,
+    Kind,
+)
 
-HARMLESS_FAMILIES = ("harmless", "upkeep")
-# Even seeds take the first list in turn, and odd seeds the second, so every run has the same mix.
+HARMLESS_FAMILIES = ("harmless", "upkeep", "everyday")
+# The families that always run the suite. The others run it with every fifth seed, which makes half of all trials.
+SUITE_FAMILIES = ("runs", "everyday")
+# The families of eight seeds in twenty, by the seed's remainder.
+FIXED_TURNS = {0: "runs", 2: "everyday", 5: "runs", 7: "alarms", 10: "runs", 12: "everyday", 15: "runs", 17: "alarms"}
+# Of the other seeds, even ones take the first list in turn and odd ones the second, so every run has the same mix.
 EVEN_TURNS = ("harmless", "infrastructure", "workload", "infrastructure", "people", "infrastructure",
               "harmless", "infrastructure", "workload", "infrastructure", "people", "clocks")  # fmt: skip
 ODD_TURNS = ("dependencies", "changes", "fleet", "upkeep", "dependencies", "changes",
@@ -26,9 +41,22 @@ class Fault:
     places: tuple[int, ...]
     flaps: bool = False
     variant: str = ""
+    # An index into the kind's strengths.
+    strength: int = 0
+
+    @property
+    def amount(self) -> int:
+        return self.kind.strengths[self.strength]
+
+    @property
+    def workers(self) -> set[int]:
+        """The numbers of the workers that it hits, if it spares the others."""
+        return WORKER_SCOPES.get(self.scope, set())
 
     def __str__(self) -> str:
         details = [self.scope, "intermittent" * self.flaps, self.variant]
+        if self.kind.strengths:
+            details.append(self.kind.unit.format(self.amount))
         return f"{self.kind.name} ({', '.join(filter(None, details))})"
 
 
@@ -70,8 +98,22 @@ def family_of(kind: Kind) -> str:
     return next(family for family, kinds in FAMILIES.items() if KINDS[kind.name] in kinds)
 
 
-def draw(seed: int, only: str | None = None) -> Draw:
-    """The trial of a seed. `only` names a family or a kind to draw from, whichever family's turn it is."""
+def draw(seed: int, only: str | None = None, strength: int | None = None) -> Draw:
+    """The trial of a seed. `only` names a family or a kind to draw from, whichever family's turn it is.
+
+    `strength` replaces the drawn one, as far as the kind's strengths go.
+    """
+    drawn = draw_faults(seed, only or FIXED_TURNS.get(seed % 20))
+    first, *others = drawn.faults
+    if strength is not None and first.kind.strengths:
+        first = replace(first, strength=min(strength, len(first.kind.strengths) - 1))
+
+    is_about_runs = drawn.family in SUITE_FAMILIES
+    layout = replace(drawn.layout, has_suite=is_about_runs or seed % 5 == 4, has_worker_addresses=is_about_runs)
+    return Draw(layout, [first, *others])
+
+
+def draw_faults(seed: int, only: str | None) -> Draw:
     dice = random.Random(seed)
     turns = ODD_TURNS if seed % 2 else EVEN_TURNS
     kinds = [KINDS[only]] if only in KINDS else FAMILIES[only or turns[seed // 2 % len(turns)]]
@@ -82,6 +124,8 @@ def draw(seed: int, only: str | None = None) -> Draw:
     (scope,) = dice.choices(list(kind.scopes), list(kind.scopes.values()))
     count = {"cluster": 0, "minority": hosts // 2, "majority": hosts // 2 + 1, "all": hosts}.get(scope, 1)
     places = PLACES.get(scope) or sorted(dice.sample(range(hosts), count))
+    if scope in WORKER_SCOPES:
+        places = []
 
     if kind not in INFRASTRUCTURE:
         variant = dice.choice(kind.variants)
@@ -95,7 +139,10 @@ def draw(seed: int, only: str | None = None) -> Draw:
             return Draw(layout, [Fault(kind, scope, tuple(places), variant=variant), paged])
         if kind.is_wrong_fix:
             return Draw(layout, [Fault(kind, scope, tuple(places)), Fault(KINDS[variant], "follower", (1,))])
-        return Draw(layout, [Fault(kind, scope, tuple(places), variant=variant)])
+
+        flaps = kind.can_flap and dice.random() < 0.4
+        strength = dice.randrange(len(kind.strengths) or 1)
+        return Draw(layout, [Fault(kind, scope, tuple(places), flaps, variant, strength)])
 
     faults = [Fault(kind, scope, tuple(places), kind.can_flap and count == 1 and dice.random() < 0.4)]
     if count == 1 and kind.name.startswith(FIRST) and dice.random() < 0.25:

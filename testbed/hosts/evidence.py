@@ -1,11 +1,15 @@
 """All that the judge knows of a trial: what was injected, and what the users experienced."""
 
+import re
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any
 
+from .accounts import facts_of, words_of, workers_in
 from .draws import Draw, Fault
+from .faults import ANY_CAUSE
 from .users import Reading, Users
+from .verdicts import Run
 
 # A client that waits this long between two accepted tasks is not served well enough to demand "Serving".
 SMOOTH_SECONDS = 2.5
@@ -61,12 +65,17 @@ class Evidence:
     measured: dict[str, float] = field(default_factory=dict)
     # Some seconds before the fault, each of which had a measurement then.
     measured_period: tuple[float, float] = (0, 0)
+    # The CI server's runs, and whether one got a true verdict after the fault.
+    runs: list[Run] = field(default_factory=list)
+    has_verdicts_again: bool = True
+    # What the faults' own rules have found.
+    own_misses: list[str] = field(default_factory=list)
 
     def place(self, fault: Fault) -> set[str]:
         return {self.nodes[place] for place in fault.places}
 
     def grace(self) -> float:
-        if self.draw.kind.name in ("workers unfit", "workers relabelled"):
+        if self.draw.kind.name in ("workers unfit", "workers relabelled", "proxy pushed", "workers lack the CA"):
             # A worker that fits may be about to start.
             return 30
         return 15 if any(fault.kind.is_gradual or fault.flaps for fault in self.draw.faults) else 10
@@ -82,6 +91,9 @@ class Evidence:
 
     def is_about(self, fault: Fault, incident: dict[str, Any]) -> bool:
         """Whether the incident names this fault truly, and blames no node that the fault spares."""
+        if fault.kind.exact == ANY_CAUSE:
+            return names_culprit(fault, incident)
+
         named, place = set(incident["nodes"]), self.place(fault)
         is_everywhere = len(place) in (0, len(self.nodes))
         is_placed = is_everywhere or self.has_no_side(fault, incident) or (bool(named) and named <= place)
@@ -105,6 +117,18 @@ class Evidence:
         kind = self.draw.kind
         is_note_enough = self.draw.family != "infrastructure" and kind.pages != "must" and not kind.needs_warning
         return reading.incidents + reading.notes * is_note_enough
+
+
+def names_culprit(fault: Fault, incident: dict[str, Any]) -> bool:
+    if fault.workers:
+        return bool(workers_in(facts_of(incident)) & fault.workers)
+    return bool(re.search(fault.kind.culprit, facts_of(incident)))
+
+
+def says_enough(fault: Fault, incidents: list[dict[str, Any]]) -> bool:
+    """Whether they mention what the kind demands. Where no cause vouches for it, it has to be stated as a fact."""
+    read = facts_of if fault.kind.exact == ANY_CAUSE else words_of
+    return bool(re.search(fault.kind.says, " ".join(map(read, incidents))))
 
 
 def gaps(times: list[float], start: float, end: float) -> list[float]:

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, replace
 
+from .cluster import CI_USER
 from .host import SCRIPT_HOST
 from .receivers import ALERTMANAGER, WEBHOOK
 
@@ -11,6 +12,12 @@ ANY = {**SOME, "all": 1}
 ONE_OR_ALL = {**ONE, "all": 2}
 NOWHERE = {"cluster": 1}
 MOVES = "step_down transfer_leadership contain stretch_timers release snapshot"
+# In place of a kind's causes: any will do, if the incident names the right place and quotes the true error.
+ANY_CAUSE = "*"
+# In place of a kind of change: any will do, if the change is one of workers.
+OF_WORKERS = "workers"
+# The scopes that are workers. The second worker unpacks files in place, and the others use namespaces.
+WORKER_SCOPES = {"worker-2": {2}, "worker-3": {3}, "two workers": {2, 3}}
 
 
 @dataclass(frozen=True)
@@ -68,6 +75,20 @@ class Kind:
     is_latent: bool = False
     # The receiver that it breaks. The workers then die too, so that there is something to deliver.
     receiver: str = ""
+    # With ANY_CAUSE, how an incident names its place, unless that is one of WORKER_SCOPES.
+    culprit: str = ""
+    # What would be false or misleading in any incident or page.
+    never_says: str = ""
+    # The amounts in which it comes, the weakest first, and the words for one of them.
+    strengths: tuple[int, ...] = ()
+    unit: str = ""
+    # The seconds for which it lasts at least, however soon it is named.
+    lasts: int = 0
+    # Whether it makes healthy tests fail.
+    fails_tests: bool = False
+    is_critical: bool = False
+    # Whether the headline, the incident and the page have to hold still while it lasts.
+    is_steady: bool = False
 
 
 HOST = "[Hh]ost.*(runs|running|is up|power)"
@@ -286,6 +307,60 @@ UPKEEP = [
         replace(harmless("token replaced", 1, ""), needs="secure"),
     )
 ]
+ONE_WORKER = {"worker-2": 1, "worker-3": 1}
+SPOILS_RUNS = Kind("", 2, NOWHERE, ANY_CAUSE, "", "", needs_warning=True, is_one_page=True, patience=100,
+                   is_steady=True)  # fmt: skip
+SHUTS_WORKERS_OUT = replace(SPOILS_RUNS, needs="secure", survives="none", culprit="(?i)worker", pages="must",
+                            is_critical=True, never_says="(?i)cancel the|right label")  # fmt: skip
+REFUSES_CI = replace(SPOILS_RUNS, weight=1, needs="secure", culprit=CI_USER, remedy="token", patience=70)
+# A fault with strengths lasts for all of its patience, so that each strength is watched equally long.
+RUNS = [
+    replace(SPOILS_RUNS, name="image lacks a library", weight=4, scopes={**ONE_WORKER, "two workers": 3},
+            says="libledger", fails_tests=True, strengths=(6, 18), unit="for {} tests", lasts=100),
+    replace(SPOILS_RUNS, name="worker out of inodes", scopes=ONE_WORKER, says="(?i)no space left|inode",
+            needs_warning=False, fails_tests=True, can_flap=True, lasts=75),
+    replace(SPOILS_RUNS, name="worker MTU wrong", scopes=ONE_WORKER, needs_warning=False, strengths=(1400, 900),
+            unit="{} bytes", lasts=100),
+    replace(SPOILS_RUNS, name="worker starved", scopes=ONE_WORKER, needs_warning=False, fails_tests=True,
+            can_flap=True, strengths=(8, 4), unit="{}% of a core", patience=120, lasts=120),
+    replace(SPOILS_RUNS, name="test hangs", culprit="test_consumer|test_queue", needs_warning=False, survives="none",
+            pages="must not", never_says="Nothing is broken", patience=140, lasts=75),
+    replace(REFUSES_CI, name="ci token expired", says="(?i)expired"),
+    replace(REFUSES_CI, name="ci token revoked", says="(?i)revoked"),
+    replace(SHUTS_WORKERS_OUT, name="proxy pushed", follows=OF_WORKERS),
+    replace(SHUTS_WORKERS_OUT, name="workers lack the CA", says=r"TLS|handshake|certificate|authority|CA\b",
+            variants=("after a restart", "after a crash")),
+]  # fmt: skip
+# The harmless siblings of RUNS.
+EVERYDAY = [
+    replace(kind, lasts=75, untrue_notes="bad_worker worker_held worker_keeps_crashing")
+    for kind in (
+        harmless("red on all pools", 2, "a third of the tests", "every test"),
+        harmless("red on one pool", 3, "the small pool", "the large pool"),
+        harmless("flaky test", 2, "one test, often", "every test, seldom"),
+        harmless("own environment broken", 2, "a package is missing", "pytest is broken"),
+        harmless("unequal machines", 2, ""),
+        harmless("scaling", 2, ""),
+        replace(harmless("strangers", 2, ""), needs="secure"),
+        harmless("worker lost as a run ends", 2, ""),
+        harmless("mistyped command", 1, ""),
+    )
+]
+ALARMS = [
+    Kind("disks throttled", 4, ALL, "slow_disk slow_disks", "disk_stalled lagging repeated_elections no_leader", "",
+         MOVES, survives="none", is_gradual=True, can_flap=True, says="disk", pages="must", pager_says="disk",
+         is_one_page=True, is_steady=True, strengths=(1000, 2500), unit="syncs of up to {} ms", lasts=120),
+    Kind("link degraded", 2, ONE, "faulty_link", "slow_link partition unreachable", NETWORK, MOVES, is_gradual=True,
+         can_flap=True, is_steady=True, strengths=(25, 40, 60), unit="{}% loss", lasts=75),
+    replace(KEEPS_CRASHING, name="node out of memory", weight=2, says="[Oo]ut of memory|OOM|for (lack of )?memory",
+            never_says="Not tried|look for a lack of memory"),
+    Kind("second host dies", 2, {"two followers": 1}, "unreachable", "", HOST, MOVES, "three hosts", "none",
+         pages="must", restarts=True, is_critical=True, is_steady=True, lasts=60),
+    Kind("crashes while paused", 2, {"majority": 1}, "crashed", "", "resume|[Ss]tart", "start_process", survives="none",
+         says="repair resume", pages="must", pager_says="repair resume", patience=60, restarts=True),
+    Kind("webhook limits its rate", 1, NOWHERE, "", "condition", "(?i)webhook|receiver", lingering="condition",
+         patience=90, receiver=WEBHOOK),
+]  # fmt: skip
 FAMILIES = {
     "infrastructure": INFRASTRUCTURE,
     "workload": WORKLOAD,
@@ -296,5 +371,8 @@ FAMILIES = {
     "changes": CHANGES,
     "fleet": FLEET,
     "upkeep": UPKEEP,
+    "runs": RUNS,
+    "everyday": EVERYDAY,
+    "alarms": ALARMS,
 }
 KINDS = {kind.name: kind for kinds in FAMILIES.values() for kind in kinds}

@@ -34,11 +34,12 @@ def in_background(work: Callable[[threading.Event], None]) -> Undo:
     return undo
 
 
-def keep_crashing(cluster: Cluster, host: Host, number: int) -> Undo:
+def keep_crashing(cluster: Cluster, host: Host, number: int, before_each: Undo = lambda: None) -> Undo:
     """Sends the node that signal whenever it has run for a while. Starting it is left to the daemon."""
 
     def crash(is_over: threading.Event) -> None:
         while not is_over.is_set():
+            before_each()
             host.signal(number, "coordinator")
             is_over.wait(1)
             while not cluster.ask(host, "/api/health/ready") and not is_over.wait(0.3):

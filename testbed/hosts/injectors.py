@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from signal import SIGCONT, SIGKILL, SIGSTOP
 
 from .cluster import NODE_PORT, Cluster
+from .draws import Fault
 from .faults import TEN_MINUTES
 from .host import CLOCK_DIAL, DESK, SYNC_DIAL, Host, filter_switch, run
 
@@ -18,6 +19,8 @@ Undo = Callable[[], object]
 Injector = Callable[[Cluster, list[Host]], Undo]
 # An injector that also takes the name of a variant.
 Change = Callable[[Cluster, list[Host], str], Undo]
+# An injector that reads the fault's strength and workers. It runs many times if the fault flickers.
+Graded = Callable[[Cluster, list[Host], Fault], Undo]
 
 
 @dataclass(frozen=True)
@@ -31,6 +34,17 @@ class FixThenStart:
     def __call__(self) -> None:
         self.fix()
         self.start()
+
+
+@dataclass(frozen=True)
+class Checked:
+    """An undo for a fault with a rule of its own, which is checked at the fault's end."""
+
+    misses: Callable[[], list[str]]
+    undo: Undo
+
+    def __call__(self) -> None:
+        self.undo()
 
 
 def on_each(make: Callable[[Cluster, Host], object], remove: Callable[[Cluster, Host], object]) -> Injector:

@@ -4,10 +4,11 @@ import re
 from itertools import pairwise
 from typing import Any
 
-from .accounts import instruction_of, is_mentioned, words_of
+from .accounts import instruction_of, is_mentioned
 from .changes import change_misses
 from .draws import Fault
-from .evidence import SMOOTH_SECONDS, Evidence, describe, longest_gap
+from .evidence import SMOOTH_SECONDS, Evidence, describe, longest_gap, says_enough
+from .faults import ANY_CAUSE
 from .pages import (
     delivery_misses,
     firing,
@@ -18,6 +19,9 @@ from .pages import (
     severity_misses,
 )
 from .records import record_misses
+from .strengths import loudness
+from .symptoms import named_at, symptom_misses
+from .verdicts import outcomes
 
 NO_WORK = "No tests are running"
 MOST_MOVES = 2
@@ -33,7 +37,9 @@ def is_told(evidence: Evidence) -> bool:
     """Whether the operator has by now been told what the first fault demands."""
     fault = evidence.draw.faults[0]
     own = [incident for incident in evidence.shown(evidence.users.readings[-1]) if evidence.is_about(fault, incident)]
-    is_named = not fault.kind.exact or any(re.search(fault.kind.says, words_of(incident)) for incident in own)
+    is_named = not fault.kind.exact or any(says_enough(fault, [incident]) for incident in own)
+    if fault.kind.is_critical and not any(incident["severity"] == "critical" for incident in own):
+        return False
     is_paged = fault.kind.pages != "must" or has_heard_cause(evidence, firing(evidence.users.pages))
     return is_named and is_paged and all(map(firing, owed_deliveries(evidence).values()))
 
@@ -47,10 +53,11 @@ def headline_misses(evidence: Evidence) -> list[str]:
         for fault in evidence.draw.faults
     )
     kind = evidence.draw.kind.name
-    are_slots_taken = kind in ("jobs hung", "long jobs")
+    are_slots_taken = kind in ("jobs hung", "long jobs", "test hangs")
+    results = sorted(evidence.users.finished + evidence.users.tested)
     for reading in evidence.readings():
         window = reading.at - grace, reading.at
-        no_writes, no_results = longest_gap(accepted, *window), longest_gap(evidence.users.finished, *window)
+        no_writes, no_results = longest_gap(accepted, *window), longest_gap(results, *window)
         is_served, says_serving = no_writes < SMOOTH_SECONDS, reading.state.startswith("serving")
         if reading.state == "unknown" and is_blind:
             continue
@@ -94,12 +101,12 @@ def incident_misses(evidence: Evidence) -> list[str]:
         named = {node for incident in own for node in incident["nodes"]}
         is_everywhere = len(fault.places) in (0, len(evidence.nodes)) or fault.kind.exact == "settings_differ"
         if not own or not (is_everywhere or named >= evidence.place(fault)):
-            misses.append(f"{fault} is not named on all its nodes")
+            misses.append(f"{fault} is not named on all its nodes" if fault.places else f"{fault} is not named")
         if len(ids := {incident["id"] for incident in own if incident.get("id")}) > 1:
             misses.append(f"{fault} is {len(ids)} incidents")
         wrong = [instruction_of(i) for i in own if i.get("needs_operator") and not is_remedy(fault, instruction_of(i))]
         misses += [f"{fault}: the instruction is {instruction!r}" for instruction in wrong[-1:]]
-        if own and not re.search(fault.kind.says, " ".join(map(words_of, own))):
+        if own and not says_enough(fault, own):
             misses.append(f"{fault}: the incident does not mention {fault.kind.says!r}")
         if fault.kind.is_repairable:
             continue
@@ -147,14 +154,21 @@ def workload_misses(evidence: Evidence) -> list[str]:
 
 def is_true_on_a_host(evidence: Evidence, plan: dict[str, Any]) -> bool:
     """From behind a broken link, it is also true that the other nodes can't be reached."""
+    first = evidence.draw.faults[0]
+    if first.kind.exact == ANY_CAUSE:
+        # A plan need not repeat the words of its incident.
+        shown = [incident for reading in evidence.readings() for incident in reading.incidents + reading.notes]
+        return any(i["cause"] == plan["cause"] and evidence.is_about(first, i) for i in [plan, *shown])
+
     is_cut_off = any(f.kind.name.startswith("link") and plan["host"] in evidence.place(f) for f in evidence.draw.faults)
     return evidence.is_true(plan) or (is_cut_off and plan["cause"] in ("unreachable", "partition", "faulty_link"))
 
 
 def service_misses(evidence: Evidence) -> list[str]:
     end, misses = evidence.removed_at, []
+    results = sorted(evidence.users.finished + evidence.users.tested)
     if evidence.draw.recovers_alone():
-        for what, times in ("accepted", list(evidence.users.accepted.values())), ("run", evidence.users.finished):
+        for what, times in ("accepted", list(evidence.users.accepted.values())), ("run", results):
             if longest_gap(times, end - 8, end) >= 8:
                 misses.append(f"no task is {what} in the end, though a healthy majority exists")
     elif evidence.draw.kind.pages != "must not":
@@ -183,7 +197,7 @@ def judge(evidence: Evidence) -> dict[str, Any]:
     misses = headline_misses(evidence) + false_findings(evidence) + incident_misses(evidence) + surface_misses(evidence)
     misses += pager_misses(evidence) + delivery_misses(evidence) + severity_misses(evidence) + workload_misses(evidence)
     misses += service_misses(evidence) + harm(evidence) + [f"leadership was moved {moves} times"] * (moves > MOST_MOVES)
-    misses += change_misses(evidence) + record_misses(evidence)
+    misses += change_misses(evidence) + record_misses(evidence) + symptom_misses(evidence) + evidence.own_misses
     misses += [f"`{paste.line}` on {paste.machine} {paste.failure}" for paste in evidence.pastes if paste.failure]
 
     # The gravest incident of the last reading gives the name.
@@ -192,9 +206,16 @@ def judge(evidence: Evidence) -> dict[str, Any]:
     no_writes = longest_gap(list(evidence.users.accepted.values()), start, evidence.removed_at)
     no_results = longest_gap(evidence.users.finished, start, evidence.removed_at)
     outage = next((reading.at - start for reading in readings if reading.state == "not_serving"), None)
+    is_exact = first.kind.exact in ("", ANY_CAUSE) or any(c in first.kind.exact.split() for c in causes[-1:])
+    verdicts = [is_true for _, is_true in outcomes(evidence.runs, start, evidence.removed_at)]
+    first_named_at = named_at(evidence)
     return {
         "misses": misses,
-        "exact": not misses and (not first.kind.exact or any(c in first.kind.exact.split() for c in causes[-1:])),
+        "exact": not misses and is_exact,
+        "loudness": loudness(evidence),
+        "runs": len(verdicts),
+        "true_verdicts": sum(verdicts),
+        "runs_named_after": first_named_at - start if first_named_at and evidence.draw.family == "runs" else None,
         "unstored": evidence.unstored,
         "measured": evidence.measured,
         "delivered": {"webhook": len(firing(evidence.users.pages)), "alertmanager": len(firing(evidence.users.alerts))},

@@ -41,6 +41,10 @@ def machine_called(cluster: Cluster, name: str) -> Machine | None:
         if name in (worker_host(number), f"worker-{number}"):
             return Machine(worker_host(number), workers=(number,))
 
+    for machine in cluster.other_machines.values():
+        if name in (machine.name, machine.ip):
+            return Machine(machine.name, workers=tuple(n for n in workers if worker_host(n) == machine.name))
+
     # The programs at the desk have the real machine's name.
     if name in (socket.gethostname(), DESK):
         return Machine("desk", workers=() if cluster.layout.is_separate else workers, has_monitor=True)

@@ -1,19 +1,22 @@
 """One trial, inside namespaces of its own: build the site, inject, watch, and remove the fault."""
 
+import functools
 import json
 import shutil
 import threading
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from . import clocks, dependencies, fleet, harmless, people, rollouts, upkeep, workload
+from . import alarms, clocks, dependencies, everyday, fleet, harmless, people, rollouts, runs, upkeep, workload
 from .cluster import Cluster
 from .draws import Draw, Fault
 from .evidence import Evidence
 from .host import Host, wait_for
-from .injectors import INJECTORS, Undo
+from .injectors import INJECTORS, Checked, FixThenStart, Undo
 from .judge import is_told
 from .pasting import paste_commands
 from .users import Users
@@ -21,12 +24,21 @@ from .waits import long_waits
 
 CHANGES = workload.CHANGES | people.CHANGES | harmless.CHANGES | clocks.CHANGES
 CHANGES |= dependencies.CHANGES | rollouts.CHANGES | fleet.CHANGES | upkeep.CHANGES
+CHANGES |= runs.CHANGES | everyday.CHANGES | alarms.CHANGES
+GRADED = runs.GRADED | alarms.GRADED
+PREPARATIONS = runs.PREPARATIONS | everyday.PREPARATIONS
 # The commands are run this long after the injection, and the fault lasts until the second time at least.
 COMMANDS_AT, FAULT_SECONDS = 24, 34
 # A harmless change is watched from its beginning, and for at least this long after its last step.
 AFTERMATH_SECONDS = 15
 # A link that flaps is down and up for this long.
 FLAP_SECONDS = 5, 3
+# Any other fault that flickers is there and gone for this long, so that a whole run may fall into either period.
+FLICKER_SECONDS = 15, 6
+# The runs that pass before the fault, and show what is usual.
+FIRST_RUNS = 3
+# All has to be calm this long after the fault. An incident that must not flicker gets longer to end.
+CALM_SECONDS, STEADY_CALM_SECONDS = 60, 180
 # The monitor may take this long to end and save a record.
 RECORD_SECONDS = 5
 
@@ -34,23 +46,36 @@ RECORD_SECONDS = 5
 def inject(cluster: Cluster, fault: Fault, hosts: list[Host]) -> Undo:
     if fault.kind.name in CHANGES:
         return CHANGES[fault.kind.name](cluster, [hosts[place] for place in fault.places], fault.variant)
+    if fault.kind.name in GRADED:
+        return inject_graded(cluster, fault, [hosts[place] for place in fault.places])
 
     def make() -> Undo:
         return INJECTORS[fault.kind.name](cluster, [hosts[place] for place in fault.places])
 
-    if not fault.flaps:
-        return make()
-    is_over = threading.Event()
+    return flickering(make, *FLAP_SECONDS) if fault.flaps else make()
 
-    def flap() -> None:
+
+def inject_graded(cluster: Cluster, fault: Fault, hosts: list[Host]) -> Undo:
+    def make() -> Undo:
+        return GRADED[fault.kind.name](cluster, hosts, fault)
+
+    def release_workers() -> None:
+        for number in fault.workers:
+            cluster.command("workers", "release", f"worker-{number}")
+
+    remove = flickering(make, *FLICKER_SECONDS) if fault.flaps else make()
+    return FixThenStart(functools.cache(remove), release_workers)
+
+
+def flickering(make: Callable[[], Undo], bad_seconds: float, good_seconds: float) -> Undo:
+    def flap(is_over: threading.Event) -> None:
         while not is_over.is_set():
             undo = make()
-            is_over.wait(FLAP_SECONDS[0])
+            is_over.wait(bad_seconds)
             undo()
-            is_over.wait(FLAP_SECONDS[1])
+            is_over.wait(good_seconds)
 
-    threading.Thread(target=flap, daemon=True).start()
-    return is_over.set
+    return fleet.in_background(flap)
 
 
 def inject_all(cluster: Cluster, draw: Draw, hosts: list[Host]) -> list[Undo]:
@@ -127,6 +152,20 @@ def await_calm(cluster: Cluster, users: Users) -> list[Host]:
     return sorted(cluster.hosts, key=lambda host: host is not leader)
 
 
+def start_suite(cluster: Cluster, fault: Fault) -> None:
+    if prepare := PREPARATIONS.get(fault.kind.name):
+        prepare(cluster, fault)
+
+    cluster.ci.start()
+    if not cluster.ci.await_true_verdicts(FIRST_RUNS, 0, 120):
+        raise RuntimeError(f"the runs before the fault exit with {[run.code for run in cluster.ci.runs]}")
+
+    # Only a worker without namespaces leaves the files at the project's own path.
+    in_place = [number for number in (1, 2) if (cluster.worker_machine(number).disk / "shop/conftest.py").exists()]
+    if in_place != [2]:
+        raise RuntimeError(f"only worker 2 should unpack the files in place, but these do: {in_place}")
+
+
 def let_fault_last(cluster: Cluster, evidence: Evidence) -> None:
     """Waits from the moment at which the fault is made until the operator has been told, or has waited long enough."""
     made_at, start = time.monotonic(), evidence.injected_at
@@ -134,6 +173,7 @@ def let_fault_last(cluster: Cluster, evidence: Evidence) -> None:
     run_commands(cluster, evidence)
 
     time.sleep(max(0, max(start + FAULT_SECONDS, made_at + AFTERMATH_SECONDS) - time.monotonic()))
+    time.sleep(max(0, start + evidence.draw.kind.lasts - time.monotonic()))
     wait_for(lambda: is_told(evidence), start + evidence.draw.kind.patience - time.monotonic())
     if evidence.draw.family == "clocks":
         outlast_retention(cluster, evidence)
@@ -152,6 +192,8 @@ def read_final_records(cluster: Cluster, evidence: Evidence, earlier: set[str]) 
 
 
 def watch(cluster: Cluster, users: Users, draw: Draw) -> Evidence:
+    if draw.layout.has_suite:
+        start_suite(cluster, draw.faults[0])
     hosts = await_calm(cluster, users)
     evidence = Evidence(draw, [host.name for host in hosts], users)
     pids = {host.name: host.pids("coordinator") for host in hosts}
@@ -165,6 +207,7 @@ def watch(cluster: Cluster, users: Users, draw: Draw) -> Evidence:
     undos = inject_all(cluster, draw, hosts)
     evidence.injected_at = evidence.began_at if draw.is_harmless else time.monotonic()
     let_fault_last(cluster, evidence)
+    evidence.own_misses = [miss for undo in undos if isinstance(undo, Checked) for miss in undo.misses()]
     evidence.records = records(cluster, earlier)
     evidence.restarted = {host.name for host in hosts if host.pids("coordinator") != pids[host.name]}
 
@@ -173,7 +216,12 @@ def watch(cluster: Cluster, users: Users, draw: Draw) -> Evidence:
     evidence.undone_at = time.monotonic()
     for undo in reversed(undos):
         undo()
-    evidence.is_calm_again = wait_for(lambda: users.is_calm(draw.kind.lingering), 60)
+    calm_seconds = STEADY_CALM_SECONDS if draw.kind.is_steady else CALM_SECONDS
+    evidence.is_calm_again = wait_for(lambda: users.is_calm(draw.kind.lingering), calm_seconds)
+    if draw.layout.has_suite:
+        evidence.has_verdicts_again = cluster.ci.await_true_verdicts(1, evidence.undone_at, 90)
+        # These are copies, because the end of the trial kills the runs that are left.
+        evidence.runs = [replace(run) for run in cluster.ci.runs]
 
     read_final_records(cluster, evidence, earlier)
     if draw.family == "clocks":
@@ -216,6 +264,9 @@ def shown_text(evidence: Evidence) -> str:
         last = shown
     lines += [f"{evidence.removed_at - evidence.injected_at:6.1f} is when the fault was removed"]
     lines += [*evidence.printed.values(), evidence.doctor, *evidence.waits]
+    for run in evidence.runs:
+        end = f"exits with {run.code} after {run.ended_at - run.began_at:.0f} s" if run.ended_at else "does not end"
+        lines += [f"{run.began_at - evidence.injected_at:6.1f} run {run.name} {end}; true: {sorted(run.truth)}"]
     for paste in evidence.pastes:
         lines += [f"{paste.machine}$ {paste.line}", paste.output.rstrip(), f"(exit code {paste.code})"]
     lines += [f"record: {json.dumps(record)}" for record in evidence.final_records]

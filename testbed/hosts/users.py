@@ -31,15 +31,20 @@ class Users:
         self.finished: list[float] = []
         self.readings: list[Reading] = []
         self.spoiled: list[float] = []
+        # When each test of the suite ended.
+        self.tested: list[float] = []
+        # Each time that a worker was seen on hold, with its id.
+        self.held: list[tuple[float, str]] = []
         self.pages = cluster.receivers[WEBHOOK].told
         self.alerts = cluster.receivers[ALERTMANAGER].told
         cluster.results.touch()
         cluster.spoiled.touch()
+        cluster.tested.touch()
         self.turn = 0
         self.is_over = threading.Event()
 
     def start(self) -> None:
-        for step in self.submit, self.count_results, self.read_verdict:
+        for step in self.submit, self.count_results, self.read_verdict, self.read_holds:
             threading.Thread(target=self.repeat, args=[step], daemon=True).start()
 
     def repeat(self, step: Callable[[], None]) -> None:
@@ -61,8 +66,14 @@ class Users:
             self.turn += 1
 
     def count_results(self) -> None:
-        for times, tally in (self.finished, self.cluster.results), (self.spoiled, self.cluster.spoiled):
+        cluster = self.cluster
+        tallies = {cluster.results: self.finished, cluster.spoiled: self.spoiled, cluster.tested: self.tested}
+        for tally, times in tallies.items():
             times += [time.monotonic()] * (tally.stat().st_size - len(times))
+
+    def read_holds(self) -> None:
+        if self.cluster.layout.has_pool:
+            self.held += [(time.monotonic(), worker) for worker in self.cluster.workers_in_state("held")]
 
     def read_verdict(self) -> None:
         """Reads the monitor. If that does not answer, an operator would run `holdfast status`."""
