@@ -101,6 +101,7 @@ impl Detector {
         view.changes = self.changes.clone();
 
         let findings = detect_all(&view, &self.window, &self.limits);
+        view.note_causes_of_outages(&findings);
         self.memory.record_round(&view);
         self.window.push(&view);
         (view, findings)

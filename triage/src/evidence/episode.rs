@@ -7,6 +7,8 @@ use jiff::{SignedDuration, Timestamp};
 
 /// A symptom that returns within this time continues its episode.
 pub const RELAPSE: SignedDuration = SignedDuration::from_secs(30);
+/// Replaces [`RELAPSE`] while the symptom's cause is still detected.
+const RELAPSE_WITH_CAUSE: SignedDuration = SignedDuration::from_secs(120);
 /// How long a symptom that has returned must stay away to be over. This outlasts the elections that it has caused.
 const MIN_CALM: SignedDuration = SignedDuration::from_secs(22);
 /// The limit up to which long pauses extend that time.
@@ -30,6 +32,7 @@ pub struct Episode {
     /// When the present spell began. `None` during a pause.
     spell_since: Option<Timestamp>,
     longest_pause: SignedDuration,
+    has_cause: bool,
 }
 
 impl Episode {
@@ -38,7 +41,7 @@ impl Episode {
         let elapsed = at.duration_since(self.seen_at).max(SignedDuration::ZERO);
         if self.spell_since.is_some() {
             self.bad_time += if is_bad { elapsed } else { elapsed.min(LAST_ROUND) };
-        } else if elapsed > RELAPSE.max(self.calm_period()) {
+        } else if elapsed > self.longest_allowed_pause() {
             *self = Episode::default();
         }
 
@@ -57,6 +60,16 @@ impl Episode {
             self.spell_since = Some(at);
         }
         self.seen_at = at;
+    }
+
+    /// Notes whether this round has detected a cause of the symptom. Slow disks, for example, stop the service only
+    /// now and then, so a quiet half minute does not show that the outages are over.
+    pub fn note_cause(&mut self, is_detected: bool) {
+        self.has_cause = is_detected && self.spells > 1;
+    }
+
+    fn longest_allowed_pause(&self) -> SignedDuration {
+        if self.has_cause { RELAPSE_WITH_CAUSE } else { RELAPSE.max(self.calm_period()) }
     }
 
     /// How long the symptom must stay away before that is more than another pause.

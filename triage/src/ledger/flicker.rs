@@ -53,6 +53,7 @@ impl Flicker {
         self.has_stalled_repeatedly |= sign.is_some_and(|sign| sign.detail == Detail::Interruptions);
         self.signs.record(found.is_some(), at);
         self.outages.record(is_outage, at);
+        self.outages.note_cause(found.is_some());
     }
 
     /// Whether the fault comes and goes. A link that has failed twice is likely to fail again, so that is enough.

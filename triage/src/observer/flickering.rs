@@ -138,6 +138,27 @@ fn slow_disks_stay_the_cause_of_an_outage_in_which_the_nodes_rarely_sync() {
 }
 
 #[test]
+fn a_long_pause_between_outages_is_no_all_clear_while_the_disks_stay_slow() {
+    let bad_rounds = std::cell::Cell::new(0);
+    let slow_disks = |answers: &mut Answers| {
+        bad_rounds.set(bad_rounds.get() + 1);
+        if [15, 20, 25, 80].contains(&bad_rounds.get()) {
+            stall_commits(answers);
+        }
+        sync_slowly(answers, bad_rounds.get());
+        answers.service(1).election_timeout_ms = 150;
+    };
+
+    let rounds = watch(215, |_| true, slow_disks);
+
+    for round in &rounds[35..200] {
+        assert!(round.view.service.intermittent);
+        assert_eq!(round.incidents[0].finding.severity, Severity::Critical);
+    }
+    assert!(!rounds[214].view.service.intermittent);
+}
+
+#[test]
 fn an_outage_lasts_while_every_sync_is_late() {
     let bad_rounds = std::cell::Cell::new(0);
     let rounds = watch(

@@ -166,6 +166,22 @@ impl ServiceHealth {
 }
 
 impl ClusterView {
+    /// Keeps the episode of outages going while the detectors still find a fault that was there during the last one.
+    pub(crate) fn note_causes_of_outages(&mut self, findings: &[Finding]) {
+        let may_stop_service_again = |finding: &Finding| {
+            // The other nodes can do without a faulty minority.
+            let spares_majority = !finding.nodes.is_empty()
+                && finding.nodes.len() + self.quorum.majority <= self.quorum.voters.len();
+            finding.severity > Severity::Info
+                && finding.cause.is(Property::Stops)
+                && finding.cause.may_flicker()
+                && finding.since <= self.outages.seen_at
+                && !spares_majority
+        };
+        let has_cause = findings.iter().any(may_stop_service_again);
+        self.outages.note_cause(has_cause);
+    }
+
     /// This view for an observer whose own network may be what looks like an outage.
     pub fn with_outage_in_doubt(&self) -> ClusterView {
         let mut view = self.clone();
