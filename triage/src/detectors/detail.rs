@@ -24,7 +24,7 @@ pub enum Detail {
     NoWorker,
     /// Tasks wait for workers that were stopped in good order.
     WorkersStopped,
-    /// A link has been interrupted several times.
+    /// A link has been interrupted several times, which shows packet loss.
     Interruptions,
     /// Only the link between two nodes is broken.
     OneLink,

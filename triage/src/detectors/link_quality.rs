@@ -149,6 +149,13 @@ fn faulty_node(name: &str, now: &ClusterView, window: &Window, limits: &Limits) 
     Some(finding.with_detail(Detail::Interruptions))
 }
 
+/// Whether the node's links have lately stalled and resumed. A cut or a dead host only makes them fall silent.
+pub(super) fn has_lost_packets(name: &str, now: &ClusterView, window: &Window) -> bool {
+    window
+        .recent(now, COUNTED_SECONDS)
+        .any(|then| lowest_over_links(now, name, |peer| interruptions(then, window, name, peer)) >= Some(1))
+}
+
 /// Whether `peer` hears nothing from the node because of the network. A stalled process would still take connections.
 fn is_interrupted_now(view: &ClusterView, name: &str, peer: &str) -> bool {
     let takes_no_connection = view.node(name).is_some_and(|node| {

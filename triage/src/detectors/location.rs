@@ -10,6 +10,8 @@
 //! A specific cause needs evidence that excludes the other causes; without that, the node is "unreachable". A dead or hung
 //! process has its own detector.
 
+use super::detail::Detail;
+use super::link_quality::has_lost_packets;
 use super::{Cause, Finding, Limits, Streak, Window, measures};
 use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, Hearing, NodeState, NodeView};
@@ -74,7 +76,12 @@ fn of_node(node: &NodeView, now: &ClusterView, window: &Window, limits: &Limits)
         return None;
     }
 
-    Some(Finding::new(cause, Severity::Warning, held, vec![node.name().to_owned()], vec![evidence]))
+    // Under heavy loss a host is unreachable for only seconds at a time. The detail keeps its incident open in between.
+    let finding = Finding::new(cause, Severity::Warning, held, vec![node.name().to_owned()], vec![evidence]);
+    if cause == Cause::Unreachable && has_lost_packets(node.name(), now, window) {
+        return Some(finding.with_detail(Detail::Interruptions));
+    }
+    Some(finding)
 }
 
 /// Whether the observer gets through to no node, in which case the fault may be on its own side. An observer that knows of

@@ -15,7 +15,7 @@ use crate::diagnosis::cause::{Cause, Property};
 use crate::diagnosis::start_errors::StartError;
 use crate::diagnosis::stops_service;
 use crate::evidence::cluster_view::{ClusterView, NodeView};
-use crate::evidence::report::seconds_between;
+use crate::evidence::report::{ScrapeFailure, seconds_between};
 use crate::protection::deadlines;
 use jiff::Timestamp;
 
@@ -27,6 +27,9 @@ const CORRECTION_SECONDS: f64 = 30.0;
 
 /// How long a faulty link is blamed for the lack of the reports that would show it.
 const UNMEASURED_LINK_SECONDS: f64 = 60.0;
+
+/// How long a host that was cut off stays so while requests to it time out. By then a detector has named the fault anew.
+const UNANSWERED_SECONDS: f64 = 15.0;
 
 /// The last round in which the observer's own detectors found an incident.
 #[derive(Debug)]
@@ -169,7 +172,8 @@ impl Entry {
 
         let mut finding = self.finding.clone();
         let is_pause = self.active_flicker(view).is_some_and(|flicker| flicker.remembers(detection.at, view));
-        let may_persist = is_pause || self.is_link_unmeasured(detection, view);
+        let may_persist =
+            is_pause || self.is_link_unmeasured(detection, view) || self.is_host_still_silent(view);
         let why = if may_persist && !detected.iter().any(|found| flicker::gives_way(&finding, found)) {
             finding.severity = finding.severity.min(Severity::Warning);
             "it comes and goes"
@@ -205,6 +209,21 @@ impl Entry {
 
         let is_recent = seconds_between(detection.at, view.at) < UNMEASURED_LINK_SECONDS;
         is_shown_link && is_recent && own_nodes.any(is_report_lost)
+    }
+
+    /// Whether the incident is about one host that was cut off, and requests to it still time out. Under heavy loss, a
+    /// single packet that reaches a peer makes the detectors start over.
+    pub(super) fn is_host_still_silent(&self, view: &ClusterView) -> bool {
+        let [name] = &self.finding.nodes[..] else { return false };
+        let Some((node, detection)) = member(view, name).zip(self.last_detection.as_ref()) else {
+            return false;
+        };
+
+        let is_shown_cut =
+            matches!(self.finding.cause, Cause::Unreachable | Cause::Partition) && self.absent_rounds == 0;
+        let is_recent = seconds_between(detection.at, view.at) < UNANSWERED_SECONDS;
+        let times_out = matches!(node.failure, Some(ScrapeFailure::TimedOut { .. }));
+        is_shown_cut && is_recent && times_out && node.stopped_at.is_none() && !view.is_planned_stop(node)
     }
 
     /// Whether this round tells nothing about the disk of the node `name`. A node that does not serve gives no evidence

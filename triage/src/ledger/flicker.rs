@@ -50,7 +50,12 @@ impl Flicker {
             self.earlier_cause = std::mem::replace(&mut self.cause, found);
         }
 
-        self.has_stalled_repeatedly |= sign.is_some_and(|sign| sign.detail == Detail::Interruptions);
+        // Packet loss looks like a cut whenever nothing gets through for some seconds.
+        let has_fallen_silent = self.earlier_cause == Some(Cause::FaultyLink)
+            && matches!(found, Some(Cause::Partition | Cause::Unreachable));
+        self.has_stalled_repeatedly |=
+            has_fallen_silent || sign.is_some_and(|sign| sign.detail == Detail::Interruptions);
+
         self.signs.record(found.is_some(), at);
         self.outages.record(is_outage, at);
         self.outages.note_cause(found.is_some());

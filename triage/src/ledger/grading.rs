@@ -162,7 +162,9 @@ impl<'a> Grader<'a> {
             return None;
         }
 
-        let flickering = self.entries.iter().filter(|entry| entry.active_flicker(self.view).is_some());
+        let flickering = self.entries.iter().filter(|entry| {
+            entry.active_flicker(self.view).is_some() || entry.is_host_still_silent(self.view)
+        });
         flickering
             .filter(|entry| entry.finding.subject().flickers_with(finding.subject()))
             .max_by_key(|entry| (entry.shown_at, entry.finding.subject().likeness(finding.subject())))

@@ -1,6 +1,7 @@
 mod start_errors;
 
 use super::*;
+use crate::ScrapeFailure;
 use crate::diagnosis::cause::Cause::*;
 use crate::diagnosis::cause::Property;
 use crate::diagnosis::host_facts::Process;
@@ -463,4 +464,26 @@ fn the_peer_of_a_lossy_node_is_blamed_only_if_their_link_alone_stays_broken() {
 
     assert_eq!(blamed_after(20), ["node-3"]);
     assert_eq!(blamed_after(20), ["node-2", "node-3"]);
+}
+
+#[test]
+fn a_faulty_link_that_looks_cut_for_a_moment_stays_shown() {
+    let mut book = Book::new(Role::Monitor);
+    book.one(FaultyLink);
+    book.one(Partition);
+
+    assert_eq!(book.rounds(6, &[]).incidents.len(), 1);
+    assert_eq!(book.rounds(30, &[]).incidents, []);
+}
+
+#[test]
+fn an_unreachable_host_stays_shown_while_requests_to_it_time_out() {
+    let mut book = Book::new(Role::Monitor);
+    book.view =
+        view(|answers| _ = answers.fail(3, ScrapeFailure::TimedOut { connected: false, waited_ms: 800 }));
+    book.one(Unreachable);
+    assert_eq!(book.rounds(3, &[]).incidents[0].finding.cause, Unreachable);
+
+    book.view.nodes[2].failure = Some(ScrapeFailure::Refused);
+    assert_eq!(book.rounds(1, &[]).incidents, []);
 }

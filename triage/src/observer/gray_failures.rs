@@ -205,6 +205,30 @@ fn links_that_stall_twice_and_then_fall_silent_lose_packets() {
 }
 
 #[test]
+fn an_unreachable_host_stays_shown_during_a_pause_only_if_its_links_had_stalled() {
+    for interruptions in [0, 1] {
+        let count = |answers: &mut Answers, interruptions| {
+            for peer in [1, 2] {
+                let link = LinkQuality { interruptions, shortest_rtt_ms: Some(0.2) };
+                answers.0[peer - 1].witness.get_or_insert_default().links.insert("node-3".into(), link);
+            }
+        };
+        let mut site = Site::new(3);
+        site.round(|answers, _| count(answers, 0));
+        site.watch(13, |answers| {
+            count(answers, interruptions);
+            silence(answers, 3, NO_CONNECTION);
+        });
+
+        let in_pause = site.watch(10, |answers| count(answers, interruptions));
+        assert_eq!(summaries(&in_pause) == ["host unreachable on node-3"], interruptions > 0);
+
+        (0..15).for_each(|_| _ = site.round(|answers, _| count(answers, interruptions)));
+        assert_eq!(site.round(|answers, _| count(answers, interruptions)).incidents, []);
+    }
+}
+
+#[test]
 fn the_first_link_of_a_lossy_node_to_fall_silent_does_not_blame_its_other_end() {
     let mut site = Site::new(5);
     let mut named = Vec::new();
