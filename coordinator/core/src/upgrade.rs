@@ -13,7 +13,9 @@
 //! Invariant: only an operator's order raises a cluster's machine version to that of a [`Feature`].
 
 use crate::machine::Machine;
-use crate::machine::version::{MACHINE_VERSION, SKIPS_NUMBERS_SINCE, WAITS_FOR_LOST_SINCE};
+use crate::machine::version::{
+    MACHINE_VERSION, REPLACES_GONE_WORKERS_SINCE, SKIPS_NUMBERS_SINCE, WAITS_FOR_LOST_SINCE,
+};
 use crate::members::MemberStatus;
 use crate::members::checks::MAX_SILENCE_MS;
 use api::upgrade::Upgrade;
@@ -37,9 +39,14 @@ pub const SKIPPING_RUN_NUMBERS: Feature = Feature {
     machine_version: SKIPS_NUMBERS_SINCE,
     release: "0.3.0",
 };
+pub const REPLACING_GONE_WORKERS: Feature = Feature {
+    name: "making room for new workers",
+    machine_version: REPLACES_GONE_WORKERS_SINCE,
+    release: "0.4.0",
+};
 
 /// Every feature, in the order of their machine versions.
-pub const FEATURES: &[Feature] = &[WAITING_FOR_LOST_WORKERS, SKIPPING_RUN_NUMBERS];
+pub const FEATURES: &[Feature] = &[WAITING_FOR_LOST_WORKERS, SKIPPING_RUN_NUMBERS, REPLACING_GONE_WORKERS];
 
 /// The named feature is off, because the upgrade is not finalized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -9,9 +9,10 @@
 
 use super::checksum::Canon;
 use super::effect::{Effect, EventKind};
-use super::workers::Worker;
+use super::workers::{Worker, WorkerStatus};
 use super::{Machine, event};
 use crate::command::{Reply, Stamp};
+use crate::upgrade::REPLACING_GONE_WORKERS;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -100,15 +101,48 @@ impl Machine {
         let due = self.workers.values().filter(|worker| self.worker_is_due(worker, at.log_ms));
         let old: Vec<Arc<str>> = due.map(|worker| Arc::clone(&worker.id)).collect();
         for id in old {
-            if let Some(worker) = self.workers.remove(&id) {
-                self.records_hash = self.records_hash.wrapping_sub(worker.hash);
-                // An automatic hold ends with the record. An operator's hold stays, in case the worker returns.
-                let has_automatic_hold = self.holds.trials(&id).is_some();
-                if has_automatic_hold {
-                    self.holds.by_worker.remove(&*id);
-                }
-                effects.push(event(EventKind::WorkerForgotten, &id, String::new(), at));
-            }
+            self.forget_worker(&id, at, effects);
         }
+    }
+
+    /// At the limit of workers, forgets a worker that is gone. Returns the reason for a refusal if that makes no room.
+    pub(super) fn make_room_for_worker(
+        &mut self,
+        at: Stamp,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), String> {
+        let limit = self.limits.workers as usize;
+        if self.workers.len() < limit {
+            return Ok(());
+        }
+
+        // There is more than one too many if the limit was lowered.
+        let surplus = self.workers.len() + 1 - limit;
+        let mut gone = Vec::from_iter(self.workers.values().filter(|worker| worker.standing.is_gone()));
+        let refusal = format!("the limit of {limit} registered workers is reached (setting workers)");
+        if gone.len() < surplus {
+            return Err(refusal);
+        }
+        REPLACING_GONE_WORKERS.check(self.version).map_err(|why| format!("{refusal}; {why}"))?;
+
+        // Lost workers go last, because they may return and incidents name them.
+        gone.sort_by_key(|worker| (worker.standing == WorkerStatus::Lost, worker.changed_log_ms));
+        let ids = Vec::from_iter(gone[..surplus].iter().map(|worker| Arc::clone(&worker.id)));
+        for id in ids {
+            self.forget_worker(&id, at, effects);
+        }
+        Ok(())
+    }
+
+    fn forget_worker(&mut self, id: &str, at: Stamp, effects: &mut Vec<Effect>) {
+        let Some(worker) = self.workers.remove(id) else { return };
+        self.records_hash = self.records_hash.wrapping_sub(worker.hash);
+
+        // An automatic hold ends with the record. An operator's hold stays, in case the worker returns.
+        let has_automatic_hold = self.holds.trials(id).is_some();
+        if has_automatic_hold {
+            self.holds.by_worker.remove(id);
+        }
+        effects.push(event(EventKind::WorkerForgotten, id, String::new(), at));
     }
 }

@@ -18,7 +18,7 @@ pub struct Limits {
     pub attempts_per_task: u32,
     /// Bytes of an attempt's error that are kept once another attempt has followed it.
     pub superseded_error_bytes: u32,
-    /// The maximum number of registered workers, lost ones included.
+    /// The maximum number of workers' records. Those of workers that are gone make room for new ones.
     pub workers: u32,
     /// The maximum number of named leases.
     pub named_leases: u32,

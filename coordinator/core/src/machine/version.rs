@@ -17,9 +17,12 @@ use crate::command::{Command, Reply};
 /// 3. Holds on workers.
 /// 4. Revoked access tokens.
 /// 5. A task that could not be started waits for lost workers, and a restored cluster skips run numbers.
-pub const MACHINE_VERSION: u32 = 5;
+/// 6. At the limit of workers, a new one takes the place of one that is gone.
+pub const MACHINE_VERSION: u32 = 6;
 /// The version that an upgraded cluster reaches by itself.
 pub const BASE_VERSION: u32 = 2;
+/// From this version on workers that are gone don't keep new ones from registering.
+pub const REPLACES_GONE_WORKERS_SINCE: u32 = 6;
 /// From this version on a task that a worker could not start waits for the workers that are lost.
 pub const WAITS_FOR_LOST_SINCE: u32 = 5;
 /// From this version on a restored cluster skips run numbers and tokens when its maintenance ends.

@@ -314,11 +314,9 @@ impl Machine {
         }
 
         let previous = self.workers.remove(id);
-        if previous.is_none() && self.workers.len() >= self.limits.workers as usize {
-            let detail = format!(
-                "the limit of {} registered workers is reached (setting workers)",
-                self.limits.workers
-            );
+        if previous.is_none()
+            && let Err(detail) = self.make_room_for_worker(at, effects)
+        {
             return refused(ErrorCode::Overloaded, detail);
         }
 

@@ -3,6 +3,7 @@
 use api::ErrorCode;
 use api::task::TaskState;
 use coordinator_core::command::{Command, Reply, Stamp, TaskSpec, WorkerSpec};
+use coordinator_core::machine::version::REPLACES_GONE_WORKERS_SINCE;
 use coordinator_core::machine::{Machine, PageSoFar, TaskFilter};
 use coordinator_core::scheduler::{Offer, plan};
 use std::collections::BTreeMap;
@@ -323,4 +324,27 @@ fn the_time_since_the_workers_stopped_is_split_at_the_first_task() {
     }
     log.submit("again");
     assert_eq!(log.machine.backlog(110_000).stopped_workers().unwrap().waited_ms, 70_000);
+}
+
+fn stop(log: &mut Log, worker: &str) {
+    let instance = log.machine.worker(worker).unwrap().spec().instance.clone();
+    log.apply(&Command::DrainWorker { worker_id: worker.into(), hand_back: Vec::new() });
+    log.apply(&Command::WorkerLost { worker_id: worker.into(), instance });
+}
+
+#[test]
+fn a_new_worker_takes_the_place_of_a_stopped_one_once_the_upgrade_is_finalized() {
+    let mut log = Log::default();
+    let newcomer = |id| Command::RegisterWorker { worker: crate::script::worker(&[id, "slots=1"]) };
+    log.apply(&Command::ChangeSettings { changes: [("workers".to_owned(), 2)].into() });
+    log.register("stays slots=1");
+    log.register("stops slots=1");
+    stop(&mut log, "stops");
+    assert!(is_refused(&log.apply(&newcomer("new")), ErrorCode::Overloaded));
+
+    log.apply(&Command::RaiseVersion { to: REPLACES_GONE_WORKERS_SINCE });
+
+    assert_eq!(log.apply(&newcomer("new")), Reply::Done);
+    assert!(log.machine.worker("stops").is_none());
+    assert!(is_refused(&log.apply(&newcomer("surplus")), ErrorCode::Overloaded));
 }
