@@ -20,7 +20,7 @@ use super::workers::WorkerView;
 use api::cluster::Unplaceable;
 use api::past::StoppedWorkers;
 use api::task::TaskState;
-use api::worker::{ID_LABEL, WorkerRecord, WorkerState, is_within_limit, misfit, wanted};
+use api::worker::{WorkerRecord, WorkerState, is_within_limit, misfit, wanted};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -65,6 +65,8 @@ pub struct Backlog {
     not_started: Vec<NotStarted>,
     /// All registered workers. Empty if no task is due.
     workers: Vec<WorkerView>,
+    /// A worker of each pool that was scaled down long ago.
+    forgotten_workers: Vec<WorkerView>,
     /// The number of pending tasks, due or not, without errands.
     pending: u64,
     /// The number of tasks that wait for their retry time.
@@ -84,6 +86,7 @@ impl Machine {
         Backlog {
             workers: if due.is_empty() { Vec::new() } else { self.worker_views() },
             given_up_since_ms: if due.is_empty() { Vec::new() } else { self.given_up_waits(now_log_ms) },
+            forgotten_workers: self.past.stopped_pools.workers(),
             due,
             not_started: self.queue.not_started().take(MAX_UNPLACEABLE).collect(),
             pending: (self.tasks.in_state(TaskState::Pending).len() as u64)
@@ -140,7 +143,7 @@ impl Backlog {
     pub fn stopped_workers(&self) -> Option<StoppedWorkers> {
         // Limited workers come and go with their CI jobs, so nobody expects them back.
         let is_absent = |worker: &&WorkerView| !is_running(worker) && !worker.spec.is_limited();
-        let absent = Vec::from_iter(self.workers.iter().filter(is_absent));
+        let absent = Vec::from_iter(self.workers.iter().chain(&self.forgotten_workers).filter(is_absent));
         if absent.is_empty() {
             return None;
         }
@@ -231,9 +234,7 @@ impl Backlog {
         let mut kinds_seen = BTreeSet::new();
         let mut compared = Vec::new();
         for worker in running {
-            let spec = &*worker.spec;
-            let labels = spec.labels.iter().filter(|(key, _)| ![ID_LABEL, "host"].contains(&key.as_str()));
-            let is_new_kind = kinds_seen.insert((Vec::from_iter(labels), &spec.resources, &spec.types));
+            let is_new_kind = kinds_seen.insert(worker.spec.kind());
             if is_new_kind {
                 compared.push(worker.record());
             }

@@ -8,7 +8,7 @@
 
 use super::queue::Demand;
 use crate::command::WorkerSpec;
-use api::worker::{ONLY_LABEL, is_within_limit};
+use api::worker::{ID_LABEL, ONLY_LABEL, is_within_limit};
 use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -104,6 +104,14 @@ impl<'a> Fleet<'a> {
     }
 }
 
+/// What workers have in common that differ only in id and host.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct WorkerKind<'a> {
+    labels: Vec<(&'a String, &'a String)>,
+    resources: &'a BTreeMap<String, u64>,
+    types: &'a [String],
+}
+
 impl WorkerSpec {
     /// Whether the worker has the task type, labels and resources that the demand asks for. It does not matter whether
     /// other tasks occupy those resources at present.
@@ -120,6 +128,11 @@ impl WorkerSpec {
     /// Whether it could run the demand, and is not limited to other tasks.
     pub(crate) fn would_take(&self, demand: &Demand) -> bool {
         self.could_run(demand) && is_within_limit(&demand.labels, &self.labels)
+    }
+
+    pub(crate) fn kind(&self) -> WorkerKind<'_> {
+        let labels = self.labels.iter().filter(|(key, _)| ![ID_LABEL, "host"].contains(&key.as_str()));
+        WorkerKind { labels: labels.collect(), resources: &self.resources, types: &self.types }
     }
 
     /// Whether it takes only the tasks that require one of its labels, as the worker of a CI job does.

@@ -348,3 +348,18 @@ fn a_new_worker_takes_the_place_of_a_stopped_one_once_the_upgrade_is_finalized()
     assert!(log.machine.worker("stops").is_none());
     assert!(is_refused(&log.apply(&newcomer("surplus")), ErrorCode::Overloaded));
 }
+
+#[test]
+fn a_pool_counts_as_scaled_down_after_its_workers_are_forgotten() {
+    let mut log = Log::default();
+    log.register("w slots=1 labels=pool:gpu");
+    stop(&mut log, "w");
+    log.log_ms = 86_400_000;
+    log.apply(&Command::Evict { before_log_ms: 0, limit: 1 });
+    assert!(log.machine.worker("w").is_none());
+
+    log.submit("typo labels=pool:gpo");
+    log.submit("fits labels=pool:gpu");
+
+    assert_eq!(log.machine.backlog(log.log_ms).stopped_workers().unwrap().waiting, 1);
+}

@@ -12,6 +12,7 @@
 mod capacity;
 mod crashes;
 mod ends;
+mod pools;
 mod turns;
 
 pub use ends::EndedAttempt;
@@ -25,6 +26,7 @@ pub(super) struct Past {
     pub(super) crashes: crashes::Crashes,
     pub(super) ends: ends::Ends,
     pub(super) losses: capacity::Losses,
+    pub(super) stopped_pools: pools::StoppedPools,
     pub(super) turns: turns::Turns,
 }
 
