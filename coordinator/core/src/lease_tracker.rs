@@ -151,6 +151,8 @@ pub struct LeaseTracker {
     /// The ids of each worker's open calls, by worker id.
     calls_of: BTreeMap<String, BTreeSet<CallId>>,
     last_call_id: CallId,
+    /// The newest call when [`LeaseTracker::take_new_offers`] was last called.
+    last_offered_call_id: CallId,
     /// The tokens of leases that their workers have received, but that the log does not yet record as delivered.
     deliveries_to_log: BTreeSet<u64>,
     /// The time at which each recent result was accepted, by token.
@@ -174,6 +176,7 @@ impl LeaseTracker {
             calls: BTreeMap::new(),
             calls_of: BTreeMap::new(),
             last_call_id: 0,
+            last_offered_call_id: 0,
             deliveries_to_log: BTreeSet::new(),
             accepted_at_ms: BTreeMap::new(),
             tests: BTreeMap::new(),
@@ -279,6 +282,8 @@ impl LeaseTracker {
                 if call.running.remove(token) {
                     call.slots = call.slots.saturating_add(1);
                     call.reporting.insert(*token);
+                    // The call offers more than it did, so it counts as new.
+                    self.last_offered_call_id = self.last_offered_call_id.min(id - 1);
                 }
             }
         }
@@ -343,11 +348,6 @@ impl LeaseTracker {
         }
     }
 
-    /// Workers with a call that waits.
-    pub fn waiting_workers(&self) -> BTreeSet<String> {
-        self.calls.values().filter(|call| call.waits()).map(|call| call.worker_id.clone()).collect()
-    }
-
     /// This worker's calls that wait.
     pub fn waiting_calls_of(&self, worker_id: &str) -> Vec<CallId> {
         let open = self.calls_of.get(worker_id).into_iter().flatten().copied();
@@ -356,8 +356,19 @@ impl LeaseTracker {
 
     /// Returns the number of free slots that each worker offers in its waiting calls.
     pub fn offers(&self) -> Vec<Offer> {
+        self.offers_after(0)
+    }
+
+    /// Like [`LeaseTracker::offers`], but only for the calls that have begun since this was last called.
+    pub fn take_new_offers(&mut self) -> Vec<Offer> {
+        let known = std::mem::replace(&mut self.last_offered_call_id, self.last_call_id);
+        self.offers_after(known)
+    }
+
+    fn offers_after(&self, call_id: CallId) -> Vec<Offer> {
+        let calls = self.calls.range(call_id + 1..).map(|(_, call)| call);
         let mut slots: BTreeMap<&str, u32> = BTreeMap::new();
-        for call in self.calls.values().filter(|call| call.waits() && call.slots > 0) {
+        for call in calls.filter(|call| call.waits() && call.slots > 0) {
             let sum = slots.entry(&call.worker_id).or_default();
             *sum = sum.saturating_add(call.slots);
         }

@@ -142,6 +142,7 @@ fn task_rows() -> Vec<Endpoint> {
             "Cancels a task; a running attempt is stopped.",
             tasks::cancel,
         )
+        .query::<tasks::CancelQuery>()
         .may_take::<Nothing>()
         .gives::<task::TaskStanding>(200, "The task's state.")
         .leader_only()

@@ -100,12 +100,30 @@ pub(crate) async fn submit_batch(
 #[serde(deny_unknown_fields)]
 pub struct Nothing {}
 
+/// Query of a cancellation. Nodes of earlier releases ignore it.
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+pub struct CancelQuery {
+    /// Refuse if a worker has the task already.
+    #[serde(default)]
+    if_pending: bool,
+}
+
 pub(crate) async fn cancel(
     State(app): State<App>,
     Id(task_id): Id,
+    Params(query): Params<CancelQuery>,
     OptionalJson(Nothing {}): OptionalJson<Nothing>,
 ) -> ApiResult<Json<TaskStanding>> {
-    let applied = app.propose(Command::Cancel { task_id: task_id.clone() }).await?;
+    let cancel = app.propose(Command::Cancel { task_id: task_id.clone() });
+    let applied = if query.if_pending {
+        app.catch_up(Consistency::Linearizable, None).await?;
+        let too_late =
+            |state| ApiError::new(ErrorCode::InvalidState, format!("task `{task_id}` is already {state}"));
+        app.dispatch.while_pending(&task_id, cancel).await.map_err(too_late)??
+    } else {
+        cancel.await?
+    };
+
     app.dispatch.task_cancelled(&task_id);
     task_state_answer(task_id, applied)
 }

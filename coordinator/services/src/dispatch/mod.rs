@@ -28,6 +28,7 @@ mod instances;
 mod outcomes;
 mod quotes;
 mod review;
+mod scheduling;
 mod upkeep;
 
 pub use coordinator_core::outcomes::RunTotals;
@@ -36,10 +37,8 @@ pub use review::HoldsUnavailable;
 use api::cluster::Role;
 use api::worker::{Heartbeat, HeartbeatAnswer, LeaseAnswer, LeaseRequest, LeasedTask, MAX_LEASE_WAIT_MS};
 use coordinator_core::awake::Awake;
-use coordinator_core::command::{Command, Reply};
 use coordinator_core::lease_tracker::{CallId, LeaseTracker, LogClock, Timing};
 use coordinator_core::machine::{Backlog, LeaseView, Waiting, WorkerStatus};
-use coordinator_core::scheduler;
 use coordinator_node::{Node, NodeError, RaftView};
 use jiff::{SignedDuration, Timestamp};
 use parking_lot::Mutex;
@@ -50,16 +49,12 @@ use tokio::sync::{Notify, oneshot};
 
 /// The shortest time that a lease call waits. It gives the scheduler time to assign a task to the call.
 const MIN_LEASE_WAIT_MS: u64 = 100;
-/// The most pairs of task and worker in one `Assign`.
-const MAX_PAIRS: usize = 1000;
-/// The time between two *sweeps*. A sweep checks every waiting call for leases to send or to cancel.
-const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
-/// The shortest pause between two plans that find nothing to assign.
-const IDLE_SPACING: Duration = Duration::from_millis(2);
+/// With more waiting calls than this, workers' routine calls share their proofs of leadership.
+const MANY_CALLS: usize = 100;
+/// The time between two shared proofs.
+const SHARED_PROOF_MS: u64 = 100;
 /// The loops read the clock several times a second, so a longer gap means that this process was paused.
 const AWAKE_STEP_MS: u64 = 1_000;
-/// The pause after a failed proposal.
-const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(20);
 
 /// Why a worker's call was not served.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -144,6 +139,8 @@ struct Dispatcher {
     state: Mutex<State>,
     /// Wakes the scheduling loop.
     wake: Notify,
+    /// Locked for writing from a plan until its `Assign` is applied.
+    assigning: tokio::sync::RwLock<()>,
     /// The node's store, which knows whether the previous release's database is still kept.
     store: std::sync::OnceLock<std::sync::Weak<coordinator_store::Store>>,
     /// What the last review of the workers in this term found.
@@ -169,6 +166,7 @@ impl Dispatch {
                 awake: Awake::new(AWAKE_STEP_MS),
             }),
             wake: Notify::new(),
+            assigning: Default::default(),
             store: Default::default(),
             reviewed: Mutex::default(),
             tried_with_tests: Mutex::default(),
@@ -202,7 +200,7 @@ impl Dispatch {
         })?;
 
         // A deposed leader must not answer, so prove leadership first.
-        self.node().read_barrier().await?;
+        self.prove_leadership().await?;
         let comparison = self.compare_leases(worker_id, &heartbeat.tokens);
         self.queue_as_delivered(comparison.newly_delivered)?;
         Ok(HeartbeatAnswer { cancel: comparison.cancel, draining: comparison.draining })
@@ -227,7 +225,7 @@ impl Dispatch {
 
         // A deposed leader must not answer, so prove leadership unless an `Assign` has just done that.
         if wakeup.leadership == Leadership::Unproven {
-            self.node().read_barrier().await?;
+            self.prove_leadership().await?;
         }
 
         // Compare again, because leases may have ended while the call waited.
@@ -238,6 +236,17 @@ impl Dispatch {
         self.queue_as_delivered(comparison.newly_delivered)?;
         call.answered = true;
         Ok(LeaseAnswer { tasks, cancel: comparison.cancel, draining: comparison.draining })
+    }
+
+    /// Proves that this node still leads. Each proof is a round trip to the followers, which calls share if they ask at
+    /// the same moment. So in a large fleet, they wait for the next tick of a common clock.
+    async fn prove_leadership(&self) -> Result<(), NodeError> {
+        if self.waiting_calls() > MANY_CALLS {
+            let started = self.inner.started;
+            let tick_ms = (started.elapsed().as_millis() as u64).next_multiple_of(SHARED_PROOF_MS);
+            tokio::time::sleep_until((started + Duration::from_millis(tick_ms)).into()).await;
+        }
+        self.node().read_barrier().await.map(drop)
     }
 
     /// The tasks of the leases with these tokens, for the answer to a lease call.
@@ -513,108 +522,6 @@ impl Dispatch {
             }
         }
     }
-
-    /// Plans and assigns for as long as this node leads.
-    async fn schedule(&self) {
-        let mut applied = self.node().watch_applied();
-        let mut swept_at = Instant::now();
-        loop {
-            if swept_at.elapsed() >= SWEEP_INTERVAL {
-                swept_at = Instant::now();
-                self.sweep();
-            }
-
-            // Mark the entries applied so far as seen, so that only a later entry ends the sleep below.
-            applied.borrow_and_update();
-            let (are_calls_waiting, until_task_retry) = match self.assign().await {
-                Round::Assigned => continue,
-                Round::Failed => {
-                    tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
-                    continue;
-                }
-                Round::NoWaitingCall => (false, None),
-                Round::NothingReady { until_task_retry } => (true, until_task_retry),
-            };
-
-            // Sleep until a wake-up, the next sweep or the next retry of a task, whichever comes first. While calls
-            // are waiting, a newly applied entry ends the sleep too, because it may have made a task ready.
-            let until_sweep = SWEEP_INTERVAL.saturating_sub(swept_at.elapsed());
-            let longest_sleep = until_sweep.min(until_task_retry.unwrap_or(until_sweep)).max(IDLE_SPACING);
-            tokio::select! {
-                () = self.inner.wake.notified() => {}
-                () = tokio::time::sleep(longest_sleep) => {}
-                changed = applied.changed(), if are_calls_waiting => match changed {
-                    Ok(()) => tokio::time::sleep(IDLE_SPACING).await,
-                    Err(_) => return,
-                }
-            }
-        }
-    }
-
-    /// Wakes every waiting call whose worker has a lease to receive or to cancel.
-    fn sweep(&self) {
-        let waiting_workers = self.with_tracker(|tracker, _| tracker.waiting_workers()).unwrap_or_default();
-        self.send_leases(&waiting_workers, Leadership::Unproven);
-        self.wake_cancelled(|_| true);
-    }
-
-    /// Plans once, logs the plan as an `Assign`, and answers the waiting calls.
-    async fn assign(&self) -> Round {
-        // An offer is the number of free slots in one worker's waiting calls.
-        let mut offers = self.with_tracker(|tracker, _| tracker.offers()).unwrap_or_default();
-        if offers.is_empty() {
-            return Round::NoWaitingCall;
-        }
-        self.mark_workers_that_spoil_runs(&mut offers);
-
-        let (log_ms, next_ready_at_ms) = {
-            let machine = self.node().machine();
-            (machine.log_ms(), machine.next_ready_at_ms())
-        };
-        let now_log_ms = self.now_log_ms(log_ms);
-        let pairs = {
-            let machine = self.node().machine();
-            if machine.has_pending() {
-                scheduler::plan(&machine, now_log_ms, &offers, MAX_PAIRS)
-            } else {
-                Vec::new()
-            }
-        };
-        if pairs.is_empty() {
-            // The plan has considered the retries that are due already, so only a future retry needs a timer.
-            let retry_at_ms = next_ready_at_ms.filter(|at| *at > now_log_ms);
-            let until_task_retry = retry_at_ms.map(|at| Duration::from_millis(at - now_log_ms));
-            return Round::NothingReady { until_task_retry };
-        }
-
-        let workers: BTreeSet<String> = pairs.iter().map(|(_, worker)| worker.clone()).collect();
-        match self.node().propose(Command::Assign { pairs }).await {
-            Ok(applied) if applied.reply == Reply::Count(0) => Round::Failed,
-            Ok(_) => {
-                self.send_leases(&workers, Leadership::Proven);
-                Round::Assigned
-            }
-            Err(error) => {
-                tracing::debug!(%error, "an assignment was not logged");
-                Round::Failed
-            }
-        }
-    }
-}
-
-/// How a round of the scheduler went.
-enum Round {
-    /// Leases were granted; more tasks may be ready.
-    Assigned,
-    /// The proposal failed, or none of its pairs was still valid.
-    Failed,
-    /// No waiting call has a free slot.
-    NoWaitingCall,
-    /// Calls are waiting, but no task is ready for them.
-    NothingReady {
-        /// The time until the next retry of a task is due. `None` if no retry lies in the future.
-        until_task_retry: Option<Duration>,
-    },
 }
 
 /// How the leases that a worker listed in its call differ from its leases in the state machine.
