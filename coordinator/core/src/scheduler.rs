@@ -6,7 +6,8 @@
 //! count as one run. Within a run, tasks go in order of submission.
 //!
 //! A task's requirements are never relaxed. If no worker that asks for work meets them, the task waits and later
-//! tasks go ahead. To spread the load, a task goes to the suitable worker with the most free slots.
+//! tasks go ahead. To spread the load, a task goes to the suitable worker with the most free slots. Among equals,
+//! one that has lately run the same project goes first, because it need not fetch the files.
 //!
 //! Terms in this file:
 //!
@@ -129,6 +130,8 @@ pub fn plan(machine: &Machine, now_log_ms: u64, offers: &[Offer], limit: usize) 
     let (mut classes, mut heads) = scan_queue(machine, now_log_ms, &seats);
     let kept_free = seat_to_keep_free(machine, &heads, &mut classes, &seats);
     let mut open_seats = rank_seats(machine, &seats, kept_free);
+    // A search for a warm seat is long if it fails, so it is not repeated for the same run and rank.
+    let mut without_warm_seat = BTreeSet::new();
 
     while pairs.len() < limit
         && !open_seats.is_empty()
@@ -140,8 +143,8 @@ pub fn plan(machine: &Machine, now_log_ms: u64, offers: &[Offer], limit: usize) 
         }
 
         // If no seat fits the head, its whole lane drops out of this plan: the later tasks have the same requirements.
-        let fits = |ranked: &RankedSeat| class.fits(&head, &seats[ranked.seat_index]);
-        let Some(chosen) = open_seats.iter().copied().find(fits) else {
+        let mut fits = |ranked: &RankedSeat| class.fits(&head, &seats[ranked.seat_index]);
+        let Some(mut chosen) = open_seats.iter().copied().find(&mut fits) else {
             class.has_no_seat = !other_lanes_may_fit(class, &open_seats);
 
             // If this task waits for the seat that is kept free, that seat must not be given anything further.
@@ -153,6 +156,16 @@ pub fn plan(machine: &Machine, now_log_ms: u64, offers: &[Offer], limit: usize) 
             }
             continue;
         };
+
+        if let Some(project) = machine.project_of_run(head.run)
+            && !without_warm_seat.contains(&(head.run, chosen.rank))
+        {
+            let mut equals = open_seats.range(chosen..).take_while(|ranked| ranked.rank == chosen.rank);
+            match equals.find(|ranked| seats[ranked.seat_index].worker.is_warm_for(project) && fits(ranked)) {
+                Some(warm) => chosen = *warm,
+                None => _ = without_warm_seat.insert((head.run, chosen.rank)),
+            }
+        }
 
         // Assign the task. The seat is then ranked by the slots that it has left, or is closed if it has none.
         let seat = &mut seats[chosen.seat_index];

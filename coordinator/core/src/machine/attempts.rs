@@ -286,9 +286,15 @@ impl Machine {
         self.past.turns.note_end(spec.run, at.log_ms);
 
         // Take the lease from the worker.
+        let project = self.project_of_run(spec.run);
         self.leases.remove(&token);
         if let Some(worker) = self.workers.get_mut(&worker_id) {
             worker.remove_lease(token, seq, &spec.demand);
+            if end.outcome != AttemptOutcome::NotRun
+                && let Some(project) = project
+            {
+                worker.form.projects.note(project);
+            }
         }
 
         // The error counts against this worker only if the task is passed on. With no other worker to try the task,

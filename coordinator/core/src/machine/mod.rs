@@ -33,6 +33,7 @@ pub mod members;
 mod named_leases;
 mod past;
 mod queue;
+mod recent_projects;
 mod records;
 pub mod restore;
 mod revocations;

@@ -113,6 +113,7 @@ pub(crate) struct Form {
     pub(crate) joined_ms: u64,
     /// The worker's spec before its labels, resources or types last changed.
     pub(crate) former: Option<Arc<WorkerSpec>>,
+    pub(crate) projects: super::recent_projects::RecentProjects,
 }
 
 /// A task, and which other tasks its result is compared with.
