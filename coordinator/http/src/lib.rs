@@ -23,6 +23,7 @@ mod read;
 mod relay;
 mod route_table;
 mod routes;
+mod shares;
 mod shortcut;
 mod store_queries;
 mod validate;

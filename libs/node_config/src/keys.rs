@@ -57,7 +57,7 @@ config_keys! {
         piece_cache_mb: u64 = or(4096), Live, recommended "twice the largest project with its environment, or more";
         /// Maximum number of open client connections; fewer if the process may open only few files. Beyond
         /// it, requests are refused (503).
-        max_concurrent_connections: usize = or(10_000), Live, recommended "100 or more";
+        max_concurrent_connections: usize = or(25_000), Live, recommended "100 or more";
         /// Timeout for connecting to a peer, seconds.
         connection_timeout: u64 = or(5), Restart, recommended "1 to 10";
         /// Failed connection attempts in a row before the log reports a peer as unreachable; the node keeps retrying.

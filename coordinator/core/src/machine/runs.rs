@@ -32,10 +32,11 @@ use super::effect::{Effect, EventKind};
 use super::run::{Run, counter_for};
 use super::tasks::Task;
 use super::{Machine, at_limit, event, refused, unknown_run};
-use crate::command::{Command, Reply, RunSpec, Stamp, TestTally};
+use crate::command::{Command, Reply, RunSpec, Stamp, TaskSpec, TestTally};
 use api::ErrorCode;
 use api::run::{RunPage, RunRecord, RunState, TESTS};
 use api::task::{PAGE_MAX, TaskState};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The most open tasks that one command cancels: it is applied in one step and blocks everything else.
@@ -469,6 +470,19 @@ impl Machine {
             Some(run) => u64::from(run.tasks.running),
             None => (self.leases.len() as u64).saturating_sub(self.runs.running_tasks),
         }
+    }
+
+    /// Returns a run whose unfinished tasks would have more than `limit` bytes of configs once `tasks` are submitted.
+    pub fn run_beyond(&self, limit: u64, tasks: &[TaskSpec]) -> Option<u64> {
+        let mut bytes_by_run = BTreeMap::new();
+        for task in tasks.iter().filter(|task| task.run != 0 && self.tasks.by_id(&task.task_id).is_none()) {
+            let bytes = bytes_by_run.entry(task.run).or_insert_with(|| self.tasks.open_bytes_of(task.run));
+            *bytes += task.config.len() as u64;
+            if *bytes > limit {
+                return Some(task.run);
+            }
+        }
+        None
     }
 
     /// A task as it was submitted.

@@ -438,9 +438,28 @@ pub(crate) struct Tasks {
     finished: BTreeSet<(u64, u64)>,
     /// Total bytes of the configs, results and errors of the finished tasks.
     finished_bytes: u64,
+    /// Total bytes of the configs of the unfinished tasks, by run.
+    open_bytes: OpenBytes,
     /// The cut in progress: a view of the tasks as of one log entry, which is read in steps while they keep
     /// changing.
     cut: Option<TaskCut>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct OpenBytes(BTreeMap<u64, u64>);
+
+impl OpenBytes {
+    fn add(&mut self, spec: &Spec) {
+        *self.0.entry(spec.run).or_default() += spec.config.len() as u64;
+    }
+
+    fn subtract(&mut self, spec: &Spec) {
+        let bytes = self.0.entry(spec.run).or_default();
+        *bytes = bytes.saturating_sub(spec.config.len() as u64);
+        if *bytes == 0 {
+            self.0.remove(&spec.run);
+        }
+    }
 }
 
 impl Tasks {
@@ -450,6 +469,8 @@ impl Tasks {
         self.by_state[state_index(task.state)].insert(seq);
         if task.state.is_final() {
             self.finished.insert((task.ended_log_ms, seq));
+        } else {
+            self.open_bytes.add(&task.spec);
         }
         self.finished_bytes += task.finished_bytes();
         self.by_seq.insert(seq, Box::new(task));
@@ -492,9 +513,11 @@ impl Tasks {
             self.by_state[state_index(task.state)].insert(seq);
             if old_state.is_final() {
                 self.finished.remove(&(old_ended_ms, seq));
+                self.open_bytes.add(&task.spec);
             }
             if task.state.is_final() {
                 self.finished.insert((task.ended_log_ms, seq));
+                self.open_bytes.subtract(&task.spec);
             }
         }
         Some(TaskChange {
@@ -517,6 +540,10 @@ impl Tasks {
         self.finished_bytes
     }
 
+    pub(crate) fn open_bytes_of(&self, run: u64) -> u64 {
+        self.open_bytes.0.get(&run).copied().unwrap_or(0)
+    }
+
     pub(crate) fn unfinished_len(&self) -> u64 {
         (self.by_seq.len() - self.finished.len()) as u64
     }
@@ -532,7 +559,9 @@ impl Tasks {
         }
         self.ids.remove(&task.spec.id, seq);
         self.by_state[state_index(task.state)].remove(&seq);
-        self.finished.remove(&(task.ended_log_ms, seq));
+        if !self.finished.remove(&(task.ended_log_ms, seq)) {
+            self.open_bytes.subtract(&task.spec);
+        }
         self.finished_bytes -= task.finished_bytes();
         Some(task)
     }

@@ -13,7 +13,7 @@ use crate::layers::idempotency::{self, KeyedBody, KeyedOptional};
 use crate::problem::{ApiError, ApiResult};
 use crate::read::{Consistency, Freshness};
 use crate::relay::Relay;
-use crate::{App, validate};
+use crate::{App, shares, validate};
 use api::ErrorCode;
 use api::task::{
     BatchSubmitted, NewBatch, NewTask, PAGE_DEFAULT, PAGE_MAX, ResultReport, Retried, RetryMany, Submitted,
@@ -38,6 +38,7 @@ pub(crate) async fn submit(
     let salt = key.as_ref().map(|key| key.salt);
     let limits = app.node.settings();
     let spec = validate::new_task(body, &limits, idempotency::id_generator(salt)).map_err(invalid)?;
+    shares::check_run_size(&app, std::slice::from_ref(&spec))?;
     let mut task_id = spec.task_id.clone();
 
     let written = app.write(key, KeyedWrite::Submit { tasks: vec![spec] }).await?;
@@ -80,6 +81,7 @@ pub(crate) async fn submit_batch(
     let salt = key.as_ref().map(|key| key.salt);
     let limits = app.node.settings();
     let specs = validate::new_batch(body.tasks, &limits, idempotency::id_generator(salt)).map_err(invalid)?;
+    shares::check_run_size(&app, &specs)?;
     let mut task_ids: Vec<String> = specs.iter().map(|spec| spec.task_id.clone()).collect();
 
     let written = app.write(key, KeyedWrite::Submit { tasks: specs }).await?;

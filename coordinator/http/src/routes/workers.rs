@@ -4,7 +4,7 @@ use super::tasks::{invalid, unexpected};
 use crate::extract::{Id, JsonBody, OptionalJson, Params, check_may_act_as};
 use crate::problem::{self, ApiError, ApiResult};
 use crate::read::Freshness;
-use crate::{App, validate};
+use crate::{App, shares, validate};
 use api::ErrorCode;
 use api::worker::{
     Drain, FinishedAttempt, Heartbeat, HeartbeatAnswer, LeaseAnswer, LeaseRequest, MAX_LEASE_WAIT_MS,
@@ -32,6 +32,8 @@ pub(crate) async fn register(
     check_may_act_as(&caller, &body.worker_id)?;
     let worker = validate::worker(body).map_err(invalid)?;
     let worker_id = worker.worker_id.clone();
+    shares::check_room_for_worker(&app, &worker_id)?;
+
     // Another process may have this worker id. Take the id from it if it has stopped responding, and fail otherwise.
     app.dispatch.free_id(&worker).await.map_err(|e| dispatch_error(&app, e))?;
     app.propose(Command::RegisterWorker { worker }).await?;
