@@ -25,8 +25,8 @@ processors:
             - attributes["holdfast.incident.id"] != nil
             # A node emits this span within 40 s of a submission. The task may still fail, after the decision.
             - name == "task.unfinished"
-            # An idle worker's request for a lease is meant to wait.
-            - kind.string == "Server" and end_time_unix_nano - start_time_unix_nano > 250000000 and attributes["http.route"] != "/api/workers/{id}/lease"
+            # The long polls of workers and clients are meant to wait.
+            - kind.string == "Server" and end_time_unix_nano - start_time_unix_nano > 250000000 and attributes["http.route"] != "/api/workers/{id}/lease" and attributes["http.route"] != "/api/runs/{run}/progress"
       - name: some-of-the-rest
         type: probabilistic
         probabilistic:

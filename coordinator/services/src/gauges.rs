@@ -217,10 +217,21 @@ pub fn waiting(meter: &Meter, dispatch: &Dispatch) {
         ];
         counts.map(|(reason, n)| (n, vec![KeyValue::new("reason", reason)])).to_vec()
     });
+
     let oldest = dispatch.clone();
     gauge_f64(meter, &metrics::TASKS_OLDEST_PENDING, move || {
         plain(oldest.waiting_tasks().longest_ms as f64 / 1000.0)
     });
+
+    let pools = dispatch.clone();
+    gauge(meter, &metrics::POOL_DEMAND, move || {
+        pools
+            .demand_by_pool()
+            .into_iter()
+            .map(|(pool, slots)| (slots, vec![KeyValue::new("pool", pool)]))
+            .collect()
+    });
+
     let unplaceable = dispatch.clone();
     gauge(meter, &metrics::TASKS_UNPLACEABLE, move || {
         let asked_for = unplaceable.waiting_tasks().asked_for;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The environment variable that carries the context.
-pub(crate) const VARIABLE: &str = "HOLDFAST_BATCH";
+pub(crate) const VARIABLE: &str = api::fleet::CONTEXT_VARIABLE;
 
 /// The context of one batch. It is empty if the client is an older one.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -20,7 +20,7 @@ pub struct BatchContext {
     /// The client's [`crate::checkout::fingerprints`].
     pub fingerprints: Option<BTreeMap<String, String>>,
     /// For each worker, the range of numbers that it gives its slots. A number appears in a name such as `gw0` or
-    /// `gw1`.
+    /// `gw1`. In a large fleet the client leaves this empty, and the leader adds the range of the batch's worker.
     pub slots: BTreeMap<String, Range<u64>>,
     /// The number of slots of all workers together, or the expected number if no worker has joined yet.
     pub slot_count: u64,

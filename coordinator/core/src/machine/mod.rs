@@ -25,6 +25,7 @@ mod effect;
 mod errands;
 mod evict;
 pub(crate) mod fleet;
+mod following;
 mod format1;
 pub mod inspect;
 mod keys;

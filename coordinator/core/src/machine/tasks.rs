@@ -532,6 +532,11 @@ impl Tasks {
         self.finished.first().copied()
     }
 
+    /// The finished tasks that ended at or after this log time.
+    pub(crate) fn finished_since(&self, log_ms: u64) -> impl Iterator<Item = &Task> {
+        self.finished.range((log_ms, 0)..).filter_map(|(_, seq)| self.get(*seq))
+    }
+
     pub(crate) fn finished_len(&self) -> u64 {
         self.finished.len() as u64
     }

@@ -40,9 +40,10 @@ impl Purpose {
             "/api/admin/check_in" => Some(Purpose::Routine(Program::Daemon)),
             // An observer reports its own refused token.
             _ if listener::scrapes::is_from(OBSERVER_USER_AGENT, request.headers()) => None,
-            "/api/workers" | "/api/runs/{run}/variables" | api::order::LEADER_TICKET_PATH => {
-                Some(Purpose::Preparation)
-            }
+            "/api/workers"
+            | "/api/runs/{run}/check_in"
+            | "/api/runs/{run}/variables"
+            | api::order::LEADER_TICKET_PATH => Some(Purpose::Preparation),
             _ => None,
         }
     }

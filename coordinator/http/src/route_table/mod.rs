@@ -3,6 +3,7 @@
 //! Four things are derived from it: the router, the check before every handler ([`crate::layers::access`]), the
 //! API's description ([`openapi`]), and the answer to a method that a path does not take.
 
+mod fleet_rows;
 pub mod openapi;
 mod peer_rows;
 mod piece_rows;

@@ -31,6 +31,7 @@ pub(super) fn all() -> Vec<Endpoint> {
         test_rows(),
         worker_rows(),
         super::variable_rows::all(),
+        super::fleet_rows::all(),
         work_rows(),
         maintenance_rows(),
         cluster_rows(),

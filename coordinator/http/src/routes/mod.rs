@@ -10,6 +10,7 @@ pub mod config;
 pub mod containment;
 pub mod divergence;
 pub mod events;
+pub(crate) mod fleet;
 pub mod health;
 pub mod history;
 pub mod logs;

@@ -242,7 +242,7 @@ fn brief_record_in_memory(app: &App, run: u64) -> Option<RunRecord> {
 }
 
 /// Catches up with the leader, and returns the run's number. Fails unless the run is in memory.
-async fn require_number_in_memory(app: &App, run_ref: &str) -> ApiResult<u64> {
+pub(super) async fn require_number_in_memory(app: &App, run_ref: &str) -> ApiResult<u64> {
     app.catch_up(Consistency::Linearizable, None).await?;
     number_in_memory(app, run_ref).ok_or_else(|| unknown_run(run_ref))
 }
@@ -277,7 +277,7 @@ fn while_migrating(app: &App, run_ref: &str) -> WhileMigrating {
     if number_in_memory(app, run_ref).is_some() { WhileMigrating::Answer } else { WhileMigrating::Refuse }
 }
 
-fn unknown_run(run_ref: &str) -> ApiError {
+pub(super) fn unknown_run(run_ref: &str) -> ApiError {
     ApiError::new(ErrorCode::UnknownRun, format!("there is no run `{run_ref}`"))
 }
 

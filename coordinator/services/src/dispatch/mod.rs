@@ -24,11 +24,13 @@
 //!   machine, and only a logged command ends one.
 
 mod attempts;
+mod clients;
 mod instances;
 mod outcomes;
 mod quotes;
 mod review;
 mod scheduling;
+mod slot_numbers;
 mod upkeep;
 
 pub use coordinator_core::outcomes::RunTotals;
@@ -150,6 +152,7 @@ struct Dispatcher {
     /// By worker: the log time at which it last reported progress in preparing a project's files.
     preparing: Mutex<HashMap<String, u64>>,
     outcomes: outcomes::OutcomeWatch,
+    clients: Mutex<clients::Clients>,
 }
 
 impl Dispatch {
@@ -172,6 +175,7 @@ impl Dispatch {
             tried_with_tests: Mutex::default(),
             preparing: Mutex::default(),
             outcomes: Default::default(),
+            clients: Mutex::default(),
         };
         Dispatch { inner: Arc::new(inner) }
     }
@@ -266,7 +270,19 @@ impl Dispatch {
         if !instances::owns(&machine, worker_id, instance) {
             return None;
         }
-        Some(tokens.iter().filter_map(|token| machine.leased_task(*token, expires_at)).collect())
+        let mut tasks =
+            Vec::from_iter(tokens.iter().filter_map(|token| machine.leased_task(*token, expires_at)));
+        drop(machine);
+
+        for task in tasks.iter_mut().filter(|task| task.kind == api::run::TESTS) {
+            let Some(run) = self.node().machine().run_of_lease(task.token) else { continue };
+            if let Some(origin) = &run.origin
+                && let Some(config) = slot_numbers::add_to(&task.config, origin, worker_id)
+            {
+                task.config = config;
+            }
+        }
+        Some(tasks)
     }
 
     /// Queues the leases with these tokens, so that `upkeep` logs them as delivered. Fails unless this node leads.
@@ -413,6 +429,7 @@ impl Dispatch {
         *self.inner.reviewed.lock() = api::work::Work::default();
         self.inner.tried_with_tests.lock().clear();
         self.inner.preparing.lock().clear();
+        *self.inner.clients.lock() = clients::Clients::default();
         let mut state = self.inner.state.lock();
         if state.tracker.as_ref().is_some_and(|tracker| tracker.term() <= term) {
             state.tracker = None;

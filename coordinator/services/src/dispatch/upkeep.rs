@@ -68,6 +68,7 @@ impl Dispatch {
             self.review_workers(),
             every(RUNS_INTERVAL, || self.end_runs()),
             every(RUNS_INTERVAL, || self.cancel_abandoned_errands()),
+            every(RUNS_INTERVAL, || async { self.forget_departed_clients() }),
             every(EVICTION_INTERVAL, || self.evict()),
             every(CHECKPOINT_INTERVAL, || self.checkpoint(&checkpointed_index)),
         );

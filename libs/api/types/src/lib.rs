@@ -27,6 +27,7 @@ pub mod drill;
 pub mod error;
 pub mod event;
 pub mod failpoint;
+pub mod fleet;
 pub mod history;
 pub mod holds;
 pub mod installation;

@@ -130,6 +130,7 @@ metrics! {
     TASKS_WAITING = Gauge "holdfast.tasks.waiting" "{task}" ["reason"] "Pending tasks by what they wait for: free_slot (workers that could take them are busy), no_worker (no running worker ever could), retry_time, maintenance.";
     TASKS_OLDEST_PENDING = Gauge "holdfast.tasks.oldest.pending" "s" [] "For how long the task has been waiting for a worker that has waited longest; 0 where none waits.";
     TASKS_UNPLACEABLE = Gauge "holdfast.tasks.unplaceable" "{task}" ["requirement"] "Pending tasks that no running worker could ever take, by what they ask for: five at most are named, the others counted as other.";
+    POOL_DEMAND = Gauge "holdfast.pool.demand.slots" "{slot}" ["pool"] "On the leader: the slots that running, waiting and unsubmitted tasks could use, by the labels that they require. The pool `any` is for tasks that require none. The 50 largest are named, and the rest count as `other`.";
     TASKS_STALLED = Gauge "holdfast.tasks.stalled" "s" [] "On the leader: for how long the busy workers that tasks wait for have finished nothing; 0 below 30 seconds.";
     TASKS_SUBMITTED = Counter "holdfast.tasks.submitted" "{task}" [] "Tasks accepted.";
     TASKS_COMPLETED = Counter "holdfast.tasks.completed" "{task}" [] "Tasks completed.";

@@ -145,9 +145,10 @@ fn is_post_without_order(resource: &str, item: Option<&str>, action: Option<&str
     // For example, a daemon's `/api/admin/check_in`.
     let is_announcement = resource == "admin" && matches!(item, Some("check_in" | "conditions" | "drill"));
     // For example, `/api/workers/{id}/heartbeat` and `/api/runs/{run}/attend`.
-    let is_sign_of_life = matches!(action, Some("heartbeat" | "lease" | "attend" | "conditions"));
+    let is_sign_of_life =
+        matches!(action, Some("heartbeat" | "lease" | "attend" | "check_in" | "conditions"));
     // A result carries a fencing token, which already keeps a late or repeated copy from taking effect.
-    let is_result = matches!(action, Some("result" | "results"));
+    let is_result = matches!(action, Some("result" | "results" | "exits"));
     // These change nothing that lasts. The issuer also remembers the answer to an order, and this one has secrets.
     let passes_variables = action == Some("variables");
 
