@@ -221,7 +221,10 @@ fn negative_probe_report(error: PrepareError) -> AttemptReport {
 async fn run_errand(transfer: Transfer<'_>, errand: &Errand) -> Option<AttemptReport> {
     let worker = transfer.worker;
     let teardown = match errand {
-        Errand::End(process) => worker.remains.end_runner(*process).await,
+        Errand::End(process) => {
+            worker.remains.mark_reported(*process);
+            worker.remains.end_runner(*process).await
+        }
         Errand::Release(run) => {
             worker.remains.release(run).await;
             worker.workspaces.release(run).await;

@@ -31,6 +31,7 @@ mod collections;
 mod conditions;
 mod descendants;
 mod done;
+mod exits;
 pub mod first_process;
 pub mod guard;
 pub mod lease_set;

@@ -16,6 +16,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use runners::BatchReport;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -58,6 +59,8 @@ struct PausedRunner {
     ended: CancellationToken,
     /// The runner's final report and the files of its teardown, once the runner has ended.
     report: Mutex<Option<(BatchReport, Outgoing)>>,
+    /// Whether that report has left this worker.
+    is_reported: AtomicBool,
 }
 
 /// A paused runner that occupies a slot.
@@ -165,6 +168,27 @@ impl Remains {
         paused.report.lock().clone()
     }
 
+    pub fn mark_reported(&self, runner_id: u64) {
+        for run in self.runs.lock().values() {
+            if let Some(paused) = run.paused.lock().get(&runner_id) {
+                paused.is_reported.store(true, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// The run's name and the id of each runner whose final report is still to be sent.
+    pub fn unreported_runners(&self) -> Vec<(String, u64)> {
+        let mut unreported = Vec::new();
+        for (name, run) in self.runs.lock().iter() {
+            for (id, paused) in run.paused.lock().iter() {
+                if !paused.is_reported.load(Ordering::Relaxed) {
+                    unreported.push((name.clone(), *id));
+                }
+            }
+        }
+        unreported
+    }
+
     /// Ends a run's runners, and then its leftover processes, which the runners may need for their teardown. Keeps the
     /// runners' reports.
     pub async fn end_processes(&self, name: &str) {
@@ -216,6 +240,7 @@ impl RunRemains {
             stop_waiting: CancellationToken::new(),
             ended: CancellationToken::new(),
             report: Mutex::default(),
+            is_reported: AtomicBool::new(false),
         });
         self.paused.lock().insert(id, Arc::clone(&paused));
 

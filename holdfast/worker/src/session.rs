@@ -8,7 +8,7 @@
 use super::lease_set::Admission;
 use super::registration::{CALL_LIMIT, Registration};
 use super::state::WorkerState;
-use super::{Shutdown, WorkerConfig, WorkerError, attempt, conditions, done, metrics};
+use super::{Shutdown, WorkerConfig, WorkerError, attempt, conditions, done, exits, metrics};
 use api::ErrorCode;
 use api::worker::{Heartbeat, HeartbeatAnswer, LeaseAnswer, LeaseRequest, LeasedTask, ONLY_LABEL, Welcome};
 use client::{Client, ClientError, Repeat};
@@ -31,6 +31,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 const LAST_LEASES_LIMIT: Duration = Duration::from_secs(1);
 /// How often a drain checks whether it should give up on undelivered results.
 const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// How often a draining worker looks for runners that have paused.
+const HAND_OVER_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a killed worker waits for its processes to be gone.
 const KILL_LIMIT: Duration = Duration::from_secs(5);
 
@@ -45,6 +47,8 @@ pub struct Session {
     leader_lost: Notify,
     /// True while the coordinator wants this worker to take no new tasks.
     told_to_drain: AtomicBool,
+    /// Held while runners' reports are sent, so that the worker does not exit in the middle of that.
+    handing_over: tokio::sync::Mutex<()>,
     /// Cancelled when the session ends. It stops the heartbeats and the other background tasks.
     ended: CancellationToken,
 }
@@ -58,6 +62,7 @@ impl Session {
             is_connected: AtomicBool::new(false),
             leader_lost: Notify::new(),
             told_to_drain: AtomicBool::new(false),
+            handing_over: Default::default(),
             ended: CancellationToken::new(),
         });
 
@@ -85,6 +90,7 @@ impl Session {
             tokio::spawn(self.ended.clone().run_until_cancelled_owned(watching));
         }
 
+        tokio::spawn(self.ended.clone().run_until_cancelled_owned(self.clone().hand_over_while_draining()));
         let tracker = TaskTracker::new();
         let heartbeats = tokio::spawn(self.clone().send_heartbeats());
         let deliveries = tokio::spawn(self.clone().deliver_results());
@@ -113,6 +119,26 @@ impl Session {
 
     async fn deliver_results(self: Arc<Self>) {
         self.state.reporter.deliver_all(&self.registration, &self.ended).await;
+    }
+
+    /// Reports on paused runners without waiting for the end of a drain, which another run's task may hold up.
+    async fn hand_over_while_draining(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(HAND_OVER_INTERVAL).await;
+            if self.told_to_drain.load(Ordering::Relaxed) || self.state.shutdown.drain.is_cancelled() {
+                self.hand_over_exits().await;
+            }
+        }
+    }
+
+    /// A kill ends this at once. A teardown that the worker has killed must not be reported as the suite's failure.
+    async fn hand_over_exits(&self) {
+        let _one_at_a_time = self.handing_over.lock().await;
+        tokio::select! {
+            biased;
+            () = self.state.shutdown.kill.cancelled() => {}
+            () = exits::hand_over(&self.state.remains, &self.registration) => {}
+        }
     }
 
     /// Registers, and retries until that succeeds, the cluster refuses this worker for good, or the shutdown begins.
@@ -338,6 +364,7 @@ impl Session {
         loop {
             let is_killed = tokio::select! {
                 () = tracker.wait() => {
+                    self.hand_over_exits().await;
                     self.state.remains.release_all().await;
                     return self.hand_back_killed_tasks().await;
                 }
@@ -375,7 +402,7 @@ impl Session {
 }
 
 /// Whether the cluster has refused a call for a reason that a retry will not change.
-fn is_permanent_refusal(error: &ClientError) -> bool {
+pub(crate) fn is_permanent_refusal(error: &ClientError) -> bool {
     use ErrorCode::*;
     matches!(
         error.code(),
