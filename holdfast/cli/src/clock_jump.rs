@@ -4,9 +4,9 @@
 //! operator starts confirms the new date and deletes those records. So the command first says what would be deleted and,
 //! on a terminal, asks the user.
 
-use crate::{CliError, print};
 use api::condition::{Condition, Program};
 use api::report::FullReport;
+use cli_base::{CliError, print};
 use client::Client;
 use program::condition::Reason;
 use std::io::IsTerminal;

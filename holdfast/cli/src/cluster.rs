@@ -1,14 +1,15 @@
-//! `holdfast status`, `holdfast transfer`, and the search for the leader that other commands share.
+//! `holdfast status` and `holdfast transfer`.
 //!
 //! `status` shows a table of the nodes below a verdict, which is the headline and the open incidents. The verdict comes
 //! from the monitor. If the monitor can't give one, the command examines the nodes itself.
 
-use super::verdict::{self, SourcedVerdict, VerdictArgs};
-use super::{CliError, ClusterArgs, EXIT_NOT_SO, print};
-use crate::style::{Palette, Tone};
 use api::cluster::{PeerStatus, Role, Status};
 use api::upgrade::Upgrade;
 use api::worker::held_text;
+use cli_base::leader::{STATUS_LIMIT, leader_status, reason, status_of};
+use cli_base::style::{Palette, Tone};
+use cli_base::verdict::{self, SourcedVerdict, VerdictArgs};
+use cli_base::{CliError, ClusterArgs, EXIT_NOT_SO, print};
 use client::{Client, ClientError, Repeat};
 use futures_util::future::join_all;
 use program::last_link;
@@ -20,8 +21,6 @@ use std::time::{Duration, Instant};
 use triage::evidence::cluster_view::furthest_applied;
 use triage::evidence::storage;
 
-/// How long one node may take to send its status.
-const STATUS_LIMIT: Duration = Duration::from_secs(2);
 /// How long the command searches for the cause of a failure by itself, if there is no monitor.
 const DIAGNOSIS_LIMIT: Duration = Duration::from_secs(4);
 /// The pause between two updates of `status --watch`.
@@ -272,7 +271,7 @@ async fn ask_node(client: &Client, address: &str) -> NodeAnswer {
 
     // The report only adds details, so the node is shown even if it sends none.
     let node = client.at(address).with_deadline(STATUS_LIMIT);
-    if let Ok((report, facts)) = crate::long_work::report_and_facts(&node).await {
+    if let Ok((report, facts)) = cli_base::long_work::report_and_facts(&node).await {
         answer.progress = storage::progress(&report);
         answer.storage_warnings = storage::unfinished_checks(&report, &facts);
         if let Some(why) = storage::write_fault(&report.db) {
@@ -285,19 +284,6 @@ async fn ask_node(client: &Client, address: &str) -> NodeAnswer {
     answer.node_id = Some(status.node_id.clone());
     answer.status = Some(status);
     answer
-}
-
-/// Asks the node at `address` for its status.
-pub(super) async fn status_of(client: &Client, address: &str) -> Result<Status, ClientError> {
-    client.at(address).with_deadline(STATUS_LIMIT).get("/api/status").await
-}
-
-/// The text of an error. If no node was reached, it is only the last failure, without the client's summary before it.
-pub(super) fn reason(error: &ClientError) -> String {
-    match error {
-        ClientError::Unreachable { last, .. } => last.clone(),
-        other => other.to_string(),
-    }
 }
 
 /// Prints the status for people: the verdict, the table of the nodes, and the remarks below it.
@@ -329,7 +315,7 @@ fn show_upgrade(nodes: &[NodeAnswer]) {
     if let Some((_, upgrade)) = known.max_by_key(|(status, _)| furthest_applied(status))
         && !upgrade.began_finalized
     {
-        print::out(&format!("\n{}", crate::upgrade::text(upgrade)));
+        print::out(&format!("\n{}", cli_base::upgrade_notice::text(upgrade)));
     }
 }
 
@@ -343,7 +329,7 @@ fn show_verdict(sourced: &SourcedVerdict) {
         print::out(&palette.paint(Tone::Warn, paused));
     }
     if let Some(protection) = &sourced.verdict.protection {
-        print::out(&crate::doctor::protection::summary(protection, palette));
+        print::out(&cli_base::protection::summary(protection, palette));
     }
     print::out("");
 }
@@ -400,7 +386,7 @@ fn show_cluster_summary(newest: &Status, nodes: &[NodeAnswer]) {
     }
 
     if newest.maintenance.enabled {
-        let since = super::maintenance::describe_since_and_by(&newest.maintenance);
+        let since = cli_base::authorship::describe_since_and_by(&newest.maintenance);
         let line = format!("maintenance is on{since}: no new tasks are accepted or assigned");
         print::out(&Palette::of_stdout().paint(Tone::Warn, &line));
     }
@@ -409,110 +395,6 @@ fn show_cluster_summary(newest: &Status, nodes: &[NodeAnswer]) {
 /// Joins counts into a list such as `3 running, 1 failed`.
 fn join_counts<'a>(counts: impl Iterator<Item = (&'a str, u64)>) -> String {
     counts.map(|(name, n)| format!("{n} {name}")).collect::<Vec<_>>().join(", ")
-}
-
-/// The leader's status or, if no leader can be reached, that of a node that answers.
-///
-/// Every address is tried: a node that was removed or has failed answers, but knows no leader.
-pub async fn leader_status(client: &Client) -> Result<Status, CliError> {
-    let GivenNodes { answered, silent, last_error } = ask_given_nodes(client).await;
-
-    // If several nodes claim to be the leader, the one with the highest term is right.
-    let leaders = answered.iter().filter(|status| status.role == Role::Leader);
-    if let Some(leader) = leaders.max_by_key(|status| status.term) {
-        return Ok(leader.clone());
-    }
-
-    // The leader need not be among the given addresses, but its followers name it.
-    if let Some(leader) = leader_named_by_followers(client, &answered, &silent).await {
-        return Ok(leader);
-    }
-
-    // The nodes that answered may be cut off from a majority that was not asked.
-    if let Some(leader) = leader_among_peers(client, &answered).await {
-        return Ok(leader);
-    }
-
-    // No leader was found, so fall back on the node with the highest term.
-    if let Some(status) = answered.into_iter().max_by_key(|status| status.term) {
-        return Ok(status);
-    }
-
-    // If there is neither an answer nor an error, there was no address to ask.
-    let Some(error) = last_error else { return Err(ClientError::NoAddress.into()) };
-    Err(CliError::CouldNotTell(format!(
-        "no coordinator responds (tried {}): {}",
-        client.addresses().join(", "),
-        reason(&error)
-    )))
-}
-
-/// How the nodes at the addresses that the user gave have answered a request for their status.
-struct GivenNodes<'a> {
-    answered: Vec<Status>,
-    /// The addresses that sent no status.
-    silent: Vec<&'a String>,
-    /// Why the last of those addresses sent none.
-    last_error: Option<ClientError>,
-}
-
-/// Asks every address that the user gave for its status.
-///
-/// A silent node may be a frozen leader. While the request to it waits for its deadline, the other nodes elect a new
-/// leader, and the answers that they have already sent become outdated. So if any node is silent, the nodes that
-/// answered are asked a second time.
-async fn ask_given_nodes(client: &Client) -> GivenNodes<'_> {
-    let mut answered = Vec::new();
-    let mut silent = Vec::new();
-    let mut last_error = None;
-    for _ in 0..2 {
-        let asked: Vec<_> = client.addresses().iter().filter(|address| !silent.contains(address)).collect();
-        let answers = join_all(asked.iter().map(|address| status_of(client, address))).await;
-        answered.clear();
-        for (address, answer) in asked.into_iter().zip(answers) {
-            match answer {
-                Ok(status) => answered.push(status),
-                Err(error) => {
-                    silent.push(address);
-                    last_error = Some(error);
-                }
-            }
-        }
-        if silent.is_empty() {
-            break;
-        }
-    }
-    GivenNodes { answered, silent, last_error }
-}
-
-/// Asks each node that one of the `answered` nodes names as its leader, and returns the first that does lead.
-/// The `silent` addresses are not asked again.
-async fn leader_named_by_followers(
-    client: &Client,
-    answered: &[Status],
-    silent: &[&String],
-) -> Option<Status> {
-    for address in answered.iter().filter_map(|status| status.leader_address.as_ref()) {
-        if !silent.contains(&address)
-            && let Ok(status) = status_of(client, address).await
-            && status.role == Role::Leader
-        {
-            return Some(status);
-        }
-    }
-    None
-}
-
-/// Asks those peers of the `answered` nodes that the user did not name, and returns one that leads the same cluster.
-async fn leader_among_peers(client: &Client, answered: &[Status]) -> Option<Status> {
-    let peers = answered.iter().flat_map(|status| &status.peers).map(|peer| &peer.address);
-    let unasked: BTreeSet<_> = peers.filter(|peer| !client.addresses().contains(peer)).collect();
-    let answers = join_all(unasked.into_iter().map(|peer| status_of(client, peer))).await;
-
-    let leads_same_cluster = |peer: &Status| {
-        peer.role == Role::Leader && answered.iter().any(|status| status.cluster_id == peer.cluster_id)
-    };
-    answers.into_iter().flatten().find(leads_same_cluster)
 }
 
 /// Move leadership to another node.

@@ -6,7 +6,7 @@
 //! `coordinator` also contains this crate, and calls the functions here that concern its help, its messages and the
 //! backup's file. The *local stack* is the cluster that `holdfast up` runs on this machine.
 
-use crate::{CliError, connection, local_stack, print};
+use cli_base::{CliError, connection, print};
 use stack::binaries::Binaries;
 use stack::record::Record;
 use stack::registry;
@@ -109,7 +109,7 @@ impl Delegated {
     fn direct_to_local_stack(&self, command: &mut Command) -> Result<(), CliError> {
         if matches!(self, Delegated::Backup(_))
             && connection::names_no_cluster()
-            && let Some(stack) = local_stack::addresses()
+            && let Some(stack) = cli_base::running_stack::addresses()
         {
             command.env(connection::COORDINATORS, stack.coordinators);
         }
@@ -205,7 +205,8 @@ fn find_program() -> Option<PathBuf> {
 /// Without this check, the user would get an error about a flag that they never typed.
 fn check_ask_is_supported(program: &Path, name: &str) -> Result<(), CliError> {
     let answer = Command::new(program).args([name, ASK, "--help"]).stdin(Stdio::null()).output();
-    let is_usage_error = answer.is_ok_and(|answer| answer.status.code() == Some(crate::EXIT_UNKNOWN.into()));
+    let is_usage_error =
+        answer.is_ok_and(|answer| answer.status.code() == Some(cli_base::EXIT_UNKNOWN.into()));
     if is_usage_error {
         return Err(CliError::Usage(format!(
             "{} is older than `holdfast`, and would replace data without asking. Upgrade it, or run `{PROGRAM} {name}` \

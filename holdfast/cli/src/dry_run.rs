@@ -3,8 +3,8 @@
 //! Invariant: a dry run only reads. It never sends the real request with a dry-run flag, because a node of an earlier
 //! release might ignore the flag and do the work.
 
-use crate::{CliError, EXIT_NOT_SO, EXIT_UNKNOWN, print};
 use api::access::{Role, TokenHolder};
+use cli_base::{CliError, EXIT_NOT_SO, EXIT_UNKNOWN, print};
 use client::Client;
 use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! `holdfast health`: asks one program whether it is healthy. Containers use it as their health check.
 
-use super::roll_call::{ANSWER_LIMIT, RollCall};
-use super::{CliError, connection, node_name, print};
+use cli_base::roll_call::{ANSWER_LIMIT, RollCall};
+use cli_base::{CliError, connection, node_name, print};
 use client::http::{Access, scheme};
 use std::path::PathBuf;
 use std::time::Duration;

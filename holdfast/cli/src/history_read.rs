@@ -1,6 +1,6 @@
 //! Reads from the history of finished tasks, which a node may hold only in part.
 
-use super::{CliError, print};
+use cli_base::{CliError, print};
 use client::Client;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

@@ -1,6 +1,6 @@
 //! Resolves the beginning of an id to the full id. Only commands that change nothing accept such a prefix.
 
-use crate::{CliError, print};
+use cli_base::{CliError, print};
 use std::collections::BTreeSet;
 
 /// The most ids that a message lists.

@@ -8,8 +8,8 @@
 //! code are not affected, because existing scripts take empty output for a failure, and `jq -e` would take an error
 //! document on standard output for a success.
 
-use crate::{CliError, EXIT_NOT_SO, EXIT_UNKNOWN, print};
 use api::ErrorCode;
+use cli_base::{CliError, EXIT_NOT_SO, EXIT_UNKNOWN, print};
 use serde::Serialize;
 use serde_json::json;
 use std::ffi::OsString;

@@ -7,13 +7,10 @@
 
 mod clock_jump;
 mod cluster;
-mod connection;
 pub mod delegate;
-mod differences;
 mod doctor;
 mod drill;
 pub mod dry_run;
-mod files;
 mod health;
 pub mod help;
 mod history_read;
@@ -22,49 +19,31 @@ mod incidents;
 pub mod json_error;
 mod local_stack;
 mod login;
-mod long_work;
 mod maintenance;
 mod members;
 mod node;
-mod node_name;
-mod outage;
 mod peers;
-pub mod print;
 pub mod process;
-mod profile;
-mod project;
 mod repair;
 mod report;
-mod returned_files;
-mod roll_call;
 mod rolling_restart;
-mod run_record;
 mod runs;
 mod secrets;
 mod settings;
-mod site;
 mod snapshot;
-pub mod style;
-pub mod submit;
 mod tasks;
-mod test_run;
 mod upgrade;
-mod variables;
-mod verdict;
 mod worker;
 mod workers;
 
-use api::ErrorCode;
-use client::{Client, ClientError, http::Access};
+pub use cli_base::{CliError, ClusterArgs, EXIT_NOT_SO, EXIT_UNKNOWN, print, style};
+pub use engine::submit;
+
+use cli_base::outage;
+use engine::{project, test_run};
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::process::ExitCode;
-use submit::SendError;
-
-/// The exit code for when the answer is no, the request was refused, or a task failed.
-pub const EXIT_NOT_SO: u8 = 1;
-/// The exit code for when there was no answer, or the usage was wrong.
-pub const EXIT_UNKNOWN: u8 = 2;
 
 /// The subcommands that talk to a cluster.
 #[derive(Debug, clap::Subcommand)]
@@ -143,7 +122,7 @@ pub enum Command {
     Upgrade(upgrade::UpgradeCommand),
     /// Set up a production site, change it, and rotate its keys.
     #[command(subcommand)]
-    Site(site::SiteCommand),
+    Site(installer::SiteCommand),
     /// Log in to a cluster, so that other commands need no flags.
     ///
     /// The addresses, authorities and tokens are kept in `~/.config/holdfast/profile.json`, or in the file that
@@ -291,170 +270,11 @@ pub fn exit(outcome: Result<u8, CliError>) -> ExitCode {
     ExitCode::from(error.exit_code())
 }
 
-/// Where the cluster is, and for whom the answer is.
-#[derive(Debug, Clone, clap::Args)]
-pub struct ClusterArgs {
-    /// Addresses of the nodes. One is enough, but list them all so that the command works while one is down.
-    #[arg(
-        long,
-        env = "HOLDFAST_COORDINATORS",
-        default_value = "127.0.0.1:8080",
-        value_delimiter = ',',
-        value_parser = connection::address(),
-        value_name = "HOST:PORT,…"
-    )]
-    pub coordinators: Vec<String>,
-    /// File with the access token; without it, HOLDFAST_TOKEN or that of `holdfast login` is used.
-    #[arg(long, env = "HOLDFAST_TOKEN_FILE", value_name = "FILE")]
-    pub token_file: Option<PathBuf>,
-    /// Certificates (PEM) of the authorities to trust for https, instead of the system's.
-    #[arg(long, env = "HOLDFAST_CA", value_name = "FILE")]
-    pub ca: Option<PathBuf>,
-    /// Print one JSON document instead of tables. An error is also printed as JSON, as the last line of standard error.
-    #[arg(long)]
-    pub json: bool,
-}
-
-impl ClusterArgs {
-    /// Fails unless every address in `--coordinators` is valid and ends with a port.
-    fn check_addresses(&self) -> Result<(), CliError> {
-        let usage = |why: String| CliError::Usage(format!("--coordinators: {why}"));
-        let (addresses, _) = client::http::addresses(self.coordinators.clone()).map_err(ClientError::from)?;
-        for address in addresses {
-            client::http::base_url(&address).map_err(usage)?;
-            let has_port = address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-            if !has_port {
-                return Err(usage(format!(
-                    "{:?} is not host:port or https://host:port: it must end with the port",
-                    program::input::without_credentials(&address)
-                )));
-            }
-        }
-        Ok(())
-    }
-
-    /// The token and the certificate authorities for this cluster.
-    pub fn access(&self) -> Result<Access, CliError> {
-        connection::to_nodes(&self.coordinators, self.token_file.as_deref(), self.ca.as_deref())
-    }
-
-    /// A client of one node. An address without a scheme gets the scheme of the cluster that the user has named.
-    fn node(&self, address: &str) -> Result<Client, CliError> {
-        // If the profile names the cluster, `with_scheme` looks the address up in the profile instead.
-        let is_secure =
-            !connection::uses_profile() && self.coordinators.iter().any(|given| given.contains("https://"));
-        let address = if is_secure && !address.contains("://") {
-            format!("https://{}", address.trim())
-        } else {
-            connection::with_scheme(address)
-        };
-        ClusterArgs { coordinators: vec![address], ..self.clone() }.client()
-    }
-
-    /// A client of this cluster.
-    pub fn client(&self) -> Result<Client, CliError> {
-        self.check_addresses()?;
-        let access = self.access()?;
-
-        // Loading the token has already logged this warning. So it is printed only if the process has no log.
-        if !tracing::dispatcher::has_been_set()
-            && let Some(why) = self.token_file.as_deref().and_then(program::private::exposed)
-        {
-            print::say(&format!("warning: `--token-file` {why}"));
-        }
-
-        let client = Client::with_access(self.coordinators.iter().cloned(), access)?;
-        outage::note_cluster(&client);
-        Ok(client)
-    }
-}
-
-/// Why a command did not do what it was asked.
-#[derive(Debug, thiserror::Error)]
-pub enum CliError {
-    /// The command line or its input is wrong.
-    #[error("{0}")]
-    Usage(String),
-    /// The cluster refused, or no coordinator answered.
-    #[error("{0}")]
-    Client(#[from] ClientError),
-    /// The answer was no.
-    #[error("{0}")]
-    NotSo(String),
-    /// The outcome is unknown, for example because no answer came in time.
-    #[error("{0}")]
-    CouldNotTell(String),
-    /// This error has kept a run from getting a verdict.
-    #[error(transparent)]
-    NoVerdict(Box<CliError>),
-    /// A run was not submitted, or only a part of it was.
-    #[error("{run_id}: {source}. {advice}")]
-    NotSubmitted {
-        /// The run.
-        run_id: String,
-        /// How far the submission came, and what stopped it.
-        source: SendError,
-        /// What to do next.
-        advice: String,
-    },
-    /// The command has stopped following a run.
-    #[error("{0}")]
-    Stopped(#[from] submit::WatchError),
-    /// An operation on a file or a stream failed.
-    #[error("{what}: {source}")]
-    Io {
-        /// The operation and its object, such as "writing to standard output".
-        what: String,
-        /// What went wrong.
-        source: std::io::Error,
-    },
-    /// The worker ended for another reason than a drain.
-    #[error("{0}")]
-    Worker(#[from] ::worker::WorkerError),
-}
-
-impl CliError {
-    /// The exit code of a command that ends with this error.
-    pub fn exit_code(&self) -> u8 {
-        match self {
-            CliError::Usage(_)
-            | CliError::Io { .. }
-            | CliError::CouldNotTell(_)
-            | CliError::NoVerdict(_)
-            | CliError::Stopped(_) => EXIT_UNKNOWN,
-            CliError::NotSo(_) => EXIT_NOT_SO,
-            CliError::Client(error)
-            | CliError::NotSubmitted { source: SendError { source: error, .. }, .. } => match error.code() {
-                // Only a final refusal counts as "no". A temporary one leaves the answer open.
-                Some(code) if code.retryable() || code == ErrorCode::UnknownOutcome => EXIT_UNKNOWN,
-                Some(_) => EXIT_NOT_SO,
-                None => EXIT_UNKNOWN,
-            },
-            CliError::Worker(::worker::WorkerError::NeverRegistered { .. }) => EXIT_UNKNOWN,
-            CliError::Worker(_) => EXIT_NOT_SO,
-        }
-    }
-}
-
-/// Parses `key=value`, for clap.
-pub fn pair(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        _ => Err(format!("{text:?} is not key=value")),
-    }
-}
-
-/// Parses `key=number`, for clap.
-pub fn amount(text: &str) -> Result<(String, u64), String> {
-    let (key, value) = pair(text)?;
-    let number = value.parse().map_err(|_| format!("{text:?}: {value:?} is not a whole number"))?;
-    Ok((key, number))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use clap::Parser;
+    use client::ClientError;
 
     #[derive(Debug, clap::Parser)]
     struct Program {

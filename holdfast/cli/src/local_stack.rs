@@ -2,13 +2,13 @@
 //!
 //! A stack is a cluster on this machine, together with its monitor, its recovery daemon and its workers.
 
-use super::connection::{self, Addresses};
-use super::dry_run::Forecast;
-use super::{CliError, print};
+use crate::dry_run::Forecast;
+use cli_base::connection::{self};
+use cli_base::{CliError, print};
 use stack::binaries::Binaries;
-use stack::layout::{Layout, NodePlace};
+use stack::layout::Layout;
 use stack::record::Record;
-use stack::{Error, registry, up};
+use stack::{registry, up};
 use std::path::PathBuf;
 
 /// The number of nodes of a new stack.
@@ -134,33 +134,4 @@ impl StackArgs {
         stack::down::run(&self.data())?;
         Ok(0)
     }
-}
-
-impl From<Error> for CliError {
-    fn from(error: Error) -> CliError {
-        match error {
-            Error::Setting(_) | Error::Interrupted(_) | Error::Client { .. } => {
-                CliError::CouldNotTell(error.to_string())
-            }
-            _ => CliError::NotSo(error.to_string()),
-        }
-    }
-}
-
-/// The addresses of the running stack.
-pub fn addresses() -> Option<Addresses> {
-    let Record { layout, .. } = registry::running()?;
-    let nodes: Vec<String> = layout.node_places().iter().map(NodePlace::address).collect();
-    Some(Addresses {
-        coordinators: nodes.join(","),
-        recovery: Some(format!("127.0.0.1:{}", layout.recovery_port())),
-        monitor: Some(layout.monitor_url("")),
-    })
-}
-
-/// The token file of the local stack whose recovery daemon listens at `address`, if it has one.
-pub fn recovery_token_file(address: &str) -> Option<PathBuf> {
-    let listens = |record: &Record| address == format!("127.0.0.1:{}", record.layout.recovery_port());
-    let Record { layout, .. } = registry::all_running().find(listens)?;
-    Some(stack::observability::token_file(&layout)).filter(|file| file.is_file())
 }

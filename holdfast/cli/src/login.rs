@@ -6,11 +6,11 @@
 //! A login starts from the last profile if that is for the same cluster. If no flag or variable names the nodes
 //! ([`connection::uses_profile`]), the command renews the last login. A failure of the monitor is only a warning.
 
-use crate::profile::{self, Profile, VARIABLE, is_same};
-use crate::{CliError, ClusterArgs, connection, print, secrets, verdict};
 use api::ErrorCode;
 use api::access::{LoggedIn, Login, TokenHolder};
 use api::cluster::Members;
+use cli_base::profile::{self, Profile, VARIABLE, is_same};
+use cli_base::{CliError, ClusterArgs, connection, password, print, verdict};
 use client::http::{Access, base_url, scheme};
 use client::{Client, ClientError, Repeat};
 use program::input::{full_path, list};
@@ -201,7 +201,7 @@ impl LoginCommand {
         username: String,
         profile: &mut Profile,
     ) -> Result<(), CliError> {
-        let login = Login { username, password: secrets::read_password()? };
+        let login = Login { username, password: password::read_password()? };
         if login.password.is_empty() {
             return Err(CliError::Usage(format!("no password for {} on standard input", login.username)));
         }

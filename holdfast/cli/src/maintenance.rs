@@ -1,8 +1,9 @@
 //! `holdfast maintenance`: turns maintenance on or off. While it is on, the cluster accepts and assigns no new tasks.
 
-use super::{CliError, ClusterArgs, EXIT_NOT_SO, print};
 use api::cluster::{Maintenance, SwitchMaintenance};
 use api::task::{PAGE_MAX, TaskPage, TaskState};
+use cli_base::authorship::{author, describe_since_and_by};
+use cli_base::{CliError, ClusterArgs, EXIT_NOT_SO, print};
 use client::{Client, Repeat};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -109,14 +110,6 @@ async fn switch(client: &Client, action: &str) -> Result<Maintenance, CliError> 
     Ok(client.get("/api/maintenance").await?)
 }
 
-/// The user of this command, as `user@host`.
-pub fn author() -> String {
-    let user = std::env::var("USER").or_else(|_| std::env::var("LOGNAME"));
-    let user = user.unwrap_or_else(|_| format!("uid {}", rustix::process::getuid().as_raw()));
-    let name = format!("{user}@{}", program::machine::host_name());
-    name.chars().filter(|c| !c.is_control()).take(32).collect()
-}
-
 /// Prints the state as JSON or as text, as the user has chosen.
 fn print_state(cluster: &ClusterArgs, state: &Maintenance) {
     if cluster.json { print::json(state) } else { print_state_as_text(state) }
@@ -128,13 +121,6 @@ fn print_state_as_text(state: &Maintenance) {
     } else {
         print::out("maintenance is off");
     }
-}
-
-/// The words that follow "maintenance is on", such as ` since TIME, by USER`. Unknown parts are left out.
-pub(super) fn describe_since_and_by(state: &Maintenance) -> String {
-    let since = state.since.map(|t| format!(" since {t}")).unwrap_or_default();
-    let by = state.by.as_ref().map(|by| format!(", by {}", print::visible(by))).unwrap_or_default();
-    format!("{since}{by}")
 }
 
 /// Waits until no task is assigned or running, or until `limit` has passed. Returns how many such tasks are left.

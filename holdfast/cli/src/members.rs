@@ -4,15 +4,17 @@
 
 mod forecast;
 
-use super::dry_run::say_undo_advice;
-use super::node::{KEPT_BY_REJOIN, Repair};
-use super::roll_call::ANSWER_LIMIT;
-use super::{CliError, ClusterArgs, EXIT_NOT_SO, connection, node, node_name, print};
-use crate::style::Tone;
+use crate::dry_run::say_undo_advice;
+use crate::node;
+use crate::node::{KEPT_BY_REJOIN, Repair};
 use api::cluster::{
     AddMember, Member, MemberChanged, Members, PartHealth, Rejoin, RejoinStarted, Role, Status,
 };
 use api::history::HistoryStatus;
+use cli_base::leader::fetch_from_leader;
+use cli_base::roll_call::ANSWER_LIMIT;
+use cli_base::style::Tone;
+use cli_base::{CliError, ClusterArgs, EXIT_NOT_SO, connection, node_name, print};
 use client::{Client, Repeat};
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -142,20 +144,6 @@ impl MembersCommand {
             Some(Action::Replace(command)) => command.run().await,
             Some(Action::Rejoin(command)) => command.run().await,
         }
-    }
-}
-
-/// Fetches the members from the leader, because only the leader knows how far behind the others are.
-///
-/// If the leader can't be asked, the list comes from any node.
-pub(super) async fn fetch_from_leader(client: &Client) -> Result<Members, CliError> {
-    let status = super::cluster::leader_status(client).await?;
-    let address = status.leader_address.unwrap_or_default();
-
-    let leader = client.at(&address).with_deadline(Duration::from_secs(3));
-    match leader.get::<Members>("/api/cluster/members?consistency=local").await {
-        Ok(members) => Ok(members),
-        Err(_) => Ok(client.get("/api/cluster/members?consistency=local").await?),
     }
 }
 

@@ -11,16 +11,15 @@
 
 pub(crate) mod forecast;
 
-use super::dry_run::say_undo_advice;
-use super::{
-    CliError, ClusterArgs, EXIT_NOT_SO, EXIT_UNKNOWN, clock_jump, connection, long_work, node_name, print,
-};
+use crate::clock_jump;
+use crate::dry_run::say_undo_advice;
 use api::admin::AdminCall;
 use api::cluster::{Report, Status};
 use api::history::ImportHistory;
 use api::integrity::{CheckOutcome, Verification};
 use api::report::NodeFacts;
 use api::service::StrayCall;
+use cli_base::{CliError, ClusterArgs, EXIT_NOT_SO, EXIT_UNKNOWN, connection, long_work, node_name, print};
 use client::http::scheme;
 use client::{Client, ClientError};
 use serde_json::{Value, json};
@@ -441,7 +440,7 @@ async fn post_once(node: &Client, path: &str, body: &Value) -> Result<CallProgre
 ///
 /// The node then joins its *home* cluster, of which `home` is a client. Fails unless the two clusters differ.
 async fn set_aside_call(node: &Status, home: &Client) -> Result<StrayCall, CliError> {
-    let leader = super::cluster::leader_status(home).await?;
+    let leader = cli_base::leader::leader_status(home).await?;
     match (node.cluster_id.clone(), leader.cluster_id) {
         (Some(cluster_id), Some(home_cluster_id)) if cluster_id != home_cluster_id => {
             Ok(StrayCall { cluster_id, home_cluster_id, peers: home.addresses().to_vec(), by_hand: true })

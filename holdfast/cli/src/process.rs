@@ -5,8 +5,10 @@
 
 use crate::delegate::{self, Delegated};
 use crate::json_error::{self, JsonError};
-use crate::{Command, connection, help, local_stack, submit};
+use crate::{Command, help};
 use clap::CommandFactory;
+use cli_base::connection;
+use engine::submit;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -39,8 +41,10 @@ pub fn main() -> ExitCode {
         return crate::exit(command.run());
     }
 
-    let declared =
-        connection::with_addresses(help::completed(HoldfastArguments::command()), local_stack::addresses);
+    let declared = connection::with_addresses(
+        help::completed(HoldfastArguments::command()),
+        cli_base::running_stack::addresses,
+    );
     match parse_as::<HoldfastArguments>(declared).command {
         HoldfastCommand::Own(command) => command.run_as_process(),
         HoldfastCommand::Delegated(command) => crate::exit(command.run()),
@@ -51,7 +55,7 @@ pub fn main() -> ExitCode {
 pub(crate) fn print_completions(shell: clap_complete::Shell) -> u8 {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut HoldfastArguments::command(), "holdfast", &mut script);
-    crate::print::out(String::from_utf8_lossy(&script).trim_end());
+    cli_base::print::out(String::from_utf8_lossy(&script).trim_end());
     0
 }
 
@@ -79,7 +83,7 @@ pub fn parse<Arguments: clap::Parser>() -> Arguments {
 fn parse_as<Arguments: clap::Parser>(declared: clap::Command) -> Arguments {
     let declared = with_cleaned_variables(declared, &|name| std::env::var(name).ok());
     let words = help::with_default_subcommand(std::env::args_os().collect());
-    let words = crate::test_run::leave_options_to_runner(words, &declared);
+    let words = engine::test_run::leave_options_to_runner(words, &declared);
     json_error::note_command_line(&declared, &words);
 
     program::arguments::try_parse(declared, words).unwrap_or_else(|error| {
@@ -132,7 +136,7 @@ pub fn block_on(work: impl Future<Output = ExitCode>) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("{}: can't start threads: {error}", crate::print::program());
+            eprintln!("{}: can't start threads: {error}", cli_base::print::program());
             return ExitCode::FAILURE;
         }
     };
@@ -141,9 +145,9 @@ pub fn block_on(work: impl Future<Output = ExitCode>) -> ExitCode {
     runtime.shutdown_timeout(SHUTDOWN_LIMIT);
 
     // A command whose output was lost must not report success.
-    let Some(error) = crate::print::lost_output() else { return code };
-    crate::print::say(&format!("{}: writing to standard output: {error}", crate::print::program()));
-    if code == ExitCode::SUCCESS { crate::EXIT_UNKNOWN.into() } else { code }
+    let Some(error) = cli_base::print::lost_output() else { return code };
+    cli_base::print::say(&format!("{}: writing to standard output: {error}", cli_base::print::program()));
+    if code == ExitCode::SUCCESS { cli_base::EXIT_UNKNOWN.into() } else { code }
 }
 
 impl Command {

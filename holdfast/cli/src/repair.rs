@@ -8,12 +8,12 @@
 //! *verdict* is the monitor's summary of the cluster's state. A *colleague* is any operator other than the user of this
 //! command.
 
-use super::roll_call::{ANSWER_LIMIT as NODE_LIMIT, RollCall};
-use super::verdict::{SourcedVerdict, VerdictArgs};
-use super::{CliError, EXIT_NOT_SO, connection, print};
-use crate::style::{Palette, Tone};
 use api::Problem;
 use api::protection::{Answer, Check, Safeguard};
+use cli_base::roll_call::{ANSWER_LIMIT as NODE_LIMIT, RollCall};
+use cli_base::style::{Palette, Tone};
+use cli_base::verdict::{SourcedVerdict, VerdictArgs};
+use cli_base::{CliError, EXIT_NOT_SO, connection, print};
 use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -251,7 +251,7 @@ fn incident_lines(plans: &[&Plan], detail: Detail, palette: Palette) -> Vec<Stri
 /// Returns the colleague who has taken the plan over, if there is one.
 fn colleague_in_charge(plan: &Plan) -> Option<&str> {
     // The daemon appends a remark to the name that a command sends, as in `ada@laptop (not logged in)`.
-    let own_prefix = format!("{} (", crate::maintenance::author());
+    let own_prefix = format!("{} (", cli_base::authorship::author());
     plan.operator().filter(|operator| !operator.starts_with(&own_prefix))
 }
 
@@ -613,7 +613,7 @@ impl DaemonArgs {
 
         let mut request = access.authorize(http.request(method, format!("{url}{path}")));
         if let Some(body) = body {
-            request = request.json(body).header(OPERATOR_HEADER, crate::maintenance::author().as_bytes());
+            request = request.json(body).header(OPERATOR_HEADER, cli_base::authorship::author().as_bytes());
         }
 
         let response = client::order::send(request, ANSWER_LIMIT).await.map_err(|error| {

@@ -1,7 +1,8 @@
 //! `holdfast report`: the monitor's report on a range of time, as one HTML file.
 
-use super::incidents::{MonitorArgs, note_zone, to_monitor_time};
-use super::{CliError, print};
+use crate::incidents::{note_zone, to_monitor_time};
+use cli_base::monitor::MonitorArgs;
+use cli_base::{CliError, print};
 use std::path::{Path, PathBuf};
 
 /// The most incidents that the monitor lists at once.

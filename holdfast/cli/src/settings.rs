@@ -1,7 +1,7 @@
 //! `coordinator settings`: shows and changes the settings that the cluster replicates to all nodes.
 
-use super::{CliError, ClusterArgs, print};
 use api::cluster::Settings;
+use cli_base::{CliError, ClusterArgs, print};
 use client::Repeat;
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub enum SettingsCommand {
         #[command(flatten)]
         cluster: ClusterArgs,
         /// The settings to change.
-        #[arg(required = true, value_parser = super::amount, value_name = "NAME=NUMBER")]
+        #[arg(required = true, value_parser = cli_base::amount, value_name = "NAME=NUMBER")]
         changes: Vec<(String, u64)>,
     },
 }

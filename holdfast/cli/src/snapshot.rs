@@ -1,8 +1,8 @@
 //! `coordinator snapshot`: makes nodes write a snapshot now, one node after another.
 
-use super::cluster::status_of;
-use super::{CliError, ClusterArgs, node_name, print};
 use api::admin::{AdminCall, SnapshotTaken};
+use cli_base::leader::status_of;
+use cli_base::{CliError, ClusterArgs, node_name, print};
 use client::{Client, ClientError, Repeat};
 use serde_json::json;
 use std::collections::BTreeSet;

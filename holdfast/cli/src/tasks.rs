@@ -1,11 +1,12 @@
 //! `coordinator tasks`: lists, shows, cancels and retries tasks.
 
-use super::{CliError, ClusterArgs, EXIT_UNKNOWN, id_prefix, print};
-use crate::style::Tone;
+use crate::id_prefix;
 use api::task::{
     AttemptOutcome, CommandOutput, PAGE_DEFAULT, PAGE_MAX, RETRY_MAX, Retried, RetryMany, TaskPage,
     TaskRecord, TaskStanding, TaskState,
 };
+use cli_base::style::Tone;
+use cli_base::{CliError, ClusterArgs, EXIT_UNKNOWN, print};
 use client::{Client, Repeat};
 use program::percent_encode;
 use serde_json::json;

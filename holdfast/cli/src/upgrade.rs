@@ -1,16 +1,14 @@
 //! `holdfast upgrade`: shows whether the cluster can go back to an earlier release, and finalizes an upgrade.
 
 use crate::dry_run::Forecast;
-use crate::{CliError, ClusterArgs, print};
 use api::ErrorCode;
 use api::access::Role;
 use api::upgrade::{FINALIZE_PATH, PATH, Upgrade};
+use cli_base::upgrade_notice::text;
+use cli_base::{CliError, ClusterArgs, print};
 use client::{Client, ClientError, Repeat};
 use serde_json::json;
-use std::time::Duration;
 
-/// How long another command waits for the state of the upgrade, which it needs only for a remark.
-const REMARK_LIMIT: Duration = Duration::from_secs(2);
 const EARLIER_RELEASE: &str = "a node still runs an earlier release: upgrade every node first";
 
 #[derive(Debug, clap::Subcommand)]
@@ -90,19 +88,4 @@ async fn forecast(client: &Client) -> Result<Forecast, CliError> {
 
 fn lacks_route(error: &ClientError) -> bool {
     error.code() == Some(ErrorCode::UnknownEndpoint)
-}
-
-/// The state of the upgrade for a terminal, with one sentence on each line.
-pub(crate) fn text(upgrade: &Upgrade) -> String {
-    Vec::from_iter(upgrade.sentences().iter().map(|sentence| print::visible(sentence))).join("\n")
-}
-
-/// Reminds the operator, on standard error, if the leader says that the upgrade is not finalized.
-pub(crate) async fn remind(client: &Client) {
-    let answer: Result<Upgrade, _> = client.with_deadline(REMARK_LIMIT).get(PATH).await;
-    if let Ok(upgrade) = answer
-        && !upgrade.waiting_features.is_empty()
-    {
-        print::say(&text(&upgrade));
-    }
 }

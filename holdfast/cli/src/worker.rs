@@ -1,7 +1,7 @@
 //! `coordinator worker`: sets up logging and telemetry, and runs a worker with the options of the command line.
 
-use super::{CliError, ClusterArgs, amount, pair};
 use api::worker::{MAX_SLOTS, ONLY_LABEL};
+use cli_base::{CliError, ClusterArgs, amount, pair};
 use otlp::{Export, Origin};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -148,7 +148,12 @@ impl WorkerCommand {
             tracer: export.tracer().clone(),
             meter: export.meter().map_err(|e| CliError::Usage(e.to_string()))?,
         };
-        worker::run(config, client, shutdown).await?;
-        Ok(0)
+        match worker::run(config, client, shutdown).await {
+            Ok(()) => Ok(0),
+            Err(error @ worker::WorkerError::NeverRegistered { .. }) => {
+                Err(CliError::CouldNotTell(error.to_string()))
+            }
+            Err(error) => Err(CliError::NotSo(error.to_string())),
+        }
     }
 }

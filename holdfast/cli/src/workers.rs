@@ -3,12 +3,12 @@
 //! A *held* worker gets few or no new tasks. An operator can hold a worker, and the cluster automatically holds one whose
 //! tasks keep failing.
 
-use super::{CliError, ClusterArgs, print};
-use crate::style::Tone;
 use api::ErrorCode;
 use api::outcome::{RecentOutcomes, WorkerOutcomes};
 use api::work::{AutomaticHold, HoldWorker, Work};
 use api::worker::{ID_LABEL, WorkerList, WorkerRecord, WorkerState};
+use cli_base::style::Tone;
+use cli_base::{CliError, ClusterArgs, print};
 use client::{Client, Repeat};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -54,7 +54,7 @@ impl WorkersCommand {
     pub async fn run(self) -> Result<u8, CliError> {
         let path =
             |worker: &str, verb: &str| format!("/api/workers/{}/{verb}", program::percent_encode(worker));
-        let author = Some(super::maintenance::author());
+        let author = Some(cli_base::authorship::author());
 
         match self {
             WorkersCommand::List { cluster } => list(&cluster).await?,

@@ -120,10 +120,10 @@ fn the_purity_rule_sees_uses_and_no_comments() {
 
 /// The files in which a message of another program arrives, or a stored record is loaded.
 const PLACES_OF_ARRIVAL: &[&str] = &[
-    "holdfast/cli/src/long_work.rs",
     "holdfast/cli/src/node.rs",
     "holdfast/cli/src/repair.rs",
-    "holdfast/cli/src/verdict.rs",
+    "holdfast/cli_base/src/long_work.rs",
+    "holdfast/cli_base/src/verdict.rs",
     "monitor/src/actions/mod.rs",
     "monitor/src/audit_feed.rs",
     "monitor/src/history/incidents.rs",

@@ -85,7 +85,7 @@ async fn observe(client: &Client, address: &str) -> NodeObservation {
     let mut node = NodeObservation { address: address.to_owned(), ..NodeObservation::default() };
     let client = client.at(address).with_deadline(REQUEST_TIMEOUT);
 
-    match crate::long_work::report_and_facts(&client).await {
+    match cli_base::long_work::report_and_facts(&client).await {
         Ok((report, facts)) => {
             node.report = Some(report);
             node.facts = facts;

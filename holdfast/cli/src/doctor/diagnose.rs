@@ -9,24 +9,20 @@
 //! what one detector saw in that round.
 
 use super::collect::NodeObservation;
-use api::cluster::{HealthStatus, Report, Status};
+use api::cluster::{Report, Status};
 use api::report::NodeFacts;
 use api::task::TaskState;
 use api::worker::WorkerState;
+use cli_base::symptoms::{can_explain_symptoms, symptoms};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use triage::account::message::{Label, Message, State};
 use triage::account::words::capitalized;
 use triage::diagnosis::cause::Property;
-use triage::evidence::cluster_view::Standing;
 use triage::evidence::storage;
 use triage::observer::Round;
 use triage::verdict::{IncidentSummary, Verdict};
-use triage::{Cause, ClusterView, NodeView};
-
-/// The health checks of a node that are not treated as symptoms of that node. They concern the whole cluster, or compare
-/// the node with its peers.
-const IGNORED_HEALTH_CHECKS: [&str; 3] = ["leader", "maintenance", "clock"];
+use triage::{Cause, ClusterView};
 
 /// How serious a complaint is. The most serious variant sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -197,104 +193,6 @@ fn describe_incident(incident: &IncidentSummary, cause: Option<Cause>) -> String
     what
 }
 
-/// Returns true if an incident with this cause can explain why a node is unhealthy.
-///
-/// An incident about a condition, a setting or the protection may stay open for weeks, and must not hide symptoms.
-fn can_explain_symptoms(cause: Cause) -> bool {
-    !matches!(cause, Cause::Condition | Cause::SettingsDiffer) && !cause.is_about_protection()
-}
-
-/// Returns true if the round shows trouble that no finding explains, so that watching for longer may find its cause.
-/// Nodes that were stopped on purpose don't count.
-pub fn is_unexplained(round: &Round) -> bool {
-    let explaining_findings =
-        Vec::from_iter(round.findings.iter().filter(|finding| can_explain_symptoms(finding.cause)));
-
-    // General trouble counts as explained if there is any explaining finding, whichever node it names.
-    if has_general_trouble(&round.view) && explaining_findings.is_empty() {
-        return true;
-    }
-
-    // A node's symptom is explained only by a finding that names this node.
-    let is_explained = |name: &str| explaining_findings.iter().any(|finding| finding.names(name));
-    symptoms(round, is_explained).iter().any(|symptom| symptom.node.stopped_at.is_none())
-}
-
-/// Returns true if the cluster does not serve, its work has stalled, a recovery daemon is silent, or a node has not
-/// passed its probe. A probe is a test that does what a new client would do.
-fn has_general_trouble(view: &ClusterView) -> bool {
-    let misses_daemon = view.live_daemons().len() < view.daemons().len();
-    let fails_probe = |node: &NodeView| node.probe.as_ref().is_none_or(|probe| probe.failure.is_some());
-    let has_failed_probe = view.nodes.iter().any(|node| node.stopped_at.is_none() && fails_probe(node));
-    view.service.is_out() || view.service.work_stalled || misses_daemon || has_failed_probe
-}
-
-/// A sign that a node is unhealthy.
-struct Symptom<'a> {
-    node: &'a NodeView,
-    description: String,
-}
-
-/// Returns a symptom for each unhealthy node, except the nodes for whose name `is_explained` is true.
-fn symptoms(round: &Round, is_explained: impl Fn(&str) -> bool + Copy) -> Vec<Symptom<'_>> {
-    let mut symptoms = Vec::new();
-    for node in &round.view.nodes {
-        if !is_explained(node.name())
-            && let Some(description) = first_symptom(node, round, is_explained)
-        {
-            symptoms.push(Symptom { node, description });
-        }
-    }
-    symptoms
-}
-
-/// Describes the first symptom that is found on a node. Returns `None` if the node looks healthy.
-fn first_symptom(node: &NodeView, round: &Round, is_explained: impl Fn(&str) -> bool) -> Option<String> {
-    let Round { view, limits, .. } = round;
-    let report = match &node.report {
-        Some(report) if node.takes_part() => report,
-        _ => return Some(describe_absence(node, view)),
-    };
-
-    for check in &report.health.checks {
-        let is_ignored = IGNORED_HEALTH_CHECKS.contains(&check.name.as_str());
-        if check.status != HealthStatus::Ok && !is_ignored {
-            return Some(format!("{}: {}", check.name, check.detail));
-        }
-    }
-
-    // A bad link counts against this node only if the peer reports, and has no incident that explains the link.
-    for peer in &report.status.peers {
-        let is_peer_well = !is_explained(&peer.node_id) && view.report_of(&peer.node_id).is_some();
-        // The limit for acknowledging an entry is also the limit for a link's round trip.
-        let is_link_slow = peer.rtt_ms.is_some_and(|rtt_ms| rtt_ms > limits.ack_p99_ms);
-        let is_link_bad = !peer.reachable || is_link_slow;
-        if is_peer_well && is_link_bad {
-            return Some(format!("its link to {} is down or slow", peer.node_id));
-        }
-    }
-
-    if let Some(lag) = view.lag_entries(node.name())
-        && lag > limits.lag_entries
-    {
-        return Some(format!("is {lag} entries behind"));
-    }
-
-    let repair = view.repairs().find(|repair| repair.nodes.iter().any(|name| name == node.name()))?;
-    Some(format!("a recovery daemon reports {}: {}", repair.cause, repair.explanation))
-}
-
-/// Describes a node that gave no report, or whose role takes no part in replication.
-fn describe_absence(node: &NodeView, view: &ClusterView) -> String {
-    let role_detail = node.report.as_ref().and_then(|report| report.status.role_detail.as_ref());
-    let detail = role_detail.map(|why| format!(": {why}")).unwrap_or_default();
-
-    match (view.standing(node), &node.failure) {
-        (Standing::Unknown, Some(failure)) => format!("gave no report: {failure}"),
-        (standing, _) => format!("is {}{detail}", standing.as_str()),
-    }
-}
-
 /// Warns of each storage check that could not run, unless an incident already reports that check. Notes the progress of
 /// the node's long-running work.
 fn check_storage(report: &Report, facts: &NodeFacts, verdict: &Verdict) -> Vec<Complaint> {
@@ -389,7 +287,7 @@ fn check_maintenance(status: &Status) -> Option<Complaint> {
         return None;
     }
 
-    let since = crate::maintenance::describe_since_and_by(&status.maintenance);
+    let since = cli_base::authorship::describe_since_and_by(&status.maintenance);
     let what = format!("maintenance is on{since}: no new tasks are accepted or assigned");
     Some(new_complaint(Severity::Warning, &[], what, "to end it, run `holdfast maintenance disable`"))
 }
@@ -418,7 +316,7 @@ fn check_waiting_tasks(report: &Report, verdict: &Verdict) -> Vec<Complaint> {
     let mut complaints = Vec::new();
     for group in &report.unplaceable {
         let what =
-            format!("{} can't run: {}", crate::print::counted(group.tasks as usize, "task"), group.why);
+            format!("{} can't run: {}", cli_base::print::counted(group.tasks as usize, "task"), group.why);
         complaints.push(new_complaint(Severity::Warning, &[], what, advice));
     }
     complaints

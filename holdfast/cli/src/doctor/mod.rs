@@ -11,17 +11,17 @@
 mod archive;
 mod collect;
 mod diagnose;
-pub mod protection;
 mod records;
 
-use super::submit::target::Target;
-use super::verdict::{SourcedVerdict, VerdictArgs, message_lines, observe};
-use super::{CliError, ClusterArgs, EXIT_NOT_SO, print};
-use crate::incidents::MonitorArgs;
-use crate::print::Stream;
 use crate::repair::DaemonArgs;
-use crate::style::Palette;
+use cli_base::monitor::MonitorArgs;
+use cli_base::print::Stream;
+use cli_base::protection;
+use cli_base::style::Palette;
+use cli_base::verdict::{SourcedVerdict, VerdictArgs, message_lines, observe};
+use cli_base::{CliError, ClusterArgs, EXIT_NOT_SO, print};
 use collect::NodeObservation;
+use engine::submit::target::Target;
 use jiff::Timestamp;
 use records::NamedText;
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use triage::protection::Protection;
 
-pub use diagnose::{Complaint, Severity, diagnose, is_unexplained};
+pub use diagnose::{Complaint, Severity, diagnose};
 
 /// How long the command watches the nodes at most. Some detectors report a fault only after it has lasted for 10 s.
 const WATCH_LIMIT: Duration = Duration::from_secs(12);
@@ -249,7 +249,11 @@ impl Examination {
                     protection::summary(answers, palette)
                 )
             }
-            ProtectionDetail::Full => protection::text(answers, complaints, Timestamp::now(), palette),
+            ProtectionDetail::Full => {
+                let given_advice =
+                    Vec::from_iter(complaints.iter().map(|complaint| complaint.advice.as_str()));
+                protection::text(answers, &given_advice, Timestamp::now(), palette)
+            }
         };
         text.push_str(&protection_text);
         text

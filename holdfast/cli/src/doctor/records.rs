@@ -2,8 +2,8 @@
 //!
 //! If a program gives no records, the archive gets a file `no-answer.txt` that says why.
 
-use crate::incidents::MonitorArgs;
 use crate::repair::DaemonArgs;
+use cli_base::monitor::MonitorArgs;
 use reqwest::Method;
 use serde_json::Value;
 use triage::evidence::daemon_api::DaemonHealth;

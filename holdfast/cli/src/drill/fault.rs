@@ -10,13 +10,13 @@
 
 use super::host::LocalNode;
 use super::{ANSWER_LIMIT, Cluster, LEASE_TTL, hold_lease, refused};
-use crate::rolling_restart::{can_lose, has_caught_up};
-use crate::{CliError, print};
 use api::check_in::{CheckInAnswer, FullCheckIn};
 use api::cluster::Status;
 use api::holds::{Holds, NODE_PAUSE, TakeOverState};
 use api::protection::{Answer, Safeguard};
 use api::report::FullReport;
+use cli_base::restart::{can_lose, has_caught_up};
+use cli_base::{CliError, print};
 use client::{Client, Repeat};
 use rustix::process::Signal;
 use serde::Serialize;

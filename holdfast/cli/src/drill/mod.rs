@@ -8,9 +8,9 @@ mod host;
 mod page;
 
 use crate::local_stack::StackArgs;
-use crate::{CliError, ClusterArgs, print};
 use api::ErrorCode;
 use api::cluster::{Member, NamedLease, NamedLeaseRequest};
+use cli_base::{CliError, ClusterArgs, print};
 use client::{Client, ClientError, Repeat};
 use stack::announcement::Announcement;
 use stack::drill::Fault;
@@ -147,7 +147,7 @@ impl Cluster {
     /// Asks the leader for the members, and checks which of them answer.
     async fn find(args: ClusterArgs) -> Result<Cluster, CliError> {
         let client = args.client()?;
-        let members = crate::members::fetch_from_leader(&client).await.map_err(refused)?.members;
+        let members = cli_base::leader::fetch_from_leader(&client).await.map_err(refused)?.members;
         let status: api::cluster::Status = client.get("/api/status").await.map_err(refused)?;
         let cluster_id = status.cluster_id.unwrap_or_default();
 
@@ -167,13 +167,13 @@ impl Cluster {
     /// Collects and diagnoses the nodes' reports. While they show trouble without a known cause, keeps watching for up
     /// to `limit`. With a `limit` of zero, the reports are collected once.
     async fn observe(&self, limit: Duration) -> Result<Round, CliError> {
-        crate::verdict::observe_with(&self.client, self.addresses.clone(), Some(&self.id), limit).await
+        cli_base::verdict::observe_with(&self.client, self.addresses.clone(), Some(&self.id), limit).await
     }
 
     /// Tells the nodes that a drill of this `kind` is under way on `node`, until the announcement is ended or dropped.
     async fn announce(&self, kind: &str, node: &str) -> Announcement {
         let clients = self.nodes.iter().map(|member| member.client.clone()).collect();
-        Announcement::begin(clients, kind, node, crate::maintenance::author()).await
+        Announcement::begin(clients, kind, node, cli_base::authorship::author()).await
     }
 
     /// Takes the lease that excludes other drills, runs `drill`, and releases the lease. `drill` must renew the lease.
@@ -196,7 +196,7 @@ async fn hold_lease(client: &Client, ttl: Duration) -> Result<NamedLease, Client
     // Without the nonce, two drills by the same user would count as one holder.
     static NONCE: std::sync::LazyLock<ulid::Ulid> = std::sync::LazyLock::new(ulid::Ulid::generate);
 
-    let holder = format!("{} {}", crate::maintenance::author(), *NONCE);
+    let holder = format!("{} {}", cli_base::authorship::author(), *NONCE);
     let request = NamedLeaseRequest { holder, ttl_ms: ttl.as_millis() as u64 };
     client.post("/api/leases/holdfast-drill", &request, Repeat::Idempotent).await
 }

@@ -8,10 +8,10 @@
 //! an always-firing alert keeps arriving from Alertmanager.
 
 use super::{ANSWER_LIMIT, Cluster, LEASE_TTL, hold_lease, refused};
-use crate::style::{Palette, Tone};
-use crate::{CliError, print};
 use api::drill::{Drill, PAGE, PROMETHEUS};
 use api::protection::{Answer, Check, Safeguard};
+use cli_base::style::{Palette, Tone};
+use cli_base::{CliError, print};
 use serde::Serialize;
 use stack::up::Stop;
 use std::time::{Duration, Instant};

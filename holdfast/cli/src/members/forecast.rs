@@ -4,14 +4,14 @@
 //! A *roll call* asks every node for its status.
 
 use super::fetch_from_leader;
-use crate::CliError;
 use crate::dry_run::Forecast;
-use crate::outage::Outage;
-use crate::roll_call::{ANSWER_LIMIT, RollCall, status_at};
 use api::access::Role;
 use api::cluster::Member;
 use api::history::HistoryStatus;
 use api::report::FullReport;
+use cli_base::CliError;
+use cli_base::outage::Outage;
+use cli_base::roll_call::{ANSWER_LIMIT, RollCall, status_at};
 use client::Client;
 use futures_util::future::join_all;
 

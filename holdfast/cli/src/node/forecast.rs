@@ -5,13 +5,14 @@
 //! A *roll call* asks every node for its status.
 
 use super::{Repair, STATUS_LIMIT, set_aside_call};
+use crate::clock_jump;
 use crate::dry_run::Forecast;
-use crate::roll_call::{ANSWER_LIMIT, RollCall};
-use crate::{CliError, ClusterArgs, clock_jump, long_work, print};
 use api::access;
 use api::cluster::{Report, Role, StateChecksum, Status};
 use api::history::HistoryState;
 use api::report::NodeFacts;
+use cli_base::roll_call::{ANSWER_LIMIT, RollCall};
+use cli_base::{CliError, ClusterArgs, long_work, print};
 use client::Client;
 use std::collections::{BTreeMap, BTreeSet};
 use triage::evidence::storage;

@@ -1,8 +1,8 @@
 //! PURE. Compares two runs of the same tests, for `holdfast runs compare`.
 
-use crate::print;
-use crate::style::{Palette, Tone};
 use api::run::RunTest;
+use cli_base::print;
+use cli_base::style::{Palette, Tone};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 

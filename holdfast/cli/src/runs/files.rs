@@ -1,11 +1,12 @@
 //! `holdfast runs files`: fetches the files that a run's batches have returned, for as long as the nodes have them.
 
 use super::{RunArgs, fetch_record, number_of};
-use crate::returned_files::{ReturnedBatch, one_line};
-use crate::{CliError, EXIT_NOT_SO, EXIT_UNKNOWN, history_read, print};
+use crate::history_read;
 use api::run::{RunRecord, RunState};
 use api::task::TaskPage;
+use cli_base::{CliError, EXIT_NOT_SO, EXIT_UNKNOWN, print};
 use client::Client;
+use engine::returned_files::{ReturnedBatch, one_line};
 use program::percent_encode;
 use runners::BatchReport;
 use serde_json::json;

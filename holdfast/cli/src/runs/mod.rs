@@ -12,15 +12,16 @@ mod files;
 mod retry;
 mod verdicts;
 
-use super::run_record::{PagesArgs, end, project_of};
-use super::{CliError, ClusterArgs, EXIT_NOT_SO, history_read, print};
-use crate::style::{Palette, Tone};
+use crate::history_read;
 use api::run::{
     BRANCH_LABEL, PREPARING_LABEL, RunPage, RunRecord, RunResult, RunState, RunTest, RunTestPage,
     RunningBatches, TestHistory, TestHistoryPage, UNCOMMITTED_LABEL,
 };
 use api::task::{PAGE_MAX, TaskPage, TaskRecord, TaskState};
+use cli_base::style::{Palette, Tone};
+use cli_base::{CliError, ClusterArgs, EXIT_NOT_SO, print};
 use client::Client;
+use engine::run_record::{PagesArgs, end, project_of};
 use program::percent_encode;
 use runners::runner_failure_of_task;
 use std::collections::BTreeSet;

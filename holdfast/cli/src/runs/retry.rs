@@ -7,11 +7,11 @@ use super::{
     RetryCommand, fetch_record, has_only_single_tasks, listed_tests_with_verdict, number_of, runner_failures,
     tasks_in_memory, verdicts,
 };
-use crate::test_run::origin::{Choice, Origin, RerunSelection};
-use crate::{CliError, EXIT_NOT_SO, print};
 use api::run::{RunRecord, RunState, RunTest, TestBatch};
 use api::task::{TaskRecord, TaskStanding, TaskState};
+use cli_base::{CliError, EXIT_NOT_SO, print};
 use client::{Client, Repeat};
+use engine::test_run::origin::{Choice, Origin, RerunSelection};
 use program::percent_encode;
 use runners::{BatchContext, RunnerFailure};
 use serde_json::json;
@@ -24,7 +24,7 @@ impl RetryCommand {
         let run = fetch_record(&client, &self.run_args.run).await?;
         let number = number_of(&run);
         if run.state == RunState::Running {
-            let cancel = crate::run_record::cancel_command(number, &self.run_args.cluster);
+            let cancel = engine::run_record::cancel_command(number, &self.run_args.cluster);
             return Err(CliError::NotSo(format!(
                 "run {number} has not ended. Without its client it ends by itself within a minute; to end it now: \
                  {cancel}"

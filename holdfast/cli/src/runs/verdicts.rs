@@ -6,9 +6,10 @@
 //! Invariant: a list that this module returns is complete.
 
 use super::number_of;
-use crate::{CliError, history_read, print};
+use crate::history_read;
 use api::run::{RunRecord, RunTest, RunTestPage};
 use api::task::PAGE_MAX;
+use cli_base::{CliError, print};
 use client::Client;
 
 /// Returns every test of a run, with its last verdict.

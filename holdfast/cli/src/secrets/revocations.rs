@@ -1,9 +1,9 @@
 //! `holdfast token revoke` and `holdfast token revoked`: add to and show the cluster's list of revoked tokens.
 
-use super::{HiddenInput, MAX_INPUT_BYTES};
-use crate::{CliError, ClusterArgs, print};
 use api::ErrorCode;
 use api::access::{Revocation, RevocationList, RevokeToken};
+use cli_base::password::{HiddenInput, MAX_INPUT_BYTES};
+use cli_base::{CliError, ClusterArgs, print};
 use client::{ClientError, Repeat};
 use std::io::{BufRead, IsTerminal, Read};
 use std::path::{Path, PathBuf};

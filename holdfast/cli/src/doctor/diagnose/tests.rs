@@ -1,4 +1,5 @@
 use super::*;
+use api::cluster::HealthStatus;
 use api::cluster::Role;
 use serde_json::json;
 use triage::{NodeReport, Observer, ScrapeFailure};
