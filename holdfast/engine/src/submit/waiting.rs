@@ -10,6 +10,9 @@ use std::time::{Duration, Instant};
 
 /// If no task starts for this long, the command reports why. A worker that restarts is back sooner.
 pub const PATIENCE: Duration = Duration::from_secs(5);
+/// Finding the reason reads all workers. So for each of them, it is put off by this long the next time.
+const PAUSE_PER_WORKER: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// The most characters of an attempt's error that are quoted.
 const MAX_ERROR_CHARS: usize = 200;
 
@@ -47,15 +50,16 @@ impl WorkerNeeds {
     }
 
     /// Asks the cluster about its workers and maintenance, and returns why the tasks don't start. `attempts` are
-    /// the earlier attempts of the first waiting task.
+    /// the earlier attempts of the first waiting task. Also returns the pause before asking again.
     pub async fn wait_reason(
         &self,
         client: &Client,
         attempts: &[Attempt],
-    ) -> Result<WaitReason, ClientError> {
+    ) -> Result<(WaitReason, Duration), ClientError> {
         let workers: WorkerList = client.get("/api/workers").await?;
+        let pause = LONGEST_PAUSE.min(PAUSE_PER_WORKER * workers.workers.len() as u32);
         if let Some(why) = misfit(&self.kind, &self.requirements, &workers.workers) {
-            return Ok(WaitReason::Unplaceable(why));
+            return Ok((WaitReason::Unplaceable(why), pause));
         }
 
         let maintenance: Maintenance = client.get("/api/maintenance").await?;
@@ -66,7 +70,7 @@ impl WorkerNeeds {
         } else {
             self.describe_fitting_workers(&workers.workers)
         };
-        Ok(WaitReason::Waits(why))
+        Ok((WaitReason::Waits(why), pause))
     }
 
     fn fits(&self, worker: &WorkerRecord) -> bool {
@@ -125,7 +129,7 @@ impl WorkerNeeds {
     pub async fn wait_for_fitting_worker(&self, client: &Client, patience: Duration) -> Result<(), CliError> {
         let started = Instant::now();
         // If the cluster does not answer, sending the tasks reports that.
-        while let Ok(WaitReason::Unplaceable(why)) = self.wait_reason(client, &[]).await {
+        while let Ok((WaitReason::Unplaceable(why), _)) = self.wait_reason(client, &[]).await {
             if started.elapsed() >= patience {
                 return Err(CliError::CouldNotTell(format!("nothing was submitted: {why}")));
             }

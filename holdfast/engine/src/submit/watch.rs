@@ -15,6 +15,9 @@
 //! come first. So after a sweep that finds no ended task, the next one reads twice as many pages,
 //! until the entire list is covered.
 //!
+//! A watch of a test run asks the cluster which of the run's tasks have ended, by long poll. It sweeps only if that
+//! leaves a task unaccounted for, or if the nodes are of an earlier release.
+//!
 //! If none of our tasks runs for some seconds, the cluster is asked why.
 //!
 //! The lists may hold the tasks of other clients too. *Our* tasks are those that the [`Watch`] follows. Such a task is
@@ -23,6 +26,7 @@
 
 use super::waiting::{PATIENCE, WaitReason, WorkerNeeds};
 use api::ErrorCode;
+use api::fleet::RunProgress;
 use api::task::{Attempt, TaskPage, TaskRecord, TaskState};
 use cli_base::error::WatchError;
 use client::{Client, ClientError};
@@ -42,12 +46,8 @@ const SHORT_PAUSE: Duration = Duration::from_millis(100);
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 /// With at most this many open tasks, the pause stays short: the sweeps are small, and the user is waiting for the end.
 const FEW_TASKS: usize = 64;
-/// The pause between sweeps while a run is about to end (see [`Watch::is_run_about_to_end`]).
-const ABOUT_TO_END_PAUSE: Duration = Duration::from_millis(30);
-/// A run that is about to end has at most this many open tasks.
-const ABOUT_TO_END_TASKS: usize = 3;
-/// In a run that is about to end, a task has ended within this time.
-const ABOUT_TO_END_WINDOW: Duration = Duration::from_secs(1);
+/// The pause between two requests for a run's progress, for each open task. A large run's results come in bunches then.
+const PAUSE_PER_OPEN_TASK: Duration = Duration::from_micros(100);
 /// The time limit of one request. It is short, because a request to a hung leader takes all of it.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
 /// If one sweep makes this many wrong guesses, the next sweep reads the pending list from its top.
@@ -72,10 +72,8 @@ pub trait Observer {
     fn sweep_succeeded(&mut self, running: &RunningTasks, why: Option<&str>);
     /// Called after each failed sweep. The cluster has not answered for `silent_for`.
     fn unreachable(&mut self, silent_for: Duration, why: &str);
-    /// If this returns true, [`Watch::follow`] returns without waiting for the remaining tasks.
-    fn is_enough(&self) -> bool {
-        false
-    }
+    /// Called before [`Self::sweep_succeeded`]. In a watch of a run, this count is current and the list is not.
+    fn counted_running(&mut self, _count: usize) {}
 }
 
 /// The running tasks, by number.
@@ -108,6 +106,14 @@ pub struct Watch {
     fail_if_unplaceable: bool,
     /// The run that all tasks belong to. If it is set, the cluster lists only that run's tasks.
     run: Option<u64>,
+    /// Up to where the run's progress has been read. `None` if the nodes can't tell what has changed.
+    cursor: Option<u64>,
+    running_count: usize,
+    /// The pause before the next poll.
+    pause: Duration,
+    /// Since when every poll has failed.
+    silent_since: Option<Instant>,
+    idle: IdlePeriod,
 }
 
 /// A task that has not ended.
@@ -119,15 +125,17 @@ struct OpenTask {
 }
 
 /// A period in which none of our tasks has run or ended.
+#[derive(Debug)]
 struct IdlePeriod {
-    since: Instant,
+    /// When the cluster is next asked for the reason.
+    ask_at: Instant,
     /// The latest reason that the cluster has given for it.
     why: Option<String>,
 }
 
 impl IdlePeriod {
     fn starting_now() -> IdlePeriod {
-        IdlePeriod { since: Instant::now(), why: None }
+        IdlePeriod { ask_at: Instant::now() + PATIENCE, why: None }
     }
 }
 
@@ -158,14 +166,19 @@ impl Watch {
             needs,
             fail_if_unplaceable,
             run: None,
+            cursor: None,
+            running_count: 0,
+            pause: Duration::ZERO,
+            silent_since: None,
+            idle: IdlePeriod::starting_now(),
         };
         watch.add(ids);
         watch
     }
 
-    /// Declares that all tasks belong to the run with this number, so that sweeps list only that run's tasks.
-    pub fn of_run(self, number: u64) -> Watch {
-        Watch { run: Some(number), ..self }
+    /// Declares that all tasks belong to the run with this number. `cursor` is from before the first was submitted.
+    pub fn of_run(self, number: u64, cursor: Option<u64>) -> Watch {
+        Watch { run: Some(number), cursor, ..self }
     }
 
     /// Watches more tasks. They must have been submitted after the others, and get the next numbers.
@@ -174,94 +187,106 @@ impl Watch {
             let number = self.numbers.len();
             self.numbers.insert(task_id.clone(), number);
             self.open.insert(number, OpenTask { task_id, misses: 0 });
+            self.restart_idle_period();
         }
     }
 
-    /// Sweeps until every task has ended, or the observer has seen enough. Fails if no node has answered for `give_up`.
+    /// Polls until every task has ended. Fails if no node has answered for `give_up`.
     pub async fn follow(
         &mut self,
         give_up: Duration,
         observer: &mut impl Observer,
     ) -> Result<(), WatchError> {
-        let mut pause = SHORT_PAUSE;
-        let mut silent_since: Option<Instant> = None;
-        let mut idle = IdlePeriod::starting_now();
-        let mut last_task_ended_at = Instant::now();
-
-        while !self.open.is_empty() && !observer.is_enough() {
-            match self.sweep(observer).await {
-                Ok(ended_count) => {
-                    silent_since = None;
-                    if ended_count > 0 {
-                        last_task_ended_at = Instant::now();
-                    }
-                    pause = self.next_pause(pause, ended_count);
-
-                    self.update_idle_period(&mut idle, ended_count).await?;
-                    observer.sweep_succeeded(&self.running, idle.why.as_deref());
-                }
-                Err(error) => {
-                    let since = *silent_since.get_or_insert_with(Instant::now);
-                    let why = self.needs.outage(&self.client).await.unwrap_or_else(|| root_causes(&error));
-                    observer.unreachable(since.elapsed(), &why);
-
-                    if since.elapsed() >= give_up {
-                        return Err(WatchError::Silent(error));
-                    }
-                    pause = LONG_PAUSE.min(give_up);
-                }
-            }
-
-            if !self.open.is_empty() {
-                let is_about_to_end = self.is_run_about_to_end(last_task_ended_at);
-                tokio::time::sleep(if is_about_to_end { ABOUT_TO_END_PAUSE } else { pause }).await;
-            }
+        while !self.open.is_empty() {
+            self.poll(give_up, observer).await?;
         }
         Ok(())
     }
 
-    /// Returns the pause after a sweep that found `ended_count` ended tasks. The pause grows while no task ends.
-    fn next_pause(&self, previous_pause: Duration, ended_count: usize) -> Duration {
-        if ended_count > 0 {
-            return SHORT_PAUSE;
+    /// Waits for up to a second, and reports the tasks that have ended. Fails if no node has answered for `give_up`.
+    pub async fn poll(&mut self, give_up: Duration, observer: &mut impl Observer) -> Result<(), WatchError> {
+        tokio::time::sleep(self.pause).await;
+
+        let open_before = self.open.len();
+        if let Err(error) = self.find_ended(observer).await {
+            let since = *self.silent_since.get_or_insert_with(Instant::now);
+            let why = self.needs.outage(&self.client).await.unwrap_or_else(|| root_causes(&error));
+            observer.unreachable(since.elapsed(), &why);
+
+            self.pause = LONG_PAUSE.min(give_up);
+            return if since.elapsed() >= give_up { Err(WatchError::Silent(error)) } else { Ok(()) };
         }
-        let longest = if self.open.len() <= FEW_TASKS { SHORT_PAUSE } else { LONG_PAUSE };
-        (previous_pause * 2).min(longest)
+
+        self.silent_since = None;
+        if self.open.len() < open_before || self.running_count > 0 {
+            self.restart_idle_period();
+        } else if Instant::now() >= self.idle.ask_at {
+            self.ask_why_nothing_starts().await?;
+        }
+        observer.counted_running(self.running_count);
+        observer.sweep_succeeded(&self.running, self.idle.why.as_deref());
+        Ok(())
     }
 
-    /// Whether the last few tasks of a run are ending one after the other, so that it pays to sweep more often.
-    fn is_run_about_to_end(&self, last_task_ended_at: Instant) -> bool {
-        self.run.is_some()
-            && self.open.len() <= ABOUT_TO_END_TASKS
-            && last_task_ended_at.elapsed() < ABOUT_TO_END_WINDOW
-    }
-
-    /// Restarts the idle period if one of our tasks runs or has just ended. Once the period is long, asks the cluster why.
-    async fn update_idle_period(&self, idle: &mut IdlePeriod, ended_count: usize) -> Result<(), WatchError> {
-        if ended_count > 0 || !self.running.is_empty() {
-            *idle = IdlePeriod::starting_now();
+    /// Reports the tasks that have ended, and chooses the pause before the next poll.
+    async fn find_ended(&mut self, observer: &mut impl Observer) -> Result<(), ClientError> {
+        if self.read_progress(observer).await? {
+            self.pause = (PAUSE_PER_OPEN_TASK * self.open.len() as u32).min(SHORT_PAUSE);
             return Ok(());
         }
 
-        // If the cluster gives no reason this time, the last one stands.
-        if idle.since.elapsed() >= PATIENCE
-            && let Some(why) = self.why_nothing_starts().await?
-        {
-            idle.why = Some(why);
-        }
+        let ended_count = self.sweep(observer).await?;
+        self.running_count = self.running.len();
+        let may_slow_down = ended_count == 0 && self.open.len() > FEW_TASKS;
+        self.pause =
+            if may_slow_down { (self.pause * 2).clamp(SHORT_PAUSE, LONG_PAUSE) } else { SHORT_PAUSE };
         Ok(())
     }
 
-    /// Asks the cluster why none of our tasks starts. Returns `None` if the cluster does not answer.
-    async fn why_nothing_starts(&self) -> Result<Option<String>, WatchError> {
-        let attempts = self.attempts_of_first_open_task().await;
-        match self.needs.wait_reason(&self.client, &attempts).await {
-            Ok(WaitReason::Unplaceable(why)) if self.fail_if_unplaceable => Err(WatchError::Unplaceable(why)),
-            Ok(WaitReason::Unplaceable(why) | WaitReason::Waits(why)) => {
-                Ok(Some(self.needs.outage(&self.client).await.unwrap_or(why)))
+    /// Waits for the run's counts to change, and reports the tasks that the cluster names as ended. Returns whether that
+    /// accounts for all open tasks. It does not if one has left the cluster's memory meanwhile.
+    async fn read_progress(&mut self, observer: &mut impl Observer) -> Result<bool, ClientError> {
+        let Some((run, since)) = self.run.zip(self.cursor) else { return Ok(false) };
+        let running = self.running_count;
+        let waiting = self.open.len().saturating_sub(running);
+        let path = format!("/api/runs/{run}/progress?since={since}&waiting={waiting}&running={running}");
+        let progress: RunProgress = match self.client.get(&path).await {
+            Err(error)
+                if matches!(error.code(), Some(ErrorCode::UnknownEndpoint | ErrorCode::UnknownRun)) =>
+            {
+                return Ok(false);
             }
-            // If the trouble lasts, the next sweep reports it.
-            Err(_) => Ok(None),
+            answer => answer?,
+        };
+
+        let ours = progress.ended.into_iter().filter_map(|id| Some((*self.numbers.get(&id)?, id)));
+        let ended = ours.filter(|(number, _)| self.open.contains_key(number)).collect();
+        self.fetch_records(ended, observer).await?;
+
+        self.cursor = Some(progress.cursor);
+        self.running_count = progress.tasks.running as usize;
+        Ok(self.open.len() == self.running_count + progress.tasks.waiting as usize)
+    }
+
+    /// Gives the tasks their full time to start before the cluster is asked why they don't.
+    pub fn restart_idle_period(&mut self) {
+        self.idle = IdlePeriod::starting_now();
+    }
+
+    /// Asks the cluster why none of our tasks starts. If it does not answer, the last reason stands.
+    async fn ask_why_nothing_starts(&mut self) -> Result<(), WatchError> {
+        let attempts = self.attempts_of_first_open_task().await;
+        let Ok((reason, pause)) = self.needs.wait_reason(&self.client, &attempts).await else {
+            return Ok(());
+        };
+        self.idle.ask_at = Instant::now() + pause;
+
+        match reason {
+            WaitReason::Unplaceable(why) if self.fail_if_unplaceable => Err(WatchError::Unplaceable(why)),
+            WaitReason::Unplaceable(why) | WaitReason::Waits(why) => {
+                self.idle.why = Some(self.needs.outage(&self.client).await.unwrap_or(why));
+                Ok(())
+            }
         }
     }
 

@@ -17,8 +17,7 @@ use runners::{BatchReport, ListedTest, Runner};
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
-/// The time assumed for a test if no test has a history. A shorter time would put a suite's first run into very few
-/// batches. Results arrive only when a batch ends, so the first ones could then take minutes.
+/// The time assumed for a test of a suite without a history, until the run has measured some.
 const UNKNOWN_SECONDS: f64 = 0.03;
 /// The most tests whose durations are fetched.
 const MAX_TESTS: usize = 200_000;
@@ -44,6 +43,8 @@ pub struct History {
     pub start_seconds: Option<f64>,
     /// Whether the last run had the same command, and its reports did not say which file a test is from.
     pub has_tests_without_file: bool,
+    /// How many batches the last run had, if it had the same command. Otherwise 0.
+    pub last_batch_count: usize,
 }
 
 impl History {
@@ -54,16 +55,28 @@ impl History {
 
         let log = |error: ClientError| tracing::debug!(%error, project, "no history of the project's tests");
         let seconds = seconds.map_err(log).unwrap_or_default();
-        let batches = batches.map_err(log).unwrap_or_default();
+        let (batch_count, batches) = batches.map_err(log).unwrap_or_default();
 
         // The minimum counts, because a batch that took longer had to wait for something.
         let start_seconds = batches.iter().filter_map(|task| overhead_seconds(task, runner)).reduce(f64::min);
         let has_tests_without_file =
             runner.finds_tests() && batches.iter().any(|task| had_tests_without_file(task, arguments));
-        History { start_seconds, has_tests_without_file, ..History::from_durations(seconds) }
+        let is_same_command = batches.iter().any(|task| had_arguments(task, arguments));
+        let last_batch_count = if is_same_command { batch_count } else { 0 };
+        History {
+            start_seconds,
+            has_tests_without_file,
+            last_batch_count,
+            ..History::from_durations(seconds)
+        }
     }
 
     fn from_durations(seconds: HashMap<String, f64>) -> History {
+        // A command that writes no reports gives every test a duration of zero.
+        if seconds.values().all(|seconds| *seconds == 0.0) {
+            return History::default();
+        }
+
         let mut sorted: Vec<f64> = seconds.values().copied().collect();
         sorted.sort_by(f64::total_cmp);
         let median = sorted.get(sorted.len() / 2).copied();
@@ -92,6 +105,14 @@ impl History {
         }
     }
 
+    /// Stops judging new tests by the known ones if those are a minority, as after a run of a single file.
+    pub fn distrust_if_mostly_new(&mut self, tests: &[ListedTest]) {
+        let known = tests.iter().filter(|listed| self.seconds.contains_key(&listed.test)).count();
+        if 2 * known < tests.len() {
+            self.median = None;
+        }
+    }
+
     /// How many bytes of test names an entry of the listing adds to the result of its batch.
     pub fn bytes_of(&self, test: &str) -> usize {
         let assumed = if self.has_files { UNKNOWN_BYTES } else { test.len() };
@@ -103,7 +124,7 @@ impl History {
         self.seconds.get(test).copied().or(self.median).unwrap_or(UNKNOWN_SECONDS)
     }
 
-    /// Whether any test has a history. Otherwise, the expected durations are mere guesses.
+    /// Whether the suite has a history. Otherwise, the expected durations are mere guesses.
     pub fn is_known(&self) -> bool {
         self.median.is_some()
     }
@@ -127,11 +148,11 @@ async fn fetch_durations(client: &Client, project: &str) -> Result<HashMap<Strin
     Ok(page.tests.into_iter().map(|test| (test.test, test.seconds)).collect())
 }
 
-/// Returns a few completed batches of the project's last run.
-async fn fetch_last_batches(client: &Client, project: &str) -> Result<Vec<TaskRecord>, ClientError> {
+/// Returns how many batches the project's last run has completed, and a few of them.
+async fn fetch_last_batches(client: &Client, project: &str) -> Result<(usize, Vec<TaskRecord>), ClientError> {
     let runs: RunPage =
         client.get(&format!("/api/runs?project={}&state=finished&limit=1", percent_encode(project))).await?;
-    let Some(last) = runs.runs.first() else { return Ok(Vec::new()) };
+    let Some(last) = runs.runs.first() else { return Ok((0, Vec::new())) };
     let path = format!("/api/tasks?run={}&status=completed&limit={SAMPLED_BATCHES}", last.run);
     let batches: TaskPage = client.get(&path).await?;
 
@@ -139,14 +160,17 @@ async fn fetch_last_batches(client: &Client, project: &str) -> Result<Vec<TaskRe
     for batch in batches.tasks {
         tasks.push(client.get(&format!("/api/tasks/{}", percent_encode(&batch.task_id))).await?);
     }
-    Ok(tasks)
+    Ok((last.tasks.completed as usize, tasks))
+}
+
+fn had_arguments(task: &TaskRecord, arguments: &[String]) -> bool {
+    serde_json::from_str::<TestBatch>(task.config.get()).is_ok_and(|batch| batch.arguments == arguments)
 }
 
 /// Whether a task ran with these arguments, and reported tests that don't name their file.
 fn had_tests_without_file(task: &TaskRecord, arguments: &[String]) -> bool {
-    let Ok(batch) = serde_json::from_str::<TestBatch>(task.config.get()) else { return false };
     let Some(result) = &task.result else { return false };
-    batch.arguments == arguments
+    had_arguments(task, arguments)
         && BatchReport::decode(result.get()).is_some_and(|report| report.supplement.has_tests_without_file)
 }
 
@@ -172,6 +196,17 @@ mod tests {
         let history = History::from_durations(seconds.into());
         assert_eq!((history.expected("a"), history.expected("new")), (1.0, 2.0));
         assert_eq!(History::default().expected("x"), UNKNOWN_SECONDS);
+    }
+
+    #[test]
+    fn a_history_of_zeros_or_of_few_tests_counts_as_none() {
+        let listed = ["a", "b", "c"].map(|test| ListedTest { test: test.into(), place: test.into() });
+        let mut of_one = History::from_durations([("a".to_owned(), 0.001)].into());
+
+        of_one.distrust_if_mostly_new(&listed);
+
+        assert!(!of_one.is_known());
+        assert!(!History::from_durations([("a".to_owned(), 0.0)].into()).is_known());
     }
 
     #[test]

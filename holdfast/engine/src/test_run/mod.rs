@@ -1,6 +1,6 @@
 //! `holdfast test`: runs a project's test suite on the workers, with the user's own runner.
 //!
-//! The runner lists the tests on this machine, and [`plan`] splits them into batches. Each batch is one task, which
+//! The runner lists the tests on this machine, and the [`planner`] splits them into batches. Each batch is one task, which
 //! runs in a process of the runner on a worker. A test that got no *verdict* (no result), because its runner or its
 //! worker died, runs again ([`unfinished_batches`]). If at most 20 tests failed, each is rerun with the other tests of
 //! its process ([`processes`]). A test that passes then is flaky, and does not fail the run.
@@ -16,10 +16,12 @@ mod activities;
 mod history;
 pub mod origin;
 mod plan;
+mod planner;
 mod processes;
 mod replay;
 mod report;
 mod returns;
+mod roster;
 mod run;
 mod run_span;
 pub mod runner_choice;
@@ -232,7 +234,8 @@ struct ListedSuite {
 struct RunSetup {
     /// The listing, narrowed to the tests that are to run.
     listing: Listing,
-    listing_duration: Duration,
+    /// The time that a batch takes in addition to its tests.
+    start_seconds: f64,
     /// The pytest process that has listed the tests.
     controller: Option<Controller>,
     history: History,
@@ -436,12 +439,13 @@ impl TestCommand {
         run.traced_client = trace.client(client);
 
         // Plan the batches. A detached run only submits them.
-        let batches = run.plan_batches(&setup.listing, &setup.history, self.start_seconds(&setup));
-        screen.remark(&run.describe(&setup.listing.tests, batches.len(), &setup.history));
+        let planner = run.planner(&setup.listing, &setup.history, setup.start_seconds);
+        run.adopt_plan(&planner, &setup.listing);
+        screen.remark(&run.describe(&setup.listing.tests, &planner, &setup.history));
         setup.show_remarks(screen);
-        run.say_differences(&setup.listing, batches.len());
+        run.say_differences(&setup.listing, planner.unsent().len());
         if self.detach {
-            run.send_all(&record, &setup.listing, batches).await?;
+            run.send_all(&record, &setup.listing, &planner).await?;
             record.end(None).await?;
             trace.end(&setup.project, record.number, 0).await;
             return Ok(0);
@@ -455,7 +459,7 @@ impl TestCommand {
                 .follow(
                     &setup.listing,
                     &setup.history,
-                    batches,
+                    planner,
                     &mut report,
                     &mut returns,
                     setup.controller.as_ref(),
@@ -573,7 +577,7 @@ impl TestCommand {
     /// Lists the tests, fetches their history, and has the workers prepare the files.
     ///
     /// Getting the files to the workers takes three calls. `files.add_environment` adds what the runner needs besides
-    /// the project, and `run.read_files` hashes them. `run.ask_workers` then sends each worker a task that prepares them.
+    /// the project, and `run.read_files` hashes them. `run.ask_workers` then sends some workers a task that prepares them.
     async fn prepare(
         &self,
         run: &mut Run<'_>,
@@ -585,7 +589,7 @@ impl TestCommand {
         let cwd = &PathBuf::from(&run.cwd);
         let project = self.project.clone().unwrap_or_else(|| project_of(cwd));
         screen.set_activity("waiting for the cluster to answer");
-        run.find_workers().await?;
+        run.find_workers(&project).await?;
         self.offer_passed(run).await?;
         // A worker that sees this file knows that it shares the project's folder, and needs no copy.
         files.write_proof(&run.run_id);
@@ -597,23 +601,32 @@ impl TestCommand {
         let prepares_while_listing = self.runner.has_sessions();
         let git = GitState::ask(cwd.clone(), files.project().to_owned());
         let prepare_workers_early = async {
-            if prepares_while_listing {
-                files.add_environment(&request).await?;
-                run.read_files(files, supply).await?;
-                run.note_checkout(&git.clone().await);
-                run.ask_workers(files, supply).await;
+            let ask_first_workers = async {
+                if prepares_while_listing {
+                    files.add_environment(&request).await?;
+                    run.read_files(files, supply).await?;
+                    run.note_checkout(&git.clone().await);
+                    run.ask_workers(files, supply).await;
+                }
+                Ok::<(), CliError>(())
+            };
+            let (asked, history) = tokio::join!(
+                ask_first_workers,
+                History::fetch(client, &project, self.runner, &self.arguments)
+            );
+            asked?;
+
+            // The run will probably use as many workers as the last one.
+            if prepares_while_listing && choice.is_all() {
+                run.ask_up_to(history.last_batch_count).await;
             }
-            Ok::<(), CliError>(())
+            Ok::<History, CliError>(history)
         };
         screen.set_activity(format!("{} is still listing the tests on this machine", self.runner.name()));
-        let (listed, early_preparation, history, page_prefix) = tokio::join!(
-            self.list(request.clone()),
-            prepare_workers_early,
-            History::fetch(client, &project, self.runner, &self.arguments),
-            self.pages.find(client),
-        );
+        let (listed, history, page_prefix) =
+            tokio::join!(self.list(request.clone()), prepare_workers_early, self.pages.find(client));
         let ListedSuite { mut listing, controller, listing_duration } = listed?;
-        early_preparation?;
+        let history = history?;
         screen.set_activity("still getting the files to the workers");
 
         // Listing may have built or generated files, so only now is it certain what the tests need.
@@ -628,7 +641,22 @@ impl TestCommand {
             run.ask_workers(files, supply).await;
         }
 
-        let slowest_preparation = run.wait_until_prepared(files, supply).await?;
+        // The pytest process that has listed the tests has settings that each batch needs.
+        if let Some(controller) = &controller {
+            run.context.from_controller.clone_from(&controller.for_batches);
+        }
+        self.hide_passed(run, &mut listing)?;
+
+        let may_list_files = self.runner.finds_tests();
+        let mut history =
+            if may_list_files { history.summed_by_listed_entry(&listing.tests, cwd) } else { history };
+        listing.runs_files_alone |= history.has_tests_without_file;
+        let gone = self.adapt_listing(&mut listing, choice, cwd)?;
+        history.distrust_if_mostly_new(&listing.tests);
+
+        let start_seconds = self.start_seconds(&listing, listing_duration, &history);
+        let batch_count = run.planner(&listing, &history, start_seconds).unsent().len();
+        let slowest_preparation = run.wait_until_prepared(batch_count, files, supply).await?;
 
         // The client of a detached run is gone by the time that a worker asks for files, so the nodes get them now.
         let may_send_files = files.sendable().is_some();
@@ -637,19 +665,7 @@ impl TestCommand {
         }
 
         let labels = run_labels(files, &git, slowest_preparation);
-
-        // The pytest process that has listed the tests has settings that each batch needs.
-        if let Some(controller) = &controller {
-            run.context.from_controller.clone_from(&controller.for_batches);
-        }
-        self.hide_passed(run, &mut listing)?;
-
-        let may_list_files = self.runner.finds_tests();
-        let history =
-            if may_list_files { history.summed_by_listed_entry(&listing.tests, cwd) } else { history };
-        listing.runs_files_alone |= history.has_tests_without_file;
-        let gone = self.adapt_listing(&mut listing, choice, cwd)?;
-        Ok(RunSetup { listing, listing_duration, controller, history, project, page_prefix, gone, labels })
+        Ok(RunSetup { listing, start_seconds, controller, history, project, page_prefix, gone, labels })
     }
 
     /// Narrows the listing to the chosen tests, and adapts it to this command's options. Fails if nothing is left.
@@ -701,7 +717,7 @@ impl TestCommand {
             labels: setup.labels.clone(),
             tests: setup.listing.tests.len() as u32,
             not_collected,
-            origin: Origin::of(self, &run.cwd, repeats).encode(),
+            origin: Origin::of(self, &run.cwd, repeats).with_slots(run.stored_slots.clone()).encode(),
             grace_seconds: (!self.detach).then_some(DEFAULT_GRACE_SECONDS),
         }
     }
@@ -717,14 +733,14 @@ impl TestCommand {
     ///
     /// The best source is the last run, and the next best is the runner's own estimate. Otherwise the duration of the
     /// listing serves, because listing also had to start the runner and collect the tests.
-    fn start_seconds(&self, setup: &RunSetup) -> f64 {
+    fn start_seconds(&self, listing: &Listing, listing_duration: Duration, history: &History) -> f64 {
         let forks_batches = self.runner.has_sessions();
         let fraction = if forks_batches { FORKED_START_FRACTION } else { 1.0 };
-        let guess = match setup.listing.start {
+        let guess = match listing.start {
             Some(start) => start.as_secs_f64(),
-            None => setup.listing_duration.as_secs_f64() * fraction,
+            None => listing_duration.as_secs_f64() * fraction,
         };
-        setup.history.start_seconds.unwrap_or(guess).max(MIN_START_SECONDS)
+        history.start_seconds.unwrap_or(guess).max(MIN_START_SECONDS)
     }
 }
 

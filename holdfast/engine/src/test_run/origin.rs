@@ -23,7 +23,8 @@ use cli_base::{CliError, ClusterArgs};
 use runners::{ListedTest, Listing, Runner};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::ops::Range;
 
 /// Says which of the listed tests run. The default is all of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -236,6 +237,9 @@ pub struct Origin {
     python: Option<String>,
     /// Set if the run itself repeats tests of an earlier run.
     pub repeats: Option<RerunSelection>,
+    /// The numbers of each worker's slots, if the batches don't carry them. Only the leader reads this.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    slots: BTreeMap<String, Range<u64>>,
 }
 
 impl Origin {
@@ -261,7 +265,17 @@ impl Origin {
             decisions: command.decisions.clone(),
             python: command.python.clone(),
             repeats,
+            slots: BTreeMap::new(),
         }
+    }
+
+    /// Adds the slot numbers of as many workers as the run's record has room for.
+    pub fn with_slots(mut self, slots: BTreeMap<String, Range<u64>>) -> Origin {
+        self.slots = slots;
+        while !self.slots.is_empty() && self.encode().is_none() {
+            self.slots.pop_last();
+        }
+        self
     }
 
     /// Returns the JSON for the run's record, or `None` if it is too long to be kept there.

@@ -129,6 +129,16 @@ pub fn plan_in_order(tests: &[PlannedTest<'_>], slots: usize, start_seconds: f64
     into_test_positions(groups.parts.into_iter().chain(long).chain(batches))
 }
 
+/// Returns batches of at most `size` tests in the order of the listing, for tests whose durations are unknown. Groups
+/// stay together, and go first because they are likely to be the longest.
+pub fn plan_by_count(tests: &[PlannedTest<'_>], size: usize) -> Vec<Vec<usize>> {
+    let groups = group_bundles(tests);
+    let ungrouped: Vec<usize> = (0..tests.len()).filter(|at| tests[*at].group.is_none()).collect();
+    let batches =
+        ungrouped.chunks(size).flat_map(|chunk| cut_into_bundles(tests, chunk.to_vec(), f64::INFINITY));
+    into_test_positions(groups.parts.into_iter().chain(groups.unsplit).chain(batches))
+}
+
 /// Returns the number of batches that costs the least time.
 fn batch_count(tests: usize, total_seconds: f64, slots: usize, start_seconds: f64) -> usize {
     // The module comment derives this formula.

@@ -15,17 +15,19 @@
 //! ([`super::processes`]). Its field `whole_group` then lists all tests to execute.
 
 mod batch_queue;
-mod recut;
+mod check_in;
+mod questions;
 mod rounds;
 mod suspects;
 mod worker_notes;
-mod workers;
 
 use super::TestCommand;
 use super::history::History;
-use super::plan::{PlannedTest, plan, plan_in_order};
+use super::plan::PlannedTest;
+use super::planner::{Planner, Suite};
 use super::report::Report;
 use super::returns::Returns;
+use super::roster::Roster;
 use super::suite_files::GitState;
 use super::unfinished_batches::Batch;
 use crate::differences::variables::ALWAYS_PASSED;
@@ -35,31 +37,30 @@ use crate::submit::send::{self, OutgoingTask};
 use crate::submit::waiting::{PATIENCE, WorkerNeeds};
 use crate::submit::watch::Watch;
 use api::run::{AFTER_BAD_WORKER, Checkout, TESTS, TestBatch};
-use api::task::{MAX_PRIORITY, NewTask, Requirements, TaskStanding, TaskState};
-use api::worker::{ID_LABEL, WorkerList, WorkerRecord, WorkerState};
+use api::task::{MAX_PRIORITY, NewTask, Requirements, TaskStanding};
+use api::worker::{ID_LABEL, ONLY_LABEL};
 use batch_queue::BatchQueue;
 use cli_base::error::WatchError;
 use cli_base::verdict::VerdictArgs;
 use cli_base::{CliError, print};
 use client::{Client, Repeat};
+use questions::Question;
 use runners::{ALONE, BatchContext, Controller, Errand, IdentityAndGroup, ListedTest, Listing, Runner};
 use serde_json::json;
 use serde_json::value::to_raw_value;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::ops::Range;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 pub use worker_notes::Observed;
 use worker_notes::WorkerNotes;
-use workers::Question;
 
 /// How long the client keeps trying to start a run if the cluster does not answer.
 pub const GIVE_UP: Duration = Duration::from_secs(120);
 /// How long the client waits for a cluster that stops answering while tests run. This is long, because the cluster
 /// would cancel the run if it came back and found the client gone.
 const GIVE_UP_RUNNING: Duration = Duration::from_secs(3600);
-/// The time between two checks for workers that have joined.
-const NEW_WORKERS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long it may take to tell the workers that the run is over.
 const RELEASE_LIMIT: Duration = Duration::from_millis(700);
 /// How long a worker keeps the processes that tests left running, if it never learns that the run is over.
@@ -72,11 +73,6 @@ const RERUN_STUCK_FACTOR: f64 = 3.0;
 const MIN_STUCK_SECONDS: f64 = 60.0;
 /// The longest time limit that a task may have.
 const MAX_TIMEOUT_SECONDS: f64 = 604_800.0;
-/// The number of slots that a run expects if there is no worker yet.
-const EXPECTED_SLOTS: usize = 2;
-/// The number of slots that a run plans for if there is no worker yet. This exceeds [`EXPECTED_SLOTS`], because a batch
-/// can't be divided again once the first worker has taken it.
-const POSSIBLE_SLOTS: usize = 8;
 /// The most workers that a batch may name. The cluster accepts no more alternatives in a task's requirements.
 const MAX_NAMED_WORKERS: usize = 16;
 /// The most requests about single tasks that are under way at once.
@@ -100,20 +96,20 @@ pub struct Run<'a> {
     files_variable: Option<(String, String)>,
     /// The variables that the runner needs on a worker.
     runner_variables: BTreeMap<String, String>,
-    /// Every worker that meets the requirements, by id, as it was when it was found.
-    known_workers: HashMap<String, WorkerRecord>,
+    /// The numbers of the workers' slots, if the run's record holds them in place of each batch.
+    pub stored_slots: BTreeMap<String, Range<u64>>,
     /// What the workers have reported about their files.
     pub notes: Rc<WorkerNotes<'a>>,
-    /// The time that a batch takes in addition to its tests.
-    start_seconds: f64,
     /// What every task of the run requires of its worker.
     pub requirements: Requirements,
     /// The id that the client gave the run. The ids of its tasks begin with this.
     pub run_id: String,
     /// The number that the cluster gave the run, or 0 before the run has started there.
     pub number: u64,
-    /// The known workers, without those that have answered that they can't run the tests.
-    workers: Vec<UsableWorker>,
+    pub workers: Roster,
+    /// Up to where the cluster's changes have been read. `None` if the nodes are of an earlier release.
+    cursor: Option<u64>,
+    checked_in_at: Instant,
     /// The questions to the workers that may still be open.
     questions: Vec<Question>,
     /// How many questions were asked in all. This makes their task ids unique.
@@ -126,12 +122,6 @@ pub struct Run<'a> {
     open_tasks: BTreeMap<usize, String>,
     /// The workers that keep processes or files of the run until they learn that it is over.
     workers_to_release: Rc<RefCell<BTreeSet<String>>>,
-}
-
-/// A worker that can run the tests, as far as the client knows.
-struct UsableWorker {
-    id: String,
-    slots: usize,
 }
 
 /// How a run ended.
@@ -182,13 +172,14 @@ impl<'a> Run<'a> {
             },
             files_variable: None,
             runner_variables: BTreeMap::new(),
-            known_workers: HashMap::new(),
+            stored_slots: BTreeMap::new(),
             notes: Rc::new(WorkerNotes::new(screen, Rc::clone(&workers_to_release))),
-            start_seconds: 0.0,
             requirements: Requirements { labels, ..Requirements::default() },
             run_id,
             number: 0,
-            workers: Vec::new(),
+            workers: Roster::default(),
+            cursor: None,
+            checked_in_at: Instant::now(),
             questions: Vec::new(),
             questions_asked: 0,
             must_name_workers: false,
@@ -205,42 +196,39 @@ impl<'a> Run<'a> {
         self.context.fingerprints.clone_from(&git.fingerprints);
     }
 
-    /// Returns the number of slots of the usable workers, or the expected number if there are none.
-    fn slots(&self) -> usize {
-        let slots: usize = self.workers.iter().map(|worker| worker.slots).sum();
-        if slots == 0 { EXPECTED_SLOTS } else { slots }
+    /// Plans the suite for the workers that are there now.
+    pub fn planner<'l>(&self, listing: &'l Listing, history: &History, start_seconds: f64) -> Planner<'l> {
+        let tests = listing.tests.iter().map(|test| PlannedTest {
+            place: &test.place,
+            seconds: history.expected(&test.test),
+            bytes: history.bytes_of(&test.test),
+            group: listing.lane_or_group_of(&test.test),
+        });
+        let suite = Suite {
+            tests: tests.collect(),
+            has_history: history.is_known(),
+            start_seconds,
+            keeps_order: self.should_batches_share_process(listing),
+            // Serial tests stay in their batch, because nothing else keeps them apart in a detached run.
+            runs_files_alone: listing.runs_files_alone && listing.lanes.is_empty(),
+        };
+
+        let planner = Planner::new(suite, self.workers.slots());
+        if self.command.detach { planner } else { planner.with_samples() }
     }
 
-    pub fn worker_ids(&self) -> Vec<String> {
-        self.workers.iter().map(|worker| worker.id.clone()).collect()
-    }
-
-    /// Divides the suite into batches. This also decides whether the batches of a slot share one runner process.
-    pub fn plan_batches(
-        &mut self,
-        listing: &Listing,
-        history: &History,
-        start_seconds: f64,
-    ) -> Vec<Vec<ListedTest>> {
-        self.start_seconds = start_seconds;
-        // This has to be set first, because batches that share a process must follow the order of the listing.
-        self.context.stays = self.should_batches_share_process(listing);
-
-        let awaits_workers = self.workers.is_empty();
-        let slots = if awaits_workers { POSSIBLE_SLOTS } else { self.slots() };
-        let batches = self.divide_into_batches(&listing.tests, listing, history, slots, awaits_workers);
-
+    /// Decides whether the batches of a slot share one runner process, and warns of a group that the plan splits.
+    pub fn adopt_plan(&mut self, planner: &Planner<'_>, listing: &Listing) {
         // If there is only one batch, its process has nothing to wait for.
-        self.context.stays &= batches.len() > 1;
+        self.context.stays = self.should_batches_share_process(listing) && planner.unsent().len() > 1;
 
-        if let Some(listed) = find_split_group(&batches, listing) {
+        if let Some(listed) = find_split_group(planner, listing) {
             let test = print::name(&listed.test);
             let overlap = if self.command.detach { ", which may overlap with --detach" } else { "" };
             self.screen.remark(&format!(
                 "the group of {test} is too large for one batch, so it runs in several processes{overlap}"
             ));
         }
-        batches
     }
 
     /// Whether a runner's process should stay alive after a batch, so that its session fixtures are set up only once.
@@ -250,51 +238,6 @@ impl<'a> Run<'a> {
         let has_serial_tests = !listing.lanes.is_empty();
         // A detached run has no client that would end the waiting processes.
         listing.has_session_setup && !has_serial_tests && !self.command.detach
-    }
-
-    /// Divides tests into batches for this many slots.
-    ///
-    /// `is_for_new_workers` is true if workers join after the run has begun, presumably for the sake of this run.
-    fn divide_into_batches(
-        &self,
-        tests: &[ListedTest],
-        listing: &Listing,
-        history: &History,
-        slots: usize,
-        is_for_new_workers: bool,
-    ) -> Vec<Vec<ListedTest>> {
-        let planned: Vec<PlannedTest<'_>> = tests
-            .iter()
-            .map(|test| PlannedTest {
-                place: &test.place,
-                seconds: history.expected(&test.test),
-                bytes: history.bytes_of(&test.test),
-                group: listing.lane_or_group_of(&test.test),
-            })
-            .collect();
-
-        // Without a history, the tests are assumed to be very short. The planner then makes few batches, because more
-        // would not be worth their starts. But if workers were started for this run, the suite is probably longer. So the
-        // planner is told that a start takes no longer than one slot's share of the tests, and every slot gets a batch.
-        let mut start_seconds = self.start_seconds;
-        if is_for_new_workers && !history.is_known() {
-            let total_seconds: f64 = planned.iter().map(|test| test.seconds).sum();
-            start_seconds = start_seconds.min(total_seconds / slots as f64);
-        }
-
-        let mut positions = if self.context.stays {
-            plan_in_order(&planned, slots, start_seconds)
-        } else {
-            plan(&planned, slots, start_seconds)
-        };
-
-        // Serial tests stay in their batch, because nothing else keeps them apart in a detached run.
-        if listing.runs_files_alone && listing.lanes.is_empty() {
-            let is_same_file = |a: &usize, b: &usize| tests[*a].place == tests[*b].place;
-            positions =
-                positions.iter().flat_map(|batch| batch.chunk_by(is_same_file)).map(Vec::from).collect();
-        }
-        positions.into_iter().map(|batch| batch.into_iter().map(|at| tests[at].clone()).collect()).collect()
     }
 
     /// Tells the user how a run in this many batches differs from a single start of the runner.
@@ -316,20 +259,25 @@ impl<'a> Run<'a> {
     }
 
     /// Returns a line that says what is about to run, on how many workers, and how long that will take.
-    pub fn describe(&self, tests: &[ListedTest], batches: usize, history: &History) -> String {
+    pub fn describe(&self, tests: &[ListedTest], planner: &Planner<'_>, history: &History) -> String {
         let total_seconds: f64 = tests.iter().map(|test| history.expected(&test.test)).sum();
         let noun = if history.has_files { "file" } else { "test" };
         let tests = print::counted(tests.len(), noun);
-        let batches = print::counted_as(batches, "batch", "batches");
-        if self.workers.is_empty() {
+        let count = planner.unsent().len();
+        let batches = if planner.is_sampling() && count > 1 {
+            "batches".to_owned()
+        } else {
+            print::counted_as(count, "batch", "batches")
+        };
+        if self.workers.slots() == 0 {
             return format!("{tests} in {batches}; no worker can run them yet");
         }
 
-        let workers = print::counted(self.workers.len(), "worker");
-        let slots = print::counted(self.slots(), "slot");
+        let workers = print::counted(self.workers.usable().count(), "worker");
+        let slots = print::counted(self.workers.slots(), "slot");
         let estimate = if history.is_known() {
             let order = if self.context.stays { "" } else { ", longest first" };
-            let duration = Duration::from_secs_f64(total_seconds / self.slots() as f64);
+            let duration = Duration::from_secs_f64(total_seconds / self.workers.slots() as f64);
             format!("{order}; about {}", print::duration(duration))
         } else {
             String::new()
@@ -337,27 +285,17 @@ impl<'a> Run<'a> {
         format!("{tests} in {batches} on {workers} ({slots}){estimate}")
     }
 
-    /// Turns planned lists of tests into batches.
-    ///
-    /// If some worker has refused the run, the batches name the usable workers, unless those are too many to name.
-    fn batches_from_plan(&self, planned: Vec<Vec<ListedTest>>) -> Vec<Batch> {
-        let names_workers = self.must_name_workers && self.workers.len() <= MAX_NAMED_WORKERS;
-        let allowed = if names_workers { self.worker_ids() } else { Vec::new() };
-        planned
-            .into_iter()
-            .map(|tests| Batch { allowed_workers: allowed.clone(), ..Batch::of(tests) })
-            .collect()
-    }
-
     /// Submits all batches of a detached run, without waiting for their results.
     pub async fn send_all(
         &mut self,
         record: &StartedRun,
         listing: &Listing,
-        planned: Vec<Vec<ListedTest>>,
+        planner: &Planner<'_>,
     ) -> Result<(), CliError> {
         let mut tasks: Vec<OutgoingTask> = Vec::new();
-        for (number, batch) in self.batches_from_plan(planned).iter().enumerate() {
+        let usable = self.workers.ids();
+        for (number, positions) in planner.unsent().iter().enumerate() {
+            let batch = &first_try(positions, listing, self.must_name_workers, &usable);
             tasks.push(self.build_task(
                 &batch_name(number, batch),
                 batch,
@@ -382,7 +320,7 @@ impl<'a> Run<'a> {
         &mut self,
         listing: &Listing,
         history: &History,
-        planned: Vec<Vec<ListedTest>>,
+        planner: Planner<'_>,
         report: &mut Report,
         returns: &mut Returns,
         controller: Option<&Controller>,
@@ -392,75 +330,55 @@ impl<'a> Run<'a> {
             requirements: self.requirements.clone(),
             monitor: VerdictArgs::at(self.command.pages.monitor.clone()),
         };
+        let mut queue = BatchQueue::new(self, listing, history, planner, report, returns, controller);
         let patience = self.patience_for_workers();
-        if let Some(patience) = patience {
-            self.screen.set_activity("waiting for a worker that can run the tests");
-            if let Err(error) = needs.wait_for_fitting_worker(self.client, patience).await {
-                return RunOutcome::Unknown(error.to_string());
-            }
+        if let Some(patience) = patience
+            && let Err(error) = self.wait_for_first_worker(&mut queue, &needs, patience).await
+        {
+            return RunOutcome::Unknown(error.to_string());
         }
 
         let fail_if_unplaceable = patience.is_some();
         // The watch begins without tasks. Each batch is added to it when it is sent.
-        let mut watch = Watch::new(self.client, [], needs, fail_if_unplaceable).of_run(self.number);
-        let mut queue = BatchQueue::new(self, listing, report, returns, controller);
-        queue.next = self.batches_from_plan(planned);
-        let mut worker_checks = new_workers_timer();
+        let mut watch =
+            Watch::new(self.client, [], needs, fail_if_unplaceable).of_run(self.number, self.cursor);
 
         loop {
             if let Err(error) = self.send_ready(&mut watch, &mut queue).await {
                 return RunOutcome::Unknown(error);
             }
 
-            let waited = self.wait_for_event(&mut watch, &mut queue, &mut worker_checks).await;
-            // Forget the tasks that have ended meanwhile. The queue has set their batches to `None`.
-            self.open_tasks.retain(|number, _| queue.sent[*number].is_some());
-
-            let new_workers = match waited {
-                Ok(new_workers) => new_workers,
-                Err(error) => return RunOutcome::Unknown(explain_watch_error(error)),
-            };
-            if let Some(outcome) = queue.take_early_end() {
-                self.update_suspects(&mut queue).await;
-                return outcome;
-            }
-
-            // If bound batches wait for their workers in vain, they are cancelled, and sent again for the other workers.
-            if queue.is_stalled {
-                queue.is_stalled = false;
-                self.update_suspects(&mut queue).await;
-                let cancelled = self.cancel_bound_batches(&queue).await;
-                queue.unbind(cancelled);
-            }
-            if !new_workers.is_empty() {
-                self.share_with_new_workers(new_workers, &mut queue, history).await;
-            }
-
             // Once all batches have ended, the queue may have more work, such as reruns. If not, the run is over.
-            if self.open_tasks.is_empty() && queue.next.is_empty() {
+            if self.open_tasks.is_empty() {
                 self.update_suspects(&mut queue).await;
                 queue.next_round().await;
                 if queue.next.is_empty() {
                     return queue.outcome();
                 }
+                continue;
             }
-        }
-    }
 
-    /// Reports each task that ends to the queue, until the run has something to do: all tasks have ended, the queue needs
-    /// the run to act, or workers have joined.
-    ///
-    /// Returns the workers that have joined. In the other cases, the list is empty.
-    async fn wait_for_event(
-        &self,
-        watch: &mut Watch,
-        queue: &mut BatchQueue<'_>,
-        worker_checks: &mut tokio::time::Interval,
-    ) -> Result<Vec<WorkerRecord>, WatchError> {
-        let known = self.known_workers.keys().cloned().collect();
-        tokio::select! {
-            followed = watch.follow(GIVE_UP_RUNNING, queue) => followed.map(|()| Vec::new()),
-            joined = workers::wait_for_new(self.client, &self.requirements, known, worker_checks) => Ok(joined),
+            self.check_in_if_due(&mut queue).await;
+            if let Err(error) = watch.poll(GIVE_UP_RUNNING, &mut queue).await {
+                return RunOutcome::Unknown(explain_watch_error(error));
+            }
+            // Forget the tasks that have ended meanwhile. The queue has set their batches to `None`.
+            self.open_tasks.retain(|number, _| queue.sent[*number].is_some());
+
+            if let Some(outcome) = queue.take_early_end() {
+                self.update_suspects(&mut queue).await;
+                return outcome;
+            }
+
+            // If bound batches wait for their workers in vain, they are withdrawn, and sent again for the other workers.
+            if queue.is_stalled {
+                queue.is_stalled = false;
+                watch.restart_idle_period();
+                self.update_suspects(&mut queue).await;
+                let can_move = |number| queue.is_bound(number) && !queue.awaits_all_trusted_workers(number);
+                let withdrawn = self.withdraw(can_move).await;
+                queue.unbind(withdrawn);
+            }
         }
     }
 
@@ -475,7 +393,7 @@ impl<'a> Run<'a> {
     /// Submits the batches of the queue that may run now, and adds their tasks to the watch.
     async fn send_ready(&mut self, watch: &mut Watch, queue: &mut BatchQueue<'_>) -> Result<(), String> {
         let mut tasks: Vec<OutgoingTask> = Vec::new();
-        for batch in queue.take_ready() {
+        for batch in queue.take_ready(self.open_tasks.len()) {
             let number = queue.sent.len();
             let stuck_after_seconds = self.stuck_after_seconds(&batch, queue.report);
             let task =
@@ -503,14 +421,13 @@ impl<'a> Run<'a> {
         (RERUN_STUCK_FACTOR * slowest).max(MIN_STUCK_SECONDS).min(limit)
     }
 
-    /// Cancels the bound batches that have not ended, so that other workers can get them. Returns their numbers.
-    async fn cancel_bound_batches(&self, queue: &BatchQueue<'_>) -> BTreeSet<usize> {
-        let can_move = |number: &usize| queue.is_bound(*number) && !queue.awaits_all_trusted_workers(*number);
-        let bound: BTreeSet<usize> = self.open_tasks.keys().copied().filter(can_move).collect();
-        for number in &bound {
-            cancel(self.client, &self.open_tasks[number]).await;
+    /// Cancels the chosen batches, unless they have started. Returns the numbers of all that were chosen.
+    async fn withdraw(&self, is_chosen: impl Fn(usize) -> bool) -> BTreeSet<usize> {
+        let chosen = BTreeSet::from_iter(self.open_tasks.keys().copied().filter(|number| is_chosen(*number)));
+        for number in &chosen {
+            cancel(self.client, &self.open_tasks[number], Cancel::IfPending).await;
         }
-        bound
+        chosen
     }
 
     /// Tells the workers that still have processes or files of the run to free them.
@@ -522,7 +439,11 @@ impl<'a> Run<'a> {
         self.workers_to_release.borrow_mut().extend(asked_workers);
         let _ = tokio::time::timeout(RELEASE_LIMIT, self.withdraw_questions()).await;
 
-        let worker_ids = self.workers_to_release.take();
+        // A worker that was started for this run waits to learn that the run is over, even if it got no batch.
+        let mut worker_ids = self.workers_to_release.take();
+        let own_workers =
+            self.workers.present().values().filter(|worker| worker.labels.contains_key(ONLY_LABEL));
+        worker_ids.extend(own_workers.map(|worker| worker.worker_id.clone()));
         if worker_ids.is_empty() {
             return;
         }
@@ -543,18 +464,17 @@ impl<'a> Run<'a> {
     }
 
     /// Sends an errand to each of these workers that is still active or busy.
-    async fn send_release_errands(&self, worker_ids: &BTreeSet<String>) {
-        let Ok(list) = self.client.get::<WorkerList>("/api/workers").await else { return };
-        let present = list.workers.into_iter().filter(|worker| {
-            worker_ids.contains(&worker.worker_id)
-                && matches!(worker.state, WorkerState::Active | WorkerState::Busy)
-        });
+    async fn send_release_errands(&mut self, worker_ids: &BTreeSet<String>) {
+        if self.update_workers(self.client, 0).await.is_err() {
+            return;
+        }
+        let present = worker_ids.iter().filter(|id| self.workers.present().contains_key(*id));
 
         let mut tasks: Vec<OutgoingTask> = Vec::new();
         for (number, worker) in present.enumerate() {
             let name = format!("end-{number}");
             // An errand has no tests, so its batch only names the worker, and an empty listing will do.
-            let batch = Batch { allowed_workers: vec![worker.worker_id], ..Batch::default() };
+            let batch = Batch { allowed_workers: vec![worker.clone()], ..Batch::default() };
             tasks.push(self.build_task(&name, &batch, &Listing::default(), self.command.stuck_after_seconds));
         }
 
@@ -676,14 +596,6 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Returns the timer for the checks for workers that have joined. Its first tick comes after one interval.
-fn new_workers_timer() -> tokio::time::Interval {
-    let first_check = tokio::time::Instant::now() + NEW_WORKERS_INTERVAL;
-    let mut timer = tokio::time::interval_at(first_check, NEW_WORKERS_INTERVAL);
-    timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    timer
-}
-
 /// Returns the end of the task id for the batch with this number. Batches count from 0, and their names from 1.
 fn batch_name(number: usize, batch: &Batch) -> String {
     let name = format!("{:05}", number + 1);
@@ -691,10 +603,10 @@ fn batch_name(number: usize, batch: &Batch) -> String {
 }
 
 /// Returns the first test that is in another batch than an earlier test of its group or lane.
-fn find_split_group<'a>(batches: &'a [Vec<ListedTest>], listing: &Listing) -> Option<&'a ListedTest> {
+fn find_split_group<'a>(planner: &Planner<'_>, listing: &'a Listing) -> Option<&'a ListedTest> {
     let mut first_batch_of_group: BTreeMap<usize, usize> = BTreeMap::new();
-    for (number, batch) in batches.iter().enumerate() {
-        for listed in batch {
+    for (number, batch) in planner.unsent().iter().enumerate() {
+        for listed in batch.iter().map(|at| &listing.tests[*at]) {
             let Some(group) = listing.lane_or_group_of(&listed.test) else { continue };
             let first_batch = *first_batch_of_group.entry(group).or_insert(number);
             if first_batch != number {
@@ -714,16 +626,29 @@ fn explain_watch_error(error: WatchError) -> String {
     }
 }
 
-/// Cancels a task, and returns its state afterwards, or `None` if the request failed.
-///
-/// A task that has just ended can't be cancelled. That is no error, because the watch reports the task's end.
-async fn cancel(client: &Client, task_id: &str) -> Option<TaskState> {
-    let path = format!("/api/tasks/{}/cancel", program::percent_encode(task_id));
-    match client.post::<_, TaskStanding>(&path, &json!({}), Repeat::Idempotent).await {
-        Ok(standing) => Some(standing.state),
-        Err(error) => {
-            tracing::debug!(%error, task_id, "the task was not cancelled");
-            None
-        }
+/// Whether a cancellation may stop a task that a worker has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cancel {
+    Always,
+    IfPending,
+}
+
+/// Cancels a task. It is no error if that comes too late, because the watch reports the task's end.
+async fn cancel(client: &Client, task_id: &str, when: Cancel) {
+    let query = if when == Cancel::IfPending { "?if_pending=true" } else { "" };
+    let path = format!("/api/tasks/{}/cancel{query}", program::percent_encode(task_id));
+    if let Err(error) = client.post::<_, TaskStanding>(&path, &json!({}), Repeat::Idempotent).await {
+        tracing::debug!(%error, task_id, "the task was not cancelled");
     }
+}
+
+/// Turns planned positions in the listing into a batch.
+///
+/// If some worker has refused the run, the batch names the `usable` workers, unless those are too many to name.
+fn first_try(positions: &[usize], listing: &Listing, must_name_workers: bool, usable: &[String]) -> Batch {
+    let mut batch = Batch::of(positions.iter().map(|at| listing.tests[*at].clone()).collect());
+    if must_name_workers && usable.len() <= MAX_NAMED_WORKERS {
+        batch.allowed_workers = usable.to_vec();
+    }
+    batch
 }

@@ -34,7 +34,7 @@ impl TestCommand {
 
         let outdated = self.passed.describe_outdated_workers(run.client, &run.requirements).await;
         let Some(outdated) = outdated else { return Ok(()) };
-        if run.worker_ids().is_empty() && self.wait_for_workers.is_none() {
+        if run.workers.slots() == 0 && self.wait_for_workers.is_none() {
             return Err(CliError::CouldNotTell(format!("no worker can run these tests; {outdated}")));
         }
         run.screen.remark(&outdated);

@@ -17,17 +17,19 @@
 use super::rounds::Rounds;
 use super::suspects::Suspects;
 use super::worker_notes::WorkerNotes;
-use super::{GIVE_UP_RUNNING, MAX_NAMED_WORKERS, Run, RunOutcome};
+use super::{GIVE_UP_RUNNING, MAX_NAMED_WORKERS, Run, RunOutcome, first_try};
 use crate::submit::screen::Screen;
 use crate::submit::watch::{Observer, RunningTasks, WatchOutcome};
+use crate::test_run::history::History;
+use crate::test_run::planner::Planner;
 use crate::test_run::report::Report;
 use crate::test_run::returns::Returns;
 use crate::test_run::unfinished_batches::Batch;
-use api::run::TestResult;
+use api::run::{BatchResult, TestResult};
 use api::task::{AttemptOutcome, TaskRecord, TaskState};
 use cli_base::print;
 use runners::{ALONE, BatchReport, Controller, ListedTest, Listing, Runner, Supplement};
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -60,8 +62,13 @@ pub struct BatchQueue<'a> {
 
     /// The batches that were sent. A batch's position is its number, and its entry becomes `None` when it ends.
     pub sent: Vec<Option<Batch>>,
+    /// How many of them are with workers.
+    running: usize,
     /// The batches to send next.
-    pub next: Vec<Batch>,
+    pub next: VecDeque<Batch>,
+    /// The tests that are in no batch yet.
+    planner: Planner<'a>,
+    history: &'a History,
     /// The batches that have to wait for a busy lane. They return to `next` whenever a batch ends.
     blocked: Vec<Batch>,
     /// The lanes of the batches that were sent and have not ended.
@@ -109,6 +116,8 @@ impl<'a> BatchQueue<'a> {
     pub fn new(
         run: &Run<'a>,
         listing: &'a Listing,
+        history: &'a History,
+        planner: Planner<'a>,
         report: &'a mut Report,
         returns: &'a mut Returns,
         controller: Option<&'a Controller>,
@@ -116,7 +125,7 @@ impl<'a> BatchQueue<'a> {
         BatchQueue {
             screen: run.screen,
             runner: run.command.runner,
-            slots: run.slots(),
+            slots: run.workers.slots(),
             report,
             returns,
             listing,
@@ -125,12 +134,15 @@ impl<'a> BatchQueue<'a> {
             notes: Rc::clone(&run.notes),
 
             sent: Vec::new(),
-            next: Vec::new(),
+            running: 0,
+            next: VecDeque::new(),
+            planner,
+            history,
             blocked: Vec::new(),
             busy_lanes: HashSet::new(),
             cancelled_by_run: BTreeSet::new(),
 
-            workers: run.worker_ids(),
+            workers: run.workers.ids(),
             must_name_workers: run.must_name_workers,
             outdated_workers: run.outdated_workers.clone(),
             suspects: Suspects::default(),
@@ -154,18 +166,19 @@ impl<'a> BatchQueue<'a> {
             .collect()
     }
 
-    /// Removes and returns the batches to send now.
+    /// Removes and returns the batches to send now, while `open` batches are in the cluster.
     ///
     /// Tests of one lane never run in two batches at once, and a batch of the lane [`ALONE`] overlaps with no other batch.
-    pub fn take_ready(&mut self) -> Vec<Batch> {
+    pub fn take_ready(&mut self, open: usize) -> Vec<Batch> {
         let mut ready = Vec::new();
-        let is_idle = self.sent.iter().all(Option::is_none);
-        for batch in std::mem::take(&mut self.next) {
+        while !self.busy_lanes.contains(&ALONE)
+            && let Some(batch) = self.take_next(open + ready.len())
+        {
             let lanes = self.lanes_of(&batch);
             let may_start = if lanes.contains(&ALONE) {
-                is_idle && ready.is_empty()
+                open + ready.len() == 0
             } else {
-                !self.busy_lanes.contains(&ALONE) && lanes.is_disjoint(&self.busy_lanes)
+                lanes.is_disjoint(&self.busy_lanes)
             };
 
             if may_start {
@@ -176,6 +189,27 @@ impl<'a> BatchQueue<'a> {
             }
         }
         ready
+    }
+
+    /// Removes the next batch, if the window has room for it.
+    fn take_next(&mut self, open: usize) -> Option<Batch> {
+        // Errands and reruns wait for particular workers, so in a window they could hold each other up.
+        let is_exempt =
+            self.next.front().is_some_and(|batch| batch.ends_process.is_some() || batch.is_rerun());
+        if open >= self.planner.window(self.running) && !is_exempt {
+            return None;
+        }
+        if let Some(batch) = self.next.pop_front() {
+            return Some(batch);
+        }
+
+        let positions = self.planner.take()?;
+        Some(first_try(&positions, self.listing, self.must_name_workers, &self.workers))
+    }
+
+    /// How many more batches the run would submit if it had the slots.
+    pub fn unsubmitted(&self) -> usize {
+        self.next.len() + self.planner.unsent().len()
     }
 
     fn has_enough_failures(&self) -> bool {
@@ -239,23 +273,17 @@ impl<'a> BatchQueue<'a> {
         self.cancelled_by_run.extend(numbers);
     }
 
-    /// Notes that the run is about to cancel these batches. One that then ends as cancelled is sent again.
-    pub fn expect_cancelled(&mut self, numbers: &[usize]) {
+    /// Notes that the run has asked to cancel these batches.
+    pub fn expect_cancelled(&mut self, numbers: BTreeSet<usize>) {
         self.cancelled_by_run.extend(numbers);
     }
 
-    /// Replaces the workers and the number of slots, after new workers have joined.
+    /// Replaces the workers and the number of slots, after workers have come or gone.
     pub fn set_workers(&mut self, workers: Vec<String>, slots: usize) {
         self.workers = workers;
         self.slots = slots;
-    }
-
-    /// Whether this sent batch may be divided into smaller ones. It has to be a first try, and none of its tests may be
-    /// in a lane or a group.
-    pub fn may_be_cut(&self, number: usize) -> bool {
-        let Some(batch) = &self.sent[number] else { return false };
-        let is_first_try = !batch.is_rerun() && batch.fruitless_attempts == 0 && !batch.tests.is_empty();
-        is_first_try && self.lanes_of(batch).is_empty()
+        self.planner.set_slots(slots);
+        self.rounds.note_changed_fleet();
     }
 
     /// Returns the workers that a batch should name. The list is empty if any worker may run the batch.
@@ -268,12 +296,15 @@ impl<'a> BatchQueue<'a> {
 
     /// Queues a rerun, if possible for other workers than the one on which its tests failed.
     pub fn push_for_other_worker(&mut self, rerun: Batch, failed_on: &str) {
-        let candidates = self.suspects.trusted.as_ref().unwrap_or(&self.workers);
-        let best = best_for_rerun(candidates, &self.outdated_workers, failed_on);
+        // A rerun can name only a few workers, so those go first that have shown that they can run the tests.
+        let mut candidates = self.suspects.trusted.as_ref().unwrap_or(&self.workers).clone();
+        candidates.sort_by_cached_key(|id| !self.notes.observed.borrow().hosts.contains_key(id));
+
+        let best = best_for_rerun(&candidates, &self.outdated_workers, failed_on);
         if best.is_empty() {
             self.push_for_any_worker(rerun);
         } else {
-            self.next.push(Batch { allowed_workers: best, ..rerun });
+            self.next.push_back(Batch { allowed_workers: best, ..rerun });
         }
     }
 
@@ -291,7 +322,7 @@ impl<'a> BatchQueue<'a> {
             }
             allowed_workers.clone_from(trusted);
         }
-        self.next.push(Batch { allowed_workers, ..batch });
+        self.next.push_back(Batch { allowed_workers, ..batch });
     }
 
     /// Records and shows a failure of the runner outside of its tests.
@@ -303,10 +334,10 @@ impl<'a> BatchQueue<'a> {
     fn handle_ended_task(&mut self, number: usize, batch: Batch, task: TaskRecord) {
         if task.state != TaskState::Cancelled {
             self.handle_result(&batch, task);
-        } else if self.cancelled_by_run.contains(&number) {
-            self.push_for_any_worker(batch);
-        } else {
+        } else if !self.cancelled_by_run.contains(&number) {
             self.is_cancelled = true;
+        } else if !self.record_known_exit(&batch) {
+            self.push_for_any_worker(batch);
         }
     }
 
@@ -360,6 +391,9 @@ impl<'a> BatchQueue<'a> {
         self.count_fruitless(batch, &answered);
         let (ran, missing): (Vec<_>, Vec<_>) =
             batch.tests.iter().cloned().partition(|test| answered.contains(&test.test));
+        if !batch.is_rerun() && !ran.is_empty() {
+            self.record_pace(&ran, &result);
+        }
         self.rounds.record_batch(batch, &worker, ran, &mut supplement);
 
         // Record the verdicts. That consumes the supplement, so the fields that are needed later are taken first.
@@ -395,6 +429,15 @@ impl<'a> BatchQueue<'a> {
             // Every test has a verdict, but the runner ended with an error all the same.
             self.blame_runner(&error, &result.output);
         }
+    }
+
+    fn record_pace(&mut self, ran: &[ListedTest], result: &BatchResult) {
+        let expected_seconds = ran.iter().map(|listed| self.history.expected(&listed.test)).sum();
+        let reported_seconds: f64 = result.tests.iter().map(|test| test.seconds).sum();
+
+        // Not every runner times its tests.
+        let seconds = if reported_seconds > 0.0 { reported_seconds } else { result.duration_seconds };
+        self.planner.record(expected_seconds, seconds);
     }
 
     /// Records what a batch's report says about its worker: which files it tests, and whether it is outdated.
@@ -532,7 +575,6 @@ fn best_for_rerun(workers: &[String], outdated: &HashSet<String>, failed_on: &st
 
 impl Observer for BatchQueue<'_> {
     fn ended(&mut self, number: usize, end: WatchOutcome) {
-        // The entry is already empty if the batch was replaced by smaller ones.
         let Some(batch) = self.sent.get_mut(number).and_then(Option::take) else { return };
         for lane in self.lanes_of(&batch) {
             self.busy_lanes.remove(&lane);
@@ -543,20 +585,25 @@ impl Observer for BatchQueue<'_> {
             WatchOutcome::NotThere => self.handle_forgotten_task(&batch),
         }
 
-        self.next.append(&mut self.blocked);
+        self.next.extend(self.blocked.drain(..));
         self.screen.progress(&self.report.counts());
     }
 
-    fn sweep_succeeded(&mut self, running: &RunningTasks, why: Option<&str>) {
+    fn counted_running(&mut self, count: usize) {
+        self.running = count;
+    }
+
+    fn sweep_succeeded(&mut self, _: &RunningTasks, why: Option<&str>) {
         let progress = self.report.counts().progress();
         let idle = why.map(|why| format!("nothing starts: {}", print::visible(why)));
         self.screen.set_activity(match &idle {
             Some(idle) => format!("{progress}; {idle}"),
-            None => format!("{progress}; {} running", print::counted_as(running.len(), "batch", "batches")),
+            None => format!("{progress}; {} running", print::counted_as(self.running, "batch", "batches")),
         });
 
         // A stall needs no remark, because the run resolves it by itself, unless a rerun has nowhere else to go.
-        let has_to_wait = (0..self.sent.len()).any(|number| self.awaits_all_trusted_workers(number));
+        let has_to_wait =
+            idle.is_some() && (0..self.sent.len()).any(|number| self.awaits_all_trusted_workers(number));
         self.is_stalled = idle.is_some() && (0..self.sent.len()).any(|number| self.is_bound(number));
         let is_new_reason = self.why_idle.as_deref() != why;
         if let Some(idle) = &idle
@@ -573,15 +620,6 @@ impl Observer for BatchQueue<'_> {
         self.screen.set_activity(format!(
             "paused: the cluster has no leader or can't be reached; still trying for {left}: {why}"
         ));
-    }
-
-    /// Whether to stop watching the tasks and return to [`Run::follow`], which has to send or cancel batches, or end the run.
-    fn is_enough(&self) -> bool {
-        !self.next.is_empty()
-            || self.is_stalled
-            || self.stop_reason.is_some()
-            || self.is_cancelled
-            || self.has_enough_failures()
     }
 }
 

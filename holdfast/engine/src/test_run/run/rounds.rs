@@ -18,9 +18,10 @@ use super::Run;
 use super::batch_queue::BatchQueue;
 use crate::test_run::processes::{Processes, Rerun};
 use crate::test_run::unfinished_batches::Batch;
+use api::fleet::RunnerExit;
 use cli_base::print;
 use runners::{BatchReport, ListedTest, Runner, Supplement, project_files};
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -40,6 +41,8 @@ pub struct Rounds {
     /// Whether each slot is meant to run all of its batches in one process. The first round checks and clears this.
     expects_one_process_per_slot: bool,
     processes: Processes,
+    /// The final reports that draining workers have left, by worker and process id.
+    exits: HashMap<(String, u64), BatchReport>,
     /// The failed tests that were chosen for a rerun and have not been sent yet.
     due_for_rerun: HashSet<String>,
     joint_failures: Vec<JointFailure>,
@@ -68,6 +71,7 @@ impl Rounds {
             allows_reruns: run.command.reruns > 0,
             expects_one_process_per_slot: run.context.stays,
             processes: Processes::default(),
+            exits: HashMap::new(),
             due_for_rerun: HashSet::new(),
             joint_failures: Vec::new(),
             run_began_at: project_files::file_clock_now(),
@@ -75,6 +79,29 @@ impl Rounds {
             has_unnamed_changes: false,
             round_began_at: Instant::now(),
         }
+    }
+
+    /// Notes that workers have come or gone, so that the number of processes says nothing about a single slot.
+    pub fn note_changed_fleet(&mut self) {
+        self.expects_one_process_per_slot = false;
+    }
+
+    /// Keeps these reports until their runners would be ended. One may arrive before its runner's last batch.
+    pub fn keep_exits(&mut self, exits: Vec<RunnerExit>) {
+        for exit in exits {
+            if let Some(report) = BatchReport::decode(exit.result.get())
+                && let Some(id) = report.supplement.process
+            {
+                self.exits.insert((exit.worker_id, id), report);
+            }
+        }
+    }
+
+    /// The report that this errand asks for, if its worker has left it.
+    fn known_exit(&self, errand: &Batch) -> Option<&BatchReport> {
+        let id = errand.ends_process?;
+        let (worker, _) = self.processes.find(id)?;
+        self.exits.get(&(worker.to_owned(), id))
     }
 
     /// Whether this round has waited long enough for the errands that end runners.
@@ -176,7 +203,11 @@ impl BatchQueue<'_> {
             self.warn_of_extra_processes();
         }
 
-        self.next = self.rounds.processes.take_endings();
+        for errand in self.rounds.processes.take_endings() {
+            if !self.record_known_exit(&errand) {
+                self.next.push_back(errand);
+            }
+        }
         if self.next.is_empty() && self.rounds.allows_reruns {
             self.queue_reruns().await;
         }
@@ -291,6 +322,10 @@ impl BatchQueue<'_> {
             return;
         }
 
+        if self.record_known_exit(batch) {
+            return;
+        }
+
         // An errand did not find out how its process exited. So exit checks repeat the batches of that process.
         if let Some(id) = batch.ends_process
             && let Some((worker, batches)) = self.rounds.processes.find(id)
@@ -307,11 +342,23 @@ impl BatchQueue<'_> {
         // An exit check gave no report, so it is sent again, up to a limit.
         let fruitless_attempts = batch.fruitless_attempts + 1;
         if fruitless_attempts < MAX_EXIT_ATTEMPTS {
-            self.next.push(Batch { fruitless_attempts, ..batch.clone() });
+            self.next.push_back(Batch { fruitless_attempts, ..batch.clone() });
         } else {
             let why = format!("it is unknown how the runner ends: {}", error.unwrap_or_default());
             self.blame_runner(&why, "");
         }
+    }
+
+    /// Whether the sent batch with this number is an errand whose answer a draining worker has left.
+    pub fn asks_for_known_exit(&self, number: usize) -> bool {
+        self.sent[number].as_ref().is_some_and(|batch| self.rounds.known_exit(batch).is_some())
+    }
+
+    /// Records the report that a draining worker has left, in place of this errand's. Returns false if there is none.
+    pub fn record_known_exit(&mut self, errand: &Batch) -> bool {
+        let Some(report) = self.rounds.known_exit(errand).cloned() else { return false };
+        self.record_exit_report(report);
+        true
     }
 
     fn record_exit_report(&mut self, report: BatchReport) {

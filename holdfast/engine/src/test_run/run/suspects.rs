@@ -6,7 +6,6 @@
 //! Invariant: once any worker is suspected, every rerun names trusted workers. If there is none, its tests stay failed.
 
 use super::batch_queue::BatchQueue;
-use super::workers::testing_workers;
 use super::{MAX_NAMED_WORKERS, Run};
 use api::work::Work;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +27,7 @@ pub struct Suspects {
 
 impl Run<'_> {
     /// Asks the cluster whom it suspects. Makes no request unless a test has failed.
-    pub(super) async fn update_suspects(&self, queue: &mut BatchQueue<'_>) {
+    pub(super) async fn update_suspects(&mut self, queue: &mut BatchQueue<'_>) {
         if queue.report.failed() == 0 {
             return;
         }
@@ -45,12 +44,10 @@ impl Run<'_> {
         }
 
         // A rerun waits for a trusted worker that is busy, but not for one that has gone.
-        let mut trusted = self.worker_ids();
+        self.check_in(queue).await;
+        let suspects = &mut queue.suspects;
+        let mut trusted = self.workers.ids();
         trusted.retain(|id| !suspects.evidence.contains_key(id));
-        if let Ok(workers) = testing_workers(&client).await {
-            let present: BTreeSet<String> = workers.into_iter().map(|worker| worker.worker_id).collect();
-            trusted.retain(|id| present.contains(id));
-        }
         trusted.sort_by_key(|id| self.outdated_workers.contains(id));
         trusted.truncate(MAX_NAMED_WORKERS);
         suspects.trusted = Some(trusted);

@@ -1,26 +1,24 @@
-//! The workers of a run: finding them, asking whether they can run its tests, and noticing those that join.
+//! Asks the workers that a run is likely to use whether they can run its tests.
 //!
-//! Before the first batch, each worker gets a [`Question`]. The worker prepares the run's files and looks for the
+//! Before the first batch, each of them gets a [`Question`]. The worker prepares the run's files and looks for the
 //! runner, and the result of that task is its *answer*. The [`Supply`] sends the files to the workers that lack them.
 //!
 //! There are two answers with which a worker says that it can't run the tests. [`PreparedFiles::Refused`] means that the
 //! worker is healthy but does not suit this run. [`PreparedFiles::Failed`] means that it tried to copy the files and failed.
 
-use super::{MAX_CONCURRENT, Run, UsableWorker, cancel};
+use super::{Cancel, MAX_CONCURRENT, MAX_NAMED_WORKERS, Run, cancel};
 use crate::files::supply::Supply;
 use crate::submit::screen::Screen;
 use crate::submit::send::{self, OutgoingTask};
 use crate::test_run::activities;
 use crate::test_run::suite_files::SuiteFiles;
 use crate::test_run::unfinished_batches::Batch;
-use api::run::TESTS;
-use api::task::{Requirements, TaskRecord, TaskState};
-use api::worker::{ID_LABEL, ONLY_LABEL, WorkerList, WorkerRecord, WorkerState, satisfies};
+use api::task::{TaskRecord, TaskState};
+use api::worker::{ID_LABEL, WorkerRecord, WorkerState};
 use cli_base::{CliError, print};
-use client::Client;
 use futures_util::StreamExt;
-use runners::{BatchReport, Listing, PreparedFiles, Runner};
-use std::collections::{BTreeMap, HashSet};
+use runners::{BatchReport, Listing, PreparedFiles};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// How long it may take to submit the questions.
@@ -36,6 +34,8 @@ const EARLY_POLL_PAUSE: Duration = Duration::from_millis(20);
 const LATE_POLL_PAUSE: Duration = Duration::from_millis(200);
 /// The time between two remarks about a worker that is still preparing.
 const REMARK_EVERY: Duration = Duration::from_secs(10);
+/// How many workers get a question before the run's size is known.
+const FIRST_ASKED: usize = 4;
 /// The most workers that get a question. The others prepare when they get their first batch.
 const MAX_ASKED: usize = 500;
 /// The time that is added to a task's time limit for fetching the files.
@@ -92,40 +92,6 @@ impl Question {
 }
 
 impl Run<'_> {
-    /// Finds the workers that meet the run's requirements, and numbers their slots for pytest.
-    pub async fn find_workers(&mut self) -> Result<(), CliError> {
-        let mut workers = testing_workers(self.client).await?;
-        workers.sort_by(|a, b| a.worker_id.cmp(&b.worker_id));
-
-        // Each slot gets a number, which the tests see in a name such as `gw0`. The numbering includes the workers that
-        // this run can't use. So two runs with different requirements give a slot the same number.
-        let mut slot_count = 0;
-        for worker in workers {
-            let slot_numbers = slot_count..slot_count + u64::from(worker.slots);
-            slot_count = slot_numbers.end;
-            if !satisfies(&self.requirements, &worker.labels, &worker.resources) {
-                continue;
-            }
-
-            if self.command.runner == Runner::Pytest && self.workers.len() < MAX_ASKED {
-                self.context.slots.insert(worker.worker_id.clone(), slot_numbers);
-            }
-            self.add_worker(worker);
-        }
-
-        self.context.slot_count = slot_count.max(self.slots() as u64);
-        Ok(())
-    }
-
-    pub(super) fn add_worker(&mut self, worker: WorkerRecord) {
-        // A worker that was started for this run waits to learn that the run is over, even if it gets no batch.
-        if worker.labels.contains_key(ONLY_LABEL) {
-            self.workers_to_release.borrow_mut().insert(worker.worker_id.clone());
-        }
-        self.workers.push(UsableWorker { id: worker.worker_id.clone(), slots: worker.slots as usize });
-        self.known_workers.insert(worker.worker_id.clone(), worker);
-    }
-
     /// Reads the files, and returns whether they differ from the last time.
     ///
     /// Files that are too large to send are worth reading only for a worker that may have the same. So this first asks
@@ -142,14 +108,14 @@ impl Run<'_> {
         }
 
         self.ask_workers(files, supply).await;
-        self.wait_for_answers(supply).await;
+        self.find_able_workers(1, supply).await;
         let mut refusals = Vec::new();
         for question in &self.questions {
             if let Some(PreparedFiles::Refused(why)) = question.answer() {
                 refusals.push((&question.worker, why));
             }
         }
-        if refusals.len() == self.workers.len()
+        if refusals.len() == self.workers.usable().count()
             && let Some((worker, why)) = refusals.first()
         {
             return Err(no_worker_error(worker, why, files.why_not_sent()));
@@ -159,10 +125,11 @@ impl Run<'_> {
         files.read(self.client, &self.run_id, self.screen).await
     }
 
-    /// Offers these files, and sends each worker a question in place of any earlier one.
+    /// Offers these files, and sends the first workers a question in place of any earlier one.
     ///
     /// With pytest, the workers can then prepare the files and collect the suite while the client still lists it.
     pub async fn ask_workers(&mut self, files: &SuiteFiles<'_>, supply: &Supply<'_>) {
+        let count = self.questions.len().max(FIRST_ASKED);
         self.withdraw_questions().await;
 
         supply.offer(files.sendable());
@@ -170,9 +137,23 @@ impl Run<'_> {
         self.runner_variables.clone_from(&files.variables);
         self.context.environment.clone_from(&files.environment);
         self.context.preparing_seconds = if files.sendable().is_some() { PREPARING_SECONDS } else { 0.0 };
+        self.ask_up_to(count).await;
+    }
+
+    /// Asks those of the `count` likeliest workers that have no question yet.
+    pub async fn ask_up_to(&mut self, count: usize) {
+        let mut chosen =
+            BTreeSet::from_iter(self.workers.ids_by_likelihood().into_iter().take(count.min(MAX_ASKED)));
+        // A worker that can't receive files notices edits in its own checkout only when it answers a question.
+        let without_copies =
+            self.workers.usable().filter(|worker| !worker.labels.contains_key(api::tree::LABEL));
+        chosen.extend(without_copies.take(MAX_ASKED).map(|worker| worker.worker_id.clone()));
+        for question in &self.questions {
+            chosen.remove(&question.worker);
+        }
 
         let mut tasks: Vec<OutgoingTask> = Vec::new();
-        for worker in self.worker_ids().into_iter().take(MAX_ASKED) {
+        for worker in chosen {
             let task = self.next_question_task(&worker);
             self.questions.push(Question { task_id: task.task_id.clone(), worker, record: None });
             tasks.push(task);
@@ -203,11 +184,14 @@ impl Run<'_> {
     /// Returns how long the slowest answer took. Fails if no worker is left.
     pub async fn wait_until_prepared(
         &mut self,
+        batch_count: usize,
         files: &SuiteFiles<'_>,
         supply: &Supply<'_>,
     ) -> Result<Duration, CliError> {
+        // By now a question saves no time. It only lets the batches avoid a worker, which they can in a small fleet.
+        let wanted = batch_count.min(MAX_NAMED_WORKERS);
         tokio::select! {
-            () = self.wait_for_answers(supply) => {}
+            () = self.find_able_workers(wanted, supply) => {}
             error = supply.failure() => return Err(CliError::CouldNotTell(error.to_string())),
         }
 
@@ -222,7 +206,7 @@ impl Run<'_> {
         let Some((worker, why)) = reasons_by_unable_worker.first_key_value() else { return Ok(slowest) };
 
         let why_not_sent = files.why_not_sent();
-        if self.workers.is_empty() {
+        if self.workers.slots() == 0 {
             return Err(no_worker_error(worker, why, why_not_sent));
         }
         if let Some(why_not_sent) = why_not_sent {
@@ -234,13 +218,38 @@ impl Run<'_> {
     /// Whether a worker may fetch files later in the run.
     fn may_need_files(&self) -> bool {
         let own_host = Some(program::machine::host_name());
-        // A worker that tests a copy may fetch files. So may a worker on another host that has not answered yet.
-        let may_fetch = |question: &Question| match question.answer() {
-            Some(answer) => answer == PreparedFiles::Copy,
-            None => self.known_workers[&question.worker].host != own_host,
+        let answers: BTreeMap<&String, PreparedFiles> = self
+            .questions
+            .iter()
+            .filter_map(|question| Some((&question.worker, question.answer()?)))
+            .collect();
+        // A worker that tests a copy may fetch files. So may a worker on another host that has not answered.
+        let may_fetch = |worker: &WorkerRecord| match answers.get(&worker.worker_id) {
+            Some(answer) => *answer == PreparedFiles::Copy,
+            None => worker.host != own_host,
         };
         // If there is no worker yet, nothing is known about the ones that will join.
-        self.workers.is_empty() || self.questions.iter().any(may_fetch)
+        self.workers.slots() == 0 || self.workers.usable().any(may_fetch)
+    }
+
+    /// Waits for answers, and asks further workers in place of those that can't run the tests, until `wanted` are left.
+    async fn find_able_workers(&mut self, wanted: usize, supply: &Supply<'_>) {
+        self.ask_up_to(wanted).await;
+        loop {
+            self.wait_for_answers(supply).await;
+
+            let asked = self.questions.len();
+            let may_be_able =
+                |question: &&Question| question.answer().is_none() || question.is_worker_ready();
+            let able = self.questions.iter().filter(may_be_able).count();
+
+            // If most can't, then neither can most of the rest, and the batches need to know the few that can.
+            let is_enough = able >= wanted && 2 * able > asked;
+            if is_enough || asked >= self.workers.usable().count().min(MAX_ASKED) {
+                return;
+            }
+            self.ask_up_to(2 * asked).await;
+        }
     }
 
     /// Polls the questions until no further answer is expected, or until it is better to start without the rest.
@@ -289,7 +298,7 @@ impl Run<'_> {
 
     /// Whether the question's answer should come soon. A worker without a free slot may take the task much later.
     fn expects_answer(&self, question: &Question) -> bool {
-        let has_free_slot = self.known_workers[&question.worker].state == WorkerState::Active;
+        let has_free_slot = self.workers.present()[&question.worker].state == WorkerState::Active;
         let is_open = question.record.is_some() && !question.has_ended();
         question.is_in_progress() || (has_free_slot && is_open)
     }
@@ -324,15 +333,15 @@ impl Run<'_> {
                 None if question.is_in_progress() && !self.command.detach => self.questions.push(question),
                 // The worker prepares when it gets its first batch.
                 None => {
-                    cancel(self.client, &question.task_id).await;
+                    cancel(self.client, &question.task_id, Cancel::Always).await;
                 }
             }
         }
 
         for (worker, why) in &reasons_by_unable_worker {
             self.screen.remark(&format!("{} gets no tests: {}", print::visible(worker), print::visible(why)));
+            self.workers.exclude(worker);
         }
-        self.workers.retain(|worker| !reasons_by_unable_worker.contains_key(&worker.id));
         reasons_by_unable_worker
     }
 
@@ -341,7 +350,7 @@ impl Run<'_> {
         let open = std::mem::take(&mut self.questions).into_iter().filter(|question| !question.has_ended());
         let client = self.client;
         let withdraw = async |question: Question| {
-            cancel(client, &question.task_id).await;
+            cancel(client, &question.task_id, Cancel::Always).await;
         };
         futures_util::stream::iter(open).for_each_concurrent(MAX_CONCURRENT, withdraw).await;
     }
@@ -357,34 +366,4 @@ fn no_worker_error(worker: &str, why: &str, why_not_sent: Option<String>) -> Cli
         Some(why) => format!("{why}. Without them, {none_can}"),
         None => none_can,
     })
-}
-
-/// Waits until workers appear that meet the requirements and are not among `known`, and returns them.
-pub(super) async fn wait_for_new(
-    client: &Client,
-    requirements: &Requirements,
-    known: HashSet<String>,
-    checks: &mut tokio::time::Interval,
-) -> Vec<WorkerRecord> {
-    loop {
-        checks.tick().await;
-        // An error is ignored here, because the watch on the batches reports a cluster that does not answer.
-        let mut workers = testing_workers(client).await.unwrap_or_default();
-        workers.retain(|worker| {
-            !known.contains(&worker.worker_id) && satisfies(requirements, &worker.labels, &worker.resources)
-        });
-        if !workers.is_empty() {
-            return workers;
-        }
-    }
-}
-
-/// Returns the active and busy workers that accept batches of tests.
-pub(super) async fn testing_workers(client: &Client) -> Result<Vec<WorkerRecord>, CliError> {
-    let WorkerList { mut workers, .. } = client.get("/api/workers").await?;
-    workers.retain(|worker| {
-        matches!(worker.state, WorkerState::Active | WorkerState::Busy)
-            && worker.types.iter().any(|kind| kind == TESTS)
-    });
-    Ok(workers)
 }
