@@ -25,6 +25,7 @@ mod backup;
 mod cluster;
 mod entrance;
 mod events;
+mod fleet;
 mod health;
 mod limits;
 mod orders;

@@ -131,3 +131,18 @@ fn submit_sends_the_folder_when_asked_to() {
     team.expect("echo no-such-program | holdfast submit --wait --send", 2, &[]);
     team.expect("(echo no-such-program; echo false) | holdfast submit --wait --send", 1, &[]);
 }
+
+#[test]
+fn one_test_is_not_copied_to_every_worker() {
+    let Some(mut team) = Team::with(1, &[("passes.sh", "true")]) else { return };
+    for number in 1..=6 {
+        team.add_worker(&format!("w{number}"), Machine::Container, &[]);
+    }
+
+    team.test("", 0, &["1 passed"]);
+
+    let client = team.cluster.client().unwrap();
+    let of_last_worker: api::task::TaskPage =
+        team.runtime.block_on(client.get("/api/tasks?worker=w6")).unwrap();
+    assert!(of_last_worker.tasks.is_empty());
+}

@@ -98,6 +98,43 @@ fn a_late_warning_is_an_error_only_if_a_serial_run_would_have_it() {
     project.expect("holdfast test pytest -W error", 1, &["no test failed, but", "too late"]);
 }
 
+#[test]
+fn a_drained_worker_reports_its_teardown_and_no_test_runs_twice() {
+    let conftest = r#"
+import pytest
+@pytest.fixture(scope="session", autouse=True)
+def database():
+    yield
+    raise OSError("it leaks")
+"#;
+    let tests = r#"
+import os, time, pytest
+@pytest.mark.parametrize("n", range(2))
+def test_waits(n):
+    with open("../ran", "a") as ran:
+        ran.write("x\n")
+    while not os.path.exists("../drained"):
+        time.sleep(0.1)
+"#;
+    let Some(project) = project(conftest, tests) else { return };
+    project.expect("touch ../ran; (holdfast test pytest -q; echo exit $?) >../said 2>&1 &", 0, &[]);
+    until(&project, "test $(wc -l <../ran) = 2");
+
+    project.runtime.block_on(async {
+        let client = project.cluster.client().unwrap();
+        for worker in client.get::<api::worker::WorkerList>("/api/workers").await.unwrap().workers {
+            let path = format!("/api/workers/{}/drain", worker.worker_id);
+            let body = serde_json::json!({});
+            client.post::<_, serde_json::Value>(&path, &body, client::Repeat::Idempotent).await.unwrap();
+        }
+    });
+    project.write("../drained", "");
+
+    until(&project, "grep -q ^exit ../said");
+    assert_has(&project.read("../said"), &["it leaks", "\nexit 1"]);
+    assert_eq!(project.read("../ran").lines().count(), 2);
+}
+
 mod slow {
     use super::*;
 
