@@ -154,8 +154,8 @@ fetch_test_tools() {
 # The steps that need nothing compiled and have no deadlines.
 check_files() {
     if python_package "${pytest_plugins[@]}"; then
-        step "Python lints" .tools/pytest-xdist/bin/ruff check --no-cache scripts holdfast/runners/python testbed/tests/{it,compatibility,site} testbed/{hosts,samples,transfer}
-        step "Python types" .tools/pytest-xdist/bin/mypy --strict --cache-dir "$(target_folder)/mypy" scripts holdfast/runners/python testbed/{hosts,transfer} testbed/samples/*.py
+        step "Python lints" .tools/pytest-xdist/bin/ruff check --no-cache scripts holdfast/runners/python testbed/tests/{it,compatibility,site} testbed/{fleet,hosts,samples,transfer}
+        step "Python types" .tools/pytest-xdist/bin/mypy --strict --cache-dir "$(target_folder)/mypy" scripts holdfast/runners/python testbed/{fleet,hosts,transfer} testbed/samples/*.py
         step "the judge's rules" env PYTHONPATH=testbed python3 -B -m unittest hosts.test_judge
     else
         skipped "pytest plugins" "pytest-xdist and the other plugins could not be installed (python3 with venv and pip)"
