@@ -1,0 +1,1 @@
+"""The benchmark of sending a project to workers."""
