@@ -17,6 +17,13 @@ bench() {
             build_programs release
             exec python3 testbed/transfer/bench.py "$(target_folder)/release" "${@:2}"
             ;;
+        fleet)
+            setup
+            build_programs release
+            python_package pytest "$pytest_version" || fail "pytest could not be installed (python3 with venv and pip)"
+            exec env PATH="$root/.tools/pytest/bin:$PATH" PYTHONPATH="$root/testbed" \
+                python3 -B -m fleet --programs "$(target_folder)/release" "${@:2}"
+            ;;
         *) testbed bench "$@" ;;
     esac
 }
