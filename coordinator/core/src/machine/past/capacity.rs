@@ -28,6 +28,8 @@ const RETURN_MS: u64 = 10_000;
 const WAVE_GAP_MS: u64 = RETURN_MS;
 /// Nothing is reported until a task has waited this long.
 const MIN_WAIT_MS: u64 = 20_000;
+/// A run with this many waiting batches is short of slots. Fewer may only be about to start.
+const MIN_QUEUED_BATCHES: u32 = 8;
 /// A loss is reported only if at least `1 / MIN_LOST_ONE_IN` of the slots are gone.
 const MIN_LOST_ONE_IN: u64 = 4;
 /// The maximum number of classes that are examined. A *class* is a group of waiting tasks with the same demand.
@@ -129,7 +131,20 @@ impl Machine {
         let next_tasks =
             lanes.into_iter().filter_map(|lane| lane.take(MAX_PASSED_OVER).find(|(_, seq)| is_untried(*seq)));
 
-        next_tasks.map(|(_, seq)| now_ms.saturating_sub(self.pending().ready_at_ms(seq))).max()
+        let waited_ms = |seq| now_ms.saturating_sub(self.pending().ready_at_ms(seq)) + self.held_back_ms(seq);
+        next_tasks.map(|(_, seq)| waited_ms(seq)).max()
+    }
+
+    /// How long a batch's tests have waited in their client, which submits them only as earlier batches start.
+    fn held_back_ms(&self, seq: u64) -> u64 {
+        let Some(task) = self.tasks.get(seq) else { return 0 };
+        let Some(run) = self.runs.get(task.spec.run) else { return 0 };
+
+        let has_first_tries_left = run.outcomes.ended().saturating_sub(run.more_tests) < run.spec.tests;
+        if !has_first_tries_left || run.tasks.waiting < MIN_QUEUED_BATCHES {
+            return 0;
+        }
+        u64::try_from(task.spec.created_wall_ms - run.started_wall_ms).unwrap_or(0)
     }
 
     /// Returns the capacity that the tasks with this demand have lost. They have waited for `waited_ms`.
