@@ -28,8 +28,7 @@ struct Received {
 pub struct Statements(Mutex<Vec<Received>>);
 
 impl Statements {
-    /// Replaces a program's statement. If the new statement does not fit, it is dropped; other programs' statements are
-    /// never evicted.
+    /// Replaces a program's statement. If the new statement does not fit, it is dropped.
     pub fn receive(&self, mut statement: Statement, now: Instant) {
         statement.bound();
         let bytes = serde_json::to_vec(&statement).map_or(0, |json| json.len());
@@ -41,6 +40,19 @@ impl Statements {
             now - other.received_at < LIFETIME
                 && !(is_same_kind(other) && other.statement.name == statement.name)
         });
+
+        // In a large fleet, workers' mild conditions could take all the room. So one of them gives way to a grave one.
+        let is_grave =
+            |statement: &Statement| statement.conditions.iter().any(|condition| condition.needs_operator);
+        let is_full = all.iter().filter(|other| is_same_kind(other)).count() >= MAX_PER_KIND;
+        if is_full
+            && statement.program == Program::Worker
+            && is_grave(&statement)
+            && let Some(mild) =
+                all.iter().position(|other| is_same_kind(other) && !is_grave(&other.statement))
+        {
+            all.remove(mild);
+        }
 
         let sizes = Vec::from_iter(all.iter().filter(|other| is_same_kind(other)).map(|other| other.bytes));
         let most_bytes =
@@ -100,6 +112,19 @@ impl Statements {
 mod tests {
     use super::*;
     use api::condition::Condition;
+
+    #[test]
+    fn mild_conditions_of_many_workers_hide_no_grave_one() {
+        let all = Statements::default();
+        let now = Instant::now();
+
+        for name in 0..=100 {
+            let condition = Condition { needs_operator: name == 100, ..Condition::default() };
+            all.receive(Statement::new(Program::Worker, name.to_string(), vec![condition]), now);
+        }
+
+        assert!(all.relayed(now).iter().any(|statement| statement.name == "100"));
+    }
 
     #[test]
     fn statements_are_bounded_and_end_when_withdrawn_or_not_repeated() {

@@ -60,7 +60,13 @@ fn crashing_workers(now: &ClusterView, window: &Window, limits: &Limits) -> Opti
         let host = other_name.map(|host| format!(" on host {host}")).unwrap_or_default();
         describe(&format!("worker {}{host}", worker.worker_id), &worker.crashes)
     };
-    let evidence = now.crashing_workers().iter().map(line).collect();
+    let mut evidence = Vec::from_iter(now.crashing_workers().iter().map(line));
+    if evidence.len() >= api::work::MAX_NAMED_WORKERS {
+        evidence.insert(
+            0,
+            format!("at least {} workers keep crashing, and only the worst are listed", evidence.len()),
+        );
+    }
     Some(Finding::new(Cause::WorkerKeepsCrashing, Severity::Warning, held, Vec::new(), evidence))
 }
 

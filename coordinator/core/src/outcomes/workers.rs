@@ -224,6 +224,9 @@ fn conclude(
     setback.is_fault = is_fault;
     setback.names = members.keys().take(MAX_NAMED_WORKERS).map(|id| (*id).to_owned()).collect();
     setback.evidence = describe(outcome, &comparison.own, comparison, ground);
+    if members.len() > MAX_NAMED_WORKERS {
+        setback.evidence.insert_str(0, &format!("({} in all) ", members.len()));
+    }
 
     let may_be_a_variable = bad.iter().all(|occasion| occasion.run.origin.has_unseen_inputs)
         && !grounds::has_equal_that_does_well(bad[0], &comparison.peers);

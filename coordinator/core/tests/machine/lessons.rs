@@ -18,7 +18,7 @@ struct Log {
 impl Log {
     fn apply(&mut self, command: &Command) -> Reply {
         self.index += 1;
-        let stamp = Stamp { log_ms: self.log_ms, wall_ms: 0 };
+        let stamp = Stamp { log_ms: self.log_ms, wall_ms: self.log_ms as i64 };
         let reply = self.machine.apply(self.index, 1, stamp, command, &mut Vec::new());
         self.machine.finish_entry(self.index, 1, &command.encode());
         reply
@@ -362,4 +362,39 @@ fn a_pool_counts_as_scaled_down_after_its_workers_are_forgotten() {
     log.submit("fits labels=pool:gpu");
 
     assert_eq!(log.machine.backlog(log.log_ms).stopped_workers().unwrap().waiting, 1);
+}
+
+fn lose(log: &mut Log, worker: &str) {
+    let instance = log.machine.worker(worker).unwrap().spec().instance.clone();
+    log.apply(&Command::WorkerLost { worker_id: worker.into(), instance });
+}
+
+#[test]
+fn a_large_fleet_that_crashes_in_turn_is_noticed() {
+    let mut log = Log::default();
+
+    for number in (0..600).cycle().take(600 * 6) {
+        log.log_ms += 50;
+        log.register(&format!("w{number} slots=1"));
+        lose(&mut log, &format!("w{number}"));
+    }
+
+    assert!(!log.machine.trends(log.log_ms).crashing_workers.is_empty());
+}
+
+#[test]
+fn a_loss_is_noticed_while_a_client_keeps_its_window_full() {
+    let mut log = Log::default();
+    log.register("stays slots=1");
+    log.register("dies slots=1");
+    log.apply(&Command::StartRun { run: crate::script::run(&["suite", "tests=1000"]) });
+    log.log_ms = 60_000;
+    lose(&mut log, "dies");
+
+    log.log_ms = 90_000;
+    log.submit("first run=1");
+    assert_eq!(log.machine.trends(log.log_ms).lost_capacity, None);
+
+    (0..15).for_each(|number| log.submit(&format!("ahead{number} run=1")));
+    assert_eq!(log.machine.trends(log.log_ms).lost_capacity.unwrap().lost_workers, 1);
 }

@@ -11,8 +11,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// The maximum number of workers whose crashes are remembered.
-const MAX_WORKERS: usize = 512;
 /// Workers of one host that are declared lost within this time count as one crash. Their heartbeats are not
 /// synchronized, so they are declared lost at slightly different times.
 const TOGETHER_MS: u64 = 4_000;
@@ -44,8 +42,9 @@ struct CrashHistory {
 pub(in crate::machine) struct Crashes(BTreeMap<Identity, CrashHistory>);
 
 impl Crashes {
-    /// Records a crash of this worker at `log_ms`.
-    pub(super) fn note(&mut self, spec: &Arc<WorkerSpec>, log_ms: u64) {
+    /// Records a crash of this worker at `log_ms`. Remembers as many workers as the cluster may have, because with
+    /// fewer, a whole fleet that crashes in turn would go unnoticed.
+    pub(super) fn note(&mut self, spec: &Arc<WorkerSpec>, log_ms: u64, max_workers: usize) {
         let new = || CrashHistory { spec: Arc::clone(spec), times_ms: VecDeque::new() };
         let record = self.0.entry(Identity::of(spec)).or_insert_with(new);
 
@@ -60,7 +59,7 @@ impl Crashes {
         record.times_ms.push_back(log_ms);
         record.spec = Arc::clone(spec);
 
-        if self.0.len() > MAX_WORKERS {
+        if self.0.len() > max_workers {
             let least_recent = self.0.iter().min_by_key(|(_, record)| record.times_ms.back().copied());
             if let Some(identity) = least_recent.map(|(identity, _)| identity.clone()) {
                 self.0.remove(&identity);

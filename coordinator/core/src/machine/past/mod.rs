@@ -49,7 +49,7 @@ impl Machine {
         let Some(worker) = self.workers.get(worker_id).filter(|worker| worker.is_expected_to_stay()) else {
             return;
         };
-        self.past.crashes.note(&worker.spec, log_ms);
+        self.past.crashes.note(&worker.spec, log_ms, self.limits.workers as usize);
         self.past.losses.note(worker, self.queue.waiting_len(), log_ms, self.limits.workers as usize);
     }
 
@@ -65,7 +65,7 @@ impl Machine {
             && known.is_expected_to_stay()
             && known.running() > 0
         {
-            self.past.crashes.note(&known.spec, log_ms);
+            self.past.crashes.note(&known.spec, log_ms, self.limits.workers as usize);
         }
     }
 }
