@@ -59,6 +59,10 @@ pub const MAX_HEADERS: usize = 100;
 pub const MAX_HEAD_BYTES: usize = 64 * 1024;
 /// The pause after `accept` has failed, which mostly means that no file descriptor is left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// The most descriptors that are kept from connections for the sake of forwarded requests.
+const FOR_FORWARDING: u64 = 6_144;
+/// How many of those are left to idle connections between nodes, and to transfers of files.
+const FORWARDING_MARGIN: u64 = 1_024;
 
 /// The limit on open connections, and their current count.
 #[derive(Debug)]
@@ -71,6 +75,8 @@ pub struct Limit {
     capacity: Capacity,
     /// How many connections are open, including those on the reserve.
     open: AtomicUsize,
+    /// Each request that is being forwarded holds a clone.
+    forwards: Arc<()>,
     /// The open connections of each address that has any.
     by_address: Mutex<HashMap<IpAddr, usize>>,
     /// How many connections have arrived beyond the limit, whether or not the reserve then served them.
@@ -101,10 +107,11 @@ impl Capacity {
     /// PURE. Works out how many of the process's descriptors may go to connections.
     ///
     /// [`FOR_FILES`] descriptors are set aside, because the log, the snapshots and the database must never run out.
-    /// Connections get only half of the rest, because a follower needs a second descriptor for each request that it
-    /// forwards. With very few descriptors that would leave nothing, so connections get at least an eighth of all.
+    /// So is half of the rest, up to [`FOR_FORWARDING`], because a follower needs a second descriptor for each request
+    /// that it forwards. With very few descriptors that would leave nothing, so connections get at least an eighth of all.
     fn for_descriptors(descriptors: u64) -> Capacity {
-        let most = (descriptors.saturating_sub(FOR_FILES) / 2).max(descriptors / 8);
+        let rest = descriptors.saturating_sub(FOR_FILES);
+        let most = (rest - rest.div_ceil(2).min(FOR_FORWARDING)).max(descriptors / 8);
         let reserve = descriptors / 16;
         Capacity { most: most as usize, reserve: (reserve as usize).min(RESERVE) }
     }
@@ -122,6 +129,7 @@ impl Limit {
             descriptors,
             capacity: Capacity::for_descriptors(descriptors),
             open: AtomicUsize::new(0),
+            forwards: Arc::default(),
             by_address: Mutex::default(),
             refused: AtomicU64::new(0),
             overflow: OnceLock::new(),
@@ -153,6 +161,14 @@ impl Limit {
     /// The effective limit: what the program asks for, or less if the file descriptors allow less.
     pub fn most(&self) -> usize {
         self.wanted.load(Ordering::Relaxed).min(self.capacity.most)
+    }
+
+    /// Takes a descriptor for forwarding a request, until the result is dropped. Returns `None` if none is left.
+    pub fn begin_forward(&self) -> Option<Arc<()>> {
+        // With fewer spare descriptors than `FOR_FORWARDING`, every connection has one.
+        let spare = self.descriptors.saturating_sub(FOR_FILES + self.most() as u64).max(FOR_FORWARDING);
+        let forward = Arc::clone(&self.forwards);
+        (Arc::strong_count(&forward) as u64 <= spare - FORWARDING_MARGIN).then_some(forward)
     }
 
     /// The process's limit of open files, if that allows fewer connections than the program asks for.

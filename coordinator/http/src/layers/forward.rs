@@ -381,6 +381,13 @@ impl BufferedRequest {
 
 /// Sends a request to the leader, and returns its response or the problem that a failure means.
 async fn forward(app: &App, buffered: &BufferedRequest, leader: &str) -> Response {
+    let Some(_descriptor) = app.connections.begin_forward() else {
+        let why = "this node has too few open files left to forward the request: ask the leader, or raise LimitNOFILE";
+        return ApiError::new(ErrorCode::Overloaded, why)
+            .with_leader(Some(leader.to_owned()))
+            .into_response();
+    };
+
     tokio::select! {
         answer = send(app, buffered, leader) => answer.unwrap_or_else(IntoResponse::into_response),
         new_leader = until_superseded(app, leader) => silent_leader_error(leader, &new_leader).into_response(),

@@ -49,14 +49,28 @@ async fn ask(stream: &mut TcpStream, path: &str) -> String {
 
 #[test]
 fn clients_leave_descriptors_for_files_and_peers() {
-    for descriptors in [64, 160, 256, 1_024, 4_096, 65_536] {
+    for descriptors in [64, 160, 256, 1_024, 4_096, 12_000] {
         let Capacity { most, reserve } = Capacity::for_descriptors(descriptors);
         // Each client may cost a second one; the Prometheus port has its own share.
         let taken = (2 * most + reserve + most.min(64) + reserve) as u64;
         assert!(most >= 8 && taken + (descriptors / 2).min(128) <= descriptors, "{descriptors}: {most}");
     }
-    assert!(Capacity::for_descriptors(65_536).most >= 10_000, "the default of a coordinator");
+    assert!(Capacity::for_descriptors(65_536).most >= 25_000, "the default of a coordinator");
     assert_eq!(Capacity::for_descriptors(u64::MAX).reserve, RESERVE);
+}
+
+#[test]
+fn many_connections_share_the_descriptors_for_forwarding() {
+    for descriptors in [16_384, 20_000, 65_536] {
+        let limit = Limit::with_descriptors(usize::MAX, descriptors);
+
+        let mut forwards = Vec::from_iter(std::iter::from_fn(|| limit.begin_forward()));
+
+        assert!(limit.most() as u64 > descriptors / 2);
+        assert!((limit.most() + forwards.len()) as u64 + FOR_FILES < descriptors);
+        forwards.pop();
+        assert!(limit.begin_forward().is_some());
+    }
 }
 
 #[test]
