@@ -9,12 +9,14 @@
 use super::queue::Demand;
 use crate::command::WorkerSpec;
 use api::worker::{ID_LABEL, ONLY_LABEL, is_within_limit};
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// Most workers are alike, so this many are tried before an index is built.
 const TRIED_FIRST: usize = 8;
+/// Building the index costs as much as many full scans, so this many searches do without it.
+const FULL_SCANS: usize = 8;
 
 /// A list of workers, with an index that is built when a search first needs it. A worker's *position* is its place in
 /// the list.
@@ -23,6 +25,7 @@ pub(crate) struct Fleet<'a> {
     /// For each trait, the positions of the workers that have it. A resource's list is sorted by the workers' amounts
     /// of that resource, the largest first.
     index: OnceCell<BTreeMap<Trait<'a>, Vec<usize>>>,
+    full_scans: Cell<usize>,
 }
 
 /// Something that a worker offers and a demand can ask for.
@@ -35,7 +38,7 @@ enum Trait<'a> {
 
 impl<'a> Fleet<'a> {
     pub(crate) fn new(workers: impl Iterator<Item = &'a WorkerSpec>) -> Self {
-        Fleet { workers: workers.collect(), index: OnceCell::new() }
+        Fleet { workers: workers.collect(), index: OnceCell::new(), full_scans: Cell::new(0) }
     }
 
     /// Returns the position of a worker that would take the demand.
@@ -43,6 +46,11 @@ impl<'a> Fleet<'a> {
         let first = self.workers.iter().take(TRIED_FIRST).position(|worker| worker.would_take(demand));
         if first.is_some() || self.workers.len() <= TRIED_FIRST {
             return first;
+        }
+
+        if self.full_scans.get() < FULL_SCANS {
+            self.full_scans.update(|count| count + 1);
+            return self.workers.iter().position(|worker| worker.would_take(demand));
         }
 
         if demand.any_of.is_empty() {
@@ -110,6 +118,15 @@ pub(crate) struct WorkerKind<'a> {
     labels: Vec<(&'a String, &'a String)>,
     resources: &'a BTreeMap<String, u64>,
     types: &'a [String],
+}
+
+impl super::Machine {
+    /// Whether some ready task fits a worker that has a free slot. In a large fleet, this is far cheaper than a plan.
+    pub fn has_task_for_free_slot(&self, now_log_ms: u64) -> bool {
+        let free = self.workers.values().filter(|worker| worker.free_slots() > 0);
+        let fleet = Fleet::new(free.map(|worker| worker.spec()));
+        self.queue.ready(now_log_ms).iter().any(|class| fleet.find(class.demand).is_some())
+    }
 }
 
 impl WorkerSpec {

@@ -51,9 +51,9 @@ use tokio::sync::{Notify, oneshot};
 
 /// The shortest time that a lease call waits. It gives the scheduler time to assign a task to the call.
 const MIN_LEASE_WAIT_MS: u64 = 100;
-/// With more waiting calls than this, workers' routine calls share their proofs of leadership.
+/// With more waiting calls than this, the fleet counts as large.
 const MANY_CALLS: usize = 100;
-/// The time between two shared proofs.
+/// The time between two proofs of leadership for a large fleet's routine calls.
 const SHARED_PROOF_MS: u64 = 100;
 /// The loops read the clock several times a second, so a longer gap means that this process was paused.
 const AWAKE_STEP_MS: u64 = 1_000;

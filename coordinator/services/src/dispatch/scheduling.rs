@@ -3,7 +3,7 @@
 //! Invariant: an idle worker's call costs the same whatever the fleet's size. While the state is unchanged, only the
 //! new calls are tried against the tasks that no earlier call could take.
 
-use super::{Dispatch, Leadership};
+use super::{Dispatch, Leadership, MANY_CALLS};
 use api::task::TaskState;
 use coordinator_core::command::{Command, Reply};
 use coordinator_core::scheduler::{self, Offer};
@@ -104,9 +104,20 @@ impl Dispatch {
         scheduler::plan(&self.node().machine(), now_log_ms, &offers, limit)
     }
 
+    fn is_worth_planning(&self) -> bool {
+        let has_pending = self.node().machine().has_pending();
+        if !has_pending || self.waiting_calls() <= MANY_CALLS {
+            return has_pending;
+        }
+
+        let log_ms = self.node().machine().log_ms();
+        let now_log_ms = self.now_log_ms(log_ms);
+        self.node().machine().has_task_for_free_slot(now_log_ms)
+    }
+
     /// Plans once, logs the plan as an `Assign`, and answers the waiting calls.
     async fn assign(&self) -> Round {
-        if !self.node().machine().has_pending() {
+        if !self.is_worth_planning() {
             return Round::NothingReady;
         }
 
