@@ -25,6 +25,12 @@ const MAX_MEAN_SECONDS: f64 = 4.0;
 /// If the runner starts slowly, the mean batch may instead take as long as this many starts, so that starting does not
 /// take most of the time.
 const MAX_MEAN_STARTS: f64 = 3.0;
+/// In a large fleet some slot is free soon anyway. Batches are longer there, so that about this many end each second.
+const BATCHES_PER_SECOND: f64 = 200.0;
+/// The limit on the mean batch in such a fleet. A draining worker has to finish its batch.
+const MAX_FLEET_MEAN_SECONDS: f64 = 12.0;
+/// What each slot of a run adds to a start, because all their batches pass through one leader and one client.
+const START_SECONDS_PER_SLOT: f64 = 0.000_3;
 /// The size of the first batch, as a multiple of the mean. [`target_seconds`] scales both factors to fit the total.
 const FIRST_BATCH_FACTOR: f64 = 2.0;
 /// The size of the last batch, as a multiple of the mean.
@@ -143,13 +149,16 @@ pub fn plan_by_count(tests: &[PlannedTest<'_>], size: usize) -> Vec<Vec<usize>> 
 fn batch_count(tests: usize, total_seconds: f64, slots: usize, start_seconds: f64) -> usize {
     // The module comment derives this formula.
     let start_cost = start_seconds.max(0.01);
-    let per_slot = (total_seconds / (2.0 * slots as f64 * start_cost)).sqrt().round().max(1.0) as usize;
+    let crowded_start_cost = start_cost + START_SECONDS_PER_SLOT * slots as f64;
+    let per_slot =
+        (total_seconds / (2.0 * slots as f64 * crowded_start_cost)).sqrt().round().max(1.0) as usize;
 
     // A batch is not worthwhile if its tests take less than half as long as its start.
     let most_worthwhile = (2.0 * total_seconds / start_cost).ceil().max(1.0) as usize;
 
     // A batch must neither have too many tests nor take too long.
-    let longest_mean = MAX_MEAN_SECONDS.max(MAX_MEAN_STARTS * start_seconds);
+    let for_fleet = (slots as f64 / BATCHES_PER_SECOND).clamp(MAX_MEAN_SECONDS, MAX_FLEET_MEAN_SECONDS);
+    let longest_mean = for_fleet.max(MAX_MEAN_STARTS * start_seconds);
     let fewest_allowed = tests.div_ceil(MAX_TESTS).max((total_seconds / longest_mean).ceil() as usize);
 
     // The limits on a batch's size override the optimum, and every batch needs a test.
