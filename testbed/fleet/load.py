@@ -5,6 +5,7 @@ import signal
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 from .cluster import Cluster
 from .meters import LeaderMeter, NodeWatch, memory_mib
@@ -26,6 +27,15 @@ PAGE_DELAY_SECONDS = 30
 def large_suite(trial: Trial, cluster: Cluster, ideal_seconds: float) -> Suite:
     mean_seconds = trial.seconds(ideal_seconds) * WORKERS * SLOTS / TESTS
     return pytest_suite(cluster.home / "large", mixed_durations(trial.count(TESTS), mean_seconds))
+
+
+def start_later_run(cluster: Cluster, suite: Suite, programs: Path | None = None) -> Run:
+    """Starts a run whose durations the cluster knows. It has far more batches than a first run may have."""
+    cluster.pool.journal.slowdown = 0
+    Run(cluster, suite, programs).finish(LARGE_RUN_LIMIT_SECONDS)
+
+    cluster.pool.journal.slowdown = 1
+    return Run(cluster, suite, programs)
 
 
 def start_small_run(cluster: Cluster, number: int = 0) -> Run:
@@ -72,10 +82,10 @@ def check_large_run(trial: Trial, run: Run) -> None:
 
 
 def memory(trial: Trial) -> None:
-    """The nodes' peak memory while 100,000 tests run on 500 workers."""
+    """The nodes' peak memory while 100,000 tests run twice on 500 workers."""
     with trial.cluster() as cluster, watching_nodes(trial, cluster, memory_aim=0.5) as watch:
         cluster.simulate_workers(trial.count(WORKERS), SLOTS)
-        run = Run(cluster, large_suite(trial, cluster, ideal_seconds=25))
+        run = start_later_run(cluster, large_suite(trial, cluster, ideal_seconds=40))
 
         for _ in follow(run, watch):
             pass
@@ -142,7 +152,9 @@ def oversized(trial: Trial) -> None:
     """The baseline's client submits 100,000 tests for 500 workers. The nodes should refuse that run alone."""
     with trial.cluster() as cluster, watching_nodes(trial, cluster, memory_aim=1) as watch:
         cluster.simulate_workers(trial.count(WORKERS), SLOTS)
-        run = Run(cluster, large_suite(trial, cluster, ideal_seconds=125), programs=trial.baseline)
+        run = start_later_run(cluster, large_suite(trial, cluster, ideal_seconds=40), trial.baseline)
+        # Otherwise the workers finish batches as fast as that client submits them.
+        cluster.pool.journal.slowdown = 8
 
         small_runs: list[Run] = []
         for seconds in follow(run, watch):
@@ -151,8 +163,9 @@ def oversized(trial: Trial) -> None:
             if seconds > trial.seconds(60):
                 break
 
-        # Every test passes, so a client that exits with an error could not get its tests run.
-        is_refused = run.has_ended() and run.process.returncode > 0
+        # Every test passes, so a client that exits with an error could not get its tests run. If none of them wait,
+        # the run was cancelled instead.
+        is_refused = run.has_ended() and run.process.returncode > 0 and run.record()["tasks"]["waiting"] > 0
         figures = f"after {time.monotonic() - run.began:.0f} s, {run.ending()}"
         trial.report.check("the large run is refused", is_refused, figures)
 

@@ -4,6 +4,7 @@ import itertools
 import time
 from collections import Counter
 from pathlib import Path
+from typing import Any
 
 from .cluster import Cluster
 from .suites import Suite
@@ -65,7 +66,12 @@ class Run:
         """For each test, how many results the cluster has accepted from simulated workers."""
         return Counter(test for batch in self.batches() if batch.accepted for test in batch.tests)
 
-    def counted_passes(self) -> int:
-        """The passed tests in the cluster's record of the run."""
+    def record(self) -> Any:
+        """The cluster's record of the run."""
         records = self.cluster.ask_leader(f"/api/runs?name={self.name}")["runs"]
-        return sum(record["outcomes"]["passed"] for record in records)
+        if not records:
+            raise Failure(self.ending())
+        return records[0]
+
+    def counted_passes(self) -> int:
+        return int(self.record()["outcomes"]["passed"])

@@ -66,4 +66,6 @@ class Journal:
         self.executions: list[Execution] = []
         # Off by default, because the configs of a large run can take as much memory here as on a node.
         self.keeps_configs = False
+        # Workers sleep this many times as long as the durations that they report.
+        self.slowdown = 1
         self.last_refusal = "none"

@@ -129,7 +129,7 @@ class Worker:
         started_at = datetime.now(UTC)
         execution = Execution(self.worker_id, task, self.journal.keeps_configs)
         self.journal.executions.append(execution)
-        await asyncio.sleep(execution.seconds)
+        await asyncio.sleep(self.journal.slowdown * execution.seconds)
 
         token = task["token"]
         report = {
