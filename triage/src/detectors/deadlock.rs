@@ -14,7 +14,7 @@
 use super::{Cause, Finding, Limits, Streak, Window};
 use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, NodeView};
-use crate::evidence::report::{Span, seconds_between, shorten};
+use crate::evidence::report::{ScrapeFailure, Span, seconds_between, shorten};
 use api::cluster::Report;
 use api::service::Reason;
 
@@ -23,6 +23,9 @@ const PATIENT_OPERATIONS: [&str; 1] = ["founding"];
 
 /// If a log write has taken this long, an idle applier is assumed to be waiting for that write.
 const SLOW_WRITE_MS: u64 = 500;
+
+/// A host that took no connections this recently may be losing packets, which lets some connect and none be answered.
+const LOSSY_SECONDS: f64 = 10.0;
 
 /// One sign that a node is stalled: what is stalled, for how long, and the evidence.
 struct Sign {
@@ -232,6 +235,14 @@ fn answers_nothing(node: &NodeView, now: &ClusterView, window: &Window, limits: 
     // within the last second.
     let is_confirmed = silent.rounds > limits.confirmations && unheard.rounds >= limits.confirmations.max(2);
     if !is_confirmed {
+        return None;
+    }
+
+    let took_no_connection = |then: &&NodeView| {
+        matches!(then.failure, Some(ScrapeFailure::TimedOut { .. })) && !then.accepts_silently()
+    };
+    let lately = window.recent(now, LOSSY_SECONDS).filter_map(|view| view.node_at(address));
+    if lately.filter(took_no_connection).count() > 1 {
         return None;
     }
 

@@ -55,6 +55,20 @@ fn a_frozen_process_is_no_cut_network_when_its_queue_is_full() {
 }
 
 #[test]
+fn a_few_lucky_connections_to_an_unreachable_host_show_no_hung_process() {
+    let mut scene = Scene::new(3);
+    scene.calm(2);
+    let silent = |connected| move |a: &mut Answers| _ = a.fail(3, timed_out(connected)).cut(1, 3).cut(2, 3);
+    scene.rounds(5, silent(false));
+
+    let (_, soon) = scene.rounds(4, silent(true));
+    assert!(soon.iter().all(|finding| finding.kind != FaultKind::Deadlock), "{soon:#?}");
+
+    let (_, later) = scene.rounds(10, silent(true));
+    only(&later, FaultKind::Deadlock);
+}
+
+#[test]
 fn a_stuck_log_writer_a_still_raft_thread_and_an_overdue_operation() {
     let mut scene = Scene::new(3);
     let (_, findings) = scene.rounds(2, |a| {
