@@ -12,6 +12,8 @@ pub struct Roster {
     present: BTreeMap<String, WorkerRecord>,
     /// The workers that have answered that they can't run the tests. The others that are present are *usable*.
     unable: HashSet<String>,
+    /// The workers whose process has exited in good order.
+    stopped: HashSet<String>,
     /// The workers that had lately run the project when the run began.
     pub warm: HashSet<String>,
 }
@@ -29,6 +31,12 @@ impl Roster {
             self.present.clear();
         }
         for worker in changed {
+            if worker.state == WorkerState::Stopped {
+                self.stopped.insert(worker.worker_id.clone());
+            } else {
+                self.stopped.remove(&worker.worker_id);
+            }
+
             if takes_tests(&worker) && satisfies(requirements, &worker.labels, &worker.resources) {
                 self.present.insert(worker.worker_id.clone(), worker);
             } else {
@@ -39,6 +47,10 @@ impl Roster {
 
     pub fn exclude(&mut self, worker_id: &str) {
         self.unable.insert(worker_id.to_owned());
+    }
+
+    pub fn has_stopped(&self, worker_id: &str) -> bool {
+        self.stopped.contains(worker_id)
     }
 
     pub fn present(&self) -> &BTreeMap<String, WorkerRecord> {

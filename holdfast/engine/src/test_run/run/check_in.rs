@@ -94,9 +94,8 @@ impl Run<'_> {
             queue.set_workers(self.workers.ids(), self.workers.slots());
         }
 
-        // An errand that asks for one of these exits would wait for its draining worker in vain.
         queue.rounds.keep_exits(exits);
-        let withdrawn = self.withdraw(|number| queue.asks_for_known_exit(number)).await;
+        let withdrawn = self.withdraw(|number| queue.waits_in_vain(number, &self.workers)).await;
         queue.expect_cancelled(withdrawn);
     }
 

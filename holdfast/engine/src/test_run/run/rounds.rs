@@ -17,6 +17,7 @@
 use super::Run;
 use super::batch_queue::BatchQueue;
 use crate::test_run::processes::{Processes, Rerun};
+use crate::test_run::roster::Roster;
 use crate::test_run::unfinished_batches::Batch;
 use api::fleet::RunnerExit;
 use cli_base::print;
@@ -349,9 +350,15 @@ impl BatchQueue<'_> {
         }
     }
 
-    /// Whether the sent batch with this number is an errand whose answer a draining worker has left.
-    pub fn asks_for_known_exit(&self, number: usize) -> bool {
-        self.sent[number].as_ref().is_some_and(|batch| self.rounds.known_exit(batch).is_some())
+    /// Whether the sent batch with this number is an errand whose worker has left the answer, or has stopped.
+    pub fn waits_in_vain(&self, number: usize, workers: &Roster) -> bool {
+        let Some(batch) = &self.sent[number] else { return false };
+        let Some((worker, _)) = batch.ends_process.and_then(|id| self.rounds.processes.find(id)) else {
+            return false;
+        };
+
+        let awaits_stopped_worker = batch.allowed_workers == [worker] && workers.has_stopped(worker);
+        awaits_stopped_worker || self.rounds.known_exit(batch).is_some()
     }
 
     /// Records the report that a draining worker has left, in place of this errand's. Returns false if there is none.
