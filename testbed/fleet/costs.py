@@ -12,6 +12,7 @@ from .trial import Trial
 from .waiting import Failure
 
 TENFOLD_AIM = 1.2
+LEADER_TURNS = 4
 
 
 def compare_tenfold(trial: Trial, name: str, workers: int, measure: Callable[[Cluster], float]) -> None:
@@ -75,19 +76,26 @@ def leader(trial: Trial) -> None:
 
     with trial.cluster() as cluster:
 
-        def core_percent(seconds: float) -> float:
-            time.sleep(trial.seconds(3))
-            return LeaderMeter(cluster).read(trial.seconds(seconds)).core_percent
+        def core_percent() -> float:
+            time.sleep(trial.seconds(1))
+            return LeaderMeter(cluster).read(trial.seconds(10)).core_percent
 
-        alone = core_percent(8)
+        alone = core_percent()
         cluster.simulate_workers(workers)
-        idle = core_percent(20)
 
+        # The machine's speed drifts by more than the task costs, so the two states take turns.
+        idle_readings = []
+        ratios = []
+        for _ in range(LEADER_TURNS):
+            idle_readings.append(core_percent())
+            task = cluster.ask_leader("/api/tasks", {"type": "noop", "requirements": {"labels": {"pool": "absent"}}})
+            ratios.append(core_percent() / idle_readings[-1])
+            cluster.ask_leader(f"/api/tasks/{task['task_id']}/cancel", {})
+
+        idle = statistics.median(idle_readings)
         microseconds_each = (idle - alone) / 100 * 1e6 / workers
         trial.report.say(f"the leader uses {alone:.1f} % of a core alone, and {idle:.1f} % with {workers} workers")
         trial.report.sample("processor time for an idle worker", microseconds_each, "µs a second", aim=0.5)
 
-        cluster.ask_leader("/api/tasks", {"type": "noop", "requirements": {"labels": {"pool": "absent"}}})
-        blocked = core_percent(20)
-        figures = f"{blocked:.1f} against {idle:.1f} % of a core"
-        trial.report.ratio("processor time with one unplaceable task, against none", blocked / idle, 1.1, figures)
+        name = "processor time with one unplaceable task, against none"
+        trial.report.ratio(name, statistics.median(ratios), 1.1, f"{min(ratios):.2f} to {max(ratios):.2f}")
