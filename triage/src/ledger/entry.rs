@@ -28,7 +28,7 @@ const CORRECTION_SECONDS: f64 = 30.0;
 /// How long a faulty link is blamed for the lack of the reports that would show it.
 const UNMEASURED_LINK_SECONDS: f64 = 60.0;
 
-/// How long a host that was cut off stays so while requests to it time out. By then a detector has named the fault anew.
+/// How long timed-out requests alone keep an unreachable host's incident open. Detectors confirm a lasting fault sooner.
 const UNANSWERED_SECONDS: f64 = 15.0;
 
 /// The last round in which the observer's own detectors found an incident.

@@ -20,7 +20,7 @@ const CHECK_IN_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_IN_LIMIT: Duration = Duration::from_secs(3);
 /// After a longer gap all workers are read again, because the cluster reports no change of one that it has forgotten.
 const LONGEST_GAP: Duration = Duration::from_secs(60);
-/// The number of slots that tests are told of if there is no worker yet.
+/// The slot count that tests see if there is no worker yet.
 const EXPECTED_SLOTS: u64 = 2;
 /// The most workers whose slots the client numbers. The others choose their own, larger numbers.
 const MAX_NUMBERED: usize = 500;
