@@ -36,10 +36,12 @@ fn fake_node() {
             lock.unlock().unwrap();
             std::thread::yield_now();
         }
-        lock.set_len(0).unwrap();
-        writeln!(&lock, "{}", std::process::id()).unwrap();
+
+        // A start is over for the daemon once the lock names the new pid, so it must be counted by then.
         let mut starts = OpenOptions::new().create(true).append(true).open(data_dir.join("starts")).unwrap();
         writeln!(starts, "{}", std::process::id()).unwrap();
+        lock.set_len(0).unwrap();
+        writeln!(&lock, "{}", std::process::id()).unwrap();
     }
     if data_dir.join("mute").exists() {
         loop {
