@@ -768,10 +768,12 @@ fn add_why_not_sent(ended: RunOutcome, files: &SuiteFiles<'_>) -> RunOutcome {
     ended
 }
 
+/// How long a complete run tries to store why it has failed.
+const REASON_LIMIT: Duration = Duration::from_secs(10);
+
 /// Tells the cluster that the run has ended and why. Returns the final outcome.
 ///
-/// This process may be killed soon, so the request has a short time limit. If the request does not arrive, the cluster
-/// ends the run when it notices that the client is silent.
+/// If the request does not arrive, the cluster ends the run when it notices that the client is silent.
 async fn end_in_cluster(
     record: &StartedRun,
     ended: RunOutcome,
@@ -794,7 +796,12 @@ async fn end_in_cluster(
         RunOutcome::Unknown(_) => return ended,
     };
     let reason = reason.map(|reason| passed.mask().text(&reason));
-    let _ = tokio::time::timeout(END_LIMIT, record.end(reason.as_deref())).await;
+
+    // An interrupted process may be killed soon, so the request has a short time limit. But a complete run would be
+    // recorded as passed without its reason, so that request has to outlast an election.
+    let fails_by_reason = ended == RunOutcome::Complete && reason.is_some();
+    let limit = if fails_by_reason { REASON_LIMIT } else { END_LIMIT };
+    let _ = tokio::time::timeout(limit, record.end(reason.as_deref())).await;
 
     // Somebody may have cancelled the entire run before, and the cluster then keeps that first reason.
     if matches!(ended, RunOutcome::Cancelled(_)) {

@@ -133,6 +133,7 @@ def test_waits(n):
     until(&project, "grep -q ^exit ../said");
     assert_has(&project.read("../said"), &["it leaks", "\nexit 1"]);
     assert_eq!(project.read("../ran").lines().count(), 2);
+    project.expect("holdfast runs show 1 --json | grep 'it leaks'", 0, &[]);
 }
 
 mod slow {
