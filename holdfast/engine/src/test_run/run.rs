@@ -109,6 +109,9 @@ pub struct Run<'a> {
     pub workers: Roster,
     /// Up to where the cluster's changes have been read. `None` if the nodes are of an earlier release.
     cursor: Option<u64>,
+    /// When `cursor` was received.
+    cursor_read_at: Instant,
+    /// When the run last tried to check in.
     checked_in_at: Instant,
     /// The questions to the workers that may still be open.
     questions: Vec<Question>,
@@ -179,6 +182,7 @@ impl<'a> Run<'a> {
             number: 0,
             workers: Roster::default(),
             cursor: None,
+            cursor_read_at: Instant::now(),
             checked_in_at: Instant::now(),
             questions: Vec::new(),
             questions_asked: 0,

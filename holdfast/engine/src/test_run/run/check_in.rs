@@ -106,7 +106,7 @@ impl Run<'_> {
         unsubmitted: usize,
     ) -> Result<Vec<RunnerExit>, ClientError> {
         let mut request = RunCheckIn::default();
-        if self.checked_in_at.elapsed() < LONGEST_GAP {
+        if self.cursor_read_at.elapsed() < LONGEST_GAP {
             request.since = self.cursor;
         }
         request.requirements = self.requirements.clone();
@@ -115,6 +115,7 @@ impl Run<'_> {
 
         let is_complete = request.since.is_none() || changes.cursor.is_none();
         self.cursor = changes.cursor;
+        self.cursor_read_at = Instant::now();
         self.workers.update(changes.workers, is_complete, &self.requirements);
         Ok(changes.exits)
     }
