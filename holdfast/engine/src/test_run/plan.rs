@@ -135,13 +135,23 @@ pub fn plan_in_order(tests: &[PlannedTest<'_>], slots: usize, start_seconds: f64
     into_test_positions(groups.parts.into_iter().chain(long).chain(batches))
 }
 
-/// Returns batches of at most `size` tests in the order of the listing, for tests whose durations are unknown. Groups
-/// stay together, and go first because they are likely to be the longest.
-pub fn plan_by_count(tests: &[PlannedTest<'_>], size: usize) -> Vec<Vec<usize>> {
-    let groups = group_bundles(tests);
+/// Returns batches of at most `size` tests in the order of the listing, for tests whose durations are unknown. A file of
+/// up to `whole_file` tests is not split. Groups stay together too, and go first because they are likely to be the longest.
+pub fn plan_by_count(tests: &[PlannedTest<'_>], size: usize, whole_file: usize) -> Vec<Vec<usize>> {
     let ungrouped: Vec<usize> = (0..tests.len()).filter(|at| tests[*at].group.is_none()).collect();
-    let batches =
-        ungrouped.chunks(size).flat_map(|chunk| cut_into_bundles(tests, chunk.to_vec(), f64::INFINITY));
+    let mut chunks: Vec<Vec<usize>> = Vec::new();
+    for file in ungrouped.chunk_by(|a, b| tests[*a].place == tests[*b].place) {
+        let part_size = if file.len() <= whole_file { file.len() } else { size };
+        for part in file.chunks(part_size) {
+            match chunks.last_mut() {
+                Some(chunk) if chunk.len() + part.len() <= size => chunk.extend(part),
+                _ => chunks.push(part.to_vec()),
+            }
+        }
+    }
+
+    let groups = group_bundles(tests);
+    let batches = chunks.into_iter().flat_map(|chunk| cut_into_bundles(tests, chunk, f64::INFINITY));
     into_test_positions(groups.parts.into_iter().chain(groups.unsplit).chain(batches))
 }
 

@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 const MANY_SLOTS: usize = 8;
 /// The most tests in a sample.
 const MAX_SAMPLE_TESTS: usize = 8;
-/// A sample has at most one part in this many of a slot's tests.
+/// A sample has at most one part in this many of a slot's tests, unless it is a whole file.
 const SAMPLES_PER_SLOT: usize = 8;
 /// The slots that a run tries to fill at first. Other runs may have the rest, so the window grows only as batches start.
 const FIRST_SLOTS: usize = 64;
@@ -181,8 +181,11 @@ impl<'a> Planner<'a> {
     /// Returns batches of these tests, as positions in `tests`.
     fn divide(&self, tests: &[PlannedTest<'_>]) -> Vec<Vec<usize>> {
         if self.is_sampling {
-            let size = tests.len() / (SAMPLES_PER_SLOT * self.slots);
-            return plan_by_count(tests, size.clamp(1, MAX_SAMPLE_TESTS));
+            // The tests of a file may rely on each other, so a small file stays whole unless that leaves slots idle.
+            let tests_per_slot = tests.len() / self.slots;
+            let size = (tests_per_slot / SAMPLES_PER_SLOT).clamp(1, MAX_SAMPLE_TESTS);
+            let whole_file = tests_per_slot.min(MAX_SAMPLE_TESTS);
+            return plan_by_count(tests, size, whole_file);
         }
 
         // Tests that seem too short to be worth a start may be long, if they have no history. So a start then counts as

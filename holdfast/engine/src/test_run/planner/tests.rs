@@ -180,6 +180,21 @@ fn a_small_suite_on_two_slots_takes_one_batch_each() {
 }
 
 #[test]
+fn samples_split_a_small_file_only_to_fill_the_slots() {
+    let mut suite = suite(&[1.0; 100], false);
+    for (at, test) in suite.tests.iter_mut().enumerate() {
+        test.place = ["a", "b"][at / 5 % 2];
+    }
+
+    let on_few_slots = Planner::new(suite.clone(), 8).with_samples();
+    let on_many_slots = Planner::new(suite, 100).with_samples();
+
+    assert!(on_few_slots.is_sampling());
+    assert_eq!(on_few_slots.unsent()[1], [5, 6, 7, 8, 9]);
+    assert_eq!(on_many_slots.unsent().len(), 100);
+}
+
+#[test]
 fn a_run_that_gets_few_of_many_slots_submits_little() {
     let planner = Planner::new(suite(&[1.0; 10_000], true), 5_000);
 
