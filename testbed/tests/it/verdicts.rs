@@ -8,6 +8,7 @@ mod reruns;
 mod rust;
 mod sessions;
 mod suspects;
+mod window;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -75,6 +76,12 @@ impl Project {
         assert_eq!(exit_code, Some(code), "{line}\n{output}");
         assert_has(&output, parts);
         output
+    }
+
+    /// Waits until a shell command without single quotes succeeds.
+    #[track_caller]
+    fn until(&self, condition: &str) {
+        self.expect(&format!("timeout 300 sh -c 'until {condition}; do sleep 0.1; done'"), 0, &[]);
     }
 
     /// The exit code and the output of a shell command.

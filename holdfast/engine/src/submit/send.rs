@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::time::{Duration, Instant};
 
+const BATCH_PATH: &str = "/api/tasks/batch";
 /// The most tasks of one batch.
 const MAX_BATCH_TASKS: usize = 500;
 /// The size at which a batch ends, well below the largest request that a node accepts.
@@ -22,7 +23,7 @@ const TASK_OVERHEAD_BYTES: usize = 512;
 /// The time limit of one try.
 const TRY_LIMIT: Duration = Duration::from_secs(10);
 /// The pause between two tries.
-const PAUSE: Duration = Duration::from_millis(500);
+pub const PAUSE: Duration = Duration::from_millis(500);
 
 /// A task that is ready to be submitted.
 #[derive(Debug, Clone)]
@@ -63,6 +64,16 @@ pub async fn send(
     Ok(sent)
 }
 
+/// Tries once to submit all tasks. After an error, the cluster may have any of them.
+pub async fn try_once(client: &Client, tasks: &[OutgoingTask]) -> Result<(), ClientError> {
+    let client = client.with_deadline(TRY_LIMIT);
+    for part in batches(tasks) {
+        let batch = Batch { tasks: part.iter().map(|task| &task.body).collect() };
+        client.post::<_, BatchSubmitted>(BATCH_PATH, &batch, Repeat::Idempotent).await?;
+    }
+    Ok(())
+}
+
 /// Submits one batch, and keeps `run_to_keep_open` from being finished in the meantime.
 async fn send_batch(
     client: &Client,
@@ -74,7 +85,7 @@ async fn send_batch(
     let started = Instant::now();
     let time_left = || give_up_after.saturating_sub(started.elapsed());
     loop {
-        let sending = post_until_answered(client, "/api/tasks/batch", batch, time_left(), screen);
+        let sending = post_until_answered(client, BATCH_PATH, batch, time_left(), screen);
         let Some(run) = run_to_keep_open else { return sending.await };
         let answer = tokio::select! {
             answer = sending => answer,
@@ -128,7 +139,7 @@ pub async fn post_until_answered<B: Serialize, T: DeserializeOwned>(
 }
 
 /// Whether an idempotent request that failed with this error may succeed later.
-fn is_worth_retrying(error: &ClientError) -> bool {
+pub fn is_worth_retrying(error: &ClientError) -> bool {
     match error.code() {
         Some(code) => code.retryable() || matches!(code, ErrorCode::UnknownOutcome | ErrorCode::Internal),
         None => !matches!(error, ClientError::NoAddress),

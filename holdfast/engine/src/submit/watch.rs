@@ -218,7 +218,8 @@ impl Watch {
         }
 
         self.silent_since = None;
-        if self.open.len() < open_before || self.running_count > 0 {
+        let is_stuck = !self.open.is_empty() && self.open.len() == open_before && self.running_count == 0;
+        if !is_stuck {
             self.restart_idle_period();
         } else if Instant::now() >= self.idle.ask_at {
             self.ask_why_nothing_starts().await?;

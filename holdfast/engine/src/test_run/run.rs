@@ -16,6 +16,7 @@
 
 mod batch_queue;
 mod check_in;
+mod outbox;
 mod questions;
 mod rounds;
 mod suspects;
@@ -44,6 +45,7 @@ use cli_base::error::WatchError;
 use cli_base::verdict::VerdictArgs;
 use cli_base::{CliError, print};
 use client::{Client, Repeat};
+use outbox::Outbox;
 use questions::Question;
 use runners::{ALONE, BatchContext, Controller, Errand, IdentityAndGroup, ListedTest, Listing, Runner};
 use serde_json::json;
@@ -346,10 +348,15 @@ impl<'a> Run<'a> {
         // The watch begins without tasks. Each batch is added to it when it is sent.
         let mut watch =
             Watch::new(self.client, [], needs, fail_if_unplaceable).of_run(self.number, self.cursor);
+        let mut outbox = Outbox::default();
 
         loop {
-            if let Err(error) = self.send_ready(&mut watch, &mut queue).await {
-                return RunOutcome::Unknown(error);
+            if outbox.is_empty() {
+                self.build_ready(&mut queue, &mut outbox);
+            }
+            match outbox.flush(&self.traced_client, self.screen).await {
+                Ok(task_ids) => watch.add(task_ids),
+                Err(error) => return RunOutcome::Unknown(format!("can't submit further batches: {error}")),
             }
 
             // Once all batches have ended, the queue may have more work, such as reruns. If not, the run is over.
@@ -394,9 +401,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Submits the batches of the queue that may run now, and adds their tasks to the watch.
-    async fn send_ready(&mut self, watch: &mut Watch, queue: &mut BatchQueue<'_>) -> Result<(), String> {
-        let mut tasks: Vec<OutgoingTask> = Vec::new();
+    /// Moves the batches that may run now from the queue to the outbox. From then on, they count as sent.
+    fn build_ready(&mut self, queue: &mut BatchQueue<'_>, outbox: &mut Outbox) {
         for batch in queue.take_ready(self.open_tasks.len()) {
             let number = queue.sent.len();
             let stuck_after_seconds = self.stuck_after_seconds(&batch, queue.report);
@@ -404,13 +410,8 @@ impl<'a> Run<'a> {
                 self.build_task(&batch_name(number, &batch), &batch, queue.listing, stuck_after_seconds);
             self.open_tasks.insert(number, task.task_id.clone());
             queue.sent.push(Some(batch));
-            tasks.push(task);
+            outbox.push(task);
         }
-        watch.add(tasks.iter().map(|task| task.task_id.clone()));
-
-        let sent = send::send(&self.traced_client, &tasks, None, GIVE_UP_RUNNING, self.screen).await;
-        sent.map_err(|error| error.to_string())?;
-        Ok(())
     }
 
     /// Returns how long the runner of this batch may be silent. A rerun may get less time, since its durations are known.

@@ -10,10 +10,6 @@ fn project(conftest: &str, tests: &str) -> Option<Project> {
     Project::with_python("pytest", &[("conftest.py", conftest), ("test_a.py", tests)])
 }
 
-fn until(project: &Project, condition: &str) {
-    project.expect(&format!("timeout 300 sh -c 'until {condition}; do sleep 0.1; done'"), 0, &[]);
-}
-
 #[test]
 fn a_session_fixture_is_set_up_once_per_slot_and_its_teardown_counts() {
     let conftest = r#"
@@ -118,7 +114,7 @@ def test_waits(n):
 "#;
     let Some(project) = project(conftest, tests) else { return };
     project.expect("touch ../ran; (holdfast test pytest -q; echo exit $?) >../said 2>&1 &", 0, &[]);
-    until(&project, "test $(wc -l <../ran) = 2");
+    project.until("test $(wc -l <../ran) = 2");
 
     project.runtime.block_on(async {
         let client = project.cluster.client().unwrap();
@@ -130,7 +126,7 @@ def test_waits(n):
     });
     project.write("../drained", "");
 
-    until(&project, "grep -q ^exit ../said");
+    project.until("grep -q ^exit ../said");
     assert_has(&project.read("../said"), &["it leaks", "\nexit 1"]);
     assert_eq!(project.read("../ran").lines().count(), 2);
     project.expect("holdfast runs show 1 --json | grep 'it leaks'", 0, &[]);
@@ -153,11 +149,11 @@ def database():
 "#;
         let Some(mut project) = project(conftest, MANY) else { return };
         project.expect("(holdfast test pytest -q; echo exit $?) >../said 2>&1 &", 0, &[]);
-        until(&project, "test -e ../ending");
+        project.until("test -e ../ending");
         (0..2).for_each(|worker| project.cluster.kill9_worker(worker));
         project.write("../lost", "");
         project.runtime.block_on(project.cluster.start_worker("", 2)).unwrap();
-        until(&project, "grep -q ^exit ../said");
+        project.until("grep -q ^exit ../said");
         assert_has(&project.read("../said"), &["can't tell how its runner ended", "exit code 7", "\nexit 1"]);
     }
 }
@@ -216,7 +212,7 @@ def test_server():
             0,
             &[],
         );
-        until(&project, "! grep -qs sleep /proc/$(cat ../daemon)/cmdline");
+        project.until("! grep -qs sleep /proc/$(cat ../daemon)/cmdline");
     }
 }
 
@@ -241,7 +237,7 @@ def test_client(): os.system("grep -c sleep /proc/$(cat ../daemon)/cmdline > ../
         let (_, output) = project.run("holdfast test --stuck-after-seconds 5 pytest -q");
         assert_has(&output, &["stopped after 5 s of silence"]);
         assert_eq!(project.read("../seen"), "1\n", "{output}");
-        until(&project, "! grep -qs sleep /proc/$(cat ../daemon)/cmdline");
+        project.until("! grep -qs sleep /proc/$(cat ../daemon)/cmdline");
     }
 }
 
