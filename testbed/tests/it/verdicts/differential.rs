@@ -17,7 +17,7 @@ const NOT_RERUN: &str = "failed tests were not rerun";
 const NOT_CLEARED: &str = "clears no failure";
 const BLAMED: &str = "no test failed, but";
 const FLAKY: &str = "FLAKY";
-const MANUAL: &str = include_str!("../../../../docs/test_reference.md");
+const MANUAL: &str = include_str!("../../../../docs/differences.md");
 
 /// Tests of the cargo project, which is compiled once and has two programs.
 const RUST_TESTS: usize = 16;
