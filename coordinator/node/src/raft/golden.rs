@@ -1,6 +1,6 @@
 //! Golden tests that pin what nodes send to each other, and the format of their identity file.
 //!
-//! The expected values are those of a released build of version 0.1.0, which `docs/upgrade.md` calls `7f9347b` after its
+//! The expected values are those of a released build of version 0.1.0, which `CHANGELOG.md` calls `7f9347b` after its
 //! commit. If one of these tests fails, old and new nodes would not understand each other during a rolling upgrade.
 //!
 //! Expected bytes are written in hex, with a comment for each field. Postcard writes an integer in groups of seven bits
