@@ -2,7 +2,7 @@
 
 use crate::changes::KnownChanges;
 use crate::detectors::finding::{FaultKind, Finding};
-use crate::detectors::{Limits, Window, detect_all};
+use crate::detectors::{Limits, Window, detect_all, often_isolated_voter};
 use crate::diagnosis::cause::Cause;
 use crate::evidence::cluster_view::{ClusterView, HeardDaemon, KnownCluster, Memory};
 use crate::evidence::events::{self, Event, EventKind, LastLeader};
@@ -99,6 +99,7 @@ impl Detector {
         view.add_daemon_facts(input.daemons.iter().cloned());
         self.changes.add_round(&view);
         view.changes = self.changes.clone();
+        view.often_isolated = often_isolated_voter(&view, &self.window);
 
         let findings = detect_all(&view, &self.window, &self.limits);
         view.note_causes_of_outages(&findings);

@@ -26,7 +26,11 @@ pub(super) fn discount(
     let [(own_node, _)] = guarded[..] else { return None };
     let is_own_link =
         |finding: &Finding| finding.cause == Cause::FaultyLink && finding.nodes == [own_node.as_str()];
-    let is_link_lossy = findings.iter().any(is_own_link) || ledger.recent_findings().iter().any(is_own_link);
+    // Heavy loss can keep the detectors from ever confirming the link, so the node's own count is enough.
+    let is_often_isolated = view.often_isolated.as_ref() == Some(own_node);
+    let is_link_lossy = is_often_isolated
+        || findings.iter().any(is_own_link)
+        || ledger.recent_findings().iter().any(is_own_link);
     if !is_link_lossy || view.report_of(own_node).is_none() {
         return None;
     }
@@ -52,6 +56,12 @@ pub(super) fn discount(
     }
 
     findings.retain(|finding| is_own_link(finding) || !may_be_packet_loss(finding, view));
+
+    // If every host loses packets, every daemon gets here. Each must still report its link, or nobody would be told.
+    if is_often_isolated && !findings.iter().any(is_own_link) {
+        let evidence = vec![format!("{own_node} keeps losing all its peers while it runs")];
+        findings.push(Finding::first_seen(Cause::FaultyLink, vec![own_node.clone()], evidence, view.at));
+    }
     Some(view.with_outage_in_doubt())
 }
 

@@ -132,13 +132,17 @@ fn the_plan_for_a_node_that_ended_on_a_failed_disk_is_shown_with_that_cause() {
 }
 
 /// What the daemon of n1 reports when only n1 answers, and has last heard its peers `silent_ms` ago.
-fn behind_lossy_link(silent_ms: u64, other_cause: Cause) -> Vec<(Cause, Severity)> {
+fn behind_lossy_link(silent_ms: u64, findings: Vec<triage::Finding>) -> Vec<(Cause, Severity)> {
     let elsewhere = || NodeView { startable: false, ..silent() };
     let follower = crate::sample::reporting("n1", |report| report.status.role = api::cluster::Role::Follower);
     let mut seen = look(1_000, [follower, elsewhere(), elsewhere()]);
-    seen.findings = vec![found(Cause::FaultyLink, &["n1"]), found(other_cause, &["n3"])];
+    let is_link_found = findings.iter().any(|finding| finding.nodes == ["n1"]);
+    seen.findings = findings;
 
     let view = Arc::make_mut(&mut seen.cluster);
+    if !is_link_found {
+        view.often_isolated = Some("n1".to_owned());
+    }
     view.service.state = ServiceState::NotServing;
     for link in &mut view.links {
         link.last_contact_ms = Some(silent_ms);
@@ -155,13 +159,31 @@ fn behind_lossy_link(silent_ms: u64, other_cause: Cause) -> Vec<(Cause, Severity
 #[test]
 fn a_daemon_behind_a_lossy_link_reports_neither_its_peers_nor_an_outage() {
     for cause in [Cause::Unreachable, Cause::Hung] {
-        assert_eq!(behind_lossy_link(5_000, cause), [(Cause::FaultyLink, Severity::Warning)]);
+        let findings = vec![found(Cause::FaultyLink, &["n1"]), found(cause, &["n3"])];
+        assert_eq!(behind_lossy_link(5_000, findings), [(Cause::FaultyLink, Severity::Warning)]);
+    }
+}
+
+#[test]
+fn a_daemon_whose_node_keeps_losing_its_peers_blames_its_own_link() {
+    for cause in [Cause::Unreachable, Cause::FaultyLink] {
+        assert_eq!(
+            behind_lossy_link(5_000, vec![found(cause, &["n3"])]),
+            [(Cause::FaultyLink, Severity::Warning)]
+        );
     }
 }
 
 #[test]
 fn a_lossy_link_hides_neither_a_long_silence_nor_another_cause() {
     for (silent_ms, cause) in [(30_000, Cause::Unreachable), (5_000, Cause::DiskStalled)] {
-        assert!(behind_lossy_link(silent_ms, cause).contains(&(cause, Severity::Critical)), "{cause:?}");
+        let without_link = vec![found(cause, &["n3"])];
+        let with_link = vec![found(Cause::FaultyLink, &["n1"]), found(cause, &["n3"])];
+        for findings in [without_link, with_link] {
+            assert!(
+                behind_lossy_link(silent_ms, findings).contains(&(cause, Severity::Critical)),
+                "{cause:?}"
+            );
+        }
     }
 }

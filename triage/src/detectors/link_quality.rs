@@ -9,10 +9,13 @@
 //! itself may be too hard to reach.
 
 use super::detail::Detail;
-use super::measures::{COUNTED_SECONDS, interruptions, is_slow, votes_outlast_timeout};
+use super::measures::{
+    COUNTED_SECONDS, interruptions, is_slow, service_counter_growth, votes_outlast_timeout,
+};
 use super::{Cause, Finding, Limits, Window};
 use crate::detectors::finding::Severity;
 use crate::evidence::cluster_view::{ClusterView, Hearing};
+use crate::evidence::episode::RELAPSE;
 use crate::evidence::report::ScrapeFailure;
 
 /// A node is blamed if its links each have this many interruptions.
@@ -147,6 +150,23 @@ fn faulty_node(name: &str, now: &ClusterView, window: &Window, limits: &Limits) 
     let finding =
         Finding::new(Cause::FaultyLink, Severity::Warning, held, vec![name.to_owned()], vec![evidence]);
     Some(finding.with_detail(Detail::Interruptions))
+}
+
+/// The only voter that has lately lost all its peers several times while it ran.
+///
+/// Under heavy loss, hardly an echo ends an interruption, and the peers' counts can't be read from the node's host. The
+/// node's own count of isolations still rises, because each stray packet ends one.
+pub(crate) fn often_isolated_voter(now: &ClusterView, window: &Window) -> Option<String> {
+    let is_often_isolated = |name: &&String| {
+        let grown = |counter| service_counter_growth(now, window, name, RELAPSE.as_secs_f64(), counter);
+        let isolations = grown(|service| service.isolations);
+        let stalls = grown(|service| service.stalls);
+        isolations.saturating_sub(stalls) >= NODE_INTERRUPTIONS
+    };
+
+    let isolated = Vec::from_iter(now.quorum.voters.iter().filter(is_often_isolated));
+    let [name] = isolated[..] else { return None };
+    Some(name.clone())
 }
 
 /// Whether the node's links have lately stalled and resumed. A cut or a dead host only makes them fall silent.

@@ -65,6 +65,7 @@ mod work_stalled;
 pub(crate) mod worker_held;
 
 pub use limits::Limits;
+pub(crate) use link_quality::often_isolated_voter;
 
 pub use window::{Streak, Window};
 

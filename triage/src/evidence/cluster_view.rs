@@ -332,6 +332,9 @@ pub struct ClusterView {
     /// The members whose present process has started on an empty data directory, by name.
     #[serde(skip)]
     pub empty_starts: BTreeMap<String, EmptyStart>,
+    /// The voter that keeps losing all its peers while it runs, if no other is known to.
+    #[serde(skip)]
+    pub often_isolated: Option<String>,
     /// When the observer's own token expires.
     #[serde(skip)]
     pub token_expires_at: Option<Timestamp>,
@@ -445,6 +448,7 @@ impl ClusterView {
             progress: memory.progress.after(&nodes, at),
             omissions: Default::default(),
             empty_starts: Default::default(),
+            often_isolated: None,
             token_expires_at: None,
             nodes,
             leader,

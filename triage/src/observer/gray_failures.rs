@@ -229,6 +229,27 @@ fn an_unreachable_host_stays_shown_during_a_pause_only_if_its_links_had_stalled(
 }
 
 #[test]
+fn a_node_is_often_isolated_only_if_it_ran_and_no_other_was() {
+    let often_isolated = |isolations: [u64; 3], stalls: u64| {
+        let mut site = Site::new(3);
+        site.round(|answers, _| (1..=3).for_each(|node| answers.service(node).isolations = 0));
+
+        let round = site.round(|answers, _| {
+            for node in 1..=3 {
+                answers.service(node).isolations = isolations[node - 1];
+                answers.service(node).stalls = stalls;
+            }
+        });
+        round.view.often_isolated.clone()
+    };
+
+    assert_eq!(often_isolated([0, 5, 1], 0).as_deref(), Some("node-2"));
+    assert_eq!(often_isolated([0, 2, 0], 0), None);
+    assert_eq!(often_isolated([0, 5, 0], 4), None);
+    assert_eq!(often_isolated([5, 5, 5], 0), None);
+}
+
+#[test]
 fn the_first_link_of_a_lossy_node_to_fall_silent_does_not_blame_its_other_end() {
     let mut site = Site::new(5);
     let mut named = Vec::new();
