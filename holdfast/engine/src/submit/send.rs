@@ -64,14 +64,14 @@ pub async fn send(
     Ok(sent)
 }
 
-/// Tries once to submit all tasks. After an error, the cluster may have any of them.
-pub async fn try_once(client: &Client, tasks: &[OutgoingTask]) -> Result<(), ClientError> {
+/// Tries once to submit as many of the first tasks as fit into one request. Returns their number.
+pub async fn try_first_batch(client: &Client, tasks: &[OutgoingTask]) -> Result<usize, ClientError> {
+    let Some(&part) = batches(tasks).first() else { return Ok(0) };
+    let batch = Batch { tasks: part.iter().map(|task| &task.body).collect() };
+
     let client = client.with_deadline(TRY_LIMIT);
-    for part in batches(tasks) {
-        let batch = Batch { tasks: part.iter().map(|task| &task.body).collect() };
-        client.post::<_, BatchSubmitted>(BATCH_PATH, &batch, Repeat::Idempotent).await?;
-    }
-    Ok(())
+    client.post::<_, BatchSubmitted>(BATCH_PATH, &batch, Repeat::Idempotent).await?;
+    Ok(part.len())
 }
 
 /// Submits one batch, and keeps `run_to_keep_open` from being finished in the meantime.

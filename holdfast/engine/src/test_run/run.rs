@@ -354,9 +354,8 @@ impl<'a> Run<'a> {
             if outbox.is_empty() {
                 self.build_ready(&mut queue, &mut outbox);
             }
-            match outbox.flush(&self.traced_client, self.screen).await {
-                Ok(task_ids) => watch.add(task_ids),
-                Err(error) => return RunOutcome::Unknown(format!("can't submit further batches: {error}")),
+            if let Err(error) = outbox.flush(&self.traced_client, &mut watch, self.screen).await {
+                return RunOutcome::Unknown(format!("can't submit further batches: {error}"));
             }
 
             // Once all batches have ended, the queue may have more work, such as reruns. If not, the run is over.
@@ -382,7 +381,8 @@ impl<'a> Run<'a> {
             }
 
             // If bound batches wait for their workers in vain, they are withdrawn, and sent again for the other workers.
-            if queue.is_stalled {
+            // Those in the outbox can't be withdrawn yet.
+            if queue.is_stalled && outbox.is_empty() {
                 queue.is_stalled = false;
                 watch.restart_idle_period();
                 self.update_suspects(&mut queue).await;

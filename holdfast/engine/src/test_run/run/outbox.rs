@@ -1,11 +1,12 @@
 //! Holds a run's new tasks until the cluster has taken them.
 //!
 //! A run submits for as long as it lasts, so maintenance, a limit or a full disk can interrupt that. The run must
-//! keep reporting the batches that end meanwhile, so the outbox makes one try at a time and never waits.
+//! keep reporting the batches that end meanwhile, so the outbox returns after each failed request.
 
 use super::GIVE_UP_RUNNING;
 use crate::submit::screen::Screen;
 use crate::submit::send::{self, OutgoingTask};
+use crate::submit::watch::Watch;
 use api::ErrorCode;
 use client::{Client, ClientError};
 use std::time::Instant;
@@ -30,17 +31,29 @@ impl Outbox {
         self.tasks.push(task);
     }
 
-    /// Tries to submit the tasks. Returns all their ids once that has succeeded, and none while it is worth another try.
-    pub async fn flush(&mut self, client: &Client, screen: &Screen) -> Result<Vec<String>, ClientError> {
+    /// Submits tasks until one request fails, and adds those that the cluster has taken to the watch.
+    pub async fn flush(
+        &mut self,
+        client: &Client,
+        watch: &mut Watch,
+        screen: &Screen,
+    ) -> Result<(), ClientError> {
         if self.failed_tries.as_ref().is_some_and(|tries| tries.last_at.elapsed() < send::PAUSE) {
-            return Ok(Vec::new());
+            return Ok(());
         }
 
-        let Err(error) = send::try_once(client, &self.tasks).await else {
+        while !self.tasks.is_empty() {
+            match send::try_first_batch(client, &self.tasks).await {
+                Ok(count) => watch.add(self.tasks.drain(..count).map(|task| task.task_id)),
+                Err(error) => return self.note_failure(error, screen),
+            }
             self.failed_tries = None;
-            return Ok(self.tasks.drain(..).map(|task| task.task_id).collect());
-        };
+        }
+        Ok(())
+    }
 
+    /// Returns the error if it is not worth another try.
+    fn note_failure(&mut self, error: ClientError, screen: &Screen) -> Result<(), ClientError> {
         // An operator decides how long maintenance lasts, so that time does not count.
         let now = Instant::now();
         let first_at = match &self.failed_tries {
@@ -55,6 +68,6 @@ impl Outbox {
             screen.remark(&format!("further batches are not submitted yet, retrying: {error}"));
         }
         self.failed_tries = Some(FailedTries { first_at, last_at: now });
-        Ok(Vec::new())
+        Ok(())
     }
 }
