@@ -341,7 +341,7 @@ impl<'a> Run<'a> {
         if let Some(patience) = patience
             && let Err(error) = self.wait_for_first_worker(&mut queue, &needs, patience).await
         {
-            return RunOutcome::Unknown(error.to_string());
+            return RunOutcome::NotRun(error.to_string());
         }
 
         let fail_if_unplaceable = patience.is_some();

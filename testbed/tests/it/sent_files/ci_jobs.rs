@@ -41,4 +41,6 @@ fn a_run_gives_up_if_no_job_joins() {
     let Some(team) = Team::with(1, &[("passes.sh", "true")]) else { return };
 
     team.test("--label pipeline=7 --wait-for-workers 1", 2, &["no worker"]);
+
+    team.expect("holdfast runs show 1", 0, &["cancelled", "no worker"]);
 }
