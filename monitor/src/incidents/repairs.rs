@@ -225,6 +225,15 @@ impl Recorder {
         if let Some(index) = self.find_or_correct_record(finding, is_drill) {
             return Some(index);
         }
+
+        // A daemon's plans rest on no memory. So while a known fault pauses, they take its outages for unexplained.
+        let explaining = self.tracked.iter().rposition(|tracked| {
+            tracked.end().is_none() && explains_outage(tracked.record.cause, finding.kind, &event.cause)
+        });
+        if explaining.is_some() {
+            return explaining;
+        }
+
         if opens_record(event, finding) { Some(self.open(finding, at, Some(&event.incident))) } else { None }
     }
 
@@ -256,6 +265,11 @@ impl Recorder {
         // The restart of one node must not end an incident about unreachable hosts, because other hosts may still
         // be down.
         if tracked.record.cause == Some(Cause::Unreachable) && kind == FaultKind::ProcessCrash {
+            return;
+        }
+
+        // The end of one outage is not the end of its cause.
+        if explains_outage(tracked.record.cause, kind, &event.cause) {
             return;
         }
 
@@ -333,6 +347,14 @@ fn finding_of(event: &AuditRecord, kind: FaultKind, at: Timestamp) -> Finding {
         detail: event.resembles.map_or(Detail::None, Detail::Resembles),
         ..Finding::first_seen(cause, event.nodes.clone(), event.evidence.clone(), since)
     }
+}
+
+/// Whether an event of this kind and cause is about an unexplained outage, and a record's cause can explain that.
+fn explains_outage(record_cause: Option<Cause>, kind: FaultKind, event_cause: &str) -> bool {
+    let is_unexplained = Cause::parse(event_cause).is_none_or(|cause| cause == Cause::Unknown);
+    kind == FaultKind::ServiceOutage
+        && is_unexplained
+        && record_cause.is_some_and(|cause| cause.explains(Cause::Unknown))
 }
 
 /// Whether the event opens a record if its incident has none yet.

@@ -133,6 +133,22 @@ async fn an_outage_is_charged_to_its_cause_and_not_to_what_is_merely_open() {
 }
 
 #[tokio::test]
+async fn an_outage_that_a_daemon_cannot_explain_joins_the_record_of_its_cause() {
+    let mut watch = Watch::start().await;
+    watch.rounds(11, over_memory);
+
+    for (phase, outcome) in [("seen", ""), ("needs_person", ""), ("outcome", "gone")] {
+        watch.audit.push(json!({"at": after(watch.second.into()), "id": "plan", "kind": "service_outage",
+            "cause": "unknown", "phase": phase, "outcome": outcome, "detail": phase}));
+        watch.rounds(1, over_memory);
+
+        let records = watch.recorder.records();
+        assert_eq!(records.len(), 1, "{:?}", watch.summary());
+        assert_eq!(records[0].ended_at, None);
+    }
+}
+
+#[tokio::test]
 async fn a_restart_of_the_monitor_leaves_one_incident_and_unknown_time() {
     let mut watch = Watch::start().await;
     watch.rounds(11, over_memory);
