@@ -65,7 +65,7 @@ impl Episode {
     /// Notes whether this round has detected a cause of the symptom. Slow disks, for example, stop the service only
     /// now and then, so a quiet half minute does not show that the outages are over.
     pub fn note_cause(&mut self, is_detected: bool) {
-        self.has_cause = is_detected && self.spells > 1;
+        self.has_cause = is_detected && self.spells > 0;
     }
 
     fn longest_allowed_pause(&self) -> SignedDuration {

@@ -159,6 +159,27 @@ fn a_long_pause_between_outages_is_no_all_clear_while_the_disks_stay_slow() {
 }
 
 #[test]
+fn the_first_outage_counts_after_a_long_pause_while_the_disks_stay_slow() {
+    let bad_rounds = std::cell::Cell::new(0);
+    let slow_disks = |answers: &mut Answers| {
+        bad_rounds.set(bad_rounds.get() + 1);
+        if [15, 70, 85].contains(&bad_rounds.get()) {
+            stall_commits(answers);
+        }
+        sync_slowly(answers, bad_rounds.get());
+        answers.service(1).election_timeout_ms = 150;
+    };
+
+    let rounds = watch(110, |_| true, slow_disks);
+
+    assert!(!rounds[80].view.service.intermittent);
+    for round in &rounds[95..] {
+        assert!(round.view.service.intermittent);
+        assert_eq!(round.incidents[0].finding.severity, Severity::Critical);
+    }
+}
+
+#[test]
 fn an_outage_lasts_while_every_sync_is_late() {
     let bad_rounds = std::cell::Cell::new(0);
     let rounds = watch(
