@@ -1,8 +1,10 @@
 # All programs of Holdfast in one image. `./dev release` puts them into release/ first.
 ARG BASE=debian:12-slim
 FROM ${BASE}
+# More Debian packages, for the tests that workers run: --build-arg PACKAGES=python3-pytest
+ARG PACKAGES=""
 # The public authorities, for webhooks and collectors elsewhere.
-RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates ${PACKAGES} && rm -rf /var/lib/apt/lists/*
 COPY release/root/usr/bin/ /usr/bin/
 COPY release/root/usr/lib/holdfast/ /usr/lib/holdfast/
 COPY deploy/as-holdfast /usr/bin/as-holdfast

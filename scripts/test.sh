@@ -1,16 +1,20 @@
 # shellcheck shell=bash
 # Sourced by ./dev: the steps of `./dev test`, and their table. test-parts.sh says which steps run.
 
-# Every kustomization renders, and what it renders fits the schemas of Kubernetes.
+# Every kustomization renders, and what it renders fits the schemas of Kubernetes. So does the chart, if Helm is here.
 kubernetes_manifests() {
-    local overlay rendered
+    local overlay rendered file
     rendered=$(mktemp -d)
     for overlay in deploy/kubernetes/*/; do
         overlay=$(basename "$overlay")
-        PATH="$PATH:$root/.tools/kubernetes/bin" kubectl kustomize "deploy/kubernetes/$overlay" >"$rendered/$overlay.yaml"
-        .tools/kubernetes-validate/bin/kubernetes-validate --strict "$rendered/$overlay.yaml" >"$rendered/log" 2>&1 \
+        PATH="$PATH:$root/.tools/kubernetes/bin" kubectl kustomize "deploy/kubernetes/$overlay" >"$rendered/$overlay.yaml" || return
+    done
+    if helm_program; then scripts/kubernetes.sh example >"$rendered/chart.yaml" || return; fi
+
+    for file in "$rendered"/*.yaml; do
+        .tools/kubernetes-validate/bin/kubernetes-validate --strict "$file" >"$rendered/log" 2>&1 \
             || { grep -v '^INFO' "$rendered/log"; return 1; }
-        say "deploy/kubernetes/$overlay: $(grep -c '^INFO' "$rendered/log") resources are valid"
+        say "$(basename "$file" .yaml): $(grep -c '^INFO' "$rendered/log") resources are valid"
     done
     rm -rf "$rendered"
 }
@@ -139,6 +143,7 @@ build_and_lint() {
 fetch_test_tools() {
     prometheus_server || true
     alertmanager || true
+    helm_program || true
     tool victoria-metrics victoria-metrics || true
     python_package opentelemetry-proto "$opentelemetry_proto_version" || true
     python_package pytest "$pytest_version" || true
@@ -154,8 +159,8 @@ fetch_test_tools() {
 # The steps that need nothing compiled and have no deadlines.
 check_files() {
     if python_package "${pytest_plugins[@]}"; then
-        step "Python lints" .tools/pytest-xdist/bin/ruff check --no-cache scripts holdfast/runners/python testbed/tests/{it,compatibility,site} testbed/{fleet,hosts,samples,transfer}
-        step "Python types" .tools/pytest-xdist/bin/mypy --strict --cache-dir "$(target_folder)/mypy" scripts holdfast/runners/python testbed/{fleet,hosts,transfer} testbed/samples/*.py
+        step "Python lints" .tools/pytest-xdist/bin/ruff check --no-cache scripts holdfast/runners/python testbed/tests/{it,compatibility,site} testbed/{fleet,hosts,kubernetes,samples,transfer}
+        step "Python types" .tools/pytest-xdist/bin/mypy --strict --cache-dir "$(target_folder)/mypy" scripts holdfast/runners/python testbed/{fleet,hosts,kubernetes,transfer} testbed/samples/*.py
         step "the judge's rules" env PYTHONPATH=testbed python3 -B -m unittest hosts.test_judge
     else
         skipped "pytest plugins" "pytest-xdist and the other plugins could not be installed (python3 with venv and pip)"
@@ -167,7 +172,10 @@ check_files() {
     step_with promtool prometheus "scrape configs" promtool check config --syntax-only deploy/{,compose/,kubernetes/}prometheus.yml
     step_with amtool prometheus-alertmanager "alert routes" alerts/test-routes.sh
     step_with shellcheck shellcheck "shell scripts" shellcheck -x --check-sourced dev .ci/run alerts/test-routes.sh deploy/as-holdfast deploy/debian/{postinst,prerm,postrm} \
-        scripts/{compile,require-duckdb}.sh testbed/src/bench/suites.sh
+        scripts/{compile,kubernetes,require-duckdb}.sh testbed/kubernetes/lab.sh testbed/src/bench/suites.sh
+    # Debian has no package of Helm, so even CI may lack it.
+    if helm_program; then step "Helm chart" scripts/kubernetes.sh check
+    else row skipped "Helm chart" "helm is missing, and micromamba could not fetch it"; fi
 }
 
 # Runs steps beside what follows. The job has its own process group, so that it ends with ./dev.

@@ -72,6 +72,14 @@ kustomizer() {
     micromamba create -y -q -p .tools/kubernetes -c conda-forge kubernetes-client
 }
 
+# Helm: the system's, or conda-forge's where micromamba is here.
+helm_program() {
+    command -v helm >/dev/null || [ -x .tools/helm/bin/helm ] && return
+    command -v micromamba >/dev/null || return 1
+    say "fetching helm from conda-forge into .tools"
+    micromamba create -y -q -p "$root/.tools/helm" -c conda-forge kubernetes-helm
+}
+
 pip_wheel() { # prints where pip's wheel of Debian's package lies
     mkdir -p .tools/incoming
     (cd .tools/incoming && apt_get download -q python3-pip-whl >apt.log 2>&1 && dpkg-deb -x python3-pip-whl_*.deb ..) || true

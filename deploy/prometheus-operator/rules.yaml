@@ -1,5 +1,4 @@
-# Generated from alerts/rules: UPDATE=1 cargo nextest run current
----
+# Generated from deploy/helm/holdfast by scripts/kubernetes.sh.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:

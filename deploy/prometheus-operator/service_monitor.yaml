@@ -1,4 +1,5 @@
-# The services of ../kubernetes/base. Each becomes a job of its own name.
+# Generated from deploy/helm/holdfast by scripts/kubernetes.sh.
+# Each Service becomes a job of its own name.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
@@ -10,18 +11,21 @@ spec:
         operator: In
         values: [coordinator, monitor, recovery]
   endpoints:
-    # Coordinators.
     - port: metrics
       honorLabels: true
       interval: 5s
-      relabelings: &relabelings
+      relabelings:
         - targetLabel: cluster
-          replacement: holdfast
+          replacement: "holdfast"
         # A pod keeps its name when it is replaced, but not its address.
         - targetLabel: instance
           sourceLabels: [__meta_kubernetes_pod_name]
-    # The monitor and the recovery daemon.
     - port: http
       honorLabels: true
       interval: 5s
-      relabelings: *relabelings
+      relabelings:
+        - targetLabel: cluster
+          replacement: "holdfast"
+        # A pod keeps its name when it is replaced, but not its address.
+        - targetLabel: instance
+          sourceLabels: [__meta_kubernetes_pod_name]

@@ -1,3 +1,46 @@
+# Generated from deploy/helm/holdfast by scripts/kubernetes.sh.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: coordinator
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app: coordinator
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: coordinator
+---
+# A pod that starts or ends reads the count, and whether the controller has admitted it.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: coordinator
+rules:
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    resourceNames: [coordinator]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [holdfast-state]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: coordinator
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: coordinator
+subjects:
+  - kind: ServiceAccount
+    name: coordinator
+---
 # Names of the pods, for each other. A node that is not ready yet has to be found, too.
 apiVersion: v1
 kind: Service
@@ -16,7 +59,7 @@ spec:
     - port: 9090
       name: metrics
 ---
-# For clients and workers: the coordinators that take requests.
+# For clients: the coordinators that take requests.
 apiVersion: v1
 kind: Service
 metadata:
@@ -28,20 +71,13 @@ spec:
     - port: 8080
       name: coordinator
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: coordinator
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels:
-      app: coordinator
----
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: coordinator
+  annotations:
+    # The number of members. `kubectl scale` changes only `replicas`, and so removes nobody.
+    holdfast/replicas: "3"
 spec:
   selector:
     matchLabels:
@@ -54,10 +90,21 @@ spec:
     metadata:
       labels:
         app: coordinator
+      annotations:
+        kubectl.kubernetes.io/default-container: coordinator
     spec:
       # Kubernetes would set HOLDFAST_PORT and others for the Service holdfast.
       enableServiceLinks: false
-      automountServiceAccountToken: false
+      securityContext:
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: coordinator
+      automountServiceAccountToken: true
       # On SIGTERM a node transfers leadership first, then ends its requests.
       terminationGracePeriodSeconds: 60
       topologySpreadConstraints:
@@ -73,19 +120,69 @@ spec:
           labelSelector:
             matchLabels:
               app: coordinator
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
+      initContainers:
+        # It waits for a new node's admission, sets a removed node's data aside, and carries out an ordered restore.
+        - name: enter
+          image: holdfast
+          # A program's last error then shows in the pod's status, from which the recovery daemon quotes it.
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources:
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: 10m
+              memory: 32Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          args: [holdfast, kubernetes, enter]
+          env:
+            - name: NODE_ID
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: HOST
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: PORT
+              value: "8080"
+            - name: DATA_DIR
+              value: /data
+            - name: ENABLE_REDUNDANCY
+              value: "true"
+            # The first three, whatever the count. Further nodes join through them.
+            - name: PEERS
+              value: coordinator-0.coordinator:8080,coordinator-1.coordinator:8080,coordinator-2.coordinator:8080
+            # For requests by these names.
+            - name: HOLDFAST_HOST_NAMES
+              value: '["holdfast","holdfast.holdfast","$(HOST).coordinator.holdfast","holdfast.holdfast.svc","$(HOST).coordinator.holdfast.svc","holdfast.holdfast.svc.cluster.local","$(HOST).coordinator.holdfast.svc.cluster.local"]'
+            # A pod's bare name resolves nowhere else.
+            - name: HOLDFAST_HOST
+              value: $(HOST).coordinator
+          volumeMounts:
+            - name: data
+              mountPath: /data
+            - name: tmp
+              mountPath: /tmp
       containers:
         - name: coordinator
           image: holdfast
-          # The recovery daemon quotes a node's last error from the pod's status.
+          # A program's last error then shows in the pod's status, from which the recovery daemon quotes it.
           terminationMessagePolicy: FallbackToLogsOnError
+          resources:
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: 500m
+              memory: 1Gi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
           ports:
             - containerPort: 8080
               name: coordinator
@@ -106,11 +203,20 @@ spec:
               value: /data
             - name: ENABLE_REDUNDANCY
               value: "true"
+            # The first three, whatever the count. Further nodes join through them.
             - name: PEERS
               value: coordinator-0.coordinator:8080,coordinator-1.coordinator:8080,coordinator-2.coordinator:8080
-            # Its Services, for requests by these names.
+            # For requests by these names.
             - name: HOLDFAST_HOST_NAMES
-              value: '["holdfast", "holdfast.holdfast", "holdfast.holdfast.svc", "holdfast.holdfast.svc.cluster.local"]'
+              value: '["holdfast","holdfast.holdfast","$(HOST).coordinator.holdfast","holdfast.holdfast.svc","$(HOST).coordinator.holdfast.svc","holdfast.holdfast.svc.cluster.local","$(HOST).coordinator.holdfast.svc.cluster.local"]'
+            # A pod's bare name resolves nowhere else.
+            - name: HOLDFAST_HOST
+              value: $(HOST).coordinator
+          volumeMounts:
+            - name: data
+              mountPath: /data
+            - name: tmp
+              mountPath: /tmp
           # No liveness probe: the kubelet would kill a silent node that may hold the only good copy of the state, and
           # a running pod's probe can't be turned off. The recovery daemon restarts a hung node once that is safe.
           readinessProbe:
@@ -119,22 +225,11 @@ spec:
               port: coordinator
             periodSeconds: 3
             timeoutSeconds: 2
-          resources:
-            requests:
-              cpu: 500m
-              memory: 1Gi
-            limits:
-              memory: 2Gi
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
-          volumeMounts:
-            - name: data
-              mountPath: /data
-            - name: tmp
-              mountPath: /tmp
+          lifecycle:
+            # When the count is lowered, a node keeps voting until the controller has removed it.
+            preStop:
+              exec:
+                command: [holdfast, kubernetes, leave]
       volumes:
         - name: tmp
           emptyDir: {}

@@ -9,6 +9,7 @@ resources:
   - worker.yaml
   - monitor.yaml
   - recovery.yaml
+  - controller.yaml
 labels:
   - pairs:
       app.kubernetes.io/part-of: holdfast

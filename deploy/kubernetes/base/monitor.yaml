@@ -1,3 +1,4 @@
+# Generated from deploy/helm/holdfast by scripts/kubernetes.sh.
 apiVersion: v1
 kind: Service
 metadata:
@@ -28,18 +29,33 @@ spec:
       labels:
         app: monitor
     spec:
+      # Kubernetes would set HOLDFAST_PORT and others for the Service holdfast.
       enableServiceLinks: false
-      automountServiceAccountToken: false
       securityContext:
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 10001
         runAsNonRoot: true
         runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
         seccompProfile:
           type: RuntimeDefault
+      automountServiceAccountToken: false
       containers:
         - name: monitor
           image: holdfast
+          # A program's last error then shows in the pod's status, from which the recovery daemon quotes it.
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources:
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 100m
+              memory: 256Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
           args:
             - monitor
             # By name: the address of a pod that was replaced would be asked for a while.
@@ -47,6 +63,7 @@ spec:
             - --listen=0.0.0.0:8090
             - --output-dir=/data
             - --recovery=http://recovery:8070
+            - --client-url=http://holdfast:8080
           ports:
             - containerPort: 8090
               name: http
@@ -55,22 +72,13 @@ spec:
               path: /api/health
               port: http
             initialDelaySeconds: 60
+            timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
             httpGet:
               path: /api/health
               port: http
-          resources:
-            requests:
-              cpu: 100m
-              memory: 256Mi
-            limits:
-              memory: 1Gi
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+            timeoutSeconds: 5
           volumeMounts:
             - name: data
               mountPath: /data

@@ -1,4 +1,5 @@
-# Nothing here asks for a login, so every pod is closed to other namespaces. The policies below add the exceptions.
+# Generated from deploy/helm/holdfast by scripts/kubernetes.sh.
+# Every pod is closed to other namespaces. The policies below add the exceptions.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -6,13 +7,13 @@ metadata:
 spec:
   podSelector:
     matchExpressions:
-      - {key: app, operator: In, values: [coordinator, monitor, recovery, worker]}
+      - {key: app, operator: In, values: [coordinator, monitor, recovery, controller, worker]}
   policyTypes: [Ingress]
   ingress:
     - from:
         - podSelector: {}
 ---
-# Whoever reaches a coordinator's API can run commands. Before you add a source, see docs/security.md.
+# Without logins, whoever reaches a coordinator's API can run commands. Before you add a source, see docs/security.md.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -46,7 +47,7 @@ spec:
       from:
         - namespaceSelector:
             matchLabels:
-              kubernetes.io/metadata.name: monitoring
+              kubernetes.io/metadata.name: "monitoring"
           podSelector:
             matchExpressions:
               - {key: app.kubernetes.io/name, operator: In, values: [prometheus, alertmanager]}

@@ -1,3 +1,4 @@
+# Generated from deploy/helm/holdfast by scripts/kubernetes.sh.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -11,8 +12,16 @@ metadata:
 rules:
   - apiGroups: [""]
     resources: [pods]
-    resourceNames: [coordinator-0, coordinator-1, coordinator-2]
+    resourceNames: [coordinator-0, coordinator-1, coordinator-2, coordinator-3, coordinator-4, coordinator-5, coordinator-6]
     verbs: [get, delete]
+  # These say why a pod is missing or waits.
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    resourceNames: [coordinator]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -56,18 +65,33 @@ spec:
       labels:
         app: recovery
     spec:
+      # Kubernetes would set HOLDFAST_PORT and others for the Service holdfast.
       enableServiceLinks: false
-      serviceAccountName: recovery
       securityContext:
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 10001
         runAsNonRoot: true
         runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
         seccompProfile:
           type: RuntimeDefault
+      serviceAccountName: recovery
       containers:
         - name: recovery
           image: holdfast
+          # A program's last error then shows in the pod's status, from which the recovery daemon quotes it.
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources:
+            limits:
+              memory: 512Mi
+            requests:
+              cpu: 50m
+              memory: 128Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
           command: [sh, -c]
           args:
             - |
@@ -76,10 +100,14 @@ spec:
               # `fsGroup` opens it to the group.
               chmod 600 /data/webhook_token
               exec recovery --config /etc/holdfast/recovery_config.json --interval 2 --daemon
+          # For `holdfast` in this container.
           env:
-            # For `holdfast repair` in this container.
             - name: HOLDFAST_RECOVERY_TOKEN_FILE
               value: /data/webhook_token
+            - name: HOLDFAST_COORDINATORS
+              value: coordinator-0.coordinator:8080,coordinator-1.coordinator:8080,coordinator-2.coordinator:8080
+            - name: HOLDFAST_MONITOR
+              value: http://monitor:8090
           ports:
             - containerPort: 8070
               name: http
@@ -88,23 +116,14 @@ spec:
               path: /api/health/live
               port: http
             initialDelaySeconds: 60
+            timeoutSeconds: 5
             failureThreshold: 6
           # Not /api/health, which fails while the daemon is halted: a StatefulSet updates no pod that is not ready.
           readinessProbe:
             httpGet:
               path: /api/health/live
               port: http
-          resources:
-            requests:
-              cpu: 50m
-              memory: 128Mi
-            limits:
-              memory: 512Mi
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+            timeoutSeconds: 5
           volumeMounts:
             - name: config
               mountPath: /etc/holdfast

@@ -158,27 +158,6 @@ fn every_group_sets_its_own_interval() {
     }
 }
 
-/// With UPDATE set, the file is rewritten.
-#[test]
-fn the_rules_for_the_prometheus_operator_are_current() {
-    let path = "deploy/prometheus-operator/rules.yaml";
-    let mut wanted = "# Generated from alerts/rules: UPDATE=1 cargo nextest run current\n".to_owned();
-    for (file, _) in RULES {
-        let name = file.trim_end_matches(".yml");
-        wanted += &format!(
-            "---\napiVersion: monitoring.coreos.com/v1\nkind: PrometheusRule\nmetadata:\n  name: holdfast-{name}\nspec:\n"
-        );
-        let rules = read(&format!("alerts/rules/{file}"));
-        for line in rules.lines().filter(|line| !line.is_empty() && !line.trim_start().starts_with('#')) {
-            wanted += &format!("  {line}\n");
-        }
-    }
-    if std::env::var_os("UPDATE").is_some() {
-        std::fs::write(root().join(path), &wanted).unwrap();
-    }
-    assert!(read(path) == wanted, "{path} is out of date: run this test with UPDATE=1");
-}
-
 #[test]
 fn the_service_monitor_finds_a_port_of_every_program() {
     let monitor = read("deploy/prometheus-operator/service_monitor.yaml");

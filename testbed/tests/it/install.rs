@@ -44,6 +44,7 @@ fn packages_images_and_the_manual_name_this_version() {
     let version = api::VERSION;
     for (file, text) in [
         ("deploy/cargo/Cargo.toml", format!("version = \"{version}\"")),
+        ("deploy/helm/holdfast/Chart.yaml", format!("\nversion: {version}\nappVersion: {version}\n")),
         ("deploy/kubernetes/base/kustomization.yaml", format!("newTag: {version}\n")),
         ("docs/install.md", format!("holdfast_{version}-")),
         ("CHANGELOG.md", format!("\n## {version}\n")),

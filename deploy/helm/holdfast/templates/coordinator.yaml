@@ -1,0 +1,222 @@
+{{- $node := .Values.coordinator -}}
+{{- $labels := dict "app" "coordinator" -}}
+
+{{- /* What the node's container and its init container share. Overlays patch `env` by index, so add only at its end. */ -}}
+{{- define "holdfast.nodeEnvironment" -}}
+{{- $namespace := .Release.Namespace -}}
+{{- $names := list "holdfast" -}}
+{{- range list $namespace (print $namespace ".svc") (print $namespace ".svc." .Values.clusterDomain) -}}
+  {{- $names = concat $names (list (print "holdfast." .) (print "$(HOST).coordinator." .)) -}}
+{{- end -}}
+env:
+  - name: NODE_ID
+    valueFrom:
+      fieldRef:
+        fieldPath: metadata.name
+  - name: HOST
+    valueFrom:
+      fieldRef:
+        fieldPath: metadata.name
+  - name: PORT
+    value: "8080"
+  - name: DATA_DIR
+    value: /data
+  - name: ENABLE_REDUNDANCY
+    value: "true"
+  # The first three, whatever the count. Further nodes join through them.
+  - name: PEERS
+    value: {{ include "holdfast.firstNodes" "" }}
+  # For requests by these names.
+  - name: HOLDFAST_HOST_NAMES
+    value: {{ concat $names .Values.service.extraNames | toJson | squote }}
+  # A pod's bare name resolves nowhere else.
+  - name: HOLDFAST_HOST
+    value: $(HOST).coordinator
+  {{- if .Values.security.enabled }}
+  - name: HOLDFAST_ENABLE_AUTH
+    value: "true"
+  - name: HOLDFAST_AUTH_USERS
+    valueFrom:
+      secretKeyRef:
+        name: holdfast-coordinator
+        key: users.json
+  - name: HOLDFAST_JWT_KEYRING_FILE
+    value: /etc/holdfast/secret/token.keyring
+  - name: HOLDFAST_CLUSTER_KEYRING_FILE
+    value: /etc/holdfast/secret/cluster.keyring
+  - name: HOLDFAST_ENABLE_TLS
+    value: "true"
+  - name: HOLDFAST_CERT_PATH
+    value: /etc/holdfast/secret/tls.crt
+  - name: HOLDFAST_KEY_PATH
+    value: /etc/holdfast/secret/tls.key
+  - name: HOLDFAST_CA_PATH
+    value: /etc/holdfast/secret/ca.crt
+  - name: HOLDFAST_CA
+    value: /etc/holdfast/secret/ca.crt
+  {{- end }}
+  {{- with .Values.coordinator.env }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+volumeMounts:
+  - name: data
+    mountPath: /data
+  - name: tmp
+    mountPath: /tmp
+  {{- if .Values.security.enabled }}
+  {{- include "holdfast.secretMount" . | nindent 2 }}
+  {{- end }}
+  {{- with .Values.coordinator.volumeMounts }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- end -}}
+
+{{- /*
+A pod reserves the largest request of its containers, so the init container asks for little, and an overlay can lower the
+node's. But the pod's class is Guaranteed only if the requests of both equal their limits.
+*/ -}}
+{{- $initResources := deepCopy ($node.resources | default dict) -}}
+{{- if not (dig "limits" "cpu" "" $initResources) -}}
+  {{- $_ := set $initResources "requests" (dict "cpu" "10m" "memory" "32Mi") -}}
+{{- end -}}
+
+# Names of the pods, for each other. A node that is not ready yet has to be found, too.
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "holdfast.metadata" (list . "coordinator" $labels) | nindent 2 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    app: coordinator
+  ports:
+    - port: 8080
+      name: coordinator
+    - port: 9090
+      name: metrics
+---
+# For clients: the coordinators that take requests.
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "holdfast.metadata" (list . "holdfast") | nindent 2 }}
+  {{- with .Values.service.annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  {{- if ne .Values.service.type "ClusterIP" }}
+  type: {{ .Values.service.type }}
+  {{- end }}
+  selector:
+    app: coordinator
+  ports:
+    - port: 8080
+      name: coordinator
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  {{- include "holdfast.metadata" (list . "coordinator") | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app: coordinator
+---
+{{ include "holdfast.account" (list . "coordinator") }}
+---
+# A pod that starts or ends reads the count, and whether the controller has admitted it.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- include "holdfast.metadata" (list . "coordinator") | nindent 2 }}
+rules:
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    resourceNames: [coordinator]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [holdfast-state]
+    verbs: [get]
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "holdfast.metadata" (list . "coordinator") | nindent 2 }}
+  annotations:
+    # The number of members. `kubectl scale` changes only `replicas`, and so removes nobody.
+    holdfast/replicas: {{ int .Values.replicas | quote }}
+spec:
+  selector:
+    matchLabels:
+      app: coordinator
+  serviceName: coordinator
+  replicas: {{ int .Values.replicas }}
+  # The first start needs all of them. Updates go one by one, and wait until the last one is ready.
+  podManagementPolicy: Parallel
+  template:
+    metadata:
+      {{- $annotations := dict "kubectl.kubernetes.io/default-container" "coordinator" }}
+      {{- include "holdfast.podMetadata" (list $labels $annotations $node) | nindent 6 }}
+    spec:
+      {{- include "holdfast.podSpec" (list . $node) | nindent 6 }}
+      serviceAccountName: coordinator
+      automountServiceAccountToken: true
+      # On SIGTERM a node transfers leadership first, then ends its requests.
+      terminationGracePeriodSeconds: 60
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: {{ $node.spread.machines }}
+          labelSelector:
+            matchLabels:
+              app: coordinator
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: {{ $node.spread.zones }}
+          labelSelector:
+            matchLabels:
+              app: coordinator
+      initContainers:
+        # It waits for a new node's admission, sets a removed node's data aside, and carries out an ordered restore.
+        - name: enter
+          {{- include "holdfast.container" (list . (dict "resources" $initResources)) | nindent 10 }}
+          args: [holdfast, kubernetes, enter]
+          {{- include "holdfast.nodeEnvironment" . | nindent 10 }}
+      containers:
+        - name: coordinator
+          {{- include "holdfast.container" (list . $node) | nindent 10 }}
+          ports:
+            - containerPort: 8080
+              name: coordinator
+            - containerPort: 9090
+              name: metrics
+          {{- include "holdfast.nodeEnvironment" . | nindent 10 }}
+          # No liveness probe: the kubelet would kill a silent node that may hold the only good copy of the state, and
+          # a running pod's probe can't be turned off. The recovery daemon restarts a hung node once that is safe.
+          readinessProbe:
+            {{- include "holdfast.httpGet" (list . "/api/health/ready" "coordinator") | nindent 12 }}
+            periodSeconds: 3
+            timeoutSeconds: 2
+          lifecycle:
+            # When the count is lowered, a node keeps voting until the controller has removed it.
+            preStop:
+              exec:
+                command: [holdfast, kubernetes, leave]
+      volumes:
+        - name: tmp
+          emptyDir: {}
+        {{- if .Values.security.enabled }}
+        {{- include "holdfast.secretVolume" "holdfast-coordinator" | nindent 8 }}
+        {{- end }}
+        {{- with $node.volumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        {{- include "holdfast.claim" $node.storage | nindent 8 }}
