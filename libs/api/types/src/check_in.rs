@@ -157,6 +157,10 @@ pub struct DaemonFacts {
     /// The `id` of each open alert that the daemon has sent to its webhook, by the incident's id.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub alert_ids: BTreeMap<String, String>,
+    /// The pods of the daemon's nodes, if Kubernetes runs them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "crate::bounded::list::<MAX_PARSED_NODES, _, _>")]
+    pub pods: Vec<crate::pod::Pod>,
 }
 
 impl DaemonFacts {

@@ -41,6 +41,7 @@ pub mod order;
 pub mod outcome;
 pub mod past;
 pub mod performance;
+pub mod pod;
 pub mod probe;
 pub mod protection;
 pub mod repair;
