@@ -12,6 +12,15 @@ chaos() {
             hosts --programs "$(target_folder)/release" "$@"
             ;;
         site) shift; build; observability_tools; site --programs "$(target_folder)/release" "$@" ;;
+        kubernetes)
+            shift
+            case " $* " in
+                *' --programs'* | *' --list '* | *' --down '* | *' --uninstall '* | *' --help '*) ;;
+                *) build ;;
+            esac
+            observability_tools
+            kubernetes_lab --programs "$(target_folder)/release" "$@"
+            ;;
         record) shift; build; hosts --programs "$(target_folder)/release" --record "$@" ;;
         crash | histories | detect | matrix | incidents | calm)
             local profile arguments=()
@@ -37,6 +46,7 @@ chaos() {
 
 hosts() { PYTHONPATH=$root/testbed python3 -B -m hosts "$@"; }
 site() { PYTHONPATH=$root/testbed python3 -B -m hosts.site "$@"; }
+kubernetes_lab() { PYTHONPATH=$root/testbed python3 -B -m kubernetes "$@"; }
 
 # The simulation needs no programs: it is a test, run with more seeds.
 simulate() {

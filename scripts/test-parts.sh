@@ -16,7 +16,7 @@ slow_parts=(
     "life slow::life::"
     "rest slow::"
 )
-all_parts=(quick thorough interfaces "${slow_parts[@]%% *}")
+all_parts=(quick thorough interfaces kubernetes "${slow_parts[@]%% *}")
 
 # The tests of the part `thorough`. The part `quick` runs all the others that are not slow.
 mapfile -t thorough_rust_tests < <(grep -v -e '^#' -e '^$' .config/thorough-tests.txt)
@@ -27,6 +27,7 @@ run_part() { # NAME
         quick) quick_part ;;
         thorough) thorough_part ;;
         interfaces) interfaces_part ;;
+        kubernetes) kubernetes_part ;;
         deployments | sites | upgrades | life) prepare_containers; slow_part "$1" ;;
         *) slow_part "$1" ;;
     esac
@@ -95,6 +96,16 @@ interfaces_part() {
         skipped "Kubernetes manifests" "kubectl 1.27 or newer, or kubernetes-validate $kubernetes_validate_version, is missing"
     fi
     step documentation document
+}
+
+# Everyday events on a real Kubernetes. Few machines can run it, so a skip is no failure.
+kubernetes_part() {
+    local name="events on Kubernetes" lacking
+    if lacking=$(kubernetes_lab --check 2>&1); then
+        step "$name" kubernetes_lab --programs "$(target_folder)/debug" --keep "$reports/kubernetes"
+    else
+        row skipped "$name" "$lacking"
+    fi
 }
 
 slow_part() { # NAME
