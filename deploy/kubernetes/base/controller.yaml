@@ -21,7 +21,10 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [holdfast-state]
-    verbs: [get, update, patch]
+    verbs: [get, patch]
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create]
   # A restore restarts the nodes.
   - apiGroups: [""]
     resources: [pods]
@@ -47,13 +50,15 @@ metadata:
   labels:
     app: controller
 spec:
-  # Restored nodes fetch the backup from here, however the controller is doing.
+  # During a restore, the nodes fetch the backup from here.
   publishNotReadyAddresses: true
   selector:
     app: controller
   ports:
     - port: 8060
       name: http
+    - port: 8061
+      name: restore
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -114,6 +119,8 @@ spec:
           ports:
             - containerPort: 8060
               name: http
+            - containerPort: 8061
+              name: restore
           livenessProbe:
             httpGet:
               path: /api/health/live

@@ -14,7 +14,7 @@ kind: ServiceAccount
 metadata:
   name: coordinator
 ---
-# A pod that starts or ends reads the count, and whether the controller has admitted it.
+# A pod that starts or ends reads the count and the controller's state, and records its own removal or restore there.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -27,7 +27,7 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [holdfast-state]
-    verbs: [get]
+    verbs: [get, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -121,7 +121,7 @@ spec:
             matchLabels:
               app: coordinator
       initContainers:
-        # It waits for a new node's admission, sets a removed node's data aside, and carries out an ordered restore.
+        # It waits for a new node's admission, and carries out an ordered restore.
         - name: enter
           image: holdfast
           # A program's last error then shows in the pod's status, from which the recovery daemon quotes it.
@@ -162,6 +162,9 @@ spec:
             # A pod's bare name resolves nowhere else.
             - name: HOLDFAST_HOST
               value: $(HOST).coordinator
+            # PEERS need not list every member.
+            - name: HOLDFAST_PEERS_ARE_SEEDS
+              value: "true"
           volumeMounts:
             - name: data
               mountPath: /data
@@ -212,6 +215,9 @@ spec:
             # A pod's bare name resolves nowhere else.
             - name: HOLDFAST_HOST
               value: $(HOST).coordinator
+            # PEERS need not list every member.
+            - name: HOLDFAST_PEERS_ARE_SEEDS
+              value: "true"
           volumeMounts:
             - name: data
               mountPath: /data
@@ -226,7 +232,7 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 2
           lifecycle:
-            # When the count is lowered, a node keeps voting until the controller has removed it.
+            # When the count is lowered, a node keeps voting until it is removed, for at most 40 seconds.
             preStop:
               exec:
                 command: [holdfast, kubernetes, leave]

@@ -22,6 +22,10 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [list]
+  # The revision to which a failed rollout can be undone.
+  - apiGroups: [apps]
+    resources: [controllerrevisions]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

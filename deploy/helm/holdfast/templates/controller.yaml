@@ -21,7 +21,10 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [holdfast-state]
-    verbs: [get, update, patch]
+    verbs: [get, patch]
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create]
   # A restore restarts the nodes.
   - apiGroups: [""]
     resources: [pods]
@@ -65,13 +68,15 @@ kind: Service
 metadata:
   {{- include "holdfast.metadata" (list . "controller" $labels) | nindent 2 }}
 spec:
-  # Restored nodes fetch the backup from here, however the controller is doing.
+  # During a restore, the nodes fetch the backup from here.
   publishNotReadyAddresses: true
   selector:
     app: controller
   ports:
     - port: 8060
       name: http
+    - port: 8061
+      name: restore
 {{- if and $backups.enabled (not $backups.existingClaim) }}
 ---
 # Not a claim template, which could be neither added to a running StatefulSet nor resized.
@@ -153,6 +158,8 @@ spec:
           ports:
             - containerPort: 8060
               name: http
+            - containerPort: 8061
+              name: restore
           livenessProbe:
             httpGet:
               path: /api/health/live

@@ -32,6 +32,9 @@ env:
   # A pod's bare name resolves nowhere else.
   - name: HOLDFAST_HOST
     value: $(HOST).coordinator
+  # PEERS need not list every member.
+  - name: HOLDFAST_PEERS_ARE_SEEDS
+    value: "true"
   {{- if .Values.security.enabled }}
   - name: HOLDFAST_ENABLE_AUTH
     value: "true"
@@ -127,7 +130,7 @@ spec:
 ---
 {{ include "holdfast.account" (list . "coordinator") }}
 ---
-# A pod that starts or ends reads the count, and whether the controller has admitted it.
+# A pod that starts or ends reads the count and the controller's state, and records its own removal or restore there.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -140,7 +143,7 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [holdfast-state]
-    verbs: [get]
+    verbs: [get, patch]
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -181,7 +184,7 @@ spec:
             matchLabels:
               app: coordinator
       initContainers:
-        # It waits for a new node's admission, sets a removed node's data aside, and carries out an ordered restore.
+        # It waits for a new node's admission, and carries out an ordered restore.
         - name: enter
           {{- include "holdfast.container" (list . (dict "resources" $initResources)) | nindent 10 }}
           args: [holdfast, kubernetes, enter]
@@ -202,7 +205,7 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 2
           lifecycle:
-            # When the count is lowered, a node keeps voting until the controller has removed it.
+            # When the count is lowered, a node keeps voting until it is removed, for at most 40 seconds.
             preStop:
               exec:
                 command: [holdfast, kubernetes, leave]

@@ -22,6 +22,10 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [list]
+  # The revision to which a failed rollout can be undone.
+  - apiGroups: [apps]
+    resources: [controllerrevisions]
+    verbs: [get]
 {{- if $daemon.readMachines }}
 {{- $name := print "holdfast-recovery-" .Release.Namespace }}
 ---

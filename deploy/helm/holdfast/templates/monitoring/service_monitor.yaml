@@ -29,7 +29,7 @@ spec:
       scheme: https
       tlsConfig:
         # Prometheus connects to a pod's address, which no certificate has.
-        serverName: {{ $program }}.{{ $.Release.Namespace }}.svc
+        serverName: {{ eq $program "coordinator" | ternary "holdfast" $program }}.{{ $.Release.Namespace }}.svc
         ca:
           secret: {name: holdfast-prometheus, key: ca.crt}
       {{- with $tokenKey }}
