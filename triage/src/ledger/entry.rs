@@ -14,7 +14,7 @@ use crate::detectors::finding::{FaultKind, Finding, Severity};
 use crate::diagnosis::cause::{Cause, Property};
 use crate::diagnosis::start_errors::StartError;
 use crate::diagnosis::stops_service;
-use crate::evidence::cluster_view::{ClusterView, NodeView};
+use crate::evidence::cluster_view::{ClusterView, Hearing, NodeView};
 use crate::evidence::report::{ScrapeFailure, seconds_between};
 use crate::protection::deadlines;
 use jiff::Timestamp;
@@ -25,7 +25,7 @@ const REDETECTION_SECONDS: f64 = 20.0;
 /// How long a running program may take to notice that its files were corrected.
 const CORRECTION_SECONDS: f64 = 30.0;
 
-/// How long a faulty link is blamed for the lack of the reports that would show it.
+/// How long a faulty or slow link is blamed for the lack of the measurements that would show it.
 const UNMEASURED_LINK_SECONDS: f64 = 60.0;
 
 /// How long timed-out requests alone keep an unreachable host's incident open. Detectors confirm a lasting fault sooner.
@@ -199,16 +199,19 @@ impl Entry {
         is_its_link && self.flicker.is_packet_loss() && self.remembered(view, &[]).is_some()
     }
 
-    /// Whether the incident is about a faulty link, and the reports that would show it don't get through.
+    /// Whether the incident is about a faulty or slow link, and the reports or echoes that would show it don't get through.
     fn is_link_unmeasured(&self, detection: &Detection, view: &ClusterView) -> bool {
-        let is_shown_link = self.finding.cause == Cause::FaultyLink && self.absent_rounds == 0;
-        let mut own_nodes = self.finding.nodes.iter().filter_map(|name| member(view, name));
-        let is_report_lost = |node: &NodeView| {
-            node.report.is_none() && node.stopped_at.is_none() && !view.is_planned_stop(node)
-        };
-
+        let is_link = matches!(self.finding.cause, Cause::FaultyLink | Cause::SlowLink);
+        let is_shown_link = is_link && self.absent_rounds == 0;
         let is_recent = seconds_between(detection.at, view.at) < UNMEASURED_LINK_SECONDS;
-        is_shown_link && is_recent && own_nodes.any(is_report_lost)
+
+        let is_unmeasured = |node: &NodeView| {
+            let is_meant_to_run = node.stopped_at.is_none() && !view.is_planned_stop(node);
+            is_meant_to_run && (node.report.is_none() || is_silent_to_a_peer(view, node.name()))
+        };
+        let mut own_nodes = self.finding.nodes.iter().filter_map(|name| member(view, name));
+
+        is_shown_link && is_recent && own_nodes.any(is_unmeasured)
     }
 
     /// Whether the incident is about one host that was cut off, and requests to it still time out. Under heavy loss, a
@@ -312,6 +315,12 @@ impl Entry {
 
         is_starting_after_crash || may_show_again || may_have_damaged_log
     }
+}
+
+/// Whether a node that reports does not hear the node `name`.
+fn is_silent_to_a_peer(view: &ClusterView, name: &str) -> bool {
+    let mut links = view.reporting().filter_map(|(peer, _)| view.link(peer.name(), name));
+    links.any(|link| link.hearing == Hearing::Silent)
 }
 
 /// The node of this name, unless it is known not to be a member.

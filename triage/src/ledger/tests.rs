@@ -411,6 +411,19 @@ fn a_faulty_link_stays_shown_while_its_node_gives_no_report() {
 }
 
 #[test]
+fn a_slow_link_stays_shown_while_no_echo_gets_through() {
+    let mut book = Book::new(Role::Monitor);
+    book.one(SlowLink);
+    book.view = view(|answers| _ = answers.cut(1, 3).cut(3, 1));
+    assert_eq!(book.rounds(12, &[]).incidents[0].finding.cause, SlowLink);
+
+    let at = book.view.at;
+    book.view = view(|_| {});
+    book.view.at = at;
+    assert_eq!(book.rounds(1, &[]).incidents, []);
+}
+
+#[test]
 fn a_faulty_link_does_not_blame_the_peer_that_it_has_lost() {
     let mut book = after_three_spells(FaultyLink);
     let cut =
