@@ -97,7 +97,7 @@ def scaled_to_zero(trial: Trial) -> None:
     scale("statefulset/coordinator", 0)
     trial.undo.callback(scale, "statefulset/coordinator", 3)
 
-    incident = trial.await_incident("stopped", r"scaled|\b0 replicas", seconds=150)
+    incident = trial.await_incident("cannot_start", "scaled to 0|replicas: 0")
     trial.await_page()
     trial.follow_advice(incident)
     trial.installation.await_calm()

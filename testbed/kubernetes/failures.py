@@ -129,7 +129,7 @@ def out_of_memory(trial: Trial) -> None:
     limits = "--limits=memory=12Mi", "--requests=memory=12Mi"
     HOLDFAST.kubectl("set", "resources", "statefulset/coordinator", "--containers=coordinator", *limits)
 
-    incident = trial.await_incident("crash_loop crashed keeps_crashing memory", "coordinator-2", "OOMKilled", r"12 ?Mi")
+    incident = trial.await_incident("crash_loop", "coordinator-2", "OOMKilled", r"12 ?Mi")
     trial.follow_advice(incident)
 
 
@@ -162,8 +162,7 @@ def all_pods_deleted(trial: Trial) -> None:
 
     # Lost capacity is reported once tasks have waited for 20 s, and this queue lasts for about 40 s.
     workers = trial.installation.client().ask("/api/workers")["workers"]
-    present = {pod.name for pod in HOLDFAST.pods("worker")}
-    slots = sum(worker["slots"] for worker in workers if any(name in worker["worker_id"] for name in present))
+    slots = workers[0]["slots"] * len(HOLDFAST.pods("worker"))
     began = time.monotonic()
     queue = [wait_until(lambda: trial.client.submit("sleep 4"), "a task to be accepted") for _ in range(10 * slots)]
     wait_until(lambda: trial.client.state_of(queue[-1]) == "completed", "the queue to be worked off")

@@ -33,7 +33,7 @@ def backup_and_restore(trial: Trial) -> None:
         listed = HOLDFAST.kubectl("exec", chart.operators_pod, "--", "ls", "/backups").split()
         return {name for name in listed if name.endswith(".tar")}
 
-    earlier = backups()
+    earlier = wait_until(backups, "the backup that a new cluster gets at once", 180)
     began = time.monotonic()
     # The controller needs a moment to restart with the new time.
     night = datetime.now(UTC) + timedelta(seconds=80)

@@ -6,6 +6,7 @@ import json
 import re
 import subprocess
 import time
+import traceback
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -242,6 +243,9 @@ class Trial:
                 record_path().write_text(self.installation.fingerprint())
         except Failure as failure:
             self.expect(False, str(failure))
+        except (LookupError, TypeError, ValueError):
+            # An answer had another form than the event expects. That must not cost the other events.
+            self.expect(False, traceback.format_exc(limit=-2))
 
         (self.folder / "shown.json").write_text(json.dumps({"pages": self.new_pages(), **self.shown}, indent=2))
         if self.misses:
