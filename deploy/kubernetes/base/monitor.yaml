@@ -64,6 +64,10 @@ spec:
             - --output-dir=/data
             - --recovery=http://recovery:8070
             - --client-url=http://holdfast:8080
+          env:
+            # For `holdfast` in this container.
+            - name: HOLDFAST_COORDINATORS
+              value: coordinator-0.coordinator:8080,coordinator-1.coordinator:8080,coordinator-2.coordinator:8080
           ports:
             - containerPort: 8090
               name: http

@@ -50,9 +50,20 @@ spec:
             {{- if $hasConfig }}
             - --config={{ include "holdfast.configFolder" . }}/monitor.json
             {{- end }}
-          {{- if or .Values.security.enabled $monitor.env }}
           env:
+            # For `holdfast` in this container.
+            - name: HOLDFAST_COORDINATORS
+              value: {{ include "holdfast.coordinators" . }}
             {{- if .Values.security.enabled }}
+            - name: HOLDFAST_CA
+              value: /etc/holdfast/secret/ca.crt
+            - name: HOLDFAST_TOKEN_FILE
+              value: /etc/holdfast/secret/token
+            - name: HOLDFAST_MONITOR
+              value: https://localhost:8090
+            - name: HOLDFAST_MONITOR_TOKEN_FILE
+              value: /etc/holdfast/secret/access.token
+            # For the monitor itself.
             - name: HOLDFAST_AUTH_USERS
               valueFrom:
                 secretKeyRef:
@@ -62,7 +73,6 @@ spec:
             {{- with $monitor.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-          {{- end }}
           ports:
             - containerPort: 8090
               name: http
