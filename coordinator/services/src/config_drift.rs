@@ -40,7 +40,12 @@ pub fn find(node: &Node, config: &Config) -> Drift {
         .collect();
     let configured: Vec<(Option<&str>, String)> =
         config.peers.iter().map(|peer| (peer.id.as_deref(), peer.address())).collect();
-    differences(node.node_id(), &config.address(), &configured, &members)
+
+    let mut drift = differences(node.node_id(), &config.address(), &configured, &members);
+    if config.peers_are_seeds {
+        drift.unconfigured_members.clear();
+    }
+    drift
 }
 
 /// PURE. Finds the configured peers that are not members, and the members that the config does not name.

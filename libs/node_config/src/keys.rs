@@ -29,6 +29,8 @@ config_keys! {
         enable_redundancy: bool = or(true), Restart, recommended "true";
         /// The other nodes; the list may include the node itself. At the first start, the node uses it to bootstrap the cluster, or to join the one that the others are in; later it only gives the addresses of the members. In the environment: `host:port,host:port` or `id=host:port,…`.
         peers: Vec<Peer> = or(Vec::new()), Live, recommended "all other nodes; 3, 5 or 7 nodes in all";
+        /// True if `peers` names only some of the members on purpose, as the Helm chart does. The other members are then not reported as missing from the config, nor as forgotten while they are down.
+        peers_are_seeds: bool = or(false), Live;
         /// Seconds after which the leader removes an unresponsive member from the cluster; 0 turns this off. A quorum of healthy voters and one spare always remain.
         dead_node_cleanup_seconds: u64 = or(0), Live, recommended "0, or 3600 and more in clusters of five and seven";
         /// Safeguards that the site [does without](protection.md#leave-something-out), so that they are not reported as missing. In the environment: `name,name`.

@@ -273,7 +273,7 @@ fn name_of(members: &[MemberStatus], raft_id: u64) -> String {
 
 /// Voters that neither answer nor appear in this node's config.
 pub fn forgotten<'a>(config: &Config, members: &'a [MemberStatus]) -> Vec<&'a MemberStatus> {
-    if config.peers.is_empty() {
+    if config.peers.is_empty() || config.peers_are_seeds {
         return Vec::new();
     }
     let is_configured =
