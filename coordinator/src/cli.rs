@@ -7,7 +7,7 @@ use crate::commands::{self, Arguments, Command};
 use crate::server::{self, ServeOptions, ServerExit};
 use anyhow::Context;
 use cli::process;
-use coordinator_config::environment::Environment;
+use coordinator_config::environment::{Environment, names_a_node};
 use coordinator_config::live::Live;
 use coordinator_config::{Config, Grade, Remark};
 use program::condition::Reason;
@@ -64,9 +64,7 @@ fn record_failed_start(arguments: &Arguments, error: &anyhow::Error) {
 /// Loads the config, and runs the node or the check that the command line asks for.
 async fn run_node(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let environment = coordinator_config::environment::of_this_process();
-    let environment_has_node_id =
-        ["HOLDFAST_NODE_ID", "NODE_ID"].iter().any(|name| environment.contains_key(*name));
-    if arguments.config.is_none() && !environment_has_node_id {
+    if arguments.config.is_none() && !names_a_node(&environment) {
         anyhow::bail!(
             "give --config FILE (or HOLDFAST_NODE_ID, HOLDFAST_HOST, HOLDFAST_DATA_DIR and HOLDFAST_PEERS in the environment), or a subcommand; --help lists them"
         );

@@ -44,7 +44,8 @@ pub enum Command {
     /// Nothing is changed before the backup is verified; the nodes must not be running. The new cluster starts in
     /// maintenance mode.
     ///
-    /// For a site, use `holdfast site restore`, which stops, restores and starts the nodes on every host.
+    /// For a site, use `holdfast site restore`, which stops, restores and starts the nodes on every host. On
+    /// Kubernetes, use `holdfast kubernetes restore`.
     Restore(restore::RestoreCommand),
     /// Create a new cluster from a surviving node, when a quorum is lost for good.
     ///

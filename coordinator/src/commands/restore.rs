@@ -11,7 +11,7 @@ use cli::delegate::{check_backup, runs_as_holdfast, stack_of};
 use cli::dry_run::{Forecast, say_undo_advice};
 use cli::{CliError, print};
 use coordinator_config::Config;
-use coordinator_config::environment::{Environment, of_this_process};
+use coordinator_config::environment::{Environment, names_a_node, of_this_process};
 use coordinator_services::backup::{
     BackupError, RestoreOptions, RestoreSummary, occupied_directories, preview, restore,
 };
@@ -23,9 +23,9 @@ pub struct RestoreCommand {
     /// The backup; `-` is standard input.
     #[arg(long, value_name = "FILE")]
     backup: PathBuf,
-    /// Configs of the nodes whose directories are on this host. Without them, `holdfast restore` restores the stack of
-    /// `holdfast up`.
-    #[arg(long, required = true, num_args = 1.., value_name = "FILE")]
+    /// Configs of the nodes whose directories are on this host. Without them, the node's config is read from the
+    /// environment. If that has none, `holdfast restore` restores the stack of `holdfast up`.
+    #[arg(long, num_args = 1.., value_name = "FILE")]
     config: Vec<PathBuf>,
     /// On the other hosts of the cluster: the id that the first one printed.
     #[arg(long, value_name = "ID")]
@@ -139,6 +139,10 @@ impl RestoreCommand {
 }
 
 fn load_configs(paths: &[PathBuf]) -> Result<Vec<Config>, CliError> {
+    if paths.is_empty() {
+        return Ok(vec![config_from_environment()?]);
+    }
+
     // Environment variables describe one node, so they apply only if there is a single config.
     let environment = if paths.len() == 1 { of_this_process() } else { Environment::new() };
 
@@ -149,6 +153,19 @@ fn load_configs(paths: &[PathBuf]) -> Result<Vec<Config>, CliError> {
         configs.push(config);
     }
     Ok(configs)
+}
+
+/// Reads the config of a node that has no config file, as in a container.
+fn config_from_environment() -> Result<Config, CliError> {
+    let environment = of_this_process();
+    if !names_a_node(&environment) {
+        return Err(CliError::Usage(
+            "name the configs of this host's nodes with --config FILE, or set the node's variables".into(),
+        ));
+    }
+
+    let (config, _) = Config::load(None, &environment).map_err(|e| CliError::Usage(e.to_string()))?;
+    Ok(config)
 }
 
 /// Works out the answer to `--dry-run`.

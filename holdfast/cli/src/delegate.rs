@@ -7,6 +7,7 @@
 //! backup's file. The *local stack* is the cluster that `holdfast up` runs on this machine.
 
 use cli_base::{CliError, connection, print};
+use node_config::environment;
 use stack::binaries::Binaries;
 use stack::record::Record;
 use stack::registry;
@@ -117,6 +118,7 @@ impl Delegated {
         if let Delegated::Restore(given) = self
             && !given.has_flag("--config")
             && !given.asks_for_help()
+            && !environment::names_a_node(&environment::of_this_process())
         {
             command.arg("--config").args(configs_of_local_stack(given.backup_path())?);
         }

@@ -24,6 +24,11 @@ pub fn of_this_process() -> Environment {
     std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect()
 }
 
+/// Whether the variables configure a node, so that it needs no config file.
+pub fn names_a_node(environment: &Environment) -> bool {
+    ["HOLDFAST_NODE_ID", "NODE_ID"].iter().any(|name| environment.contains_key(*name))
+}
+
 /// Overrides the keys in `object` with the variables. Returns each key that was set, with the name of its variable.
 ///
 /// `has_file` says whether a config file was given. Each entry that is added to `warnings` is the name of a variable or
