@@ -59,8 +59,10 @@ pub fn compare(observation: &Observation, history: &IncidentHistory) -> Comparis
     }
 
     // Another cluster answers. Adopt it if it was restored from a backup of the known one.
-    let restored = observation.reports().find_map(|(_, report)| {
-        report.status.cluster_id.as_ref().zip(history.predecessors.origin_of(known, &report.status))
+    let restored = observation.reports().find_map(|(node, report)| {
+        let installation = observation.cluster.node(node).and_then(|view| view.facts.installation.as_ref());
+        let origin = history.predecessors.origin_of(known, &report.status, installation);
+        report.status.cluster_id.as_ref().zip(origin)
     });
     if let Some((id, origin)) = restored {
         return adopt_restored(id, origin);

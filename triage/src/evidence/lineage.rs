@@ -2,6 +2,7 @@
 //! what an operator intended, so it is not reported as a loss of data.
 
 use api::cluster::Status;
+use api::installation::Installation;
 use serde::{Deserialize, Serialize};
 
 /// The most predecessors that are remembered.
@@ -32,11 +33,42 @@ impl Predecessors {
     ///
     /// A restore from the watched cluster, `present_id`, is always intended. A restore from a predecessor is intended
     /// unless the node's cluster is itself a predecessor, which means that the node runs on old data.
-    pub fn origin_of<'a>(&self, present_id: &str, status: &'a Status) -> Option<&'a str> {
+    ///
+    /// On Kubernetes, that also holds for a backup of any other cluster. A new installation there always begins as an
+    /// empty cluster, and the command that restores it has the operator confirm such a backup.
+    pub fn origin_of<'a>(
+        &self,
+        present_id: &str,
+        status: &'a Status,
+        installation: Option<&Installation>,
+    ) -> Option<&'a str> {
         let reported_id = status.cluster_id.as_ref()?;
         let origin = status.restored_from.as_deref()?;
 
-        let is_new_restore_of_predecessor = self.contains(origin) && !self.contains(reported_id);
-        (origin == present_id || is_new_restore_of_predecessor).then_some(origin)
+        let is_accepted_origin = self.contains(origin) || installation == Some(&Installation::Kubernetes);
+        let is_new_restore = is_accepted_origin && !self.contains(reported_id);
+        (origin == present_id || is_new_restore).then_some(origin)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::reports::{epoch, healthy};
+
+    #[test]
+    fn a_foreign_backup_is_an_intended_restore_only_on_kubernetes() {
+        let mut status = healthy(1, 3, 1, 1, epoch()).status;
+        status.cluster_id = Some("new".into());
+        status.restored_from = Some("foreign".into());
+        let on_kubernetes = Some(&Installation::Kubernetes);
+        let mut predecessors = Predecessors::default();
+
+        assert_eq!(predecessors.origin_of("known", &status, None), None);
+        assert_eq!(predecessors.origin_of("known", &status, on_kubernetes), Some("foreign"));
+
+        // Nodes that have gone back to an earlier cluster's data are still reported.
+        predecessors.add("new");
+        assert_eq!(predecessors.origin_of("known", &status, on_kubernetes), None);
     }
 }

@@ -128,24 +128,24 @@ pub struct KnownCluster {
 }
 
 impl KnownCluster {
-    fn was_restored_as(&self, status: &Status) -> bool {
-        self.predecessors.origin_of(&self.cluster_id, status).is_some()
+    fn was_restored_as(&self, node: &NodeView, status: &Status) -> bool {
+        self.predecessors.origin_of(&self.cluster_id, status, node.facts.installation.as_ref()).is_some()
     }
 
     /// Whether another cluster that answers in `view` may take this one's place. It may if it was restored from this
     /// one, or if the observer asks none of this one's addresses any more.
     fn may_be_replaced(&self, view: &ClusterView) -> bool {
-        let is_restored = view.reporting().any(|(_, report)| self.was_restored_as(&report.status));
+        let is_restored = view.reporting().any(|(node, report)| self.was_restored_as(node, &report.status));
         is_restored || !self.nodes.iter().any(|address| is_asked(address, view))
     }
 
     /// Whether this cluster is lost: no node reports it or a restore of it, and at its addresses either some node belongs
     /// to another cluster, or all nodes have no data.
     fn is_gone(&self, nodes: &[NodeView]) -> bool {
-        let is_known = |status: &Status| {
-            status.cluster_id.as_ref() == Some(&self.cluster_id) || self.was_restored_as(status)
+        let is_known = |node: &NodeView, status: &Status| {
+            status.cluster_id.as_ref() == Some(&self.cluster_id) || self.was_restored_as(node, status)
         };
-        if reporting(nodes).any(|(_, report)| is_known(&report.status)) {
+        if reporting(nodes).any(|(node, report)| is_known(node, &report.status)) {
             return false;
         }
 
