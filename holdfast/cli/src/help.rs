@@ -25,7 +25,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Backup and disaster recovery", &["backup", "restore", "recover-quorum", "check-log"]),
     ("Tests and tasks", &["test", "init", "runs", "submit", "tasks", "worker", "workers"]),
     ("A stack on this machine", &["up", "down"]),
-    ("Setup", &["site", "login", "logout", "token", "hash-password", "health", "completions"]),
+    ("Setup", &["site", "kubernetes", "login", "logout", "token", "hash-password", "health", "completions"]),
 ];
 
 /// The subcommand that each of these commands runs if none is named. All of them only read.

@@ -123,6 +123,11 @@ pub enum Command {
     /// Set up a production site, change it, and rotate its keys.
     #[command(subcommand)]
     Site(installer::SiteCommand),
+    /// Restore a backup or rotate keys on Kubernetes.
+    ///
+    /// Run these commands in the controller's pod, with `kubectl exec -it controller-0 -- holdfast kubernetes …`.
+    #[command(subcommand)]
+    Kubernetes(controller::KubernetesCommand),
     /// Log in to a cluster, so that other commands need no flags.
     ///
     /// The addresses, authorities and tokens are kept in `~/.config/holdfast/profile.json`, or in the file that
@@ -214,6 +219,7 @@ impl Command {
             Command::Up(command) => command.run().await,
             Command::Down(stack) => stack.down(),
             Command::Site(command) => command.run().await,
+            Command::Kubernetes(command) => command.run().await,
 
             // Running work.
             Command::Init(command) => command.run().await,
