@@ -264,6 +264,17 @@ impl Recorder {
         (finding.cause == Cause::Crashed && came_first && hang.covers(finding)).then_some(index)
     }
 
+    /// The index of the record which says that Kubernetes did not run the nodes during the blackout.
+    fn absent_pods_during(
+        &self,
+        blackout: &Blackout,
+        finding: &Finding,
+        view: &ClusterView,
+    ) -> Option<usize> {
+        let are_in_pods = finding.nodes.iter().any(|node| view.pod(node).is_some());
+        self.newest_record_during(blackout, Cause::CannotStart).filter(|_| are_in_pods)
+    }
+
     /// Records the blackout as an outage that ended at `until`, and charges it to one record that names all affected nodes.
     fn record_blackout(
         &mut self,
@@ -273,12 +284,14 @@ impl Recorder {
         runs: &[RunRecord],
     ) -> ServiceSpan {
         // Reuse a record from the time of the blackout: the newest about unreachable hosts, or else the newest about a
-        // crash or a hang. If there is none, open a record.
+        // crash or a hang. If there is none, open a record. A record about absent pods comes first. It keeps its
+        // cause, and so does one about a hang.
         let unreachable_index = self.newest_record_during(blackout, Cause::Unreachable);
         let finding = blackout.finding(view, unreachable_index.is_some());
         let hang_index = self.hang_ended_by(blackout, &finding);
-        let reused_index =
-            unreachable_index.or_else(|| self.newest_record_during(blackout, Cause::Crashed)).or(hang_index);
+        let blocked_index = self.absent_pods_during(blackout, &finding, view);
+        let crash_index = self.newest_record_during(blackout, Cause::Crashed);
+        let reused_index = blocked_index.or(unreachable_index).or(crash_index).or(hang_index);
 
         let index = match reused_index {
             Some(index) => index,
@@ -301,7 +314,7 @@ impl Recorder {
         }
 
         let tracked = &mut self.tracked[index];
-        if hang_index != Some(index) {
+        if hang_index != Some(index) && blocked_index.is_none() {
             tracked.extend_to_blackout(&finding, &blackout.starts);
         }
         tracked.meter.prepare_recharge(&mut tracked.record, &outage, &before_extension);

@@ -20,6 +20,10 @@ pub struct Wording {
 /// Asks the module that knows the finding's detail.
 pub(super) fn of(situation: &Situation<'_>) -> Wording {
     let Situation { finding, view, .. } = *situation;
+    if let Some(wording) = super::pods::wording(finding, view) {
+        return wording;
+    }
+
     match &finding.detail {
         Detail::Refused { reason } => super::refusal::wording(finding.cause, *reason),
         Detail::WorkersStopped => Wording {

@@ -38,13 +38,15 @@ pub enum Detail {
     Refused { reason: program::condition::Reason },
     /// What the hosts know about how the nodes' processes ended.
     LastWords(Vec<api::last_words::LastWords>),
+    /// Kubernetes does not run the nodes' pods. The view has the reasons.
+    Pod,
 }
 
 impl Detail {
     /// Whether the detail says why the fault happened. Operators who were alerted before that was known should be told.
     pub fn explains_cause(&self) -> bool {
         match self {
-            Detail::Refused { .. } => true,
+            Detail::Refused { .. } | Detail::Pod => true,
             Detail::LastWords(words) => {
                 words.iter().any(|words| words.exit.out_of_memory || words.program.is_some())
             }

@@ -15,6 +15,7 @@ mod conditions;
 pub mod host_facts;
 pub(crate) mod instruction;
 pub mod last_words;
+pub mod pods;
 pub(crate) mod start_errors;
 #[cfg(test)]
 mod tests;

@@ -203,8 +203,8 @@ impl<'a> Grader<'a> {
 
     /// Whether only an operator can end the incident, whatever the daemons say.
     fn is_beyond_daemons(self, finding: &Finding, is_outage: bool) -> bool {
-        // Daemons don't repair a condition that a program reports about itself.
-        if finding.condition.is_some() {
+        // Daemons repair neither a condition that a program reports about itself, nor a pod that Kubernetes can't run.
+        if finding.condition.is_some() || finding.detail == crate::Detail::Pod {
             return true;
         }
 

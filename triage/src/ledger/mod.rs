@@ -31,7 +31,7 @@ use crate::detectors::detail::Detail;
 use crate::detectors::finding::{Finding, Severity};
 use crate::diagnosis::cause::{Cause, Property};
 use crate::diagnosis::host_facts::{self, HostFact};
-use crate::diagnosis::last_words;
+use crate::diagnosis::{last_words, pods};
 use crate::evidence::cluster_view::ClusterView;
 use crate::evidence::report::seconds_between;
 use api::repair::{Repair, Watchdog};
@@ -558,6 +558,7 @@ fn assess(
         }
         // A node's last words are the error with which its process ended.
         last_words::quote(finding, grader.view);
+        pods::locate(finding, grader.view);
         grader.lower_if_down_on_purpose(finding);
     }
 

@@ -5,6 +5,7 @@
 use super::{Site, omissions};
 use crate::evidence::difference::difference;
 use api::condition::{Program, Statement};
+use api::installation::Installation;
 use api::protection::Answer::{No, NotSetUp, Unknown, Yes};
 use api::protection::Check;
 use api::protection::Safeguard::{self, *};
@@ -172,9 +173,20 @@ fn spread(site: &Site<'_>) -> Check {
     let mut domains = voters_by_failure_domain(site).into_iter();
     if let Some((domain, voters)) = domains.find(|(_, voters)| voters.len() > voters_to_spare) {
         let kind = domain.kind;
-        let evidence = format!("{} share a {kind}, whose loss would stop the cluster", voters.join(", "));
+        // A host's name is only a fingerprint.
+        let name = if kind == "host" { String::new() } else { format!(" ({})", domain.name) };
+        let evidence =
+            format!("{} share a {kind}{name}, whose loss would stop the cluster", voters.join(", "));
         let remedy = format!("Move voters until no {kind} has more than {voters_to_spare}.");
         return Spread.check("", NotSetUp, evidence).remedy(remedy);
+    }
+
+    // Each pod looks like a host of its own from inside.
+    let is_in_pod = |name: &&str| site.view.installations.get(*name) == Some(&Installation::Kubernetes);
+    if let Some(name) = site.voters().filter(is_in_pod).find(|name| site.view.pod(name).is_none()) {
+        let evidence = format!("no recovery daemon has said on which machine Kubernetes runs {name}");
+        let remedy = "Run a recovery daemon with the actuator `kubernetes`, and let it read the nodes' pods.";
+        return Spread.check(name, Unknown, evidence).remedy(remedy);
     }
 
     // A silent voter may share a host or a zone with others without that being known.
@@ -186,7 +198,7 @@ fn spread(site: &Site<'_>) -> Check {
 /// A host or a zone. All nodes in it can be lost at once.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct FailureDomain<'a> {
-    /// "host" or "zone".
+    /// "host", "machine" (of Kubernetes) or "zone".
     kind: &'static str,
     name: &'a str,
 }
@@ -201,11 +213,15 @@ fn voters_by_failure_domain<'a>(site: &Site<'a>) -> BTreeMap<FailureDomain<'a>, 
         let statements = node.stated.iter().flat_map(|stated| &stated.statements);
         let mut node_checks = statements.filter(|it| it.name == node.name()).flat_map(|it| &it.checks);
         let machine = node_checks.find(|check| check.safeguard == Spread).map(|check| check.subject.as_str());
-        if let Some(name) = machine.or_else(|| Some(node.address.rsplit_once(':')?.0)) {
+        let pod = view.pod(node.name());
+        if let Some(name) = pod.and_then(|pod| pod.machine.as_deref()) {
+            domains.entry(FailureDomain { kind: "machine", name }).or_default().push(node.name());
+        } else if let Some(name) = machine.or_else(|| Some(node.address.rsplit_once(':')?.0)) {
             domains.entry(FailureDomain { kind: "host", name }).or_default().push(node.name());
         }
 
-        if let Some(name) = node.report.as_ref().and_then(|report| report.config.zone.as_deref()) {
+        let configured_zone = node.report.as_ref().and_then(|report| report.config.zone.as_deref());
+        if let Some(name) = pod.and_then(|pod| pod.zone.as_deref()).or(configured_zone) {
             domains.entry(FailureDomain { kind: "zone", name }).or_default().push(node.name());
         }
     }

@@ -62,8 +62,17 @@ impl Standing {
 pub(super) fn of(view: &ClusterView, node: &NodeView) -> Standing {
     match &node.report {
         Some(report) => with_report(view, node, report),
-        None => without_report(node),
+        None => by_pod(view, node).unwrap_or_else(|| without_report(node)),
     }
+}
+
+/// The standing of a node whose pod Kubernetes does not run, or is replacing.
+fn by_pod(view: &ClusterView, node: &NodeView) -> Option<Standing> {
+    if view.faulty_pod(node).is_some() {
+        return Some(Standing::Down);
+    }
+    let pod = view.absent_pod(node.name())?;
+    (pod.state != api::pod::PodState::ScaledDown).then_some(Standing::Starting)
 }
 
 /// The standing of a node that reports. A failure of its own outranks a missing majority, which outranks a missing leader.

@@ -263,6 +263,10 @@ fn finding_clause(finding: &Finding) -> String {
 /// The sentence for when no node reports. A refused connection proves that a node is down, but any other failure may be
 /// in the observer's own network.
 fn without_reports(view: &ClusterView, total: usize) -> (String, Severity) {
+    if view.runs_no_pod() {
+        return (format!("Kubernetes runs none of the {total} nodes"), Severity::Critical);
+    }
+
     let down = view.nodes.iter().filter(|n| matches!(n.state, NodeState::Down { .. })).count();
     if total > 0 && down >= total {
         return (format!("All {total} nodes are down: every connection is refused"), Severity::Critical);

@@ -1,0 +1,37 @@
+//! Absent pod: Kubernetes does not run a node, and that has lasted ([`ClusterView::faulty_pod`]).
+//!
+//! The recovery daemon has timed the absence, so one round is enough.
+
+use super::detail::Detail;
+use super::{Cause, Finding, Limits, Window};
+use crate::detectors::finding::Severity;
+use crate::diagnosis::pods::describe;
+use crate::evidence::cluster_view::{ClusterView, NodeView};
+use api::pod::PodState;
+use std::time::Duration;
+
+/// A finding for each such node.
+pub fn detect(now: &ClusterView, _: &Window, _: &Limits) -> Vec<Finding> {
+    now.nodes.iter().filter_map(|node| of_node(node, now)).collect()
+}
+
+fn of_node(node: &NodeView, now: &ClusterView) -> Option<Finding> {
+    let pod = now.faulty_pod(node)?;
+    let cause = match pod.state {
+        PodState::MachineDown => Cause::Unreachable,
+        PodState::Failing => Cause::CrashLoop,
+        _ => Cause::CannotStart,
+    };
+
+    let since = now.at.checked_sub(Duration::from_millis(pod.state_ms)).unwrap_or(now.at);
+    let severity = if now.has_majority() { Severity::Warning } else { Severity::Critical };
+    let finding = Finding::first_seen(cause, vec![node.name().to_owned()], vec![describe(pod)], since);
+    Some(Finding { severity, detail: Detail::Pod, ..finding })
+}
+
+/// Whether another detector's finding only shows that pods are absent, which may not be a fault yet.
+pub(super) fn explains(finding: &Finding, now: &ClusterView) -> bool {
+    let is_absent = |name: &str| now.absent_pod(name).is_some();
+    let reaches_no_node = finding.cause == Cause::Unreachable && finding.nodes.is_empty();
+    finding.follows_from_absence(is_absent) || (reaches_no_node && now.runs_no_pod())
+}
