@@ -234,6 +234,7 @@ async fn serve(
     let routes = api.router().into();
     let tls = tls.map(|tls| tls.start(end.clone()));
     let server = tokio::spawn(connections::serve_with_local_http(listener, routes, limit, tls, end.clone()));
+    driver.watch_pods(loaded);
     if !driver.is_dry_run() {
         crate::act::alerts::start(loaded, &driver.shared(), clock, &end)?;
         driver.start_checks(loaded);

@@ -35,7 +35,7 @@ use crate::metrics::Metrics;
 use crate::observe::crashes::RecentCrashes;
 use crate::observe::observation::Observation;
 use crate::observe::relay::Relay;
-use crate::observe::{Clock, Observer, check_ins, monitor};
+use crate::observe::{Clock, Observer, check_ins, monitor, pods};
 use crate::reporting::{self, Report};
 use crate::status::{PublishedStatus, Shared};
 use crate::traces::RepairTraces;
@@ -266,6 +266,12 @@ impl Driver {
         );
     }
 
+    /// Starts watching the pods of the nodes that Kubernetes runs, beside the loop.
+    pub fn watch_pods(&self, loaded: &LoadedConfig) {
+        let configured_ids = loaded.config.nodes.iter().map(|node| node.id.clone()).collect();
+        tokio::spawn(pods::watch(self.actuators.clone(), configured_ids, self.observer.members.directory()));
+    }
+
     /// Runs rounds until `end` is cancelled.
     pub async fn run(
         mut self,
@@ -282,7 +288,7 @@ impl Driver {
         let mut fast_rounds_until = Instant::now();
         loop {
             let mut pace = self.round().await.pace;
-            if Instant::now() < fast_rounds_until || self.shared.published.read().has_incidents() {
+            if Instant::now() < fast_rounds_until || self.shared.published.read().needs_watching() {
                 pace = pace.max(CheckUrgency::Watching);
             }
 

@@ -349,6 +349,13 @@ impl PublishedStatus {
         !self.repairs.is_empty() || self.alerts.iter().flatten().any(|alert| alert.asks_since_ms.is_some())
     }
 
+    /// Whether there is an incident, or a member's pod does not run. Such a pod has no plan while Kubernetes may still
+    /// replace it, but the other observers need fresh facts about it.
+    pub fn needs_watching(&self) -> bool {
+        let mut members = self.facts.pods.iter().filter(|pod| !self.non_members.contains(&pod.node));
+        self.has_incidents() || members.any(|pod| pod.state != api::pod::PodState::Running)
+    }
+
     /// Whether one of these plans is not published yet, or is published with another incident id.
     pub fn lacks_an_id_of(&self, plans: &[PlanView]) -> bool {
         let is_published =

@@ -43,9 +43,10 @@ use crate::config::ProcessSpec;
 use crate::decide::preconditions::StartProof;
 use crate::error::RecoveryError;
 use crate::observe::observation::ProcessState;
+use crate::observe::pods::Pods;
 use api::holds::Holds;
 use api::last_words::LastWords;
-use engine::Engine;
+use engine::{Engine, Pod};
 use jiff::Timestamp;
 use parking_lot::{Mutex, RwLock};
 use process::{ProcessActuator, StartOutcome};
@@ -77,7 +78,9 @@ pub struct Actuators {
     /// The actuators of the nodes whose process the daemon handles directly.
     by_node: Arc<RwLock<ByNode>>,
     /// The nodes that an external engine runs.
-    engines: Arc<BTreeMap<String, Engine>>,
+    engines: Arc<RwLock<BTreeMap<String, Engine>>>,
+    /// What Kubernetes last said about the nodes that it runs.
+    pods: Pods,
     /// For each node, the pid of the last process that was inspected to learn how it was started.
     inspected_pids: Arc<Mutex<BTreeMap<String, u32>>>,
     recovery_dir: PathBuf,
@@ -99,6 +102,7 @@ impl Actuators {
         Actuators {
             by_node: Arc::new(RwLock::new(by_node.collect())),
             engines: Arc::default(),
+            pods: Pods::default(),
             inspected_pids: Arc::default(),
             recovery_dir: recovery_dir.to_owned(),
             saves_records,
@@ -107,7 +111,32 @@ impl Actuators {
 
     /// Adds the nodes that an external engine runs.
     pub fn with_engines(self, engines: BTreeMap<String, Engine>) -> Self {
-        Actuators { engines: Arc::new(engines), ..self }
+        Actuators { engines: Arc::new(RwLock::new(engines)), ..self }
+    }
+
+    fn engine(&self, node: &str) -> Option<Engine> {
+        self.engines.read().get(node).cloned()
+    }
+
+    pub(crate) fn pods(&self) -> &Pods {
+        &self.pods
+    }
+
+    /// The pod of each node that Kubernetes runs, by node id.
+    pub(crate) fn pod_engines(&self) -> BTreeMap<String, Pod> {
+        let engines = self.engines.read();
+        let pods = engines.iter().filter_map(|(node, engine)| match engine {
+            Engine::Kubernetes(pod) => Some((node.clone(), pod.clone())),
+            _ => None,
+        });
+        pods.collect()
+    }
+
+    /// Replaces the list of nodes that Kubernetes runs.
+    pub(crate) fn set_pod_engines(&self, pods: BTreeMap<String, Pod>) {
+        let mut engines = self.engines.write();
+        engines.retain(|_, engine| !matches!(engine, Engine::Kubernetes(_)));
+        engines.extend(pods.into_iter().map(|(node, pod)| (node, Engine::Kubernetes(pod))));
     }
 
     /// Refreshes the node's launch record, unless the process with this pid has been inspected already.
@@ -143,7 +172,7 @@ impl Actuators {
     ///
     /// If the config leaves that open, this first refreshes the launch record, which may save it and replace the actuator.
     pub async fn find_start_method(&self, node: &str) -> Result<String, String> {
-        if let Some(engine) = self.engines.get(node) {
+        if let Some(engine) = self.engine(node) {
             return Ok(engine.to_string());
         }
 
@@ -167,7 +196,11 @@ impl Actuators {
 
     /// Whether the node that reports this pid at this address could be restarted. Changes nothing.
     pub(crate) async fn readiness(&self, node: &str, pid: u32, address: &str) -> Readiness {
-        if let Some(engine) = self.engines.get(node) {
+        // A node still answers while its pod is being deleted, so the pod only has to exist.
+        if let Some(Engine::Kubernetes(pod)) = self.engine(node) {
+            return pod.find().await.map_or_else(Readiness::Broken, |_| Readiness::Ready);
+        }
+        if let Some(engine) = self.engine(node) {
             return match engine.probe(None).await {
                 ProcessState::Unclear { why } => Readiness::Broken(why),
                 ProcessState::Running { .. } | ProcessState::Paused { .. } => Readiness::Ready,
@@ -192,7 +225,9 @@ impl Actuators {
         let local =
             self.by_node.read().clone().into_iter().filter(|(_, actuator)| actuator.was_on_this_host());
         let startable = local.map(|(node, _)| node).filter(|node| self.can_start(node));
-        self.engines.keys().cloned().chain(startable).collect()
+        let mut nodes = Vec::from_iter(self.engines.read().keys().cloned());
+        nodes.extend(startable);
+        nodes
     }
 
     /// Every node that has an actuator for its process, on this host or not.
@@ -217,7 +252,7 @@ impl Actuators {
 
     /// Whether an engine runs the node, possibly on another host.
     pub fn has_engine(&self, node: &str) -> bool {
-        self.engines.contains_key(node)
+        self.engines.read().contains_key(node)
     }
 
     /// The commands with which an operator starts the nodes that run in a container, a pod or a unit.
@@ -226,14 +261,13 @@ impl Actuators {
         let units =
             local.iter().filter(|(_, actuator)| actuator.spec().by_unit && actuator.was_on_this_host());
         let units = units.map(|(node, actuator)| (node.clone(), format!("sudo {}", actuator.spec().shown())));
-        let engines =
-            self.engines.iter().filter_map(|(node, engine)| Some((node.clone(), engine.start_command()?)));
-        units.chain(engines).collect()
+        let engines = self.engines.read().clone().into_iter();
+        units.chain(engines.filter_map(|(node, engine)| Some((node, engine.start_command()?)))).collect()
     }
 
     /// Whether the health checks that run inside the node's container get no answer.
     pub async fn is_silent_inside(&self, node: &str) -> bool {
-        match self.engines.get(node) {
+        match self.engine(node) {
             Some(Engine::Docker(docker)) => docker.is_silent_inside().await,
             _ => false,
         }
@@ -241,14 +275,15 @@ impl Actuators {
 
     /// Whether something can start the node.
     pub fn can_start(&self, node: &str) -> bool {
-        self.engines.contains_key(node)
+        self.has_engine(node)
             || self.process_actuator(node).is_some_and(|actuator| actuator.spec().is_startable())
     }
 
     /// What the host knows of the node's process. `goodbye` is when the node told its peers that it was stopping. If
     /// this daemon can't inspect the process, a goodbye alone makes the node count as stopped on purpose.
     pub async fn probe(&self, node: &str, goodbye: Option<Timestamp>) -> ProcessState {
-        if let Some(engine) = self.engines.get(node) {
+        if let Some(engine) = self.engine(node) {
+            self.pods.survey_soon();
             return engine.probe(goodbye).await;
         }
         let Some(actuator) = self.process_actuator(node) else {
@@ -264,7 +299,7 @@ impl Actuators {
 
     /// Probes the node's process again, and starts it only if it is still dead.
     pub async fn start(&self, node: &str) -> Result<StartOutcome, RecoveryError> {
-        if let Some(engine) = self.engines.get(node) {
+        if let Some(engine) = self.engine(node) {
             return engine.start(node).await;
         }
         self.with_actuator(node, |actuator| actuator.start()).await
@@ -278,7 +313,7 @@ impl Actuators {
         proof: StartProof,
         called_off: CancellationToken,
     ) -> Result<StartOutcome, RecoveryError> {
-        match (self.engines.get(node), proof) {
+        match (self.engine(node), proof) {
             (Some(_), StartProof::Files) => {
                 let why = "this daemon can't see its files".to_owned();
                 Err(RecoveryError::WouldNotStart { node: node.to_owned(), why })
@@ -308,7 +343,7 @@ impl Actuators {
 
     /// What the host or the engine knows about how a silent node has ended. `None` if this daemon can ask neither.
     pub async fn last_words(&self, node: &str, state: &ProcessState) -> Option<LastWords> {
-        if let Some(engine) = self.engines.get(node) {
+        if let Some(engine) = self.engine(node) {
             let has_crashed = matches!(state, ProcessState::Dead { .. });
             return if has_crashed { Some(LastWords::new(node, engine.last_exit().await?)) } else { None };
         }

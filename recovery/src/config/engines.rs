@@ -1,7 +1,8 @@
 //! Builds the actuator of a node that is run by an *engine*: Docker, Kubernetes, or the operator's own commands.
 
 use super::NodeConfig;
-use crate::act::engine::{Commands, Docker, Engine, Pod, kubernetes_account};
+use crate::act::engine::{Commands, Docker, Engine, Pod};
+use kubernetes::Api;
 use program::config::ConfigError;
 use std::path::PathBuf;
 
@@ -21,9 +22,7 @@ impl NodeConfig {
             })),
             "kubernetes" => Some(Engine::Kubernetes(Pod {
                 name: configured.pod.clone().unwrap_or_else(short_host),
-                namespace: configured.namespace.clone(),
-                account: kubernetes_account(),
-                server: Pod::server_of_this_pod(),
+                api: Api { namespace: configured.namespace.clone(), ..Api::of_this_pod() },
             })),
             "command" => {
                 if [&configured.probe, &configured.start, &configured.restart].into_iter().any(Vec::is_empty)

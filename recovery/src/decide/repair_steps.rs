@@ -103,6 +103,9 @@ pub fn remedy(id: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
         (OperationOverdue, Some(node)) if observation.start_of(node).is_some() => needs_operator(format!(
             "{node} is stuck in its start, and a restart does not help if the disk is the cause"
         )),
+        (CannotStart | CrashLoop, Some(node)) if observation.cluster.absent_pod(node).is_some() => {
+            needs_operator(format!("Kubernetes can't run {node}"))
+        }
         (Hung, Some(node)) => hang_remedy(node, input),
         (Cpu, Some(node)) => containment::slow_node(node, Cpu, input),
         (FaultyLink, _) => containment::faulty_link(incident, observation),
@@ -174,6 +177,11 @@ fn crash_remedy(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remed
             if input.observation.cluster.has_ended_on_failed_disk(node) =>
         {
             needs_operator(format!("{node} is not started while its disk can't be written"))
+        }
+        Proof::Dead if input.observation.cluster.is_pod_irreplaceable(node) => {
+            let why =
+                format!("{node} is left to Kubernetes to restart, because a new pod for it might not run");
+            if input.age_ms < PENDING_GRACE_MS { Remedy::Wait(why) } else { needs_operator(why) }
         }
         Proof::Dead => Remedy::one(Action::StartProcess, node),
         // A node that was stopped on purpose stays down. `was_stopped` comes from the audit, because the peers may have

@@ -18,6 +18,7 @@ impl Driver {
         facts.last_words = last_words.to_vec();
         facts.paused_nodes = self.audit.history().paused_nodes().map(|(node, _)| node.clone()).collect();
         facts.crashes = self.crashes.report();
+        facts.pods = self.actuators.pods().report(std::time::Instant::now());
         facts.changes = published.changes.report();
 
         facts.bound();

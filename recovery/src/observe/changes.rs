@@ -45,11 +45,14 @@ pub fn start(config_path: &Path, recovery_dir: &Path, actuators: Actuators, rece
             for spec in actuators.local_specs() {
                 compare_node(&mut journal, &spec);
             }
+            actuators.pods().update_journal(&mut journal, &Moment::now());
 
             // Keep the journal's entries for every node with an actuator, even if this pass did not find the node. Its
             // volume may not be mounted yet.
             let mut places = actuators.nodes();
-            places.push(own_place.clone());
+            places.extend(actuators.pod_engines().into_keys());
+            // The empty place is the whole cluster, which a StatefulSet's changes concern.
+            places.extend([own_place.clone(), String::new()]);
             journal.end_pass(&places, &Moment::now());
             recent.publish(&journal);
             journal.save(|journal| paths::replace_json(&file, journal));

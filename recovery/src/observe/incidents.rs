@@ -16,7 +16,7 @@ use triage::diagnosis::cause::Place;
 use triage::diagnosis::host_facts::{HostFact, Process};
 use triage::ledger::diagnose_on_host;
 use triage::observer::Detector;
-use triage::{Cause, FaultKind, Finding, ScrapeFailure, Severity};
+use triage::{Cause, Detail, FaultKind, Finding, ScrapeFailure, Severity};
 
 /// How far back the detectors look.
 const WINDOW_SECONDS: f64 = 60.0;
@@ -134,7 +134,8 @@ fn is_notice(finding: &Finding) -> bool {
 pub(crate) fn findings_of(observation: &Observation, history: &IncidentHistory) -> (Vec<Finding>, Proofs) {
     let mut findings = Vec::new();
     let mut proofs = BTreeMap::new();
-    for (id, view) in &observation.nodes {
+    let is_absent = |id: &str| has_absent_pod(id, observation);
+    for (id, view) in observation.nodes.iter().filter(|(id, _)| !is_absent(id)) {
         if let Some((mut finding, proof)) = explain_silence(id, view, observation) {
             // A dead process whose last start has failed is in a crash loop.
             if proof == Proof::Dead
@@ -150,13 +151,24 @@ pub(crate) fn findings_of(observation: &Observation, history: &IncidentHistory) 
     }
 
     // The detectors' crashes are left out, because `explain_silence` has judged those with what the host knows.
-    findings.extend(
-        observation.findings.iter().filter(|finding| finding.kind != FaultKind::ProcessCrash).cloned(),
-    );
+    let is_kept = |finding: &&Finding| {
+        finding.detail == Detail::Pod
+            || (finding.kind != FaultKind::ProcessCrash && !finding.follows_from_absence(is_absent))
+    };
+    findings.extend(observation.findings.iter().filter(is_kept).cloned());
     findings.retain(|finding| {
         finding.nodes.is_empty() || !finding.nodes.iter().all(|node| is_removed(node, observation, history))
     });
     (findings, proofs)
+}
+
+/// Whether Kubernetes does not run the node's pod, so that the detectors say when that is a fault. This round's probe
+/// counts too, because the facts about the pod may be a few seconds old.
+fn has_absent_pod(id: &str, observation: &Observation) -> bool {
+    let cluster = &observation.cluster;
+    let is_pending =
+        observation.nodes.get(id).is_some_and(|view| matches!(view.process, ProcessState::Pending { .. }));
+    cluster.absent_pod(id).is_some() || (is_pending && cluster.pod(id).is_some())
 }
 
 /// The processes that this host proves to be gone.

@@ -61,9 +61,8 @@ pub(crate) fn start(
     monitor: Option<Monitor>,
     shared: Arc<Shared>,
 ) {
-    for node in &loaded.config.nodes {
-        tokio::spawn(restart::watch(node.id.clone(), actuators.clone(), shared.clone()));
-    }
+    let configured = loaded.config.nodes.iter().map(|node| node.id.clone()).collect();
+    tokio::spawn(restart::watch_all(configured, actuators.clone(), shared.clone()));
     if let Some(monitor) = monitor {
         tokio::spawn(watch_monitor(monitor, loaded.config.clone(), shared.clone()));
     }

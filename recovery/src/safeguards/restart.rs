@@ -6,6 +6,7 @@ use crate::status::Shared;
 use api::protection::{Answer, Check, Safeguard};
 use program::checks;
 use program::condition::Reason;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -22,8 +23,21 @@ struct CheckInputs {
     policy: Policy,
 }
 
-/// Keeps the check of one configured node current.
-pub(super) async fn watch(node: String, actuators: Actuators, shared: Arc<Shared>) {
+/// Keeps the checks of the configured nodes current, and those of the pods that the daemon adopts later.
+pub(super) async fn watch_all(configured: Vec<String>, actuators: Actuators, shared: Arc<Shared>) {
+    let mut watched = BTreeSet::new();
+    loop {
+        for node in configured.iter().cloned().chain(actuators.pod_engines().into_keys()) {
+            if watched.insert(node.clone()) {
+                tokio::spawn(watch(node, actuators.clone(), shared.clone()));
+            }
+        }
+        tokio::time::sleep(TICK).await;
+    }
+}
+
+/// Keeps the check of one node current.
+async fn watch(node: String, actuators: Actuators, shared: Arc<Shared>) {
     let mut last_checked = None;
     let mut due = Instant::now();
     loop {

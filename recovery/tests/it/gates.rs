@@ -332,6 +332,38 @@ fn a_pod_that_is_replaced_is_neither_stopped_nor_cut_off() {
     );
 }
 
+/// Gives the observation a daemon's facts about these pods.
+fn add_pods(look: &mut recovery::observe::observation::Observation, pods: serde_json::Value) {
+    let facts = serde_json::from_value(serde_json::json!({"pods": pods})).unwrap();
+    let daemon = triage::evidence::cluster_view::HeardDaemon::new("d1".into(), 0, facts);
+    std::sync::Arc::make_mut(&mut look.cluster).add_daemon_facts([daemon]);
+}
+
+#[test]
+fn a_watched_pod_that_is_replaced_gets_no_plan() {
+    let replaced = NodeView { process: ProcessState::Pending { why: "being deleted".into() }, ..silent() };
+    let mut look = look(1_000, [well("n1"), replaced, well("n3")]);
+    look.findings = vec![sighting(NetworkPartition, &["n2"])];
+    add_pods(&mut look, serde_json::json!([{"node": "n2", "state": "running"}]));
+
+    assert!(diagnose(&look).is_empty());
+}
+
+/// Its successor would come from the template that has just failed.
+#[test]
+fn a_crashed_pod_is_not_deleted_during_a_failed_rollout() {
+    let mut look = look(1_000, [dead(), silent(), silent()]);
+    let pods = serde_json::json!([
+        {"node": "n1", "state": "exited", "revision": "old"},
+        {"node": "n3", "state": "image_unavailable", "revision": "new"},
+    ]);
+    add_pods(&mut look, pods);
+
+    let incidents = diagnose(&look);
+    assert_eq!(incidents[0].proof, Proof::Dead);
+    assert!(matches!(plan("f", &incidents[0], case(&look), 1).next, Next::Wait(_)));
+}
+
 #[test]
 fn the_manual_has_the_preconditions_of_every_step() {
     use recovery::decide::preconditions::Preconditions;

@@ -30,11 +30,6 @@ const EXIT_LIMIT: Duration = Duration::from_secs(1);
 /// How long an engine may take to end a process and start it again.
 const ORDER_LIMIT: Duration = Duration::from_secs(30);
 
-/// The folder in which a pod finds its token, the API server's CA certificate and its namespace.
-pub fn kubernetes_account() -> std::path::PathBuf {
-    kubernetes::ACCOUNT.into()
-}
-
 /// The external program that runs one node's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Engine {
@@ -138,13 +133,8 @@ impl Engine {
         match self {
             Engine::Docker(docker) => Some(format!("docker start {}", shell_word(&docker.container))),
             Engine::Kubernetes(pod) => {
-                let daemon_namespace = || std::fs::read_to_string(pod.account.join("namespace")).ok();
-                let namespace = pod.namespace.clone().or_else(daemon_namespace)?;
-                Some(format!(
-                    "kubectl -n {} delete pod {}",
-                    shell_word(namespace.trim()),
-                    shell_word(&pod.name)
-                ))
+                let namespace = pod.api.namespace().ok()?;
+                Some(format!("kubectl -n {} delete pod {}", shell_word(&namespace), shell_word(&pod.name)))
             }
             Engine::Command(_) => None,
         }
