@@ -2,13 +2,15 @@
 //! node that must not join.
 
 use crate::Error;
-use crate::cluster::config_of_node;
-use crate::objects::{StatefulSet, ordinal_of};
+use crate::cluster::{client_of_node, config_of_node};
+use crate::objects::{MAX_COUNT, StatefulSet, node_name, ordinal_of, sibling_address};
 use crate::restore::volume::Volume;
 use crate::roster::{Entrant, Roster, Seat};
 use crate::state::{CONFIG_MAP, State};
+use cli_base::leader::status_of;
 use cli_base::print::WaitNotice;
 use kubernetes::Api;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long a member's start waits for Kubernetes' API.
@@ -16,6 +18,8 @@ const API_LIMIT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_secs(1);
 /// The nodes that `PEERS` lists under the chart.
 const SEEDS: u32 = 3;
+/// The seed that founds a new cluster, because it has the lowest id.
+const FOUNDER: u32 = 0;
 
 /// Whether the node may start now.
 enum Verdict {
@@ -46,15 +50,15 @@ pub async fn run(api: &Api) -> Result<(), Error> {
 async fn prepare(api: &Api, volume: &Volume) -> Result<Verdict, Error> {
     let read = async {
         let set = StatefulSet::read(api).await?;
-        let Some(state) = State::read(api).await? else { return Ok(None) };
+        let Some(state) = State::read(api).await? else { return Ok((set.spec.replicas, None)) };
         let order = state.order(&set)?;
         let roster = state.roster()?;
-        Ok::<_, Error>(Some((state, order, roster)))
+        Ok::<_, Error>((set.spec.replicas, Some((state, order, roster))))
     };
-    let found = match tokio::time::timeout(API_LIMIT, read).await {
+    let (pods, found) = match tokio::time::timeout(API_LIMIT, read).await {
         Ok(Ok(found)) => found,
-        Ok(Err(error)) => return without_api(volume, &error.to_string()),
-        Err(_) => return without_api(volume, "Kubernetes' API does not answer"),
+        Ok(Err(error)) => return without_api(volume, &error.to_string()).await,
+        Err(_) => return without_api(volume, "Kubernetes' API does not answer").await,
     };
 
     let mut roster = None;
@@ -67,17 +71,53 @@ async fn prepare(api: &Api, volume: &Volume) -> Result<Verdict, Error> {
     volume.forget_unfinished_restore()?;
 
     if entrant(volume).may_start(roster.as_ref()) {
-        return Ok(Verdict::Start);
+        return check_founding(volume, roster.as_ref(), pods).await;
     }
     Ok(Verdict::Wait(why_held_back(volume, roster.as_ref())))
 }
 
-fn without_api(volume: &Volume, why: &str) -> Result<Verdict, Error> {
+async fn without_api(volume: &Volume, why: &str) -> Result<Verdict, Error> {
     // If the node ran on a restore that is then repeated, it would forget its votes.
     if !volume.has_unfinished_restore()? && entrant(volume).may_start(None) {
-        return Ok(Verdict::Start);
+        return check_founding(volume, None, MAX_COUNT).await;
     }
     Ok(Verdict::Wait(format!("can't find out whether this node may start: {why}")))
+}
+
+/// Holds an empty founder back while it could found a second cluster. It would ask only the seeds, and if they have all
+/// lost their volumes, the other `pods` may still have the data.
+async fn check_founding(volume: &Volume, roster: Option<&Roster>, pods: u32) -> Result<Verdict, Error> {
+    let mut members = roster.map(|roster| roster.ordinals(Seat::Member)).unwrap_or_default();
+    members.retain(|ordinal| roster.is_some_and(|roster| *ordinal < roster.count));
+    let has_only_seeds = pods <= SEEDS && members.iter().all(|ordinal| *ordinal < SEEDS);
+    if volume.ordinal != FOUNDER || entrant(volume).has_data || has_only_seeds {
+        return Ok(Verdict::Start);
+    }
+
+    let config = &volume.config;
+    let client = client_of_node(config)?;
+    let mut has_data = BTreeMap::new();
+    for ordinal in FOUNDER + 1..pods.min(MAX_COUNT) {
+        let Some(address) = sibling_address(&config.node_id, &config.address(), ordinal) else { continue };
+        if let Ok(status) = status_of(&client, &address).await {
+            has_data.insert(ordinal, status.cluster_id.is_some());
+        }
+    }
+
+    let Some(survivor) = possible_survivor(&members, &has_data) else { return Ok(Verdict::Start) };
+    Ok(Verdict::Wait(format!(
+        "{} has an empty volume, and founds no new cluster, because {} may have the data of the old one. It starts when coordinator-1 or coordinator-2 is in a cluster. If the quorum is lost for good, run `holdfast kubernetes restore` in controller-0. To begin with an empty cluster instead, delete the volumes and pods of all nodes",
+        config.node_id,
+        node_name(survivor)
+    )))
+}
+
+/// A node beyond the seeds that may be in a cluster which no seed leads to. `has_data` lists the nodes that answer.
+fn possible_survivor(members: &[u32], has_data: &BTreeMap<u32, bool>) -> Option<u32> {
+    if has_data.range(..SEEDS).any(|(_, has_data)| *has_data) {
+        return None;
+    }
+    (SEEDS..MAX_COUNT).find(|ordinal| has_data.get(ordinal).copied().unwrap_or(members.contains(ordinal)))
 }
 
 fn entrant(volume: &Volume) -> Entrant {
@@ -99,4 +139,25 @@ fn why_held_back(volume: &Volume, roster: Option<&Roster>) -> String {
         "{node} waits for the controller to admit it. The count is {}; the chart's value `replicas` changes it, but `kubectl scale` does not",
         roster.count
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn empty_seeds_found_no_cluster_beside_surviving_members() {
+        let five = [0, 1, 2, 3, 4];
+        let survivor = |members: &[u32], answers: &[(u32, bool)]| {
+            possible_survivor(members, &answers.iter().copied().collect())
+        };
+
+        assert_eq!(survivor(&five, &[(1, false), (2, false), (3, true), (4, true)]), Some(3));
+        assert_eq!(survivor(&five, &[(3, false)]), Some(4), "a silent member may have data");
+        assert_eq!(survivor(&[], &[(4, true)]), Some(4), "the roster was lost");
+
+        assert_eq!(survivor(&five, &[(2, true), (3, true)]), None, "a seed leads to the cluster");
+        assert_eq!(survivor(&five, &[(3, false), (4, false)]), None, "every volume is new");
+        assert_eq!(survivor(&[], &[]), None, "a first installation");
+    }
 }

@@ -10,7 +10,8 @@ use std::ops::RangeInclusive;
 /// The name of the StatefulSet, and of the node's container.
 pub const COORDINATOR: &str = "coordinator";
 const COUNT_ANNOTATION: &str = "holdfast/replicas";
-const VALID_COUNTS: RangeInclusive<u32> = 3..=7;
+pub const MAX_COUNT: u32 = 7;
+const VALID_COUNTS: RangeInclusive<u32> = 3..=MAX_COUNT;
 
 pub fn node_name(ordinal: u32) -> String {
     format!("{COORDINATOR}-{ordinal}")

@@ -66,6 +66,8 @@ pub(super) struct StrayGuard {
     inquiries: Semaphore,
     /// Whether the config tells an empty node to found a cluster without other nodes.
     founds_alone: bool,
+    /// Whether the config names only some of the members, so that a cluster may live on without any of those.
+    peers_are_seeds: bool,
     /// Whether [`CLIENT_DATA`] names this cluster, or is being written.
     noted_client_data: AtomicBool,
 }
@@ -92,7 +94,13 @@ impl StrayGuard {
             inquiries: Semaphore::new(MAX_INQUIRIES as usize),
             founds_alone: !config.enable_redundancy
                 || config.peers.iter().all(|peer| peer.address() == config.address()),
+            peers_are_seeds: config.peers_are_seeds,
         })
+    }
+
+    /// Whether an empty node could found a cluster although members of its home still run.
+    fn may_overlook_home(&self) -> bool {
+        self.founds_alone || self.peers_are_seeds
     }
 
     pub(super) fn has_noted_client_data(&self) -> bool {
@@ -214,12 +222,12 @@ impl Node {
     /// Handles the handshake of an authenticated peer. Starts an inquiry in two cases:
     ///
     /// - This node may be a stray, and the peer is in another cluster.
-    /// - This node has no cluster yet, and would found one alone.
+    /// - This node has no cluster yet, and would found one without asking all members of its home.
     pub fn called_by(&self, headers: &HeaderMap) {
         let Some((cluster_id, address)) = handshake::caller(headers) else { return };
         let should_inquire = match self.cluster_id() {
             Some(own) => own != cluster_id && self.may_be_stray(),
-            None => self.shared.stray.founds_alone,
+            None => self.shared.stray.may_overlook_home(),
         };
         if should_inquire {
             let node = self.clone();
@@ -409,5 +417,29 @@ impl Node {
             }
         }
         self.check_call(call)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_node_heeds_a_members_call_if_its_peers_are_only_seeds() {
+        let folder = tempfile::tempdir().unwrap();
+        let identity = Identity::open(folder.path(), "n1").unwrap();
+
+        for peers_are_seeds in [false, true] {
+            let object = serde_json::json!({
+                "node_id": "n1",
+                "host": "a",
+                "data_dir": folder.path(),
+                "enable_redundancy": true,
+                "peers": ["b:8080", "c:8080"],
+                "peers_are_seeds": peers_are_seeds,
+            });
+            let config: Config = serde_json::from_value(object).unwrap();
+            assert_eq!(StrayGuard::open(&config, &identity).unwrap().may_overlook_home(), peers_are_seeds);
+        }
     }
 }
