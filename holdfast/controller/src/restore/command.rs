@@ -156,9 +156,10 @@ impl RestoreArguments {
                 Err(error) => return Err(error),
             };
             if began.elapsed().as_secs() >= self.wait_seconds {
-                let namespace = api.namespace()?;
+                let restored = restored_nodes(api, order).await.ok();
+                let advice = advice_on_cancelling(restored.as_deref(), &api.namespace()?);
                 return Err(Error::Unfinished(format!(
-                    "{waits_for}. It goes on, and the same command follows it again. To cancel it, run: kubectl -n {namespace} delete configmap {CONFIG_MAP}"
+                    "{waits_for}. It goes on, and the same command follows it again. {advice}"
                 )));
             }
             notice.print_if_changed(print::visible(&waits_for));
@@ -177,6 +178,31 @@ async fn read_again(api: &Api, order: &Order) -> Result<Order, Error> {
     let state = State::read(api).await?.ok_or(Error::Cancelled)?;
     let current = state.order(&StatefulSet::read(api).await?)?;
     current.filter(|current| current.id == order.id).ok_or(Error::Cancelled)
+}
+
+/// The names of the nodes that have reported that they have the backup.
+async fn restored_nodes(api: &Api, order: &Order) -> Result<Vec<String>, Error> {
+    let state = State::read(api).await?.ok_or(Error::Cancelled)?;
+    let mut restored = Vec::new();
+    for ordinal in &order.nodes {
+        if state.report(order, *ordinal)?.is_some_and(|report| report.failure.is_none()) {
+            restored.push(node_name(*ordinal));
+        }
+    }
+    Ok(restored)
+}
+
+/// Whether and how the restore can still be cancelled. `restored` is `None` if the nodes' reports can't be read.
+fn advice_on_cancelling(restored: Option<&[String]>, namespace: &str) -> String {
+    match restored {
+        Some([]) => format!(
+            "No node has the backup yet. While that is so, you can cancel the restore with `kubectl -n {namespace} delete configmap {CONFIG_MAP}`. When the nodes are back, run: holdfast maintenance disable"
+        ),
+        Some(nodes) => {
+            format!("It can't be cancelled, because the backup is already on {}", nodes.join(", "))
+        }
+        None => "Don't cancel it, because some nodes may have the backup already".to_owned(),
+    }
 }
 
 fn bad_backup(path: &Path, why: impl ToString) -> Error {
@@ -256,5 +282,19 @@ fn pin(file: &Path, checksum: &str) -> Result<PathBuf, Error> {
             let _ = std::fs::remove_file(&pinned);
             Err(Error::io("write", &pinned)(error))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cancelling_is_offered_only_while_no_node_has_the_backup() {
+        let offer = advice_on_cancelling(Some(&[]), "prod");
+        assert!(offer.contains("delete configmap") && offer.contains("holdfast maintenance disable"));
+
+        assert!(!advice_on_cancelling(Some(&[node_name(1)]), "prod").contains("kubectl"));
+        assert!(!advice_on_cancelling(None, "prod").contains("kubectl"));
     }
 }
