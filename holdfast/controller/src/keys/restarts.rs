@@ -9,6 +9,7 @@
 use super::record::Record;
 use super::secrets::{Found, Holder};
 use super::{Error, Problems};
+use crate::state::State;
 use jiff::Timestamp;
 use kubernetes::Api;
 use serde::{Deserialize, Serialize};
@@ -90,7 +91,7 @@ async fn restart(api: &Api, holder: Holder, since_s: u64, now_s: u64) -> Result<
         outdated = Some(text(&pod["metadata"]["name"]).to_owned());
 
         let has_begun = is_marked(&workload["spec"]["template"], since_s);
-        if has_begun || (holder == Holder::Coordinator && !is_at_rest(&workload)) {
+        if has_begun || (holder == Holder::Coordinator && !can_spare_a_node(api, &workload).await) {
             continue;
         }
         let template = json!({"metadata": {"annotations": {RESTARTED_FOR: mark(since_s)}}});
@@ -177,11 +178,19 @@ pub fn is_outdated(pod: &Value, since_s: u64, now_s: u64) -> bool {
     has_old_container && !has_ended && !is_marked(pod, since_s)
 }
 
+/// Whether a rollout of the nodes may begin. It may not while the roster can't be read.
+async fn can_spare_a_node(api: &Api, set: &Value) -> bool {
+    let Ok(Some(state)) = State::read(api).await else { return false };
+    state.roster().ok().flatten().is_some_and(|roster| is_at_rest(set, roster.pods_needed()))
+}
+
 /// Whether every pod of the StatefulSet is ready and up to date. Kubernetes begins a rollout with the highest ordinal
-/// even while another pod is down, which would cost the quorum.
-pub fn is_at_rest(set: &Value) -> bool {
+/// even while another pod is down, which would cost the quorum. So would a rollout after `kubectl scale` has left fewer
+/// than `pods_needed`.
+pub fn is_at_rest(set: &Value, pods_needed: u32) -> bool {
     let status = &set["status"];
     let counts = ["replicas", "readyReplicas", "updatedReplicas"];
     status["observedGeneration"] == set["metadata"]["generation"]
+        && set["spec"]["replicas"].as_u64().is_some_and(|pods| pods >= u64::from(pods_needed))
         && counts.iter().all(|count| status[count] == set["spec"]["replicas"])
 }

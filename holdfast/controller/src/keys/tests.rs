@@ -369,7 +369,8 @@ fn the_nodes_are_restarted_only_while_all_are_ready() {
         let status = json!({"observedGeneration": 2, "replicas": 3, "readyReplicas": ready, "updatedReplicas": updated});
         json!({"metadata": {"generation": 2}, "spec": {"replicas": 3}, "status": status})
     };
-    assert_eq!([set(3, 3), set(2, 3), set(3, 2)].each_ref().map(is_at_rest), [true, false, false]);
+    assert_eq!([set(3, 3), set(2, 3), set(3, 2)].map(|set| is_at_rest(&set, 3)), [true, false, false]);
+    assert!(!is_at_rest(&set(3, 3), 5), "two members have no pod");
 }
 
 #[test]

@@ -61,6 +61,12 @@ impl Roster {
         self.seats.values().any(|seat| *seat == Seat::Leaving)
     }
 
+    /// How many pods must run, so that the count is reached and every member has one.
+    pub fn pods_needed(&self) -> u32 {
+        let members = self.seats.iter().filter(|(_, seat)| matches!(seat, Seat::Member | Seat::Leaving));
+        members.map(|(ordinal, _)| ordinal + 1).fold(self.count, u32::max)
+    }
+
     /// Notes the cluster's current members. Call it before [`Roster::follow_count`], so that a rise includes a node that
     /// was removed just before.
     pub fn follow_members(&mut self, cluster_id: &str, members: &BTreeSet<u32>) {

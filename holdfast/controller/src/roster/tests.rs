@@ -106,3 +106,13 @@ fn a_new_installation_on_new_volumes_starts_every_node() {
     roster.follow_members("another", &BTreeSet::from([0, 1, 2]));
     assert_eq!(roster.ordinals(Seat::Open), [3, 4]);
 }
+
+#[test]
+fn a_member_needs_its_pod_until_it_has_left() {
+    let mut roster = running(5);
+    round(&mut roster, &[0, 1, 2, 3, 4], 3);
+    assert_eq!(roster.pods_needed(), 5);
+
+    round(&mut roster, &[0, 1], 3);
+    assert_eq!(roster.pods_needed(), 3);
+}
