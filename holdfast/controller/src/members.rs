@@ -6,7 +6,7 @@
 
 use crate::Error;
 use crate::cluster::Serving;
-use crate::objects::{StatefulSet, node_name, ordinal_of, sibling_address};
+use crate::objects::{Pod, StatefulSet, node_name, ordinal_of, sibling_address};
 use crate::roster::{Roster, Seat};
 use crate::state::{ROSTER, State};
 use api::ErrorCode;
@@ -44,11 +44,24 @@ pub async fn update_roster(
         roster.follow_members(&serving.cluster_id, &serving.ordinals());
     }
     roster.follow_count(&set.metadata.uid, count);
+    for ordinal in roster.ordinals(Seat::Leaving).into_iter().filter(|ordinal| *ordinal < count) {
+        if is_known_to_run(api, ordinal).await? {
+            roster.follow_running_pod(ordinal);
+        }
+    }
 
     if saved.as_ref() != Some(&roster) {
         state.replace(api, ROSTER, json!(roster)).await?;
     }
     Ok(Round { roster, serving })
+}
+
+/// Whether the pod runs and is not stopping. Only the controller may read pods, so a stopping pod's round can't tell.
+async fn is_known_to_run(api: &Api, ordinal: u32) -> Result<bool, Error> {
+    match api.get::<Pod>(&Pod::path(api, ordinal)?).await {
+        Err(error) if error.is_forbidden() => Ok(false),
+        pod => Ok(pod?.is_some_and(|pod| pod.has_entered() && !pod.is_stopping())),
+    }
 }
 
 /// Removes one of the members that must leave, if there is one.

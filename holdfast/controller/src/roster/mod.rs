@@ -7,8 +7,8 @@
 //! - A member is removed only after the count was seen to fall. A count that is merely lower than the members proves
 //!   nothing: the roster may be new, and the installation older than the annotation.
 //! - A removed node's data is set aside only after the count was seen to rise.
-//! - A removal that is due is carried out even if the count has risen again. The node's pod is already stopping by then,
-//!   and several voters that stop at once could cost the quorum. The node rejoins afterwards.
+//! - If the count rises again, a removal is called off only once the node's pod runs and is not stopping, because several
+//!   voters that stop at once could cost the quorum. A node that was removed meanwhile rejoins.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -116,6 +116,14 @@ impl Roster {
             }
         }
         self.count = count;
+    }
+
+    /// Calls off the removal of a node whose pod runs and is not stopping, if the count includes it again.
+    pub fn follow_running_pod(&mut self, ordinal: u32) {
+        // It may have been removed since the members were last seen. If not, `follow_members` makes it a member.
+        if ordinal < self.count && self.seat(ordinal) == Some(Seat::Leaving) {
+            self.seats.insert(ordinal, Seat::Invited);
+        }
     }
 
     /// The ordinals of a restored cluster's members, while the StatefulSet runs `replicas` pods.

@@ -116,3 +116,19 @@ fn a_member_needs_its_pod_until_it_has_left() {
     round(&mut roster, &[0, 1], 3);
     assert_eq!(roster.pods_needed(), 3);
 }
+
+#[test]
+fn a_removal_is_called_off_when_the_count_is_back_and_the_pod_runs() {
+    let mut roster = running(5);
+    roster.follow_count("first", 3);
+    roster.follow_running_pod(3);
+    assert_eq!(roster.ordinals(Seat::Leaving), [3, 4]);
+
+    roster.follow_count("first", 5);
+    roster.follow_running_pod(3);
+    assert_eq!(roster.ordinals(Seat::Leaving), [4]);
+
+    roster.follow_running_pod(4);
+    round(&mut roster, &[0, 1, 2, 3, 4], 5);
+    assert_eq!(roster, running(5));
+}
