@@ -102,6 +102,11 @@ pub enum Error {
          app.kubernetes.io/managed-by=holdfast"
     )]
     KeysLost { namespace: String },
+    #[error(
+        "the Secret {name} has changed, but the pod {pod} still accepts the old users and passwords. Its restart waits \
+         until every member has a pod, and all pods of its StatefulSet are ready"
+    )]
+    RestartHeld { name: &'static str, pod: String },
     #[error("this cluster has no keys to rotate; the chart's value `security.enabled` turns them on")]
     NoKeys,
     #[error("that key is in your own Secret holdfast-coordinator, so replace it there")]

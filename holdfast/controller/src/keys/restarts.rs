@@ -19,6 +19,8 @@ use serde_json::{Value, json};
 const RESTARTED_FOR: &str = "holdfast/restarted-for";
 /// How far the clocks of the cluster's machines may differ.
 const CLOCK_SLACK_S: u64 = 5;
+/// How long after a change a server's rollout counts as stuck.
+const ROLLOUT_LIMIT_S: u64 = 600;
 /// How many objects are asked for at once.
 const PAGE_SIZE: usize = 100;
 
@@ -70,7 +72,8 @@ pub async fn restart_outdated_pods(
             continue;
         }
 
-        match problems.note(restart(api, holder, version.since_s, now_s).await) {
+        let outcome = restart(api, holder, version.since_s, now_s, problems).await;
+        match problems.note(outcome) {
             Some(Some(pod)) => waits_for = Some(format!("the restart of the pod {pod}")),
             Some(None) if now_s >= version.since_s => version.is_in_force = true,
             _ => waits_for = Some(format!("the restart of the pods that use {name}")),
@@ -80,7 +83,13 @@ pub async fn restart_outdated_pods(
 }
 
 /// Begins a rollout of each workload of `holder` that has an outdated pod. Returns the name of one such pod.
-async fn restart(api: &Api, holder: Holder, since_s: u64, now_s: u64) -> Result<Option<String>, Error> {
+async fn restart(
+    api: &Api,
+    holder: Holder,
+    since_s: u64,
+    now_s: u64,
+    problems: &mut Problems,
+) -> Result<Option<String>, Error> {
     let mut outdated = None;
     for (path, workload) in workloads(api, holder).await? {
         let labels = workload["spec"]["selector"]["matchLabels"].as_object().into_iter().flatten();
@@ -88,10 +97,15 @@ async fn restart(api: &Api, holder: Holder, since_s: u64, now_s: u64) -> Result<
         let pods =
             list(api, &api.path("v1", "pods")?, &selector, |pod| is_outdated(pod, since_s, now_s)).await?;
         let Some(pod) = pods.first() else { continue };
-        outdated = Some(text(&pod["metadata"]["name"]).to_owned());
+        let pod = text(&pod["metadata"]["name"]).to_owned();
+        outdated = Some(pod.clone());
 
         let has_begun = is_marked(&workload["spec"]["template"], since_s);
-        if has_begun || (holder == Holder::Coordinator && !can_spare_a_node(api, &workload).await) {
+        let is_held = !has_begun && holder == Holder::Coordinator && !can_spare_a_node(api, &workload).await;
+        if is_held || (has_begun && is_overdue(holder, since_s, now_s)) {
+            problems.note::<()>(Err(Error::RestartHeld { name: holder.secret(), pod }));
+        }
+        if has_begun || is_held {
             continue;
         }
         let template = json!({"metadata": {"annotations": {RESTARTED_FOR: mark(since_s)}}});
@@ -176,6 +190,11 @@ pub fn is_outdated(pod: &Value, since_s: u64, now_s: u64) -> bool {
         .any(|container| is_before(&container["state"]["running"]["startedAt"], since_s));
 
     has_old_container && !has_ended && !is_marked(pod, since_s)
+}
+
+/// Whether the rollout for a change at `since_s` should have ended. Workers may drain for as long as their pool allows.
+pub fn is_overdue(holder: Holder, since_s: u64, now_s: u64) -> bool {
+    holder != Holder::Worker && now_s > since_s + ROLLOUT_LIMIT_S
 }
 
 /// Whether a rollout of the nodes may begin. It may not while the roster can't be read.

@@ -1,7 +1,7 @@
 //! Tests of what the Secrets hold, with a namespace in memory.
 
 use super::record::Record;
-use super::restarts::{is_at_rest, is_outdated, note_versions};
+use super::restarts::{is_at_rest, is_outdated, is_overdue, note_versions};
 use super::rotation::{DELIVERY_S, Progress};
 use super::secrets::{AUTHORITY, Files, Found, Holder, Secret, USERS};
 use super::{Error, Options, Problems, render, write_command_files};
@@ -382,4 +382,11 @@ fn the_commands_token_is_private() {
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
     assert_eq!(std::fs::read_to_string(folder.path().join("token")).unwrap(), "secret");
     assert_eq!(program::private::exposed(&folder.path().join("token")), None);
+}
+
+#[test]
+fn a_servers_rollout_that_does_not_end_is_overdue() {
+    assert!(!is_overdue(Holder::Coordinator, START_S, START_S + 60));
+    assert!(is_overdue(Holder::Coordinator, START_S, START_S + DAY_S));
+    assert!(!is_overdue(Holder::Worker, START_S, START_S + DAY_S));
 }
