@@ -4,7 +4,9 @@ use super::Error;
 use super::record::Record;
 use super::rotation::{Progress, Rotation, name_of};
 use super::secrets::{AUTHORITY, Annotations, Found, Secret};
+use crate::backups::in_utc;
 use cli_base::print;
+use jiff::Timestamp;
 use kubernetes::Api;
 use site::keys::{Kind, Phase};
 use std::time::{Duration, Instant};
@@ -34,6 +36,13 @@ pub async fn rotate(api: &Api, arguments: RotateArguments) -> Result<(), Error> 
             ordered => break ordered?,
         }
     };
+
+    if let (None, Some(end)) = (&record.rotation, record.unreported) {
+        let at = in_utc(Timestamp::from_second(end.at_s.cast_signed()).unwrap_or_default());
+        print::out(&format!(
+            "An earlier command's rotation ended at {at}, so no new one was begun. For another, run this command again."
+        ));
+    }
 
     match follow(api, kind).await? {
         Some(phase) => {
@@ -87,7 +96,11 @@ async fn follow(api: &Api, kind: Kind) -> Result<Option<Phase>, Error> {
         let mut record = Record::parse(&stored)?;
         let Some(Rotation { phase, progress, .. }) = record.rotation.as_mut().filter(|it| it.kind == kind)
         else {
-            return Ok(None);
+            record.unreported.take_if(|end| end.kind == kind);
+            match Secret::write(api, AUTHORITY, Some(&stored), &record.files(), Annotations::new()).await {
+                Err(Error::Conflict { .. }) => continue,
+                written => return written.map(|_| None),
+            }
         };
         let phase = *phase;
         if announced.replace(phase) != Some(phase) {

@@ -2,7 +2,7 @@
 
 use super::Error;
 use super::restarts::{self, Version};
-use super::rotation::Rotation;
+use super::rotation::{Completion, Rotation};
 use super::secrets::{AUTHORITY, Annotations, Files, Found, Holder, Secret};
 use super::users::Hashes;
 use kubernetes::Api;
@@ -42,6 +42,8 @@ pub struct Record {
     /// The names of the supplied Secrets, for `rotate`, which does not know the controller's flags.
     pub supplied: BTreeSet<String>,
     pub rotation: Option<Rotation>,
+    /// The last rotation, if it is complete and no command has said so.
+    pub unreported: Option<Completion>,
 }
 
 /// Creates an authority for the monitor and the daemon. It is not restricted to their names, which change with the
@@ -70,6 +72,7 @@ impl Record {
             versions: BTreeMap::new(),
             supplied: BTreeSet::new(),
             rotation: None,
+            unreported: None,
         })
     }
 

@@ -17,6 +17,17 @@ use site::keys::{Kind, Phase, random, secret};
 /// the Prometheus operator copies it first.
 pub const DELIVERY_S: u64 = 150;
 
+/// For how long a command is taken for the retry of one that did not see its rotation end. Whoever comes later wants
+/// new keys.
+const RETRY_WINDOW_S: u64 = 86_400;
+
+/// The end of a rotation.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct Completion {
+    pub kind: Kind,
+    pub at_s: u64,
+}
+
 /// The latest step of the rotation that is in progress.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Rotation {
@@ -62,11 +73,18 @@ impl Record {
         self.rotation.as_ref().is_some_and(|rotation| matches!(rotation.progress, Progress::WaitsFor(_)))
     }
 
-    /// Begins a rotation, or lets an unfinished one of the same kind go on.
+    /// Begins a rotation, or lets an unfinished one of the same kind go on. Begins none if the last one's end has yet to be
+    /// reported.
     pub fn order_rotation(&mut self, kind: Kind, is_stepwise: bool, now_s: u64) -> Result<(), Error> {
         if let Some(other) = self.rotation.as_ref().filter(|rotation| rotation.kind != kind) {
             return Err(Error::OtherRotation { kind: name_of(other.kind) });
         }
+        if self.rotation.is_none()
+            && self.unreported.is_some_and(|end| end.kind == kind && now_s < end.at_s + RETRY_WINDOW_S)
+        {
+            return Ok(());
+        }
+
         let is_keyring = matches!(kind, Kind::TokenSecret | Kind::ClusterSecret);
         if is_keyring && self.supplied.contains(Holder::Coordinator.secret()) {
             return Err(Error::SuppliedKey);
@@ -114,6 +132,7 @@ impl Record {
         if phase == Phase::Remove {
             tracing::info!("the rotation of {} is complete", name_of(kind));
             self.rotation = None;
+            self.unreported = Some(Completion { kind, at_s: now_s });
             return Ok(false);
         }
         if !is_stepwise {

@@ -390,3 +390,21 @@ fn a_servers_rollout_that_does_not_end_is_overdue() {
     assert!(is_overdue(Holder::Coordinator, START_S, START_S + DAY_S));
     assert!(!is_overdue(Holder::Worker, START_S, START_S + DAY_S));
 }
+
+#[test]
+fn a_repeated_command_begins_no_rotation_before_the_last_one_was_reported() {
+    let mut namespace = Namespace::installed();
+    let mut record = namespace.record();
+    record.order_rotation(Kind::ClusterSecret, false, namespace.now_s).unwrap();
+    namespace.save(&record);
+    namespace.finish_rotation();
+
+    let begins = |mut record: Record, kind: Kind, delay_s: u64| {
+        record.order_rotation(kind, false, namespace.now_s + delay_s).unwrap();
+        record.is_rotating()
+    };
+    assert!(!begins(namespace.record(), Kind::ClusterSecret, 60));
+    assert!(begins(namespace.record(), Kind::TokenSecret, 60));
+    assert!(begins(namespace.record(), Kind::ClusterSecret, 2 * DAY_S));
+    assert!(begins(Record { unreported: None, ..namespace.record() }, Kind::ClusterSecret, 60));
+}
