@@ -80,6 +80,9 @@ pub enum Error {
     InvalidKey { name: &'static str, key: String, why: String },
     #[error("can't keep holdfast-ci in the namespace {namespace}: {why}")]
     Ci { namespace: String, why: String },
+    /// Unlike [`Error::Ci`], this holds no rotation up.
+    #[error("holdfast-ci in the namespace {namespace} is not kept up to date: {why}")]
+    CiGivenUp { namespace: String, why: String },
     #[error(
         "the Secret holdfast-authority is missing, so the other Secrets stay as they are and are not renewed. Restore it \
          from a backup, or replace it without an outage: kubectl -n {namespace} exec controller-0 -- holdfast kubernetes \
@@ -188,7 +191,7 @@ async fn pass(api: &Api, options: &Options, problems: &mut Problems) -> Result<b
     let rendering = render::render(&mut record, &found, options, &namespace, &revoked, now_s, problems);
     record.save(api, &mut found).await?;
 
-    let is_published = publish(api, &rendering, &record, &mut found, problems).await;
+    let unwritten = publish(api, &rendering, &mut record, &mut found, problems).await;
 
     // A change is saved before its rollouts begin, or an interruption would make them begin again.
     restarts::note_versions(&mut record, &found, tokens::now_s());
@@ -197,8 +200,9 @@ async fn pass(api: &Api, options: &Options, problems: &mut Problems) -> Result<b
 
     let mut has_begun_step = false;
     if record.is_rotating() {
-        let waits_for = if !is_published {
-            Some("a Secret that can't be written (the controller's log says why)".to_owned())
+        let is_published = unwritten.is_none();
+        let waits_for = if let Some(secret) = unwritten {
+            Some(format!("{secret}, which can't be written (the controller's log says why)"))
         } else if outdated_pod.is_some() {
             outdated_pod
         } else {
@@ -210,29 +214,38 @@ async fn pass(api: &Api, options: &Options, problems: &mut Problems) -> Result<b
     Ok(has_begun_step)
 }
 
-/// Writes what was rendered. Returns true if all of the controller's Secrets in its own namespace are up to date.
+/// Writes what was rendered. Names a Secret that a rotation must wait for, if one is not up to date.
 async fn publish(
     api: &Api,
     rendering: &Rendering,
-    record: &Record,
+    record: &mut Record,
     found: &mut Found,
     problems: &mut Problems,
-) -> bool {
+) -> Option<String> {
     // The command's files come first, so that they are there once a pod can start.
     if let Some(files) = &rendering.command {
         problems.note(write_command_files(Path::new(COMMAND_FOLDER), files));
     }
 
-    let mut is_published = rendering.is_complete;
+    let mut unwritten = (!rendering.is_complete).then(|| "a Secret".to_owned());
     for (holder, files) in &rendering.secrets {
         let written = found.write(api, holder.secret(), files, record.annotations()).await;
-        is_published &= problems.note(written).is_some();
+        if problems.note(written).is_none() {
+            unwritten = Some(format!("the Secret {}", holder.secret()));
+        }
     }
 
+    record.given_up_namespaces.clear();
     for (namespace, files) in &rendering.ci {
-        problems.note(ci::write(api, namespace, files).await);
+        let written = ci::write(api, namespace, files).await;
+        match &written {
+            Ok(()) => {}
+            Err(Error::CiGivenUp { .. }) => record.given_up_namespaces.push(namespace.clone()),
+            Err(_) => unwritten = Some(format!("the Secret holdfast-ci in the namespace {namespace}")),
+        }
+        problems.note(written);
     }
-    is_published
+    unwritten
 }
 
 /// Puts the command's credentials from `files` into `folder`.

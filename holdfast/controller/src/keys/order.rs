@@ -60,6 +60,11 @@ pub async fn rotate(api: &Api, arguments: RotateArguments) -> Result<(), Error> 
             }
         }
     }
+    for namespace in &record.given_up_namespaces {
+        print::out(&format!(
+            "warning: holdfast-ci in the namespace {namespace} was out of reach when this command began. The controller's log says why."
+        ));
+    }
     if !record.supplied.is_empty() {
         let names = Vec::from_iter(record.supplied).join(", ");
         print::out(&format!("What is in your own Secrets was not replaced: {names}."));

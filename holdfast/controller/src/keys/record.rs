@@ -41,6 +41,9 @@ pub struct Record {
     pub versions: BTreeMap<String, Version>,
     /// The names of the supplied Secrets, for `rotate`, which does not know the controller's flags.
     pub supplied: BTreeSet<String>,
+    /// The CI namespaces for which no rotation waits, so that `rotate` can name them.
+    #[serde(default)]
+    pub given_up_namespaces: Vec<String>,
     pub rotation: Option<Rotation>,
     /// The last rotation, if it is complete and no command has said so.
     pub unreported: Option<Completion>,
@@ -71,6 +74,7 @@ impl Record {
             hashes: Hashes::new(),
             versions: BTreeMap::new(),
             supplied: BTreeSet::new(),
+            given_up_namespaces: Vec::new(),
             rotation: None,
             unreported: None,
         })
