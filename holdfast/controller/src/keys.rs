@@ -110,6 +110,12 @@ pub enum Error {
          until every member has a pod, and all pods of its StatefulSet are ready"
     )]
     RestartHeld { name: &'static str, pod: String },
+    #[error(
+        "`security.existingSecrets` has changed where the certificate in {name} comes from. Replacing a certificate \
+         and its CA at once breaks connections, so no Secret is changed or renewed. Set the value as it was. Or accept an \
+         interruption of a few minutes: kubectl -n {namespace} delete secret {name}"
+    )]
+    SourceChanged { name: &'static str, namespace: String },
     #[error("this cluster has no keys to rotate; the chart's value `security.enabled` turns them on")]
     NoKeys,
     #[error("that key is in your own Secret holdfast-coordinator, so replace it there")]
@@ -176,19 +182,15 @@ async fn pass(api: &Api, options: &Options, problems: &mut Problems) -> Result<b
     let namespace = api.namespace()?;
     let now_s = tokens::now_s();
     let mut found = Found::read(api, &options.existing).await?;
-    let mut record = match Record::open(&found, &namespace, now_s) {
-        Ok(record) => record,
-        Err(error) => {
-            // The command must keep working, because the operator needs it now.
-            if let Some(admin) = found.get(Holder::Admin.secret()) {
-                problems.note(write_command_files(Path::new(COMMAND_FOLDER), &admin.files));
-            }
-            return Err(error);
-        }
-    };
+    let mut record =
+        Record::open(&found, &namespace, now_s).inspect_err(|_| keep_command_working(&found, problems))?;
 
     let revoked = evidence::revoked_tokens(&record, &found, now_s).await;
+    let supplied_before = record.supplied.clone();
     let rendering = render::render(&mut record, &found, options, &namespace, &revoked, now_s, problems);
+    rendering
+        .check_sources(&supplied_before, &found, &namespace)
+        .inspect_err(|_| keep_command_working(&found, problems))?;
     record.save(api, &mut found).await?;
 
     let unwritten = publish(api, &rendering, &mut record, &mut found, problems).await;
@@ -212,6 +214,13 @@ async fn pass(api: &Api, options: &Options, problems: &mut Problems) -> Result<b
     }
     record.save(api, &mut found).await?;
     Ok(has_begun_step)
+}
+
+/// Gives the command the admin's stored credentials. The operator needs it most while no Secret can be changed.
+fn keep_command_working(found: &Found, problems: &mut Problems) {
+    if let Some(admin) = found.get(Holder::Admin.secret()) {
+        problems.note(write_command_files(Path::new(COMMAND_FOLDER), &admin.files));
+    }
 }
 
 /// Writes what was rendered. Names a Secret that a rotation must wait for, if one is not up to date.

@@ -25,6 +25,34 @@ pub struct Rendering {
     pub ci: Vec<(String, Files)>,
 }
 
+impl Rendering {
+    /// Fails if a server's certificate would be replaced because the supplied Secrets are no longer `supplied_before`.
+    /// The operator agrees to that by deleting the server's Secret.
+    pub fn check_sources(
+        &self,
+        supplied_before: &BTreeSet<String>,
+        found: &Found,
+        namespace: &str,
+    ) -> Result<(), Error> {
+        for server in Holder::ALL.into_iter().filter(|server| !found.is_supplied(server.secret())) {
+            let name = server.secret();
+            let (Some(source), Some(present)) = (server.certificate_secret(), found.value(name, "tls.crt"))
+            else {
+                continue;
+            };
+
+            let has_moved = supplied_before.contains(name)
+                || supplied_before.contains(source) != found.is_supplied(source);
+            let rendered = self.secrets.iter().find(|(holder, _)| *holder == server);
+            let next = rendered.and_then(|(_, files)| files.get("tls.crt"));
+            if has_moved && next.is_none_or(|next| next != present) {
+                return Err(Error::SourceChanged { name, namespace: namespace.to_owned() });
+            }
+        }
+        Ok(())
+    }
+}
+
 struct Renderer<'a> {
     record: &'a Record,
     found: &'a Found,

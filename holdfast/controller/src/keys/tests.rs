@@ -49,6 +49,7 @@ impl Namespace {
         };
         let mut problems = Problems::default();
         let mut record = Record::open(&self.found, "prod", self.now_s)?;
+        let supplied_before = record.supplied.clone();
         let rendering = render::render(
             &mut record,
             &self.found,
@@ -58,6 +59,7 @@ impl Namespace {
             self.now_s,
             &mut problems,
         );
+        rendering.check_sources(&supplied_before, &self.found, "prod")?;
 
         for (holder, files) in rendering.secrets {
             let secret =
@@ -407,4 +409,26 @@ fn a_repeated_command_begins_no_rotation_before_the_last_one_was_reported() {
     assert!(begins(namespace.record(), Kind::TokenSecret, 60));
     assert!(begins(namespace.record(), Kind::ClusterSecret, 2 * DAY_S));
     assert!(begins(Record { unreported: None, ..namespace.record() }, Kind::ClusterSecret, 60));
+}
+
+#[test]
+fn a_certificate_changes_its_source_only_after_its_secret_was_deleted() {
+    let issuer = Namespace::installed();
+    let entries = ["tls.crt", "tls.key", "ca.crt"].map(|key| (key, issuer.file(Holder::Coordinator, key)));
+    let check_change = |namespace: &mut Namespace| {
+        let before = namespace.programs_files();
+        assert!(matches!(namespace.keep(), Err(Error::SourceChanged { name: "holdfast-coordinator", .. })));
+        assert!(namespace.programs_files() == before);
+
+        namespace.found.secrets.remove(Holder::Coordinator.secret());
+        namespace.keep().unwrap();
+        assert!(namespace.reaches(namespace));
+    };
+
+    let mut namespace = Namespace::installed();
+    namespace.supply("holdfast-coordinator-tls", &entries);
+    check_change(&mut namespace);
+
+    namespace.found.secrets.remove("holdfast-coordinator-tls");
+    check_change(&mut namespace);
 }
