@@ -6,10 +6,11 @@ use crate::cluster::{client_of_node, config_of_node};
 use crate::objects::{MAX_COUNT, StatefulSet, node_name, ordinal_of, sibling_address};
 use crate::restore::volume::Volume;
 use crate::roster::{Entrant, Roster, Seat};
-use crate::state::{CONFIG_MAP, State};
+use crate::state::{CONFIG_MAP, ROSTER, State};
 use cli_base::leader::status_of;
 use cli_base::print::WaitNotice;
 use kubernetes::Api;
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -73,7 +74,7 @@ async fn prepare(api: &Api, volume: &Volume) -> Result<Verdict, Error> {
     if entrant(volume).may_start(roster.as_ref()) {
         return check_founding(volume, roster.as_ref(), pods).await;
     }
-    Ok(Verdict::Wait(why_held_back(volume, roster.as_ref())))
+    Ok(Verdict::Wait(why_held_back(volume.ordinal, roster.as_ref(), &api.namespace()?)))
 }
 
 async fn without_api(volume: &Volume, why: &str) -> Result<Verdict, Error> {
@@ -126,13 +127,21 @@ fn entrant(volume: &Volume) -> Entrant {
     Entrant { ordinal: volume.ordinal, has_data, is_seed: volume.ordinal < SEEDS }
 }
 
-fn why_held_back(volume: &Volume, roster: Option<&Roster>) -> String {
-    let node = &volume.config.node_id;
+fn why_held_back(ordinal: u32, roster: Option<&Roster>, namespace: &str) -> String {
+    let node = node_name(ordinal);
     let Some(roster) = roster else { return format!("{node} waits for the controller to admit it") };
 
-    if roster.seat(volume.ordinal) == Some(Seat::Removed) {
+    if roster.seat(ordinal) == Some(Seat::Removed) {
+        let removed = format!("{node} was removed from the cluster, and rejoins when the count is raised");
+        // A new roster would forget who has to leave.
+        if roster.is_shrinking() {
+            return removed;
+        }
+
+        // Only the roster goes, because the ConfigMap may also hold an unfinished restore.
+        let patch = json!({"data": {ROSTER: null}});
         return format!(
-            "{node} was removed from the cluster, and rejoins when the count is raised. To let it join now, delete the ConfigMap {CONFIG_MAP}"
+            "{removed}. To let every removed node with an empty volume join now, run: kubectl -n {namespace} patch configmap {CONFIG_MAP} -p '{patch}'"
         );
     }
     format!(
@@ -144,6 +153,17 @@ fn why_held_back(volume: &Volume, roster: Option<&Roster>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_removed_node_is_told_to_drop_only_the_roster_and_not_during_a_lowering() {
+        let mut roster = Roster::new("u", 5);
+        roster.follow_members("c", &[0, 1, 2, 3, 4].into());
+        roster.follow_members("c", &[0, 2, 3, 4].into());
+        assert!(why_held_back(1, Some(&roster), "prod").ends_with(r#"-p '{"data":{"roster":null}}'"#));
+
+        roster.follow_count("u", 3);
+        assert!(!why_held_back(1, Some(&roster), "prod").contains("kubectl"));
+    }
 
     #[test]
     fn empty_seeds_found_no_cluster_beside_surviving_members() {
