@@ -22,7 +22,7 @@ pub struct Authority {
 }
 
 impl Authority {
-    pub(crate) fn for_nodes(now_s: u64) -> Result<Authority, Error> {
+    pub fn for_nodes(now_s: u64) -> Result<Authority, Error> {
         Authority::new("nodes", None, now_s)
     }
 
@@ -31,7 +31,8 @@ impl Authority {
         Authority::new("monitor", Some(host), now_s)
     }
 
-    pub(crate) fn new(purpose: &str, only_host: Option<&str>, now_s: u64) -> Result<Authority, Error> {
+    /// Creates an authority with `purpose` in its name. Without `only_host`, it can vouch for any host.
+    pub fn new(purpose: &str, only_host: Option<&str>, now_s: u64) -> Result<Authority, Error> {
         // Each new authority gets a unique name, because verifiers look an issuer up by its name.
         let name = format!("Holdfast {purpose} {:08x}", rand::random::<u32>());
         let mut params = parameters(&name, Vec::new(), now_s, AUTHORITY_LIFE_S)?;
@@ -48,6 +49,15 @@ impl Authority {
         Ok(Authority { certificate: params.self_signed(&key)?.pem(), key: key.serialize_pem() })
     }
 
+    /// An authority whose key is lost. It can still be trusted until another has replaced it.
+    pub fn without_key(certificate: String) -> Authority {
+        Authority { certificate, key: String::new() }
+    }
+
+    pub fn can_sign(&self) -> bool {
+        !self.key.is_empty()
+    }
+
     /// The only host that the authority can vouch for. None if it can vouch for any.
     pub(crate) fn only_host(&self) -> Option<String> {
         let der = CertificateDer::from_pem_slice(self.certificate.as_bytes()).ok()?;
@@ -61,15 +71,16 @@ impl Authority {
         }
     }
 
-    /// Issues a certificate for `host`, and returns it with its key as one PEM text. They share a file, so that one
+    /// Issues a certificate for `hosts`, and returns it with its key as one PEM text. They share a file, so that one
     /// rename replaces both.
-    pub(crate) fn issue(&self, host: &str, now_s: u64, life_s: u64) -> Result<String, Error> {
+    pub(crate) fn issue(&self, hosts: &[String], now_s: u64, life_s: u64) -> Result<String, Error> {
         let issuer = Issuer::from_ca_cert_pem(&self.certificate, KeyPair::from_pem(&self.key)?)?;
 
         // A restricted authority leaves the host out of the subject. OpenSSL would read an IP address there as a host
         // name, which the authority's constraints forbid.
+        let host = hosts.first().map_or("Holdfast", String::as_str);
         let subject = if self.only_host().is_some() { "Holdfast monitor" } else { host };
-        let mut params = parameters(subject, vec![host.to_owned()], now_s, life_s)?;
+        let mut params = parameters(subject, hosts.to_vec(), now_s, life_s)?;
         params.extended_key_usages = vec![ServerAuth, ClientAuth];
         params.use_authority_key_identifier_extension = true;
 
@@ -119,6 +130,6 @@ fn parameters(
 }
 
 /// The ids by which a node reports the certificates in `pem`.
-pub(crate) fn ids(pem: &str) -> Vec<String> {
+pub fn ids(pem: &str) -> Vec<String> {
     CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().map(|der| tokens::key_id(&der)).collect()
 }

@@ -4,19 +4,15 @@
 //! signs. Its name has the form `WHAT@PLACE`, such as `node.pem@HOST` or `worker@HOST`. The *place* is the host that
 //! uses the credential, or the site's name if the credential belongs to no one host.
 
-use crate::certificates::{Authority, DAY_S};
+use crate::Error;
+use crate::certificates::{Authority, ids};
+use crate::credentials::{Credentials, LIFE_S, Renewal, sign};
 use crate::description::Description;
-use crate::{Error, digest};
 use api::access::Role;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-use tokens::{Caller, Tokens};
+use std::collections::BTreeSet;
+use tokens::Caller;
 
-/// How long a certificate or token is valid.
-const LIFE_S: u64 = 365 * DAY_S;
-/// A certificate or token is replaced once it has less than this left.
-const RENEWAL_S: u64 = 120 * DAY_S;
 /// The passwords are random, so a slow hash would add nothing.
 const BCRYPT_COST: u32 = 6;
 
@@ -46,6 +42,26 @@ pub enum Phase {
     Remove,
 }
 
+impl Phase {
+    /// The step that follows `last`.
+    pub fn after(last: Option<Phase>) -> Phase {
+        match last {
+            None | Some(Phase::Remove) => Phase::Add,
+            Some(Phase::Add) => Phase::Use,
+            Some(Phase::Use) => Phase::Remove,
+        }
+    }
+
+    /// Announces the step to the operator.
+    pub fn announcement(self) -> &'static str {
+        match self {
+            Phase::Add => "Step 1 of 3: accept the new key beside the old one.",
+            Phase::Use => "Step 2 of 3: use the new key.",
+            Phase::Remove => "Step 3 of 3: remove the old key.",
+        }
+    }
+}
+
 /// A keyring: the key in use and, during a rotation, a second key that is accepted too. The second key is the new one
 /// after [`Phase::Add`], and the old one after [`Phase::Use`].
 #[derive(Clone, Serialize, Deserialize)]
@@ -55,7 +71,7 @@ pub struct Ring<T> {
 }
 
 impl<T> Ring<T> {
-    fn new(used: T) -> Self {
+    pub fn new(used: T) -> Self {
         Ring { used, other: None }
     }
 
@@ -64,7 +80,7 @@ impl<T> Ring<T> {
     }
 
     /// Takes one step of a rotation. Only `Add` uses the `fresh` key.
-    fn apply_phase(&mut self, phase: Phase, fresh: T) {
+    pub fn apply_phase(&mut self, phase: Phase, fresh: T) {
         match phase {
             Phase::Add => self.other = Some(fresh),
             Phase::Use => {
@@ -79,14 +95,20 @@ impl<T> Ring<T> {
 
 impl Ring<String> {
     /// The content of a keyring file: one secret on each line, beginning with the one in use.
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         self.all().flat_map(|secret| [secret, "\n"]).collect()
+    }
+
+    /// Reads the first two secrets of a keyring file. Fails with the reason, which quotes no secret.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let secrets = node_config::keyring::parse(text)?;
+        Ok(Ring { used: secrets[0].clone(), other: secrets.get(1).cloned() })
     }
 }
 
 impl Ring<Authority> {
     /// The authorities' certificates as one PEM text, without their keys.
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         self.all().map(|authority| authority.certificate.as_str()).collect()
     }
 }
@@ -123,17 +145,6 @@ impl Passwords {
     }
 }
 
-/// A certificate or a token.
-#[derive(Clone, Serialize, Deserialize)]
-struct Credential {
-    id: String,
-    text: String,
-    /// The digest of the key that signed it.
-    signer: String,
-    /// When the credential expires, in seconds since the Unix epoch.
-    end_s: u64,
-}
-
 /// All secrets of a site, and the credentials that were issued with them.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -147,7 +158,7 @@ pub struct Keys {
     pub(crate) monitor_ca: Ring<Authority>,
     pub(crate) passwords: Passwords,
     /// The credentials, by name.
-    issued: BTreeMap<String, Credential>,
+    issued: Credentials,
 }
 
 impl Keys {
@@ -158,7 +169,7 @@ impl Keys {
             nodes_ca: Ring::new(Authority::for_nodes(now_s)?),
             monitor_ca: Ring::new(Authority::for_monitor(monitor, now_s)?),
             passwords: Passwords::new()?,
-            issued: BTreeMap::new(),
+            issued: Credentials::new(),
         })
     }
 
@@ -170,13 +181,8 @@ impl Keys {
         monitor: &str,
         now_s: u64,
     ) -> Result<Phase, Error> {
-        let phase = match last {
-            // Passwords are replaced in one step, so their first step is also the last.
-            _ if kind == Kind::Passwords => Phase::Remove,
-            None | Some(Phase::Remove) => Phase::Add,
-            Some(Phase::Add) => Phase::Use,
-            Some(Phase::Use) => Phase::Remove,
-        };
+        // Passwords are replaced in one step, so their first step is also the last.
+        let phase = if kind == Kind::Passwords { Phase::Remove } else { Phase::after(last) };
 
         // A fresh key is made in every phase, to keep this simple. Only `Add` stores it in the ring.
         match kind {
@@ -204,9 +210,18 @@ impl Keys {
     ) -> Result<Vec<String>, Error> {
         self.replace_monitor_authority_if_moved(&site.monitor, now_s)?;
 
-        let mut credentials = self.renewed_certificates(site, revoked, now_s)?;
-        credentials.extend(self.renewed_tokens(site, revoked, now_s)?);
-        let previous = std::mem::replace(&mut self.issued, credentials);
+        let mut renewal = Renewal::new(&self.issued, revoked, now_s);
+        let nodes = site.nodes.iter().map(|host| ("node.pem", host, &self.nodes_ca.used));
+        let monitor = ("monitor.pem", &site.monitor, &self.monitor_ca.used);
+        for (file, host, authority) in nodes.chain([monitor]) {
+            renewal.certificate(&format!("{file}@{host}"), authority, std::slice::from_ref(host))?;
+        }
+        for caller in token_holders(site) {
+            renewal.token(&caller, &self.tokens.used)?;
+        }
+
+        let renewed = renewal.finish();
+        let previous = std::mem::replace(&mut self.issued, renewed);
 
         let mut retired_ids = Vec::new();
         for (name, credential) in previous {
@@ -228,73 +243,6 @@ impl Keys {
         Ok(())
     }
 
-    /// Returns the certificates that the site needs, by name. Each is either kept or newly issued.
-    fn renewed_certificates(
-        &self,
-        site: &Description,
-        revoked: &BTreeSet<String>,
-        now_s: u64,
-    ) -> Result<BTreeMap<String, Credential>, Error> {
-        let nodes = site.nodes.iter().map(|host| ("node.pem", host, &self.nodes_ca.used));
-        let monitor = ("monitor.pem", &site.monitor, &self.monitor_ca.used);
-
-        let mut certificates = BTreeMap::new();
-        for (file, host, authority) in nodes.chain([monitor]) {
-            let name = format!("{file}@{host}");
-            let signer = digest(&authority.key);
-            let certificate = match self.reusable_credential(&name, &signer, revoked, now_s) {
-                Some(old) => old.clone(),
-                None => {
-                    let id = random();
-                    let text = authority.issue(host, now_s, LIFE_S)?;
-                    Credential { id, text, signer, end_s: now_s + LIFE_S }
-                }
-            };
-            certificates.insert(name, certificate);
-        }
-        Ok(certificates)
-    }
-
-    /// Returns the tokens that the site needs, by name. Each is either kept or newly issued.
-    fn renewed_tokens(
-        &self,
-        site: &Description,
-        revoked: &BTreeSet<String>,
-        now_s: u64,
-    ) -> Result<BTreeMap<String, Credential>, Error> {
-        let mut renewed = BTreeMap::new();
-        for caller in token_holders(site) {
-            let signer = digest(&self.tokens.used);
-            let token = match self.reusable_credential(&caller.subject, &signer, revoked, now_s) {
-                Some(old) => old.clone(),
-                None => {
-                    let id = random();
-                    let text = self.sign(&caller, Duration::from_secs(LIFE_S), now_s, &id)?;
-                    Credential { id, text, signer, end_s: now_s + LIFE_S }
-                }
-            };
-            renewed.insert(caller.subject, token);
-        }
-        Ok(renewed)
-    }
-
-    /// Returns the existing credential with this name, unless it must be replaced. `signer` is the digest of the key
-    /// that would sign its replacement.
-    fn reusable_credential(
-        &self,
-        name: &str,
-        signer: &str,
-        revoked: &BTreeSet<String>,
-        now_s: u64,
-    ) -> Option<&Credential> {
-        // A credential that expires before this range is due for renewal. One that expires after it was issued by a
-        // clock that was ahead.
-        let acceptable_expiry = now_s + RENEWAL_S..now_s + LIFE_S + DAY_S / 2;
-        self.issued.get(name).filter(|old| {
-            old.signer == signer && acceptable_expiry.contains(&old.end_s) && !revoked.contains(&old.id)
-        })
-    }
-
     /// When the newest credential was issued, in seconds since the Unix epoch.
     pub(crate) fn last_issue_s(&self) -> u64 {
         self.issued
@@ -308,11 +256,7 @@ impl Keys {
     /// expired or is revoked.
     pub fn temporary_token(&self, now_s: u64) -> Result<String, Error> {
         let caller = Caller { subject: "holdfast site".into(), role: Role::Admin, worker_id: None };
-        self.sign(&caller, tokens::LOGIN_LIFE, now_s, &random())
-    }
-
-    fn sign(&self, caller: &Caller, life: Duration, now_s: u64, id: &str) -> Result<String, Error> {
-        Ok(Tokens::new(self.tokens.used.as_bytes()).issue(caller, life, now_s, id.to_owned())?.0)
+        sign(&self.tokens.used, &caller, tokens::LOGIN_LIFE, now_s, &random())
     }
 
     /// A credential that [`Keys::renew`] has issued.
@@ -323,22 +267,40 @@ impl Keys {
     /// Whether a node uses these keys, according to its answer to `/api/auth/keys`. If `host` is given, the node must
     /// also use the certificate that was issued for that host.
     pub fn are_in_force(&self, host: Option<&str>, answer: &serde_json::Value) -> bool {
-        use crate::certificates::ids;
+        let files = NodeFiles {
+            token_keyring: &self.tokens.text(),
+            cluster_keyring: &self.cluster.text(),
+            authorities: &self.nodes_ca.text(),
+            certificate: host.map(|host| self.credential("node.pem", host)),
+        };
+        files.are_in_force(answer)
+    }
+}
+
+/// The content of the files from which a node loads its keys.
+pub struct NodeFiles<'a> {
+    pub token_keyring: &'a str,
+    pub cluster_keyring: &'a str,
+    pub authorities: &'a str,
+    /// None if any certificate will do.
+    pub certificate: Option<&'a str>,
+}
+
+impl NodeFiles<'_> {
+    /// Whether a node has loaded these files, according to its answer to `/api/auth/keys`.
+    pub fn are_in_force(&self, answer: &serde_json::Value) -> bool {
         let key_ids =
-            |ring: &Ring<String>| Vec::from_iter(ring.all().map(|secret| tokens::key_id(secret.as_bytes())));
+            |keyring: &str| Vec::from_iter(keyring.lines().map(|secret| tokens::key_id(secret.as_bytes())));
         let lists = [
-            ("token", key_ids(&self.tokens)),
-            ("cluster", key_ids(&self.cluster)),
-            ("authorities", ids(&self.nodes_ca.text())),
+            ("token", key_ids(self.token_keyring)),
+            ("cluster", key_ids(self.cluster_keyring)),
+            ("authorities", ids(self.authorities)),
         ];
 
-        if !lists.into_iter().all(|(field, expected)| answer[field] == serde_json::json!(expected)) {
-            return false;
-        }
-
-        let Some(host) = host else { return true };
-        let certificate_ids = ids(self.credential("node.pem", host));
-        answer["certificate"] == serde_json::json!(certificate_ids.first())
+        let has_keys =
+            lists.into_iter().all(|(field, expected)| answer[field] == serde_json::json!(expected));
+        let is_served = |certificate| answer["certificate"] == serde_json::json!(ids(certificate).first());
+        has_keys && self.certificate.is_none_or(is_served)
     }
 }
 
@@ -367,10 +329,11 @@ fn is_host_token(name: &str) -> bool {
 }
 
 /// 128 bits from a cryptographic generator.
-pub(crate) fn random() -> String {
+pub fn random() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
-fn secret() -> String {
+/// 256 bits from a cryptographic generator.
+pub fn secret() -> String {
     random() + &random()
 }

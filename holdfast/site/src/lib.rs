@@ -15,6 +15,7 @@ pub mod accounts;
 pub mod bundle;
 pub mod certificates;
 pub mod compare;
+pub mod credentials;
 pub mod description;
 pub mod folder;
 mod integrations;

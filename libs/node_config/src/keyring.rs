@@ -56,7 +56,7 @@ impl Keyring {
 }
 
 /// Returns the distinct secrets in the text of a keyring file.
-fn parse(text: &str) -> Result<Vec<String>, String> {
+pub fn parse(text: &str) -> Result<Vec<String>, String> {
     let mut secrets = Vec::new();
     for (line_index, line) in text.lines().enumerate() {
         // Files that were joined with `cat` may each bring a byte order mark.

@@ -132,11 +132,10 @@ impl RotateCommand {
     /// Moves the site's keys in memory to the next step, announces that step, and returns it.
     fn begin_next_step(&self, run: &mut SiteRun) -> Result<Phase, CliError> {
         let phase = run.site.rotate(self.kind, tokens::now_s())?;
-        print::out(match phase {
-            _ if self.kind == Kind::Passwords => "Replacing the passwords.",
-            Phase::Add => "Step 1 of 3: accept the new key beside the old one.",
-            Phase::Use => "Step 2 of 3: use the new key.",
-            Phase::Remove => "Step 3 of 3: remove the old key.",
+        print::out(if self.kind == Kind::Passwords {
+            "Replacing the passwords."
+        } else {
+            phase.announcement()
         });
         Ok(phase)
     }

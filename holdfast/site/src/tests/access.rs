@@ -10,7 +10,7 @@ use crate::users::User;
 use api::access::Role;
 
 fn vouches(authority: &Authority, host: &str) -> bool {
-    let issued = authority.issue(host, NOW_S, DAY_S).unwrap();
+    let issued = authority.issue(&[host.to_owned()], NOW_S, DAY_S).unwrap();
     verify(&issued, &issued, &authority.certificate, host, NOW_S).is_ok()
 }
 
@@ -61,7 +61,7 @@ fn an_unlimited_authority_stays_until_it_is_rotated_and_the_nodes_keep_theirs() 
 fn a_teams_certificate_is_checked_and_then_served_and_trusted() {
     let folder = tempfile::tempdir().unwrap();
     let team = Authority::new("team", None, NOW_S).unwrap();
-    let issued = team.issue("tests.corp.example", NOW_S, 90 * DAY_S).unwrap();
+    let issued = team.issue(&["tests.corp.example".to_owned()], NOW_S, 90 * DAY_S).unwrap();
     let stranger = Authority::new("other", None, NOW_S).unwrap();
     for (name, text) in [
         ("ours.pem", &issued),
