@@ -238,10 +238,10 @@ impl Gate {
             || session.is_some_and(|secret| self.renew_session(secret))
     }
 
-    /// Whether `token` is the token in `access_token_file`.
+    /// Whether `token` is one of the tokens in `access_token_file`.
     fn is_program_token(&self, token: &str) -> bool {
         // Hashes are compared, so the time that the comparison takes reveals nothing about the token.
-        self.program_access.token().is_some_and(|expected| digest(&expected) == digest(token))
+        self.program_access.accepted_tokens().iter().any(|expected| digest(expected) == digest(token))
     }
 
     /// Restarts the idle timeout of the session with this secret. Returns false if there is no such session, or if it
@@ -338,7 +338,7 @@ impl Gate {
 fn load_token_file(path: &Path) -> Result<Access, GateError> {
     let failed = |why: String| GateError::File { key: "access_token_file", path: path.to_owned(), why };
     let text = program::input::read_text(path).map_err(|e| failed(e.to_string()))?;
-    let token = text.trim();
+    let token = text.trim().lines().next().unwrap_or_default();
     if !TOKEN_BYTES.contains(&token.len()) {
         return Err(failed(format!(
             "holds {} bytes; a token has {} to {}: `openssl rand -hex 32` makes one",

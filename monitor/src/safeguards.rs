@@ -21,9 +21,8 @@ pub(crate) fn start(flags: Flags, config: MonitorConfig) {
     }
 
     // The config, and the secret that signs command logins, are taken from these files only at start-up.
-    let read_once = [flags.config.clone(), config.access.access_token_file.clone()];
-    let fingerprints = move || read_once.each_ref().map(|file| fingerprint_of_file(file.as_deref()?));
-    let [config_at_start, token_at_start] = fingerprints();
+    let config_at_start = flags.config.as_deref().and_then(fingerprint_of_file);
+    let token_at_start = access_tokens(&config).into_iter().next();
 
     // Once Prometheus is known to scrape this monitor, the units that send alerts are checked too.
     let mut has_prometheus = false;
@@ -39,10 +38,12 @@ pub(crate) fn start(flags: Flags, config: MonitorConfig) {
 
         // The drift is what a restart would do differently with the present files. A needed file that is unusable is
         // reported ahead of a changed token or a pending config change.
-        let [config_now, token_now] = fingerprints();
+        let config_now = flags.config.as_deref().and_then(fingerprint_of_file);
         let drift = if config_now == config_at_start {
+            // A file that lists the first token beside a new one is in the middle of a rotation.
+            let is_replaced = token_at_start.as_ref().is_some_and(|it| !access_tokens(&config).contains(it));
             let other_token = || Drift::Harmful("another token in `access_token_file`".into());
-            files::unusable(config.needed_files()).or_else(|| (token_now != token_at_start).then(other_token))
+            files::unusable(config.needed_files()).or_else(|| is_replaced.then(other_token))
         } else {
             match MonitorConfig::load(flags.clone()) {
                 Ok(next) => {
@@ -57,6 +58,13 @@ pub(crate) fn start(flags: Flags, config: MonitorConfig) {
         config.ca.as_deref().and_then(Authority::last_in).iter().for_each(Authority::publish);
         backup_timer::publish();
     });
+}
+
+/// The lines that `access_token_file` has now.
+fn access_tokens(config: &MonitorConfig) -> Vec<String> {
+    let file = config.access.access_token_file.as_deref().filter(|file| file.is_file());
+    let text = file.and_then(|file| program::input::read_text(file).ok()).unwrap_or_default();
+    text.split_whitespace().map(str::to_owned).collect()
 }
 
 /// A failed check if other hosts reach the monitor, and it has users or a certificate that it does not use.

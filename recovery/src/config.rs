@@ -213,7 +213,8 @@ impl LoadedConfig {
     /// Reads and checks the file at `path`, and reports all of its errors together.
     pub fn read(path: &Path) -> Result<LoadedConfig, ConfigError> {
         let mut fixed = read_object(path)?;
-        let config: Config = from_object(fixed.clone())?;
+        let mut config: Config = from_object(fixed.clone())?;
+        config.complete_from_environment();
         fixed.retain(|key, _| !matches!(key.as_str(), "policy" | "recovery_options"));
 
         let is_used = |folder: &Path| folder.join(crate::cli::LOCK_FILE).exists();
@@ -231,6 +232,21 @@ impl LoadedConfig {
 }
 
 impl Config {
+    /// Takes the credentials that the file leaves out from the variables that the `holdfast` command reads.
+    fn complete_from_environment(&mut self) {
+        let files = [
+            (&mut self.ca_path, client::http::CA_VARIABLE),
+            (&mut self.token_file, client::http::TOKEN_FILE_VARIABLE),
+            (&mut self.monitor_ca_path, "HOLDFAST_MONITOR_CA"),
+            (&mut self.monitor_token_file, "HOLDFAST_MONITOR_TOKEN_FILE"),
+        ];
+        for (file, variable) in files {
+            if file.is_none() {
+                *file = program::input::file_variable(variable);
+            }
+        }
+    }
+
     /// The files without which the daemon can't start, with the keys that name them.
     pub fn needed_files(&self) -> [(&'static str, Option<&Path>); 10] {
         [

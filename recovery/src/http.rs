@@ -509,15 +509,16 @@ impl Api {
         if matches!(*request.method(), Method::GET | Method::HEAD) {
             return None;
         }
-        let Some(token) = self.access.token() else {
+        let accepted = self.access.accepted_tokens();
+        if accepted.is_empty() {
             // An alert only wakes the daemon, so it is no order.
             let is_order = request.uri().path() != "/alertmanager";
             return (is_order && self.refuses_orders()).then_some(
                 "others than this machine reach this daemon, and it has no token to know you by: name one in `webhook_token_file` of its config, or let it listen on 127.0.0.1",
             );
-        };
+        }
         let given = bearer_token(request).unwrap_or_default();
-        (!tokens_match(given, &token)).then_some(
+        (!accepted.iter().any(|token| tokens_match(given, token))).then_some(
             "the bearer token is missing or wrong: send `Authorization: Bearer` with the token of `webhook_token_file`, or of `token_file` where the daemon's config has no other",
         )
     }

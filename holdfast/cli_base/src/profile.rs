@@ -6,6 +6,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+pub use program::input::file_variable;
+
 /// Names the profile's file, or turns the profile off with `none`.
 pub const VARIABLE: &str = "HOLDFAST_PROFILE";
 
@@ -35,16 +37,6 @@ pub struct Profile {
     pub recovery: Option<String>,
     /// The daemons that served TLS on a member's host at the last login.
     pub daemons: Vec<String>,
-}
-
-/// Returns the value of an environment variable that names a file. An empty variable counts as unset.
-pub fn file_variable(name: &str) -> Option<PathBuf> {
-    let value = std::env::var_os(name)?;
-    let Some(text) = value.to_str() else { return Some(value.into()) };
-    if program::input::unquoted(text).is_empty() {
-        return None;
-    }
-    Some(program::input::path(text).0)
 }
 
 /// Returns the path of the user's profile. None if the profile is turned off, or if the user has no home.

@@ -28,10 +28,16 @@ use std::time::{Duration, Instant};
 
 /// The variable that holds a token.
 pub const TOKEN_VARIABLE: &str = "HOLDFAST_TOKEN";
+/// The variable that names a file with a token.
+pub const TOKEN_FILE_VARIABLE: &str = "HOLDFAST_TOKEN_FILE";
+/// The variable that names a file with the authorities to trust.
+pub const CA_VARIABLE: &str = "HOLDFAST_CA";
 /// How often the files with the token and the certificate authorities are read again.
 const REREAD: Duration = Duration::from_secs(5);
 /// The largest token that is read from a file.
 const MAX_TOKEN_BYTES: u64 = 16 * 1024;
+/// The shortest token on the later lines of a file.
+const MIN_FURTHER_TOKEN_BYTES: usize = 32;
 
 /// Why the credentials, the certificate authorities or the addresses can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -104,7 +110,8 @@ pub fn proxy_note(url: &str) -> String {
 #[derive(Debug, Clone)]
 enum Token {
     Fixed(String),
-    File(Arc<Reread<String>>),
+    /// The tokens on the lines of a file. There is at least one.
+    File(Arc<Reread<Vec<String>>>),
 }
 
 /// The parsed content of a file. The file is reread every [`REREAD`], so that renewing it needs no restart.
@@ -290,7 +297,7 @@ impl Access {
     ) -> Result<Access, AccessError> {
         let token = match (token_file, token) {
             (Some(path), _) => {
-                let token = Reread::new(path, read_token)?;
+                let token = Reread::new(path, read_tokens)?;
                 program::private::warn_if_exposed("token_file", path);
                 Some(Token::File(token))
             }
@@ -383,9 +390,16 @@ impl Access {
 
     /// The current token.
     pub fn token(&self) -> Option<String> {
-        match self.token.as_ref()? {
-            Token::Fixed(text) => Some(text.clone()),
-            Token::File(file) => Some(file.refresh_and_get()),
+        self.accepted_tokens().into_iter().next()
+    }
+
+    /// The tokens that a server accepts, beginning with the current one. A file may list further tokens on its later
+    /// lines, so that the server and its callers need not change over at the same moment.
+    pub fn accepted_tokens(&self) -> Vec<String> {
+        match &self.token {
+            None => Vec::new(),
+            Some(Token::Fixed(text)) => vec![text.clone()],
+            Some(Token::File(file)) => file.refresh_and_get(),
         }
     }
 
@@ -494,14 +508,22 @@ pub const fn scheme(secure: bool) -> &'static str {
     if secure { "https" } else { "http" }
 }
 
-fn read_token(path: &Path) -> Result<String, AccessError> {
+fn read_tokens(path: &Path) -> Result<Vec<String>, AccessError> {
     const WHAT: &str = "token file";
     let failed = |source| AccessError::File { what: WHAT, path: path.to_owned(), source };
-    let token = program::input::unquoted(&program::input::read_text(path).map_err(failed)?).to_owned();
-    match check_token(&token) {
-        Ok(()) => Ok(token),
-        Err(why) => Err(AccessError::Content { what: WHAT, path: path.to_owned(), why }),
+    let invalid = |why| AccessError::Content { what: WHAT, path: path.to_owned(), why };
+    let text = program::input::read_text(path).map_err(failed)?;
+
+    let mut tokens = Vec::new();
+    for token in text.trim().split('\n').map(program::input::unquoted) {
+        check_token(token).map_err(invalid)?;
+        // Each line of a token that an editor has wrapped would pass for a token, and the shortest is easy to guess.
+        if !tokens.is_empty() && token.len() < MIN_FURTHER_TOKEN_BYTES {
+            return Err(invalid(format!("a later line is shorter than {MIN_FURTHER_TOKEN_BYTES} bytes")));
+        }
+        tokens.push(token.to_owned());
     }
+    Ok(tokens)
 }
 
 /// Checks that the text has the form of a token. The error explains why it does not.
@@ -596,6 +618,17 @@ mod tests {
     }
 
     #[test]
+    fn the_first_token_of_a_file_is_sent_and_all_are_accepted() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let [used, other] = ["a", "b"].map(|letter| letter.repeat(32));
+        std::fs::write(file.path(), format!("{used}\r\n{other}\n")).unwrap();
+
+        let access = Access::load(Some(file.path()), None, None).unwrap();
+        assert_eq!(access.token().as_ref(), Some(&used));
+        assert_eq!(access.accepted_tokens(), [used, other]);
+    }
+
+    #[test]
     fn a_renewed_authority_is_trusted_without_a_restart() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let made = |_| rcgen::generate_simple_self_signed(vec!["node-1".to_owned()]).unwrap().cert;
@@ -617,7 +650,7 @@ mod tests {
     #[test]
     fn what_is_no_token_is_named() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        for text in ["", "two words", "ünicode"] {
+        for text in ["", "two words", "ünicode", "wrapped\nline"] {
             std::fs::write(file.path(), text).unwrap();
             assert!(Access::load(Some(file.path()), None, None).is_err(), "{text:?}");
         }

@@ -34,8 +34,13 @@ pub struct TlsError {
 pub struct Tls {
     cert: PathBuf,
     key: PathBuf,
+    /// The files' stamps from before they were first read.
+    first_stamps: Stamps,
     material: RwLock<Material>,
 }
+
+/// The modification time and size of both files, by which a change is detected.
+type Stamps = [Option<(SystemTime, u64)>; 2];
 
 /// A loaded certificate and key, with the facts that were read from the certificate.
 #[derive(Debug, Clone)]
@@ -50,8 +55,9 @@ struct Material {
 impl Tls {
     /// Reads certificate and key.
     pub fn load(cert: PathBuf, key: PathBuf) -> Result<Arc<Tls>, TlsError> {
+        let first_stamps = stamps(&cert, &key);
         let material = RwLock::new(read(&cert, &key)?);
-        Ok(Arc::new(Tls { cert, key, material }))
+        Ok(Arc::new(Tls { cert, key, first_stamps, material }))
     }
 
     /// Returns the source of TLS acceptors for a listener. Starts a task that reloads changed files until `end` is
@@ -73,11 +79,11 @@ impl Tls {
 
     /// Reads the files again whenever they changed, until `end`.
     async fn watch(self: Arc<Self>, end: CancellationToken) {
-        let mut last_stamps = self.stamps();
+        let mut last_stamps = self.first_stamps;
         let name = format!("the certificate {} on {}", self.cert.display(), program::machine::host_name());
         while tokio::time::timeout(CHECK_INTERVAL, end.cancelled()).await.is_err() {
             crate::expiry::publish_certificate(&name, self.not_after_s());
-            let stamps = self.stamps();
+            let stamps = stamps(&self.cert, &self.key);
             if stamps == last_stamps {
                 continue;
             }
@@ -97,14 +103,14 @@ impl Tls {
             }
         }
     }
+}
 
-    /// The modification time and size of both files, by which a change is detected.
-    fn stamps(&self) -> [Option<(SystemTime, u64)>; 2] {
-        [&self.cert, &self.key].map(|path| {
-            let found = std::fs::metadata(path).ok()?;
-            Some((found.modified().ok()?, found.len()))
-        })
-    }
+/// Follows links each time, because Kubernetes replaces the files of a Secret by pointing a link at a new folder.
+fn stamps(cert: &Path, key: &Path) -> Stamps {
+    [cert, key].map(|path| {
+        let found = std::fs::metadata(path).ok()?;
+        Some((found.modified().ok()?, found.len()))
+    })
 }
 
 /// Reads the certificate chain and the private key from their PEM files, and checks that they belong together.

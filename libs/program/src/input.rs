@@ -85,6 +85,16 @@ pub fn unquoted(value: &str) -> &str {
     within('"').or_else(|| within('\'')).unwrap_or(value)
 }
 
+/// The file that the environment variable `name` names. An empty variable names none.
+pub fn file_variable(name: &str) -> Option<PathBuf> {
+    let value = std::env::var_os(name)?;
+    let Some(text) = value.to_str() else { return Some(value.into()) };
+    if unquoted(text).is_empty() {
+        return None;
+    }
+    Some(path(text).0)
+}
+
 /// The items of a list that is separated by commas, semicolons or white space, each without its quotes.
 pub fn list(text: &str) -> impl Iterator<Item = &str> {
     // Semicolons don't separate items if the text contains a login (`@`), because a proxy's password may contain one.

@@ -1,7 +1,7 @@
 //! Keeps a program's files private to the user that runs it, and warns of secrets that others can read. To *close* a
 //! file means to remove other users' permissions.
 
-use rustix::fs::Mode;
+use rustix::fs::{Mode, StatVfsMountFlags};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
@@ -74,7 +74,7 @@ pub fn exposed(file: &Path) -> Option<String> {
     } else {
         READ_WRITE_BY_GROUP_OR_OTHERS
     };
-    if mode & forbidden_bits == 0 {
+    if mode & forbidden_bits == 0 || is_mounted_by_kubernetes(file) {
         return None;
     }
 
@@ -83,6 +83,19 @@ pub fn exposed(file: &Path) -> Option<String> {
     let file = crate::shell_word(&file.to_string_lossy());
     let advice = how_to_close(&file, owner, reader, is_packaged);
     Some(format!("is not private: {file} is open to other users (mode {mode:03o}); {advice}"))
+}
+
+/// Whether the file is part of a Secret or another volume that a pod can't change. Only that pod sees the file, whatever
+/// its mode.
+///
+/// A read-only mount alone does not show that, because systemd gives a service a read-only view of the host's files.
+fn is_mounted_by_kubernetes(file: &Path) -> bool {
+    // The files of a mounted Secret are links into the folder `..data`. A file that `subPath` mounts has no such folder.
+    let is_in_volume = file.with_file_name("..data").is_symlink();
+    let is_in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+    let is_read_only =
+        rustix::fs::statvfs(file).is_ok_and(|it| it.f_flag.contains(StatVfsMountFlags::RDONLY));
+    is_in_volume || (is_in_pod && is_read_only)
 }
 
 /// A file that root owns may be open to its group, because that is how systems hand secrets to a service. The exception
@@ -153,6 +166,19 @@ mod tests {
             let name = file.path().display().to_string();
             assert!(why.contains(&name) && why.contains(&format!("mode {mode:o}")), "{why}");
         }
+    }
+
+    #[test]
+    fn a_mounted_secret_gets_no_warning() {
+        let volume = tempfile::tempdir().unwrap();
+        let path = |name: &str| volume.path().join(name);
+        std::fs::create_dir(path("..2027_01_03")).unwrap();
+        std::fs::write(path("..2027_01_03/token"), "secret").unwrap();
+        set(&path("..2027_01_03/token"), 0o644);
+        std::os::unix::fs::symlink("..2027_01_03", path("..data")).unwrap();
+        std::os::unix::fs::symlink("..data/token", path("token")).unwrap();
+
+        assert_eq!(exposed(&path("token")), None);
     }
 
     #[test]
