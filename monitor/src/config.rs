@@ -5,9 +5,10 @@
 use crate::access::{AccessConfig, AuthUser, PublicUrl};
 use crate::discovery::MAX_NODES;
 use crate::history;
+use client::http::{CA_VARIABLE, TOKEN_FILE_VARIABLE};
 use program::config::{self, ConfigError};
 use program::help::{Example, example};
-use program::input::{full_path, without_credentials};
+use program::input::{file_variable, full_path, without_credentials};
 use serde::Deserialize;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -19,6 +20,9 @@ use web::manual::Manual;
 pub const DEFAULT_LISTEN: &str = "127.0.0.1:8090";
 /// The shortest and the longest interval, seconds.
 const INTERVAL_SECONDS: std::ops::RangeInclusive<f64> = 0.05..=3_600.0;
+
+/// The variable that holds `auth_users` if the config file has none. A node reads the same one.
+const USERS_VARIABLE: &str = "HOLDFAST_AUTH_USERS";
 
 /// The most characters of `cluster_name`.
 const MAX_NAME_CHARS: usize = 200;
@@ -45,6 +49,9 @@ pub struct Flags {
     /// A DNS name that resolves to the nodes. It is looked up every 10 seconds.
     #[arg(long, value_name = "HOST:PORT")]
     pub dns: Option<String>,
+    /// The address of the load balancer or Kubernetes Service that clients use. It is probed like a node.
+    #[arg(long, value_name = "URL")]
+    pub client_url: Option<String>,
     /// What the pages call the cluster, such as `ci-berlin`. [default: the start of its id]
     #[arg(long, value_name = "NAME", env = "HOLDFAST_CLUSTER_NAME", hide_env_values = true)]
     pub cluster_name: Option<String>,
@@ -90,10 +97,10 @@ pub struct Flags {
     /// The page of a trace in your trace viewer, with TRACE_ID for its id: incidents link to their repairs' traces.
     #[arg(long, value_name = "URL")]
     pub traces: Option<String>,
-    /// File with the token for the nodes; without it, HOLDFAST_TOKEN is used.
+    /// File with the token for the nodes; without it, HOLDFAST_TOKEN_FILE or HOLDFAST_TOKEN is used.
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// Certificates (PEM) of the authorities to trust with https nodes, in place of the system's.
+    /// Certificates (PEM) of the authorities to trust with https nodes; by default those of HOLDFAST_CA, or the system's.
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
     /// Check the settings and that the files which they name can be read, and exit.
@@ -111,6 +118,7 @@ struct InFile {
     nodes: Vec<String>,
     nodes_file: Option<PathBuf>,
     dns: Option<String>,
+    client_url: Option<String>,
     follow_members: Option<bool>,
     cluster_name: Option<String>,
     interval: Option<f64>,
@@ -236,9 +244,14 @@ fn check_public_url(text: &str, faults: &mut Vec<ConfigError>) -> Option<PublicU
 fn take_access_config(flags: &Flags, in_file: &mut InFile, faults: &mut Vec<ConfigError>) -> AccessConfig {
     let given_url = flags.public_url.as_ref().or(in_file.public_url.as_ref());
     let public_url = given_url.and_then(|text| check_public_url(text, faults));
+    let mut auth_users = std::mem::take(&mut in_file.auth_users);
+    if in_file.enable_auth && auth_users.is_empty() {
+        auth_users = parse_users(&std::env::var(USERS_VARIABLE).unwrap_or_default(), faults);
+    }
+
     let access = AccessConfig {
         enable_auth: in_file.enable_auth,
-        auth_users: std::mem::take(&mut in_file.auth_users),
+        auth_users,
         access_token_file: in_file.access_token_file.take(),
         enable_tls: in_file.enable_tls,
         cert_path: in_file.cert_path.take(),
@@ -248,6 +261,20 @@ fn take_access_config(flags: &Flags, in_file: &mut InFile, faults: &mut Vec<Conf
     };
     faults.extend(access.faults().into_iter().map(|(key, why)| ConfigError::invalid(key, why)));
     access
+}
+
+/// Parses the value of [`USERS_VARIABLE`]. A fault quotes nothing of it, because it holds password hashes.
+fn parse_users(text: &str, faults: &mut Vec<ConfigError>) -> Vec<AuthUser> {
+    let text = program::input::unquoted(text);
+    if text.is_empty() {
+        return Vec::new();
+    }
+
+    serde_json::from_str(text).unwrap_or_else(|_| {
+        let why = "must be a JSON list of objects with `username`, `password_hash` and `role`";
+        faults.push(ConfigError::invalid(USERS_VARIABLE, why));
+        Vec::new()
+    })
 }
 
 /// Checks a URL on which links are built, and returns it without a slash at the end.
@@ -276,6 +303,8 @@ pub struct MonitorConfig {
     pub nodes_file: Option<PathBuf>,
     /// A name whose addresses are nodes.
     pub dns: Option<String>,
+    /// The address that clients use, as `scheme://host:port`.
+    pub client_url: Option<String>,
     /// Whether members that the cluster's leader names are asked, too.
     pub follow_members: bool,
     /// What the pages call the cluster.
@@ -353,6 +382,8 @@ impl MonitorConfig {
         let dns = dns.map(|name| check_dns(&name, &mut faults));
         let has_other_source = nodes_file.is_some() || dns.is_some();
         let nodes = check_nodes(&given, has_other_source, &mut faults);
+        let client_url = flags.client_url.or(in_file.client_url);
+        let client_url = client_url.map(|url| check_url("client_url", &url, &mut faults));
 
         let cluster_name = check_name(flags.cluster_name.or(in_file.cluster_name), &mut faults);
         let (interval, timeout) =
@@ -388,11 +419,15 @@ impl MonitorConfig {
             nodes,
             nodes_file,
             dns,
+            client_url,
             follow_members: in_file.follow_members.unwrap_or(true),
             cluster_name,
             secure,
-            token_file: flags.token_file.or(in_file.token_file),
-            ca: flags.ca.or(in_file.ca_path),
+            token_file: flags
+                .token_file
+                .or(in_file.token_file)
+                .or_else(|| file_variable(TOKEN_FILE_VARIABLE)),
+            ca: flags.ca.or(in_file.ca_path).or_else(|| file_variable(CA_VARIABLE)),
             interval,
             timeout,
             output_dir: flags.output_dir.or(in_file.output_dir).as_deref().map(full_path),
@@ -568,7 +603,7 @@ fn check_daemon_urls(
     (recovery, others)
 }
 
-/// Normalizes a daemon's URL to `scheme://host:port`. Returns an empty string, and adds a fault, if it is invalid.
+/// Normalizes a URL to `scheme://host:port`. Returns an empty string, and adds a fault, if it is invalid.
 fn check_url(key: &str, text: &str, faults: &mut Vec<ConfigError>) -> String {
     let is_secure = program::input::unquoted(text).starts_with("https://");
     match node_address(text) {
@@ -594,6 +629,16 @@ mod tests {
     fn the_examples_parse_and_the_help_fits() {
         let mistakes = program::help::mistakes(<Flags as clap::CommandFactory>::command());
         assert!(mistakes.is_empty(), "{}", mistakes.join("\n"));
+    }
+
+    #[test]
+    fn users_in_a_variable_are_read_and_never_quoted() {
+        let mut faults = Vec::new();
+        let users = parse_users(r#"[{"username": "ann", "password_hash": "hush"}]"#, &mut faults);
+        assert_eq!((users[0].username.as_str(), faults.len()), ("ann", 0));
+
+        assert!(parse_users(r#"["hush"]"#, &mut faults).is_empty());
+        assert!(!faults[0].to_string().contains("hush"));
     }
 
     #[test]

@@ -34,6 +34,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::MissedTickBehavior;
+use triage::evidence::client_probe::{ClientProbe, ClientProber};
 use triage::evidence::events::{Event, EventKind};
 use triage::evidence::roster::{Change, Roster};
 use triage::observer::{Input, Round};
@@ -137,6 +138,7 @@ pub(crate) async fn run(
     shared: &Arc<Shared>,
     config: &MonitorConfig,
     mut scraper: Scraper,
+    mut client_prober: Option<ClientProber>,
     journal: &mut Option<Journal>,
 ) -> Infallible {
     // The observer is told which cluster the previous run of the monitor watched.
@@ -173,9 +175,10 @@ pub(crate) async fn run(
         let round_started = Instant::now();
         let mut roster_changes = discovery.refresh_seeds().await;
         scraper.watch(discovery.roster.targets());
-        let mut reports = scraper.round().await;
+        let probing = async { client_prober.as_mut()?.round().await };
+        let (mut reports, client_probe) = tokio::join!(scraper.round(), probing);
         roster_changes.extend(discovery.roster.apply_moves_and_filter_answers(&mut reports));
-        let input = observer_input(shared, config, &scraper, &recorder, reports);
+        let input = observer_input(shared, config, &scraper, &recorder, reports, client_probe);
 
         // When the wall clock jumps, the observer starts over, as after a restart. It measures durations by the rounds'
         // timestamps, so a jump forward would look like a long stall, and a jump back would prolong every wait.
@@ -267,6 +270,7 @@ fn observer_input(
     scraper: &Scraper,
     recorder: &Recorder,
     reports: Vec<triage::NodeReport>,
+    client_probe: Option<ClientProbe>,
 ) -> Input {
     let at = Timestamp::now();
     let feed = shared.audit();
@@ -293,7 +297,9 @@ fn observer_input(
     Input {
         at,
         reports,
+        client_probe,
         secure: config.secure,
+        is_in_pod: program::installation::own() == api::installation::Installation::Kubernetes,
         accounts,
         daemons: feed.as_ref().map(|feed| feed.heard_daemons(at)).unwrap_or_default(),
         daemon_error: feed.and_then(|feed| feed.error()),

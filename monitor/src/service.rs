@@ -21,6 +21,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use triage::Scraper;
+use triage::evidence::client_probe::ClientProber;
 use triage::evidence::scrape::ScraperError;
 
 /// How long open connections may take to end.
@@ -76,6 +77,8 @@ pub struct Service {
     listener: TcpListener,
     /// Fetches the nodes' reports in each round.
     scraper: Scraper,
+    /// Probes the address in `client_url`.
+    client_prober: Option<ClientProber>,
     /// Fetches the data for a page from the nodes.
     reader: CoordinatorReader,
     /// Writes the files in the output directory. `None` if there is no such directory.
@@ -98,6 +101,8 @@ impl Service {
         let access = client::http::Access::from_flags(config.token_file.as_deref(), config.ca.as_deref())
             .map_err(ScraperError::from)?;
         let reader = CoordinatorReader::new(access.clone(), config.secure)?;
+        let prober_of = |url: &str| ClientProber::new(url, access.clone(), config.timeout);
+        let client_prober = config.client_url.as_deref().map(prober_of).transpose()?;
         let scraper = Scraper::with_access(config.nodes.clone(), config.timeout, access, config.secure)?;
 
         let journal = config.output_dir.as_deref().map(Journal::open).transpose()?;
@@ -127,7 +132,7 @@ impl Service {
         if !address.ip().is_loopback() && gate.is_open() {
             program::passing!(warn, %address, "anyone who can reach this port can read every page: set `enable_auth`, or listen on 127.0.0.1");
         }
-        Ok(Service { config, listener, scraper, reader, journal, history, gate, tls })
+        Ok(Service { config, listener, scraper, client_prober, reader, journal, history, gate, tls })
     }
 
     pub fn address(&self) -> Result<SocketAddr, ServiceError> {
@@ -136,7 +141,8 @@ impl Service {
 
     /// Watches the cluster and serves the pages until `end` is cancelled.
     pub async fn run(self, end: CancellationToken) -> Result<(), ServiceError> {
-        let Service { config, listener, scraper, reader, mut journal, history, gate, tls } = self;
+        let Service { config, listener, scraper, client_prober, reader, mut journal, history, gate, tls } =
+            self;
         let began = jiff::Timestamp::now();
         let actions = crate::actions::Actions::new(&config)?;
         let shared = Shared::new(&config, history.clone(), gate, reader, actions, end.clone())?;
@@ -161,7 +167,7 @@ impl Service {
 
         // The result is `Some` only if the web server ended before the shutdown was noticed.
         let server_result = tokio::select! {
-            _ = rounds::run(&shared, &config, scraper, &mut journal) => None,
+            _ = rounds::run(&shared, &config, scraper, client_prober, &mut journal) => None,
             () = end.cancelled() => None,
             server_result = &mut server => Some(server_result.map_err(std::io::Error::other)),
         };

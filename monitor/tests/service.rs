@@ -26,6 +26,7 @@ fn config(nodes: &[StagedNode]) -> MonitorConfig {
         secure: false,
         nodes_file: None,
         dns: None,
+        client_url: None,
         follow_members: false,
         token_file: None,
         ca: None,

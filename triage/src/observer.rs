@@ -4,7 +4,8 @@ use crate::changes::KnownChanges;
 use crate::detectors::finding::{FaultKind, Finding};
 use crate::detectors::{Limits, Window, detect_all, often_isolated_voter};
 use crate::diagnosis::cause::Cause;
-use crate::evidence::cluster_view::{ClusterView, HeardDaemon, KnownCluster, Memory};
+use crate::evidence::client_probe::ClientProbe;
+use crate::evidence::cluster_view::{ClientAddress, ClusterView, HeardDaemon, KnownCluster, Memory, NewPods};
 use crate::evidence::events::{self, Event, EventKind, LastLeader};
 use crate::evidence::report::{NodeReport, seconds_between};
 use crate::ledger::{Accounts, Incident, Ledger, Role, Update};
@@ -25,8 +26,12 @@ const START_GRACE_SECONDS: f64 = 5.0;
 pub struct Input {
     pub at: Timestamp,
     pub reports: Vec<NodeReport>,
+    /// The probe of the address that clients use, if the observer has one.
+    pub client_probe: Option<ClientProbe>,
     /// Whether the nodes serve TLS, for the commands in instructions.
     pub secure: bool,
+    /// Whether the observer runs in a Kubernetes pod, and so gives the names of new pods time to spread.
+    pub is_in_pod: bool,
     /// Why the observer's configured recovery daemon does not answer.
     pub daemon_error: Option<String>,
     /// When the observer's own token expires.
@@ -70,6 +75,8 @@ pub struct Detector {
     window: Window,
     /// The known changes to the cluster, such as a changed setting.
     changes: KnownChanges,
+    client_address: ClientAddress,
+    new_pods: NewPods,
     /// The number of rounds so far.
     round: u64,
 }
@@ -82,6 +89,8 @@ impl Detector {
             memory: Memory::default(),
             window: Window::reaching_back(seconds, interval_seconds),
             changes: KnownChanges::default(),
+            client_address: ClientAddress::default(),
+            new_pods: NewPods::default(),
             round: 0,
         }
     }
@@ -91,15 +100,25 @@ impl Detector {
         self.round += 1;
         self.memory.note_host_facts(&input.accounts.host_facts, input.at);
 
-        let mut view = ClusterView::join(&input.reports, &self.memory, self.round, input.at);
+        let mut view = ClusterView::join_with_daemons(
+            &input.reports,
+            &input.daemons,
+            &self.memory,
+            self.round,
+            input.at,
+        );
         view.secure = input.secure;
         view.daemon_error.clone_from(&input.daemon_error);
         view.token_expires_at = input.token_expires_at;
         view.own_statements.clone_from(&input.own_statements);
-        view.add_daemon_facts(input.daemons.iter().cloned());
         self.changes.add_round(&view);
         view.changes = self.changes.clone();
+        view.client_address = input.client_probe.as_ref().map(|probe| probe.address.clone());
+        self.client_address.judge(&mut view, input.client_probe.as_ref(), &self.memory);
         view.often_isolated = often_isolated_voter(&view, &self.window);
+        if input.is_in_pod {
+            view.awaited = self.new_pods.record_round(&view, &self.memory);
+        }
 
         let findings = detect_all(&view, &self.window, &self.limits);
         view.note_causes_of_outages(&findings);
@@ -228,8 +247,12 @@ fn may_be_starting(finding: &Finding, view: &ClusterView) -> bool {
 }
 
 #[cfg(test)]
+mod client_address;
+#[cfg(test)]
 mod flickering;
 #[cfg(test)]
 mod gray_failures;
+#[cfg(test)]
+mod new_pods;
 #[cfg(test)]
 mod tests;

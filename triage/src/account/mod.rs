@@ -5,6 +5,7 @@
 //!
 //! Invariant: an account has one next step, and no other part of it tells the operator what to do.
 
+mod client_address;
 pub(crate) mod crashes;
 mod impact;
 mod last_words;
@@ -12,6 +13,7 @@ pub mod message;
 mod next_step;
 mod particulars;
 mod past;
+mod pods;
 #[cfg(test)]
 mod reference;
 mod refusal;

@@ -18,6 +18,7 @@ pub(super) fn wording(situation: &Situation<'_>) -> Option<Wording> {
         Cause::WorkerHeld => held_workers(view),
         Cause::BadWorker => bad_workers(view),
         Cause::Partition => single_link(finding, view),
+        Cause::ClientPath if finding.nodes.is_empty() => Some(super::client_address::wording(view)),
         Cause::ClientPath => path_from_monitor(situation),
         Cause::DiskStalled => stalled_disk(finding, view),
         Cause::Expiring => first_expiry(finding),

@@ -86,6 +86,7 @@ fn sentence_for_cluster(cause: Cause) -> Option<&'static str> {
     Some(match cause {
         NoLeader | RepeatedElections | SlowNetwork => "the cluster has a leader again, and accepts tasks",
         Unknown | Unreachable | TaskLimit => "the cluster accepts tasks again",
+        ClientPath => "clients can reach the cluster again",
         ClockOffset => "the nodes' clocks agree again",
         RecoveryDown => "a recovery daemon is running again",
         _ => return None,

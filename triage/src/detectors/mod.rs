@@ -19,12 +19,14 @@
 //! - A detector reports only its own condition. [`crate::diagnosis`] decides which finding explains which, for example
 //!   that a partition explains a slow follower. No detector calls another; they share only `measures`.
 
+mod absent_pod;
 mod access;
 mod address_mismatch;
 mod bad_report;
 pub(crate) mod bad_worker;
 mod capacity_lost;
 mod certificate;
+mod client_address;
 pub(crate) mod clock_offset;
 mod cluster_replaced;
 mod conditions;
@@ -97,8 +99,10 @@ pub fn detect_all(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Fi
 
     let detectors = [
         process_crash::detect,
+        absent_pod::detect,
         network_partition::detect,
         location::detect,
+        client_address::detect,
         link_quality::detect,
         database_corruption::detect,
         database_degraded::detect,
@@ -139,12 +143,17 @@ pub fn detect_all(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Fi
     let mut findings: Vec<Finding> =
         detectors.iter().flat_map(|detect| detect(now, window, limits)).collect();
 
+    // Kubernetes knows better than the network why a node without a running pod is silent.
+    findings.retain(|finding| !absent_pod::explains(finding, now));
+    findings.retain(|finding| !now.is_explained_by_new_pod(finding));
+
     // Drop a finding if all its nodes were stopped on purpose. Always keep the findings that name no node, and those
-    // that say that a node is not a member or can't start.
+    // that say that a node is not a member, can't start or has no running pod.
     let is_excused =
         |name: &String| now.node(name).is_some_and(|node| is_absence_excused(node, now, window, limits));
     findings.retain(|finding| {
         matches!(finding.cause, Cause::NotMember | Cause::CannotStart)
+            || finding.detail == detail::Detail::Pod
             || finding.nodes.is_empty()
             || !finding.nodes.iter().all(is_excused)
     });

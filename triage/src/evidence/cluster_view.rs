@@ -14,12 +14,14 @@
 
 mod absence;
 mod checksums;
+mod client_address;
 mod clocks;
 mod daemon_address;
 mod daemon_facts;
 mod daemons;
 mod empty_starts;
 mod memory;
+mod new_pods;
 mod places;
 mod planned_stops;
 mod probes;
@@ -34,11 +36,14 @@ mod trends;
 mod worker_silence;
 
 pub use checksums::{Agreement, Dissent, DissentIn, PairComparison, dissents};
+pub use client_address::BlockedAddress;
+pub(crate) use client_address::ClientAddress;
 pub use daemon_address::DaemonAddress;
 pub use daemon_facts::HeardDaemon;
 pub use daemons::DAEMON_SILENCE_MS;
 pub use empty_starts::EmptyStart;
 pub use memory::{KnownCluster, Memory};
+pub(crate) use new_pods::NewPods;
 pub use quorum::Quorum;
 pub(crate) use service::SILENT_MS;
 pub use service::{LASTING_OUTAGE, OUTAGE_MS, ServiceHealth, ServiceState};
@@ -335,6 +340,15 @@ pub struct ClusterView {
     /// The voter that keeps losing all its peers while it runs, if no other is known to.
     #[serde(skip)]
     pub often_isolated: Option<String>,
+    /// The address that clients use, if the observer has probed it.
+    #[serde(skip)]
+    pub client_address: Option<String>,
+    /// The address that clients use, while it fails them although the nodes serve. Only the monitor probes it.
+    #[serde(skip)]
+    pub blocked_address: Option<BlockedAddress>,
+    /// The nodes whose pods are so new that their names may not lead to them yet.
+    #[serde(skip)]
+    pub awaited: new_pods::Awaited,
     /// When the observer's own token expires.
     #[serde(skip)]
     pub token_expires_at: Option<Timestamp>,
@@ -392,6 +406,17 @@ pub fn highest_commit<'a>(reports: impl Iterator<Item = &'a Report>) -> u64 {
 impl ClusterView {
     /// Joins `reports` into one view. `memory` gives names to nodes that do not answer.
     pub fn join(reports: &[NodeReport], memory: &Memory, round: u64, at: Timestamp) -> Self {
+        ClusterView::join_with_daemons(reports, &[], memory, round, at)
+    }
+
+    /// Like [`ClusterView::join`], with the facts that have come straight from `daemons`.
+    pub fn join_with_daemons(
+        reports: &[NodeReport],
+        daemons: &[HeardDaemon],
+        memory: &Memory,
+        round: u64,
+        at: Timestamp,
+    ) -> Self {
         let nodes: Vec<NodeView> =
             reports.iter().map(|report| absence::view(report, reports, memory)).collect();
         let cluster_ids: BTreeSet<String> =
@@ -449,6 +474,9 @@ impl ClusterView {
             omissions: Default::default(),
             empty_starts: Default::default(),
             often_isolated: None,
+            awaited: Default::default(),
+            client_address: None,
+            blocked_address: None,
             token_expires_at: None,
             nodes,
             leader,
@@ -468,7 +496,7 @@ impl ClusterView {
         };
 
         // These parts are derived from the view itself, and later ones read earlier ones.
-        view.add_daemon_facts(daemon_facts::relayed(reports));
+        view.add_daemon_facts(daemon_facts::relayed(reports).into_iter().chain(daemons.iter().cloned()));
         view.repair_pause = daemons::repair_pause(&view, memory);
         view.omissions = memory.omissions.after(&view);
         view.empty_starts = memory.empty_starts.after(&view).starts;

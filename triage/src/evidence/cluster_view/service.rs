@@ -144,8 +144,9 @@ impl ServiceHealth {
         let affects_runs = |finding: &&Finding| {
             let is_client_refused =
                 finding.condition_reason() == Some(program::condition::Reason::ClientRefused.as_str());
+            let is_address_blocked = finding.cause == crate::Cause::ClientPath && finding.nodes.is_empty();
             finding.severity > Severity::Info
-                && (finding.cause.is(Property::AffectsRuns) || is_client_refused)
+                && (finding.cause.is(Property::AffectsRuns) || is_client_refused || is_address_blocked)
         };
         let Some(finding) = findings.into_iter().find(affects_runs) else { return };
 
@@ -378,8 +379,9 @@ fn follows_unseen_leader(view: &ClusterView, report: &Report) -> bool {
 /// network. Otherwise it is an outage.
 fn outage_or_unknown(view: &ClusterView) -> ServiceHealth {
     if view.reporting().next().is_none() {
-        let down_or_hung = view.nodes.iter().filter(|node| is_down_or_hung(node)).count();
-        return if down_or_hung * 2 > view.nodes.len() {
+        let is_known_down =
+            |node: &&NodeView| is_down_or_hung(node) || view.absent_pod(node.name()).is_some();
+        return if view.nodes.iter().filter(is_known_down).count() * 2 > view.nodes.len() {
             ServiceHealth::outage("no node answers")
         } else {
             ServiceHealth::of(ServiceState::Unknown)
