@@ -67,6 +67,8 @@ pub struct Backlog {
     workers: Vec<WorkerView>,
     /// A worker of each pool that was scaled down long ago.
     forgotten_workers: Vec<WorkerView>,
+    /// The ids of the workers that are gone and have a replacement. Empty if no task is due.
+    replaced: BTreeSet<String>,
     /// The number of pending tasks, due or not, without errands.
     pending: u64,
     /// The number of tasks that wait for their retry time.
@@ -87,6 +89,11 @@ impl Machine {
             workers: if due.is_empty() { Vec::new() } else { self.worker_views() },
             given_up_since_ms: if due.is_empty() { Vec::new() } else { self.given_up_waits(now_log_ms) },
             forgotten_workers: self.past.stopped_pools.workers(),
+            replaced: if due.is_empty() {
+                BTreeSet::new()
+            } else {
+                self.past.replacements.replaced().clone()
+            },
             due,
             not_started: self.queue.not_started().take(MAX_UNPLACEABLE).collect(),
             pending: (self.tasks.in_state(TaskState::Pending).len() as u64)
@@ -141,8 +148,12 @@ impl Backlog {
 
     /// Describes the tasks whose workers were all stopped in good order, if there are any.
     pub fn stopped_workers(&self) -> Option<StoppedWorkers> {
-        // Limited workers come and go with their CI jobs, so nobody expects them back.
-        let is_absent = |worker: &&WorkerView| !is_running(worker) && !worker.spec.is_limited();
+        // Limited workers come and go with their CI jobs, so nobody expects them back. Nor those that were replaced.
+        let is_replaced = |worker: &WorkerView| {
+            worker.state == WorkerState::Lost && self.replaced.contains(&worker.spec.worker_id)
+        };
+        let is_absent =
+            |worker: &&WorkerView| !is_running(worker) && !worker.spec.is_limited() && !is_replaced(worker);
         let absent = Vec::from_iter(self.workers.iter().chain(&self.forgotten_workers).filter(is_absent));
         if absent.is_empty() {
             return None;

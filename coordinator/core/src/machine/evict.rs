@@ -137,7 +137,7 @@ impl Machine {
     fn forget_worker(&mut self, id: &str, at: Stamp, effects: &mut Vec<Effect>) {
         let Some(worker) = self.workers.remove(id) else { return };
         self.records_hash = self.records_hash.wrapping_sub(worker.hash);
-        self.past.stopped_pools.note_forgotten(&worker);
+        self.past.note_forgotten(&worker);
 
         // An automatic hold ends with the record. An operator's hold stays, in case the worker returns.
         let has_automatic_hold = self.holds.trials(id).is_some();

@@ -325,7 +325,10 @@ impl Machine {
         let is_new = previous.is_none();
         if let Some(previous) = previous {
             self.records_hash = self.records_hash.wrapping_sub(previous.hash);
+            self.past.replacements.note_return(&previous, spec);
             worker.carry_over(previous);
+        } else {
+            self.past.replacements.note_arrival(&worker);
         }
 
         self.records_hash = self.records_hash.wrapping_add(worker.hash);
@@ -387,6 +390,7 @@ impl Machine {
         }
 
         if worker.standing == WorkerStatus::Draining && worker.leases.is_empty() {
+            self.remember_stop(id, at.log_ms);
             self.set_standing(id, WorkerStatus::Stopped, at, effects);
             effects.push(event(EventKind::WorkerStopped, id, String::new(), at));
             return Reply::Done;

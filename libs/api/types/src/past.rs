@@ -85,6 +85,8 @@ pub struct WorkTrends {
     /// Set while tasks wait for the remaining workers after other workers were lost.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_capacity: Option<LostCapacity>,
+    /// How many of the lost workers were replaced by workers with other ids.
+    pub replaced_workers: u64,
     /// Set while most tasks fail, although most of the earlier tasks passed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failing_tasks: Option<FailingTasks>,

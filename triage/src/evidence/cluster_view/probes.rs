@@ -155,7 +155,9 @@ impl ClusterView {
         let present = self.workers(&[WorkerState::Active, WorkerState::Busy]);
         let lost = self.workers(&[WorkerState::Lost]);
         if present == 0 {
-            return match lost {
+            // If the replacements have stopped since, their predecessors are not why no worker is left.
+            let replaced = self.trends().map_or(0, |trends| trends.replaced_workers);
+            return match lost.saturating_sub(replaced) {
                 0 => None,
                 1 => Some("the only worker was lost".to_owned()),
                 2 => Some("both workers were lost".to_owned()),

@@ -5,7 +5,8 @@
 //!
 //! For each *demand* (what a task requires of its worker), the code compares two numbers: the slots of the *fleet*,
 //! which is the set of workers that would take such a task, and the slots that the fleet had before the losses. No
-//! earlier fleet is stored. It is reconstructed from the times at which workers joined and were lost.
+//! earlier fleet is stored. It is reconstructed from the times at which workers joined and were lost. A worker whose
+//! replacement joined before it failed is not among the losses, or the fleet would seem to have had both.
 //!
 //! Losses that follow each other within `WAVE_GAP_MS` form one *wave*.
 

@@ -13,11 +13,12 @@ mod capacity;
 mod crashes;
 mod ends;
 mod pools;
+mod replacements;
 mod turns;
 
 pub use ends::EndedAttempt;
 
-use super::Machine;
+use super::{Machine, WorkerStatus};
 use api::past::WorkTrends;
 
 /// The recent history, in independent parts.
@@ -26,8 +27,20 @@ pub(super) struct Past {
     pub(super) crashes: crashes::Crashes,
     pub(super) ends: ends::Ends,
     pub(super) losses: capacity::Losses,
+    pub(super) replacements: replacements::Replacements,
     pub(super) stopped_pools: pools::StoppedPools,
     pub(super) turns: turns::Turns,
+}
+
+impl Past {
+    /// Notes that a worker's record has left the machine.
+    pub(super) fn note_forgotten(&mut self, worker: &super::Worker) {
+        // What became of the pool is told by the worker's replacement.
+        if !self.replacements.replaced().contains(worker.id()) {
+            self.stopped_pools.note_forgotten(worker);
+        }
+        self.replacements.forget(worker);
+    }
 }
 
 impl Machine {
@@ -35,6 +48,11 @@ impl Machine {
     pub fn trends(&self, now_ms: u64) -> WorkTrends {
         let mut trends = WorkTrends::default();
         trends.crashing_workers = self.past.crashes.repeated(now_ms);
+
+        let replaced =
+            self.past.replacements.replaced().iter().filter_map(|id| self.workers.get(id.as_str()));
+        trends.replaced_workers =
+            replaced.filter(|worker| worker.standing == WorkerStatus::Lost).count() as u64;
 
         // In maintenance, every task waits on purpose.
         if !self.maintenance {
@@ -46,11 +64,26 @@ impl Machine {
 
     /// Notes that a worker has stopped responding. To be called before the worker is marked as lost.
     pub(super) fn remember_loss(&mut self, worker_id: &str, log_ms: u64) {
-        let Some(worker) = self.workers.get(worker_id).filter(|worker| worker.is_expected_to_stay()) else {
+        let Some(worker) = self.workers.get(worker_id) else { return };
+
+        // A worker is declared lost only after `worker_lost_ms` of silence, so it failed that much earlier.
+        let failed_ms = log_ms.saturating_sub(self.limits.worker_lost_ms);
+        let was_replaced_before = self.past.replacements.note_departure(worker, failed_ms);
+        if !worker.is_expected_to_stay() {
             return;
-        };
+        }
+
         self.past.crashes.note(&worker.spec, log_ms, self.limits.workers as usize);
-        self.past.losses.note(worker, self.queue.waiting_len(), log_ms, self.limits.workers as usize);
+        if !was_replaced_before {
+            self.past.losses.note(worker, self.queue.waiting_len(), log_ms, self.limits.workers as usize);
+        }
+    }
+
+    /// Notes that a worker has drained and exited.
+    pub(super) fn remember_stop(&mut self, worker_id: &str, log_ms: u64) {
+        if let Some(worker) = self.workers.get(worker_id) {
+            self.past.replacements.note_departure(worker, log_ms);
+        }
     }
 
     /// Notes a registration that will be accepted. To be called before the worker's record changes.
@@ -73,6 +106,6 @@ impl Machine {
 impl super::Worker {
     /// False for a draining worker, and for a limited worker, such as that of a CI job, which ends with the job.
     fn is_expected_to_stay(&self) -> bool {
-        self.standing != super::WorkerStatus::Draining && !self.spec.is_limited()
+        self.standing != WorkerStatus::Draining && !self.spec.is_limited()
     }
 }

@@ -104,6 +104,45 @@ fn lost_workers_are_missed_for_as_long_as_the_queue_lasts_until_they_are_replace
 }
 
 #[test]
+fn workers_are_not_missed_if_their_replacements_joined_before_they_failed() {
+    let mut farm = busy_farm();
+    for id in ["new-a", "new-b", "new-c"] {
+        farm.register(id);
+    }
+    farm.run(60, 0, sound);
+    for id in ["a", "b", "c"] {
+        farm.lose(id);
+    }
+
+    farm.submit(1_000);
+    assert_eq!(missed_after(&mut farm, 40), None);
+    assert_eq!(trends(&farm).replaced_workers, 3);
+
+    farm.lose("new-b");
+    farm.lose("new-c");
+    farm.submit(1_000);
+    assert_eq!(missed_after(&mut farm, 40).unwrap(), ["new-b", "new-c"]);
+}
+
+#[test]
+fn a_pool_is_scaled_to_zero_although_its_earlier_workers_were_lost() {
+    let mut farm = Farm::of(&["old"]);
+    farm.lose("old");
+    farm.register("new");
+    farm.run(20, 0, sound);
+    drain(&mut farm, "new");
+    farm.lose("new");
+
+    farm.submit(1);
+    farm.run(1, 0, sound);
+    assert_eq!(trends(&farm).replaced_workers, 1);
+    assert!(farm.machine.backlog(farm.machine.log_ms()).stopped_workers().is_some());
+
+    farm.register("old");
+    assert_eq!(trends(&farm).replaced_workers, 0);
+}
+
+#[test]
 fn a_mistyped_command_that_waits_for_a_lost_worker_is_no_lack_of_slots() {
     let mut farm = Farm::of(THREE);
     farm.apply(Command::RaiseVersion { to: 5 });
