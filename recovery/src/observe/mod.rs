@@ -15,6 +15,7 @@ pub mod incidents;
 pub mod members;
 pub mod monitor;
 pub mod observation;
+pub mod pods;
 pub mod recorded_look;
 pub mod relay;
 
@@ -118,6 +119,7 @@ impl Observer {
             at: clock.now(),
             reports,
             secure: self.secure,
+            is_in_pod: program::installation::own() == api::installation::Installation::Kubernetes,
             own_statements: self.conditions.statements(),
             daemons: vec![this_daemon],
             ..Input::default()

@@ -110,7 +110,7 @@ fn was_away(now: &ClusterView, window: &Window, name: &str) -> bool {
 /// report while another peer hears it.
 fn is_broken(view: &ClusterView, link: &Link, limits: &Limits) -> bool {
     let is_silent = link.hearing == Hearing::Silent || link.last_contact_ms.is_some_and(|ms| ms >= SILENT_MS);
-    if !is_silent {
+    if !is_silent || view.awaits_link(link) {
         return false;
     }
 

@@ -175,6 +175,8 @@ impl Node {
             Some(fence.detail)
         } else if check.isolated || leader_is_unreachable {
             Some("it is cut off from its cluster".into())
+        } else if self.transport().is_some_and(|transport| transport.awaits_dns()) {
+            Some("it has just started, and is not yet connected both ways with every running peer".into())
         } else if sheds_reads {
             Some("a containment sends reads to other nodes".into())
         } else {

@@ -162,6 +162,10 @@ pub struct PeerHealth {
 pub(super) struct PeerState {
     /// True while this node's connection to the peer is up.
     pub(super) connected: bool,
+    /// Whether this process has ever been connected to the peer.
+    pub(super) has_answered: bool,
+    /// Whether the peer has ever opened a connection to this process.
+    pub(super) has_called: bool,
     /// When the peer last sent something, by [`Transport::now_ms`](super::transport::Transport::now_ms).
     pub(super) last_heard_ms: Option<u64>,
     /// The round trip to the peer, and the offset of its clock.
@@ -196,6 +200,12 @@ pub(super) struct PeerState {
 }
 
 impl PeerState {
+    /// Whether the peer is running, and only one of the two connections with it has been made so far.
+    pub(super) fn is_half_connected(&self, now_ms: u64) -> bool {
+        let is_running = self.last_heard_ms.is_some_and(|at| now_ms.saturating_sub(at) < ALIVE_MS);
+        is_running && self.has_answered != self.has_called
+    }
+
     /// Records a peer's handshake. Refuses a second process of one incarnation, and a process whose data directory is
     /// an older copy.
     pub(super) fn admit(
@@ -353,6 +363,16 @@ mod tests {
         state.boot_heard_ms = None;
         let restarted = state.admit(&handshake(2, 20, 322), 4, 0).unwrap_err();
         assert!(!restarted.may_be_late);
+    }
+
+    #[test]
+    fn only_a_running_peer_is_expected_to_call_back() {
+        let mut state = PeerState { has_answered: true, last_heard_ms: Some(1_000), ..PeerState::default() };
+        assert!(state.is_half_connected(1_100));
+        assert!(!state.is_half_connected(1_000 + ALIVE_MS));
+
+        state.has_called = true;
+        assert!(!state.is_half_connected(1_100));
     }
 
     #[test]

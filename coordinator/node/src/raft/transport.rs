@@ -79,6 +79,8 @@ const PAUSE_AFTER_BREAK: Duration = Duration::from_millis(1);
 const SILENCE_LIMIT: Duration = Duration::from_secs(3);
 /// The owner thread reads the clock every 10 ms. A longer gap than this means that this process was paused.
 const AWAKE_STEP_MS: u64 = 200;
+/// How long DNS caches may give a new process's former address, or none. Kubernetes caches answers for 30 s.
+const DNS_CACHE_LIMIT: Duration = Duration::from_secs(60);
 /// How long a stopping node waits for its goodbyes to be sent.
 const GOODBYE_LIMIT: Duration = Duration::from_millis(500);
 
@@ -400,6 +402,20 @@ impl Transport {
         self.peers.read().values().map(health_of).collect()
     }
 
+    /// Whether this process is new, and DNS caches may still keep it and a running peer from connecting both ways.
+    ///
+    /// A rollout stops the next node as soon as this one is ready. If that is the leader, the others can elect a new one
+    /// only if each reaches the other.
+    pub fn awaits_dns(&self) -> bool {
+        let has_host_name = self.local.member.address.parse::<std::net::SocketAddr>().is_err();
+        if !has_host_name || self.began.elapsed() >= DNS_CACHE_LIMIT {
+            return false;
+        }
+
+        let now_ms = self.now_ms();
+        self.peers.read().values().any(|peer| peer.state.lock().is_half_connected(now_ms))
+    }
+
     /// This node's Raft id.
     pub fn raft_id(&self) -> u64 {
         self.local.member.raft_id()
@@ -460,6 +476,7 @@ impl Transport {
     async fn serve_connection(&self, peer: &Peer, handshake: &Handshake, upgraded: Upgraded) {
         let connection = self.connection_count.fetch_add(1, Ordering::Relaxed);
         tracing::debug!(peer = %handshake.node_id, connection, "a peer connected");
+        peer.state.lock().has_called = true;
 
         let receiving = self.receive(peer, handshake.boot(), TokioIo::new(upgraded));
         tokio::select! {
@@ -625,6 +642,7 @@ impl Transport {
         {
             let mut state = peer.state.lock();
             state.connected = true;
+            state.has_answered = true;
             state.error = None;
             state.fault = None;
         }

@@ -17,7 +17,7 @@ use jiff::{SignedDuration, Timestamp};
 /// How long a new process may take to give its first report. After that, it counts as not responding.
 const START_SECONDS: f64 = 60.0;
 /// A peer counts as hearing a node if it has had contact within this time. Nodes signal each other ten times as often.
-const HEARD_MS: u64 = 1_000;
+pub(super) const HEARD_MS: u64 = 1_000;
 
 /// One reporting node's view of a peer: the id of the reporting node, and the status that it gives the peer.
 type PeerReport<'a> = (&'a str, &'a PeerStatus);
