@@ -190,7 +190,7 @@ async fn anomalies(State(shared): State<Arc<Shared>>) -> Response {
 /// Answers with the verdict of the last round, its open incidents, and the service's last 24 hours.
 async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
     let Some(model) = shared.latest_model() else { return refuse(&no_round_yet()) };
-    let ClusterView { round, at, service, cluster_ids, nodes, .. } = model.view.as_ref();
+    let ClusterView { round, at, service, cluster_ids, nodes, client_address, .. } = model.view.as_ref();
 
     let with_start = |incident: &triage::Incident| {
         let mut fields = serde_json::json!(incident);
@@ -209,7 +209,7 @@ async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
         "at": at,
         "age_ms": shared.time_since_last_round().as_millis() as u64,
         "cluster_ids": cluster_ids,
-        "addresses": nodes.iter().map(|node| &node.address).collect::<Vec<_>>(),
+        "addresses": nodes.iter().map(|node| &node.address).chain(client_address).collect::<Vec<_>>(),
         "service": service,
         "paused": verdict.paused,
         "protection": verdict.protection,

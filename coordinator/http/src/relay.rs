@@ -2,10 +2,12 @@
 
 use crate::App;
 use crate::layers::request_id;
-use api::FORWARDED_BY;
+use crate::problem::{ApiError, ApiResult};
+use api::{ErrorCode, FORWARDED_BY};
 use axum::body::Body;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
+use axum::http::response::Builder;
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::Response;
 use coordinator_core::members::MemberStatus;
@@ -79,16 +81,24 @@ impl Relay {
             return None;
         }
 
-        let mut response = Response::builder().status(status).header(FORWARDED_BY, own_name);
-        for name in [header::CONTENT_TYPE, header::CONTENT_LENGTH, header::CONTENT_DISPOSITION] {
-            if let Some(value) = answer.headers().get(&name) {
-                response = response.header(name, value);
-            }
-        }
-        let chunks =
-            answer.bytes_stream().timeout(SILENCE_LIMIT).map(|chunk| chunk?.map_err(std::io::Error::other));
-        response.body(Body::from_stream(chunks)).ok()
+        let response = Response::builder().status(status).header(FORWARDED_BY, own_name);
+        with_streamed_body(response, answer).ok()
     }
+}
+
+/// Completes `response` with the body of a peer's `answer`, and with the headers that describe that body.
+pub(crate) fn with_streamed_body(mut response: Builder, answer: reqwest::Response) -> ApiResult<Response> {
+    for name in [header::CONTENT_TYPE, header::CONTENT_LENGTH, header::CONTENT_DISPOSITION] {
+        if let Some(value) = answer.headers().get(&name) {
+            response = response.header(name, value);
+        }
+    }
+
+    let chunks =
+        answer.bytes_stream().timeout(SILENCE_LIMIT).map(|chunk| chunk?.map_err(std::io::Error::other));
+    response.body(Body::from_stream(chunks)).map_err(|error| {
+        ApiError::new(ErrorCode::Internal, format!("can't pass on the answer of a peer: {error}"))
+    })
 }
 
 async fn until_unreachable(app: &App, peer: &MemberStatus) {

@@ -3,10 +3,11 @@
 //! `status` shows a table of the nodes below a verdict, which is the headline and the open incidents. The verdict comes
 //! from the monitor. If the monitor can't give one, the command examines the nodes itself.
 
+use crate::peers::{Answered, Routes};
 use api::cluster::{PeerStatus, Role, Status};
 use api::upgrade::Upgrade;
 use api::worker::held_text;
-use cli_base::leader::{STATUS_LIMIT, leader_status, reason, status_of};
+use cli_base::leader::{STATUS_LIMIT, leader_status, reason};
 use cli_base::style::{Palette, Tone};
 use cli_base::verdict::{self, SourcedVerdict, VerdictArgs};
 use cli_base::{CliError, ClusterArgs, EXIT_NOT_SO, print};
@@ -70,6 +71,9 @@ struct NodeAnswer {
     /// Why the node would fail to start if it were restarted.
     #[serde(skip)]
     start_fault: Option<String>,
+    /// Whether the node passes questions on to other members.
+    #[serde(skip)]
+    relays: bool,
     /// True if the address answered, but with an error or with something that is not a status.
     #[serde(skip)]
     refused: bool,
@@ -132,34 +136,50 @@ fn statuses(nodes: &[NodeAnswer]) -> impl Iterator<Item = &Status> {
 }
 
 impl StatusCommand {
-    /// Asks every node for its status. Returns their answers, and the verdict on the cluster together with its source.
-    async fn collect(&self, client: &Client) -> Result<(Vec<NodeAnswer>, SourcedVerdict), CliError> {
-        let nodes = ask_all_nodes(client).await;
+    /// Returns the verdict on the cluster of these nodes, together with its source.
+    async fn judge(&self, nodes: &[NodeAnswer], routes: &Routes) -> Result<SourcedVerdict, CliError> {
         let cluster_ids: Vec<String> =
-            statuses(&nodes).filter_map(|status| status.cluster_id.clone()).collect();
+            statuses(nodes).filter_map(|status| status.cluster_id.clone()).collect();
         let addresses: Vec<String> = nodes.iter().map(|node| node.address.clone()).collect();
 
         let monitor_answer =
             self.verdict.ask_for_verdict(&cluster_ids, &addresses, self.cluster.ca.as_deref()).await;
-        let sourced = match monitor_answer {
+        let mut sourced = match monitor_answer {
             Ok(from_monitor) if !from_monitor.is_blind => from_monitor,
             // The monitor gave no verdict, or it is blind: it gets no reports from the nodes. So this command examines
             // the nodes itself.
             failed_or_blind => {
-                let own_round =
-                    verdict::observe(&self.cluster, addresses, cluster_ids.first(), DIAGNOSIS_LIMIT).await?;
+                let client = self.cluster.client()?;
+                let relays = routes.relays.clone();
+                let own_round = verdict::observe_through(
+                    &client,
+                    addresses,
+                    relays,
+                    cluster_ids.first(),
+                    DIAGNOSIS_LIMIT,
+                )
+                .await?;
                 SourcedVerdict::best(failed_or_blind, &own_round)
             }
         };
-        Ok((nodes, sourced))
+        sourced.not_checked.clone_from(&routes.remark);
+        Ok(sourced)
     }
 
     /// Shows the status repeatedly, even during an outage, until standard output is closed.
     async fn watch(&self, mut client: Client) -> Result<u8, CliError> {
         let can_clear = std::io::stdout().is_terminal() && std::env::var("TERM").as_deref() != Ok("dumb");
         let clear = if can_clear { CLEAR_SCREEN } else { "\n" };
+        let mut with_peers = None;
         loop {
-            let (nodes, sourced) = self.collect(&client).await?;
+            // The peers' addresses are added only when needed, because a balancer would no longer be recognized among them.
+            let (mut nodes, mut routes) = ask_all_nodes(&client).await;
+            let has_lost_cluster = statuses(&nodes).all(|status| status.peers.is_empty());
+            if has_lost_cluster && let Some(wider) = with_peers.take() {
+                client = wider;
+                (nodes, routes) = ask_all_nodes(&client).await;
+            }
+            let sourced = self.judge(&nodes, &routes).await?;
 
             let at = jiff::Timestamp::now();
             let first_line = if self.cluster.json {
@@ -179,7 +199,7 @@ impl StatusCommand {
                 show(&sourced, &nodes);
             }
 
-            client = with_answering_peers(client, &nodes)?;
+            with_peers = with_answering_peers(&client, &nodes, &routes)?;
             tokio::time::sleep(WATCH_PAUSE).await;
         }
     }
@@ -190,7 +210,8 @@ impl StatusCommand {
             return self.watch(client).await;
         }
 
-        let (nodes, sourced) = self.collect(&client).await?;
+        let (nodes, routes) = ask_all_nodes(&client).await;
+        let sourced = self.judge(&nodes, &routes).await?;
         if self.cluster.json {
             print::json(&json!({ "nodes": nodes, "verdict": sourced }));
         } else {
@@ -208,20 +229,26 @@ impl StatusCommand {
     }
 }
 
-/// Returns a client that has the addresses of `client`, and also those of the peers that have sent a status.
+/// Returns a client that has the addresses of `client`, and also those of the peers that have sent a status at their own
+/// addresses. Returns `None` if there is no such peer.
 ///
 /// The node that the user named may fail later. `status --watch` can then still ask its peers.
-fn with_answering_peers(client: Client, nodes: &[NodeAnswer]) -> Result<Client, CliError> {
+fn with_answering_peers(
+    client: &Client,
+    nodes: &[NodeAnswer],
+    routes: &Routes,
+) -> Result<Option<Client>, CliError> {
     let is_known = |node: &NodeAnswer| client.addresses().contains(&node.address);
-    let has_new_peer = nodes.iter().any(|node| node.status.is_some() && !is_known(node));
+    let answers_directly = |node: &NodeAnswer| node.status.is_some() && !routes.is_relayed(&node.address);
+    let has_new_peer = nodes.iter().any(|node| answers_directly(node) && !is_known(node));
     if !has_new_peer {
-        return Ok(client);
+        return Ok(None);
     }
 
     let scheme = client::http::scheme(client.is_secure());
-    let to_ask = nodes.iter().filter(|node| node.status.is_some() || is_known(node));
+    let to_ask = nodes.iter().filter(|node| answers_directly(node) || is_known(node));
     let urls: Vec<String> = to_ask.map(|node| format!("{scheme}://{}", node.address)).collect();
-    Ok(Client::with_access(urls, client.access().clone())?)
+    Ok(Some(Client::with_access(urls, client.access().clone())?))
 }
 
 /// The error for when none of the `nodes` has sent a status.
@@ -232,20 +259,27 @@ fn no_status_error(nodes: &[NodeAnswer]) -> CliError {
 }
 
 /// Asks every address that the user gave, and then the peers that those nodes name.
-async fn ask_all_nodes(client: &Client) -> Vec<NodeAnswer> {
+async fn ask_all_nodes(client: &Client) -> (Vec<NodeAnswer>, Routes) {
     let given: Vec<String> = client.addresses().to_vec();
-    let mut nodes = join_all(given.iter().map(|address| ask_node(client, address))).await;
+    let mut nodes = join_all(given.iter().map(|address| ask_node(client.at(address), address))).await;
+
+    let answered = Vec::from_iter(nodes.iter().filter_map(|node| {
+        Some(Answered { address: &node.address, status: node.status.as_ref()?, relays: node.relays })
+    }));
+    let routes = Routes::find(client, &answered).await;
 
     // From this host, a peer's address may lead to some other program, which must not get the token. So `peers::visit`
     // first checks that the address belongs to this cluster, and passes the result as `confirmed`.
-    let known_statuses = statuses(&nodes).collect();
-    let ask_peer = |address: String, confirmed: Result<(), String>| async move {
-        match confirmed {
-            Ok(()) => ask_node(client, &address).await,
-            Err(why) => NodeAnswer { address, error: Some(why), ..NodeAnswer::default() },
+    let ask_peer = |address: String, confirmed: Result<(), String>| {
+        let node = routes.client(client, &address);
+        async move {
+            match confirmed {
+                Ok(()) => ask_node(node, &address).await,
+                Err(why) => NodeAnswer { address, error: Some(why), ..NodeAnswer::default() },
+            }
         }
     };
-    let others = crate::peers::visit(&client.with_deadline(STATUS_LIMIT), known_statuses, ask_peer).await;
+    let others = crate::peers::visit(&client.with_deadline(STATUS_LIMIT), &answered, &routes, ask_peer).await;
     nodes.extend(others);
 
     // A node that sent no status gets the name that its peers have for its address.
@@ -254,13 +288,14 @@ async fn ask_all_nodes(client: &Client) -> Vec<NodeAnswer> {
         let peer = peers.iter().find(|peer| peer.address == unnamed.address);
         unnamed.node_id = peer.map(|peer| peer.node_id.clone());
     }
-    nodes
+    (nodes, routes)
 }
 
-/// Asks one node for its status and, if it answers, for its report.
-async fn ask_node(client: &Client, address: &str) -> NodeAnswer {
+/// Asks one node for its status and, if it answers, for its report. The node is shown under `address`.
+async fn ask_node(node: Client, address: &str) -> NodeAnswer {
+    let node = node.with_deadline(STATUS_LIMIT);
     let mut answer = NodeAnswer { address: address.to_owned(), ..NodeAnswer::default() };
-    let status = match status_of(client, address).await {
+    let mut status: Status = match node.get("/api/status").await {
         Ok(status) => status,
         Err(error) => {
             answer.refused = matches!(error, ClientError::Problem(_) | ClientError::Malformed { .. });
@@ -270,8 +305,12 @@ async fn ask_node(client: &Client, address: &str) -> NodeAnswer {
     };
 
     // The report only adds details, so the node is shown even if it sends none.
-    let node = client.at(address).with_deadline(STATUS_LIMIT);
     if let Ok((report, facts)) = cli_base::long_work::report_and_facts(&node).await {
+        // A balancer may have sent the second request to another node.
+        if report.status.node_id != status.node_id {
+            status = report.status.clone();
+        }
+        answer.relays = facts.relays;
         answer.progress = storage::progress(&report);
         answer.storage_warnings = storage::unfinished_checks(&report, &facts);
         if let Some(why) = storage::write_fault(&report.db) {

@@ -1,8 +1,29 @@
 //! Visits the members of a cluster that the user did not name, but that the named nodes list as their peers.
+//!
+//! A named address may be an *entry*: a load balancer that leads to another node each time, or a tunnel beyond which the
+//! members' own addresses can't be reached. Each question then names the node that is to answer it ([`api::relay`]).
 
-use api::cluster::{PeerStatus, Status};
+use api::cluster::{PeerStatus, Role, Status};
+use cli_base::roll_call::ask_peer;
 use client::Client;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use program::headline::fill;
 use std::collections::BTreeMap;
+use std::time::Duration;
+use triage::evidence::scrape::Relay;
+
+/// How long a peer may take to show that it can be reached at its own address.
+const DIRECT_LIMIT: Duration = Duration::from_secs(1);
+
+/// A node that has answered at an address that the user gave.
+#[derive(Clone, Copy)]
+pub struct Answered<'a> {
+    pub address: &'a str,
+    pub status: &'a Status,
+    /// Whether the node passes questions on to other members.
+    pub relays: bool,
+}
 
 /// A member as one of the answering nodes lists it.
 struct ListedPeer<'a> {
@@ -11,20 +32,133 @@ struct ListedPeer<'a> {
     cluster_id: Option<&'a str>,
 }
 
+/// How this host reaches the nodes.
+#[derive(Debug, Default)]
+pub struct Routes {
+    /// The nodes that are asked through an entry, by the address under which they are shown.
+    pub relays: BTreeMap<String, Relay>,
+    /// What could not be checked from this host, for the user.
+    pub remark: Option<String>,
+}
+
+impl Routes {
+    /// Finds out whether the `answered` nodes were reached through entries, and whether their peers must be too.
+    pub async fn find(client: &Client, answered: &[Answered<'_>]) -> Routes {
+        let mut routes = Routes::default();
+        let entries = possible_entries(client.addresses().len(), answered);
+        let Some(entry) = entries.iter().max_by_key(|entry| entry.relays) else { return routes };
+
+        // A balancer may lead elsewhere next time, so each entry stands for the node that it has led to first.
+        for entry in entries.iter().filter(|entry| entry.relays) {
+            routes.add(entry.address, entry, &entry.status.node_id);
+        }
+
+        // If one peer can be reached, this host is on the members' network, and a peer that can't is a real fault.
+        let peers = unasked_peers(client, answered);
+        if is_any_reached_directly(client, &peers).await {
+            return routes;
+        }
+
+        if entry.relays {
+            for ListedPeer { peer, .. } in &peers {
+                routes.add(&peer.address, entry, &peer.node_id);
+            }
+        }
+        routes.remark = remark(entry, &peers);
+        routes
+    }
+
+    fn add(&mut self, address: &str, entry: &Answered<'_>, node_id: &str) {
+        let relay = Relay { via: entry.address.to_owned(), node_id: node_id.to_owned() };
+        self.relays.insert(address.to_owned(), relay);
+    }
+
+    /// Whether the node at `address` is asked at another address.
+    pub fn is_relayed(&self, address: &str) -> bool {
+        self.relays.get(address).is_some_and(|relay| relay.via != address)
+    }
+
+    /// A client of the node that is shown under `address`.
+    pub fn client(&self, client: &Client, address: &str) -> Client {
+        match self.relays.get(address) {
+            Some(relay) => client.at(&relay.via).for_node(&relay.node_id),
+            None => client.at(address),
+        }
+    }
+}
+
+/// The answers whose addresses may be entries. There are none if the user gave an address for each member, or an address
+/// by which the members know one of them.
+fn possible_entries<'a>(given_count: usize, answered: &[Answered<'a>]) -> Vec<Answered<'a>> {
+    let mut peers = answered.iter().flat_map(|node| &node.status.peers);
+    if peers.any(|peer| answered.iter().any(|node| node.address == peer.address)) {
+        return Vec::new();
+    }
+
+    let may_be_entry = |node: &Answered<'_>| {
+        let is_member =
+            matches!(node.status.role, Role::Leader | Role::Follower | Role::Candidate | Role::Learner);
+        is_member && given_count <= node.status.peers.len()
+    };
+    answered.iter().copied().filter(may_be_entry).collect()
+}
+
+/// Whether one of the peers answers this host at its own address.
+async fn is_any_reached_directly(client: &Client, peers: &[ListedPeer<'_>]) -> bool {
+    let questions = FuturesUnordered::new();
+    for ListedPeer { peer, cluster_id } in peers {
+        questions.push(async move {
+            let answer =
+                ask_peer(client, peer.address.clone(), cluster_id.map(str::to_owned), DIRECT_LIMIT).await;
+            answer.is_some_and(|(_, status)| status.node_id == peer.node_id)
+        });
+    }
+    questions.any(std::future::ready).await
+}
+
+/// Says what was not checked about those of the `peers` that only `entry` reaches.
+fn remark(entry: &Answered<'_>, peers: &[ListedPeer<'_>]) -> Option<String> {
+    let hidden = peers.iter().filter(|listed| listed.peer.reachable);
+    let names = Vec::from_iter(hidden.map(|listed| listed.peer.node_id.clone()));
+    if names.is_empty() {
+        return None;
+    }
+
+    let remark = if entry.relays {
+        let subject = fill("NAMES [was|were]", "NAMES", &names, "");
+        format!(
+            "{subject} asked through {}, because this host can't reach the members' own addresses. Whether other \
+             clients can was not checked",
+            entry.address
+        )
+    } else {
+        format!(
+            "{} reaches {}, but runs a release that can't pass questions on. If this host has no route to the \
+             members' own addresses, ignore what is said about them",
+            entry.status.node_id,
+            program::headline::in_words(&names)
+        )
+    };
+    Some(remark)
+}
+
 /// Calls `visit_address` concurrently for each peer of the `answered` nodes that has not been asked yet.
 ///
 /// The callback gets the peer's address, and the result of checking that this address belongs to the cluster. An error
 /// says why the address must not be sent the token.
 pub async fn visit<T, F: Future<Output = T>>(
     client: &Client,
-    answered: Vec<&Status>,
+    answered: &[Answered<'_>],
+    routes: &Routes,
     visit_address: impl Fn(String, Result<(), String>) -> F,
 ) -> Vec<T> {
     let visit_address = &visit_address;
     let mut visits = Vec::new();
-    for ListedPeer { peer, cluster_id } in unasked_peers(client, &answered) {
+    for ListedPeer { peer, cluster_id } in unasked_peers(client, answered) {
         visits.push(async move {
             let confirmed = match cluster_id {
+                // The token goes only to the entry, which the user has named.
+                _ if routes.is_relayed(&peer.address) => Ok(()),
                 Some(cluster_id) => client.confirm_peer(&peer.address, cluster_id).await,
                 // A node without a cluster names the peers in its config.
                 None => Ok(()),
@@ -38,11 +172,11 @@ pub async fn visit<T, F: Future<Output = T>>(
 
 /// Returns one entry for each member that has not answered and whose address the client does not have.
 /// The entries are in order of node id.
-fn unasked_peers<'a>(client: &Client, answered: &[&'a Status]) -> Vec<ListedPeer<'a>> {
+fn unasked_peers<'a>(client: &Client, answered: &[Answered<'a>]) -> Vec<ListedPeer<'a>> {
     let mut listed = Vec::new();
-    for &status in answered {
+    for &Answered { status, .. } in answered {
         for peer in &status.peers {
-            let has_answered = answered.iter().any(|other| other.node_id == peer.node_id);
+            let has_answered = answered.iter().any(|other| other.status.node_id == peer.node_id);
             if !has_answered && !client.addresses().contains(&peer.address) {
                 listed.push(ListedPeer { peer, cluster_id: status.cluster_id.as_deref() });
             }

@@ -108,7 +108,7 @@ pub async fn status_at(client: &Client, address: &str, limit: Duration) -> Resul
 ///
 /// Returns None if the address does not answer, or if it leads to another cluster or program, as it may from this host.
 /// Without a `cluster_id`, that can't be checked, so the address is not asked.
-async fn ask_peer(
+pub async fn ask_peer(
     client: &Client,
     address: String,
     cluster_id: Option<String>,

@@ -6,9 +6,10 @@
 
 use crate::profile::file_variable;
 use crate::style::{Palette, Tone};
-use crate::{CliError, ClusterArgs, connection, print};
+use crate::{CliError, connection, print};
 use client::http::Access;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use triage::account::message::{Message, State};
@@ -16,6 +17,7 @@ use triage::detectors::Limits;
 use triage::diagnosis::cause::Place;
 use triage::evidence::cluster_view::ServiceState;
 use triage::evidence::roster::Target;
+use triage::evidence::scrape::Relay;
 use triage::observer::{Input, Round};
 use triage::verdict::{IncidentSummary, MonitorAnswer, Verdict};
 use triage::{Cause, Observer, Scraper, Severity};
@@ -64,6 +66,9 @@ pub struct SourcedVerdict {
     /// Why the verdict is not the monitor's.
     #[serde(skip_serializing_if = "Option::is_none")]
     monitor_error: Option<String>,
+    /// What the command could not check from its host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_checked: Option<String>,
     /// What is wrong with the monitor itself.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub monitor_faults: Vec<String>,
@@ -150,6 +155,7 @@ pub async fn ask_monitor(
         verdict,
         source: Source::Monitor,
         monitor_error: None,
+        not_checked: None,
         limits,
         monitor_faults,
         is_blind,
@@ -159,19 +165,20 @@ pub async fn ask_monitor(
 /// Observes the nodes in rounds as the monitor does, and returns the last round.
 ///
 /// It stops when an incident explains every sign of trouble, or when `limit` has passed.
-pub async fn observe(
-    cluster: &ClusterArgs,
+pub async fn observe_with(
+    client: &client::Client,
     addresses: Vec<String>,
     cluster_id: Option<&String>,
     limit: Duration,
 ) -> Result<Round, CliError> {
-    observe_with(&cluster.client()?, addresses, cluster_id, limit).await
+    observe_through(client, addresses, BTreeMap::new(), cluster_id, limit).await
 }
 
-/// Observes the nodes as [`observe`] does, with the token and the authorities of `client`.
-pub async fn observe_with(
+/// Observes the nodes as [`observe_with`] does. The addresses in `relays` are asked through their relays.
+pub async fn observe_through(
     client: &client::Client,
     addresses: Vec<String>,
+    relays: BTreeMap<String, Relay>,
     cluster_id: Option<&String>,
     limit: Duration,
 ) -> Result<Round, CliError> {
@@ -187,6 +194,7 @@ pub async fn observe_with(
         ..Target::seed(address)
     };
     scraper.watch(addresses.into_iter().map(target).collect());
+    scraper.set_relays(relays);
 
     let mut observer = Observer::new(Limits::default(), ROUND_INTERVAL.as_secs_f64()).of_running_cluster();
     let began = Instant::now();
@@ -245,6 +253,7 @@ impl SourcedVerdict {
             verdict,
             source,
             monitor_error: Some(monitor_error),
+            not_checked: None,
             monitor_faults: Vec::new(),
             limits: None,
             is_blind: false,
@@ -274,6 +283,7 @@ impl SourcedVerdict {
         let mut lines = vec![self.headline(palette)];
         lines.extend(self.next_step_unless_given().map(|step| print::visible(&step)));
         lines.extend(self.source_line().map(|origin| print::visible(&origin)));
+        lines.extend(self.not_checked_line().map(|line| print::visible(&line)));
 
         let shown = Vec::from_iter(self.verdict.incidents.iter().filter(|incident| is_shown(incident)));
         for incident in &shown {
@@ -296,6 +306,12 @@ impl SourcedVerdict {
 
     pub fn next_step(&self) -> Option<String> {
         self.verdict.next_step.as_ref().map(|step| format!("Next step: {step}"))
+    }
+
+    /// Returns a line that says what could not be checked, unless the verdict is the monitor's, which has checked it.
+    pub fn not_checked_line(&self) -> Option<String> {
+        let what = self.not_checked.as_ref().filter(|_| self.source != Source::Monitor)?;
+        Some(format!("({what})"))
     }
 
     /// Returns a line that says where the verdict comes from, if it is not the monitor's.

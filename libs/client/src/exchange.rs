@@ -86,6 +86,7 @@ impl Client {
 
         let status = response.status();
         let lacks_quorum = header(&response, api::NO_QUORUM).is_some();
+        let has_relay_failed = header(&response, api::relay::FAILURE).is_some();
         self.update_candidates(&response);
 
         let read = body::read(response, max_answer_bytes(path));
@@ -101,7 +102,10 @@ impl Client {
                 .map_err(|error| unparsable_success(status, &bytes, &error));
         }
 
-        if let Ok(problem) = serde_json::from_slice(&bytes) {
+        if let Ok(problem) = serde_json::from_slice::<Problem>(&bytes) {
+            if has_relay_failed {
+                return Err(Failed::Unconnected(problem.detail));
+            }
             return Err(Failed::Problem { problem, lacks_quorum });
         }
         let why = format!(
@@ -155,6 +159,7 @@ impl Client {
             // The value `?` asks the node to list the members in its answer.
             (api::MEMBERS, self.shared.candidates.wants_members().then_some("?")),
             (api::CLUSTER, to.member_of.as_deref()),
+            (api::relay::FOR_NODE, self.for_node.as_deref()),
             ("traceparent", self.traceparent.as_deref()),
         ] {
             if let Some(value) = value {

@@ -120,6 +120,8 @@ pub struct Client {
     waits_for_quorum: bool,
     /// Goes with every request as the header `traceparent`.
     traceparent: Option<Arc<str>>,
+    /// The value of the header [`api::relay::FOR_NODE`], if a certain member is to answer.
+    for_node: Option<Arc<str>>,
 }
 
 /// The state that a client shares with its clones.
@@ -205,7 +207,16 @@ impl Client {
         let http = connector(&access, secure)?.build().map_err(|e| AccessError::Client(error_chain(&e)))?;
         let shared = Shared::new(Candidates::of_cluster(addresses));
         let deadline = Duration::from_secs(10);
-        Ok(Client { http, access, secure, shared, deadline, waits_for_quorum: true, traceparent: None })
+        Ok(Client {
+            http,
+            access,
+            secure,
+            shared,
+            deadline,
+            waits_for_quorum: true,
+            traceparent: None,
+            for_node: None,
+        })
     }
 
     /// Returns a clone whose changes fail without waiting for their deadline if the cluster has lost its quorum.
@@ -228,7 +239,13 @@ impl Client {
     pub fn at(&self, address: &str) -> Self {
         let bare = address.trim().trim_start_matches("https://").trim_start_matches("http://");
         let candidates = Candidates::of_node(bare.trim_end_matches('/'));
-        Client { shared: Shared::new(candidates), ..self.clone() }
+        Client { shared: Shared::new(candidates), for_node: None, ..self.clone() }
+    }
+
+    /// Returns a clone whose questions about a node, such as `/api/status`, are answered by the member `node_id`,
+    /// whichever node receives them. This applies to [`Client::get`]; see [`api::relay`].
+    pub fn for_node(&self, node_id: &str) -> Self {
+        Client { for_node: Some(program::percent_encode(node_id).into()), ..self.clone() }
     }
 
     /// The client's credentials, and the authorities that it trusts.

@@ -3,6 +3,7 @@
 mod access;
 mod aged;
 mod alerts;
+mod balancers;
 mod changes;
 mod clocks;
 mod code_rules;

@@ -2,7 +2,11 @@
 //!
 //! Each node has its own time-out and its own pooled connection, so that a slow or silent node delays no
 //! other. The body is read up to a bound. Proxies of the environment are not used and redirects are not
-//! followed: the address asked is the address that answers.
+//! followed: the address asked is the address that answers, unless a [`Relay`] says otherwise.
+
+mod relayed;
+
+pub use relayed::Relay;
 
 use crate::evidence::probe::Prober;
 use crate::evidence::released;
@@ -17,7 +21,7 @@ use client::names::{self, Unresolved};
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
 use otlp::SpanKind;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::AsyncReadExt;
@@ -66,6 +70,8 @@ pub struct Scraper {
     /// Whether the nodes serve HTTPS.
     secure: bool,
     nodes: Vec<Target>,
+    /// How the nodes are reached that are not simply asked at their addresses, by address.
+    relays: BTreeMap<String, Relay>,
     /// How long each node may take to answer.
     timeout: Duration,
 }
@@ -100,6 +106,7 @@ impl Scraper {
             access,
             secure,
             nodes: Vec::new(),
+            relays: BTreeMap::new(),
             timeout,
         };
         scraper.watch(nodes.into_iter().map(Target::seed).collect());
@@ -110,6 +117,11 @@ impl Scraper {
     pub fn watch(&mut self, nodes: Vec<Target>) {
         let mut known = std::collections::HashSet::new();
         self.nodes = nodes.into_iter().filter(|node| known.insert(node.address.clone())).collect();
+    }
+
+    /// Asks the nodes at these addresses through relays from the next round on.
+    pub fn set_relays(&mut self, relays: BTreeMap<String, Relay>) {
+        self.relays = relays;
     }
 
     /// Sets the timeout for answers from the next round on. The connect timeout does not change.
@@ -137,8 +149,14 @@ impl Scraper {
 
     /// Asks and probes all nodes. The answers are in the order of `self.nodes`.
     async fn ask_all(&self) -> Vec<NodeReport> {
+        // A probe goes where a client on this host would go.
+        let probed = |target: &Target| match self.relays.get(&target.address) {
+            Some(relay) => Target::seed(relay.via.clone()),
+            None => target.clone(),
+        };
+        let probed = Vec::from_iter(self.nodes.iter().map(probed));
         let mut prober = self.prober.lock().await;
-        prober.begin(&self.nodes).await;
+        prober.begin(&probed).await;
         self.known_access
             .lock()
             .await
@@ -153,7 +171,12 @@ impl Scraper {
         answers.sort_unstable_by_key(|(position, _)| *position);
 
         for (_, answer) in &mut answers {
-            answer.probe = prober.result(&answer.address).await;
+            answer.probe = match self.relays.get(&answer.address) {
+                None => prober.result(&answer.address).await,
+                Some(relay) if answer.outcome.is_ok() => prober.result(&relay.via).await,
+                // Another node has answered that probe, so it must not make this one look alive.
+                Some(_) => None,
+            };
         }
         answers.into_iter().map(|(_, answer)| answer).collect()
     }
@@ -174,9 +197,11 @@ impl Scraper {
                 None => Ok(answer),
             }
         };
-        let outcome = match tokio::time::timeout(self.timeout, asking).await {
-            Ok(outcome) => outcome,
-            Err(_) => Err(ScrapeFailure::TimedOut { connected: true, waited_ms }),
+        let outcome = if let Some(relay) = self.relays.get(address) {
+            Box::pin(self.fetch_relayed_report(relay)).await
+        } else {
+            let answer = tokio::time::timeout(self.timeout, asking).await;
+            answer.unwrap_or(Err(ScrapeFailure::TimedOut { connected: true, waited_ms }))
         };
         if let Some(span) = &mut span {
             span.put("server.address", address.to_owned());
@@ -230,8 +255,12 @@ impl Scraper {
             return known.rules.clone();
         }
 
-        let url = format!("{}://{address}/api/auth/whoami", client::http::scheme(self.secure));
-        let request = self.http.get(url).timeout(deadline.checked_duration_since(Instant::now())?);
+        let path = "/api/auth/whoami";
+        let request = match self.relays.get(address) {
+            Some(relay) => self.relayed_request(relay, path),
+            None => self.http.get(format!("{}://{address}{path}", client::http::scheme(self.secure))),
+        };
+        let request = request.timeout(deadline.checked_duration_since(Instant::now())?);
         let response = self.access.authorize(request).send().await.ok()?;
         let rules = if response.status() == reqwest::StatusCode::NOT_FOUND {
             None
@@ -257,13 +286,15 @@ impl Scraper {
         if let Some(traceparent) = traceparent {
             request = request.header(otlp::context::TRACEPARENT, traceparent);
         }
-        let response = match request.send().await {
-            Ok(response) => response,
+        match request.send().await {
+            Ok(response) => self.read_report(response).await,
             Err(error) => {
-                return Err(classify_send_error(&error, self.timeout, self.secure.then_some(address)).await);
+                Err(classify_send_error(&error, self.timeout, self.secure.then_some(address)).await)
             }
-        };
+        }
+    }
 
+    async fn read_report(&self, response: reqwest::Response) -> Result<FullReport, ScrapeFailure> {
         let status = response.status();
         if !status.is_success() {
             let token =

@@ -47,7 +47,7 @@ pub(crate) fn other_cluster(membership: &'static str) -> Response {
 }
 
 /// Whether the request's route is closed to anonymous callers.
-fn needs_role(request: &Request) -> bool {
+pub(super) fn needs_role(request: &Request) -> bool {
     let found = table().find(request.method().as_str(), super::route_of(request));
     matches!(found, RouteMatch::Row(row) if row.allowed != RouteAccess::Anybody)
 }

@@ -135,6 +135,8 @@ pub fn decide(
 /// Sets the limits of the HTTP client that forwards requests. The client reuses connections and never retries.
 pub fn configure_client(builder: reqwest::ClientBuilder) -> reqwest::ClientBuilder {
     builder
+        // The lookup times out first, so that a name server that hangs is not mistaken for a firewall.
+        .dns_resolver(client::names::resolver(CONNECT_LIMIT * 19 / 20))
         .connect_timeout(CONNECT_LIMIT)
         .pool_idle_timeout(Duration::from_secs(30))
         .pool_max_idle_per_host(256)

@@ -9,6 +9,7 @@
 
 pub mod access;
 pub mod directions;
+mod for_node;
 pub mod forward;
 pub mod guard;
 pub mod idempotency;
@@ -90,8 +91,9 @@ async fn serve_leader_route(app: App, request: Request, next: Next) -> Response 
 }
 
 async fn check_and_serve(app: &App, request: Request, next: Next) -> Response {
-    let serve =
-        |request| directions::with_members(app, request, |request| orders::as_node(app, request, next));
+    let serve = |request| {
+        directions::with_members(app, request, |request| for_node::serve_or_relay(app, request, next))
+    };
     match guard::check(app, &request) {
         Ok(()) => access::check_then_serve(&app.access, request, serve).await,
         Err(refusal) => refusal.into_response(),

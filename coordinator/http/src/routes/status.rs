@@ -48,6 +48,7 @@ fn facts(app: &App, backlog: &Backlog, drift: Drift) -> NodeFacts {
     facts.stopped_workers = backlog.stopped_workers();
     facts.errands = app.node.machine().unstarted_errands();
     facts.start = app.node.start_progress();
+    facts.relays = true;
     facts.installation = Some(program::installation::own());
     facts.start_fault = app.start_watch.fault();
     facts.fork = app.node.fork_explanation();

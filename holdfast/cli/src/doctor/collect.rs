@@ -1,5 +1,6 @@
-//! Collects each node's report, diagnostic documents and metrics. Every node is asked directly, so no leader is needed.
+//! Collects each node's report, diagnostic documents and metrics. Every node answers for itself, so no leader is needed.
 
+use crate::peers::{Answered, Routes};
 use api::cluster::Report;
 use client::Client;
 use futures_util::future::join_all;
@@ -60,33 +61,45 @@ impl NodeObservation {
 }
 
 /// Collects from the nodes at the client's addresses, and then from the peers that those nodes name.
-pub async fn collect(client: &Client) -> Vec<NodeObservation> {
+pub async fn collect(client: &Client) -> (Vec<NodeObservation>, Routes) {
     let mut given: Vec<String> = client.addresses().to_vec();
     given.sort();
     given.dedup();
-    let mut nodes = join_all(given.iter().map(|address| observe(client, address))).await;
+    let mut nodes = join_all(given.iter().map(|address| observe(client.at(address), address))).await;
+
+    let answered = Vec::from_iter(nodes.iter().filter_map(|node| {
+        let status = &node.report.as_ref()?.status;
+        Some(Answered { address: &node.address, status, relays: node.facts.relays })
+    }));
+    let routes = Routes::find(client, &answered).await;
 
     // A peer is asked only if it is confirmed as a node of this cluster, because the requests carry the token.
-    let statuses = nodes.iter().filter_map(|node| Some(&node.report.as_ref()?.status)).collect();
-    let observe_peer = |address: String, confirmed: Result<(), String>| async move {
-        match confirmed {
-            Ok(()) => observe(client, &address).await,
-            Err(why) => NodeObservation { address, error: Some(why), ..NodeObservation::default() },
+    let observe_peer = |address: String, confirmed: Result<(), String>| {
+        let node = routes.client(client, &address);
+        async move {
+            match confirmed {
+                Ok(()) => observe(node, &address).await,
+                Err(why) => NodeObservation { address, error: Some(why), ..NodeObservation::default() },
+            }
         }
     };
-    let peers = crate::peers::visit(&client.with_deadline(REQUEST_TIMEOUT), statuses, observe_peer).await;
+    let peers =
+        crate::peers::visit(&client.with_deadline(REQUEST_TIMEOUT), &answered, &routes, observe_peer).await;
 
     nodes.extend(peers);
-    nodes
+    (nodes, routes)
 }
 
-/// Collects from one node. If the node gives no report, it is not asked for anything else.
-async fn observe(client: &Client, address: &str) -> NodeObservation {
+/// Collects from the one node that `client` calls, which is shown under `address`. If the node gives no report, it is not
+/// asked for anything else.
+async fn observe(client: Client, address: &str) -> NodeObservation {
     let mut node = NodeObservation { address: address.to_owned(), ..NodeObservation::default() };
-    let client = client.at(address).with_deadline(REQUEST_TIMEOUT);
+    let mut client = client.with_deadline(REQUEST_TIMEOUT);
 
     match cli_base::long_work::report_and_facts(&client).await {
         Ok((report, facts)) => {
+            // A balancer may send the next requests to other nodes.
+            client = client.for_node(&report.status.node_id);
             node.report = Some(report);
             node.facts = facts;
         }
@@ -116,7 +129,10 @@ async fn observe(client: &Client, address: &str) -> NodeObservation {
         }
     }
 
-    node.metrics = fetch_metrics(&client, &node).await;
+    // Metrics have a port of their own, and no node passes them on.
+    if client.addresses() == [address] {
+        node.metrics = fetch_metrics(&client, &node).await;
+    }
     node
 }
 

@@ -18,7 +18,7 @@ use cli_base::monitor::MonitorArgs;
 use cli_base::print::Stream;
 use cli_base::protection;
 use cli_base::style::Palette;
-use cli_base::verdict::{SourcedVerdict, VerdictArgs, message_lines, observe};
+use cli_base::verdict::{SourcedVerdict, VerdictArgs, message_lines, observe_through};
 use cli_base::{CliError, ClusterArgs, EXIT_NOT_SO, print};
 use collect::NodeObservation;
 use engine::submit::target::Target;
@@ -144,10 +144,12 @@ impl DoctorCommand {
 
     /// Asks the nodes and the monitor, and diagnoses their answers.
     async fn examine(&self) -> Result<Examination, CliError> {
-        let nodes = collect::collect(&self.cluster.client()?).await;
+        let client = self.cluster.client()?;
+        let (nodes, routes) = collect::collect(&client).await;
         let addresses: Vec<String> = nodes.iter().map(|node| node.address.clone()).collect();
         let cluster_id = nodes.iter().find_map(|node| node.report.as_ref()?.status.cluster_id.as_ref());
-        let mut round = observe(&self.cluster, addresses.clone(), cluster_id, WATCH_LIMIT).await?;
+        let mut round =
+            observe_through(&client, addresses.clone(), routes.relays, cluster_id, WATCH_LIMIT).await?;
         let cluster_ids = round.view.cluster_ids.clone();
 
         let monitor_verdict =
@@ -157,6 +159,7 @@ impl DoctorCommand {
             Err(why) => Err(why.clone()),
         };
         let mut sourced_verdict = SourcedVerdict::best(monitor_verdict, &round);
+        sourced_verdict.not_checked = routes.remark;
 
         // If the verdict has no answers on protection, the command derives them from what it has seen itself.
         let own_answers = || Protection::new(&round.view, &round.incidents);
@@ -229,7 +232,11 @@ impl Examination {
         let mut text = format!("{answered} of {} nodes respond{all_clear}\n", nodes.len());
 
         text.push_str(&(sourced_verdict.headline(palette) + "\n"));
-        let remarks = [sourced_verdict.next_step_unless_given(), sourced_verdict.source_line()];
+        let remarks = [
+            sourced_verdict.next_step_unless_given(),
+            sourced_verdict.source_line(),
+            sourced_verdict.not_checked_line(),
+        ];
         text.extend(remarks.iter().flatten().map(|line| print::visible(line) + "\n"));
 
         for complaint in complaints {

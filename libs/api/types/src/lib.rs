@@ -44,6 +44,7 @@ pub mod performance;
 pub mod pod;
 pub mod probe;
 pub mod protection;
+pub mod relay;
 pub mod repair;
 pub mod report;
 pub mod run;

@@ -164,6 +164,8 @@ pub struct NodeFacts {
     /// waits for other nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start: Option<crate::start::StartProgress>,
+    /// Whether the node passes a request with the header `x-holdfast-for-node` on to the member that it names.
+    pub relays: bool,
     /// What runs the node's process.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub installation: Option<Installation>,
